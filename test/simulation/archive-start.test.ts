@@ -147,3 +147,136 @@ test('a restarted node does not archive expired entries again', async () => {
     assert.deepEqual(await missingEntries(world), [{ first: 1, last: 20 }]);
   });
 });
+
+/** Makes the chunks of `node` take `ms` to write. */
+function delayChunks(world: ArchiveWorld, node: ModelNode, ms: number): void {
+  world.objects.delayMs = ({ caller, kind, names: [path] }) =>
+    caller === node.name && kind === 'write' && path!.endsWith(`-${node.id}.log`) ? ms : 10;
+}
+
+for (const isRestarted of [false, true]) {
+  test(`a ${isRestarted ? 'restarted' : 'running'} leader reports a gap that ends at a base snapshot`, async () => {
+    const world = unarchivedWorld(1);
+    const node = world.leader!;
+    await world.run(async () => {
+      await world.sleep(DAY_MS - 10 * MINUTE_MS);
+      delayChunks(world, node, DAY_MS);
+      commitUpTo(world, 40);
+      while (world.paths('state').length < 2) await world.sleep(MINUTE_MS);
+      node.takeSnapshot(31);
+      delayChunks(world, node, 10);
+      if (isRestarted) {
+        node.kill();
+        node.start();
+      }
+      if (isRestarted) world.elect(node);
+      else world.commit();
+      await world.sleep(15 * MINUTE_MS);
+      assert.deepEqual(await missingEntries(world), [{ first: 21, last: 40 }]);
+      assert.deepEqual(gapOf(node), { first: 21, last: 40 });
+    });
+  });
+}
+
+test('a leader skips nothing if a follower has begun the archive during its outage', async () => {
+  const world = unarchivedWorld(1, 1);
+  const leader = world.leader!;
+  delayChunks(world, leader, DAY_MS);
+  await world.run(async () => {
+    await world.sleep(SETTLE_MS);
+    world.nodes[1]!.kill();
+    commitUpTo(world, 40);
+    leader.takeSnapshot(21);
+    delayChunks(world, leader, 10);
+    await world.sleep(15 * MINUTE_MS);
+    assert.deepEqual(await missingEntries(world), []);
+    assert.equal(gapOf(leader), undefined);
+  });
+});
+
+test('a leader skips nothing if a follower has archived the entries that it dropped during a slow write', async () => {
+  const world = unarchivedWorld(1, 1);
+  const leader = world.leader!;
+  const { log } = leader;
+  const readEntries = log.readEntries.bind(log);
+  log.readEntries = (first, _last, maxBytes) => readEntries(first, first, maxBytes);
+  delayChunks(world, leader, 20_000);
+  await world.run(async () => {
+    await world.sleep(SETTLE_MS);
+    world.nodes[1]!.kill();
+    commitUpTo(world, 40);
+    leader.takeSnapshot(21);
+    await world.sleep(15 * MINUTE_MS);
+    assert.deepEqual(await missingEntries(world), []);
+    assert.equal(gapOf(leader), undefined);
+  });
+});
+
+test('a follower fills only the start of an archive whose first chunk has estimated times', async () => {
+  const world = unarchivedWorld(21, 1);
+  const [leader, follower] = [world.leader!, world.nodes[1]!];
+  world.commit();
+  leader.kill();
+  leader.start();
+  world.elect(leader);
+  await world.run(async () => {
+    await world.sleep(5000);
+    world.commit();
+    const dated = world.checkpoint();
+    await world.sleep(5000);
+    world.commit();
+    follower.kill();
+    await world.sleep(5000);
+    await world.assertRestores(dated, new Date(dated.timeMs));
+    const chunks = world.paths('log').length;
+    follower.start();
+    await world.sleep(5000);
+    assert.deepEqual(await missingEntries(world), []);
+    await world.assertRestores(dated, new Date(dated.timeMs));
+    assert.equal(world.paths('log').length, chunks + 1);
+    await world.sleep(15 * MINUTE_MS);
+    await world.assertRestores(dated, new Date(dated.timeMs));
+  });
+});
+
+test('a new timeline does not report expired entries as a gap', async () => {
+  const world = unarchivedWorld(1);
+  const node = world.leader!;
+  await world.run(async () => {
+    await world.sleep(2.5 * DAY_MS);
+    while (world.lastIndex < 30) world.elect(node);
+    await world.sleep(5000);
+    assert.deepEqual(await missingEntries(world), [{ first: 1, last: 20 }]);
+    node.kill();
+    world.lastIndex = node.appliedIndex = 20;
+    node.start();
+    node.takeSnapshot(10);
+    world.elect(node);
+    await world.sleep(5000);
+    assert.equal((await (await world.open()).logAt(undefined)).timeline.number, 1);
+    assert.equal(gapOf(node), undefined);
+  });
+});
+
+for (const [kind, origin] of [
+  ['bootstrapped', undefined],
+  ['restored', ORIGIN],
+] as const) {
+  test(`filling the start of a ${kind} cluster keeps the times after its first base snapshot restorable`, async () => {
+    const world = unarchivedWorld(21, (origin?.entry ?? 0) + 1);
+    const follower = world.nodes[1]!;
+    for (const node of world.nodes) node.restoredFrom = origin;
+    follower.kill();
+    await world.run(async () => {
+      await world.sleep(10 * MINUTE_MS);
+      const time = new Date(world.clock.wallMs());
+      const entryAtTime = async (): Promise<number> => (await (await world.open()).logsAt(time)).at(-1)!.lastIndex;
+      await world.sleep(10 * MINUTE_MS);
+      assert.equal(await entryAtTime(), 20);
+      follower.start();
+      await world.sleep(SETTLE_MS);
+      assert.deepEqual(await missingEntries(world), origin === undefined ? [] : [BEFORE_RESTORE]);
+      assert.equal(await entryAtTime(), 20);
+    });
+  });
+}

@@ -14,11 +14,11 @@ import type { ArchiverOptions } from '../archived-node.ts';
 import { encodeChunkIndex } from '../format/chunk-index.ts';
 import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import { writeFormatMarker } from '../format/format-marker.ts';
-import { formatChunkName, type ChunkName } from '../format/names.ts';
+import { formatChunkName, type BaseSnapshotName, type ChunkName } from '../format/names.ts';
 import { assertSkipIsReported } from '../invariants.ts';
 import type { RunJob } from '../jobs.ts';
 import { ensureKeys, type ArchiveKeys } from '../keys.ts';
-import type { LogObject } from '../read/chain.ts';
+import type { LogGap, LogObject } from '../read/chain.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { Timeline } from '../read/timeline.ts';
 import type { InvariantViolations } from '../violations.ts';
@@ -42,6 +42,13 @@ export interface ChunkWriterDependencies {
   readonly requestSnapshot: (index: LogIndex) => void;
 }
 
+/** Entries that the archive has: from `first`, which was committed at `fromMs`, to the end of `object`. */
+interface ArchivedRange {
+  readonly first: LogIndex;
+  readonly fromMs: number;
+  readonly object: LogObject;
+}
+
 export class ChunkWriter {
   readonly cluster: string;
   /** All timelines of the cluster, oldest first. The last element is the current timeline. */
@@ -62,8 +69,12 @@ export class ChunkWriter {
   readonly #lastIndexAtStart: LogIndex;
   /** Like `lastArchivedIndex`, but a gap does not advance it. */
   #lastStoredIndex: LogIndex = 0;
-  /** The object after the gap that this node is filling. */
-  #objectAfterGap: LogObject | undefined = undefined;
+  /** What the archive has after the gap that this node is filling, in ascending order. */
+  #rangesAfterGap: ArchivedRange[] = [];
+  /** The first base snapshot of a timeline whose start this node is filling. Its time bounds those of earlier entries. */
+  #snapshotAfterGap: BaseSnapshotName | undefined = undefined;
+  /** The entries between the archived log and the base snapshot after which this node resumes. `write` reports them. */
+  #gapBeforeSnapshot: LogGap | undefined = undefined;
   /** The timeline to whose start this node has nothing to add. */
   #timelineWithCheckedStart: Timeline | undefined = undefined;
   #lastArchivedTerm: Term = 0;
@@ -138,7 +149,17 @@ export class ChunkWriter {
     const missingStart = checksStart ? await findMissingStart(this.#options, timeline, tail[0]?.object) : undefined;
     if (checksStart && missingStart === undefined) this.#timelineWithCheckedStart = timeline;
     const end = missingStart?.end ?? continued ?? newest;
-    this.#objectAfterGap = missingStart?.next ?? tail.find(({ object }) => object.first > end!.last)?.object;
+    this.#rangesAfterGap = tail
+      .filter(({ object, last }) => object.first > end!.last && object.last === last)
+      .map(({ object }) => ({ first: object.first, fromMs: object.fromMs, object }));
+    if (missingStart?.next !== undefined) {
+      const { first, fromMs } = missingStart.next;
+      this.#rangesAfterGap.unshift({ first, fromMs, object: continued ?? missingStart.next });
+    }
+    if (missingStart !== undefined || later.length > 0) this.#snapshotAfterGap = missingStart?.snapshot;
+    const lastLogged = head?.last ?? (later.length === 0 ? this.#lastStoredIndex : 0);
+    this.#gapBeforeSnapshot =
+      end !== undefined && end === snapshot && lastLogged > 0 ? { first: lastLogged + 1, last: end.last } : undefined;
     const suspect = later.length === 0 ? this.#suspectEntry : undefined;
     this.timelines.push(...later);
     this.commitTimeFloorMs = tail.findLast(
@@ -153,20 +174,47 @@ export class ChunkWriter {
   }
 
   /** Archives the entries applied so far. Returns false if the archive is ahead of this node. */
-  async write(): Promise<boolean> {
+  write(): Promise<boolean> {
+    return this.#writeUpTo(undefined);
+  }
+
+  async #writeUpTo(last: LogIndex | undefined): Promise<boolean> {
     const { node } = this.#options;
     // Before giving up on any entry, check whether another node has archived those that this log has dropped.
-    if (this.lastArchivedIndex! > 0 && this.#isNextEntryCompacted) await this.findArchiveEnd();
+    if (this.#isNextEntryCompacted) {
+      // That node's chunk may begin before the last one of this node.
+      this.#endSearchHint &&= Math.max(0, this.#endSearchHint - MAX_CHUNK_ENTRIES);
+      await this.findArchiveEnd();
+    }
     if (!(await this.#checkHistory())) return false;
+    if (this.#gapBeforeSnapshot !== undefined)
+      this.#reportGap(this.#gapBeforeSnapshot.first, this.#gapBeforeSnapshot.last);
+    this.#gapBeforeSnapshot = undefined;
     // Store the keys under a new secret before writing anything else, so that this secret can decrypt the archive.
     if (this.lastArchivedIndex! < node.appliedIndex) await this.keys();
     // Use a fixed target. Otherwise steady writes would keep this loop running forever, one chunk per round trip.
-    for (const target = node.appliedIndex; this.lastArchivedIndex! < target;) {
-      if (!this.#isNextEntryCompacted) await this.#writeChunk(this.lastArchivedIndex! + 1);
+    const target = last ?? node.appliedIndex;
+    let hasWritten = false;
+    while (this.lastArchivedIndex! < target) {
+      if (!this.#isNextEntryCompacted) {
+        await this.#writeChunk(this.lastArchivedIndex! + 1);
+        this.#skipArchivedRanges();
+        hasWritten = true;
+      } else if (hasWritten) return this.#writeUpTo(target);
       else if (this.lastArchivedIndex === 0) await this.#beginLog();
       else this.#skipGap(this.lastArchivedIndex! + 1);
     }
     return true;
+  }
+
+  /** A second copy would delay new commits, and its estimated times could hide the exact ones. */
+  #skipArchivedRanges(): void {
+    while ((this.#rangesAfterGap[0]?.first ?? Infinity) <= this.lastArchivedIndex! + 1) {
+      const { first, last, term, size } = this.#rangesAfterGap.shift()!.object;
+      if (last <= this.lastArchivedIndex! || size === 0) continue;
+      this.lastArchivedIndex = this.#lastStoredIndex = last;
+      [this.#lastArchivedTerm, this.#endSearchHint] = [term, first];
+    }
   }
 
   get #isNextEntryCompacted(): boolean {
@@ -211,7 +259,8 @@ export class ChunkWriter {
       await this.timeline.branch({ firstEntry, beganMs: this.#timestamps.firstMs ?? Math.floor(clock.wallMs()) }),
     );
     this.lastArchivedIndex = this.#lastStoredIndex = this.#lastArchivedTerm = this.#endSearchHint = 0;
-    this.#objectAfterGap = undefined;
+    this.#rangesAfterGap = [];
+    this.#gapBeforeSnapshot = this.#snapshotAfterGap = undefined;
     this.#uncheckedEntries = [];
     this.#hasStartedTimeline = true;
     logger.warn(
@@ -243,7 +292,7 @@ export class ChunkWriter {
   }
 
   #reportGap(first: LogIndex, last: LogIndex): void {
-    if (first > last) return;
+    if (first > last || (this.gap?.last === last && this.gap.first <= first)) return;
     const { logger } = this.#options;
     this.gap = { first: this.gap?.last === first - 1 ? this.gap.first : first, last };
     logger.warn(this.gap, 'log entries were compacted before they were archived: writing a new base snapshot');
@@ -260,18 +309,21 @@ export class ChunkWriter {
     const timestamps = this.#timestamps;
     const isLate = first < timestamps.firstIndex;
     // Estimated times must neither hide the times in the object after a gap, nor be later than those.
-    const next = isLate && first < (this.#objectAfterGap?.first ?? 0) ? this.#objectAfterGap : undefined;
+    const next = isLate ? this.#rangesAfterGap.find(range => range.first > first) : undefined;
+    const snapshot = isLate && first <= (this.#snapshotAfterGap?.index ?? 0) ? this.#snapshotAfterGap : undefined;
+    const latestMs = Math.min(next?.fromMs ?? Infinity, snapshot?.timeMs ?? Infinity);
     const limit = Math.min(
       node.appliedIndex,
       first + MAX_CHUNK_ENTRIES - 1,
       isLate ? timestamps.firstIndex - 1 : Infinity,
       (next?.first ?? Infinity) - 1,
+      snapshot?.index ?? Infinity,
     );
     const all = await node.log.readEntries(first, limit, CHUNK_BYTES);
     const skipped = { first: this.#lastStoredIndex + 1, last: first - 1 };
     await this.#violations.guard(() => assertSkipIsReported(node, skipped, this.gap));
     const seen = isLate
-      ? [{ index: first, ms: Math.min(timestamps.firstMs ?? Math.floor(clock.wallMs()), next?.fromMs ?? Infinity) }]
+      ? [{ index: first, ms: Math.min(timestamps.firstMs ?? Math.floor(clock.wallMs()), latestMs) }]
       : timestamps.between(first, first + all.length - 1);
     // Times must not decrease within a chunk, so start a new chunk if the clock was set back.
     const cut = seen.findIndex(({ ms }, position) => position > 0 && ms < seen[position - 1]!.ms);

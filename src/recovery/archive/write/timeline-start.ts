@@ -3,6 +3,7 @@
 import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import { DAY_MS, RESTORED_TERM, type ArchivedNode, type ArchiverOptions, type RestoredFrom } from '../archived-node.ts';
 import { readClusterRecord } from '../cluster-record.ts';
+import type { BaseSnapshotName } from '../format/names.ts';
 import { clipChain, type LogObject } from '../read/chain.ts';
 import { isUnreadableError, type ArchiveReader } from '../read/reader.ts';
 import { oldestObjects } from '../read/spans.ts';
@@ -15,10 +16,11 @@ export interface TimelineBase {
   readonly term: Term | undefined;
 }
 
-/** A position from which this node can write, and the next object that the archive already has. */
+/** A position from which this node can write, and the next log object and base snapshot that the archive already has. */
 export interface ResumePoint {
   readonly end: EntryRef;
   readonly next: LogObject | undefined;
+  readonly snapshot: BaseSnapshotName | undefined;
 }
 
 export async function findTimelineBase(node: ArchivedNode, timeline: Timeline): Promise<TimelineBase> {
@@ -62,7 +64,7 @@ export async function findMissingStart(
   const ageMs = snapshot === undefined ? 0 : Math.abs(clock.wallMs() - snapshot.timeMs);
   if (ageMs >= Math.min(1, days) * DAY_MS) return undefined;
   const end = baseIfInLog(node, await findTimelineBase(node, timeline));
-  return end && { end, next };
+  return end && { end, next, snapshot };
 }
 
 /** Returns the last entry up to `limit` that an abandoned timeline is known to share with this node, judging by terms. */
@@ -79,6 +81,10 @@ export async function findLastSharedEntry(
       if (!isUnreadableError(error)) throw error;
     });
     if (term !== undefined && relationByTerm(node, { last, term }) === 'own') return last;
+  }
+  // The log before a base snapshot may have expired.
+  for await (const { index, term } of abandoned.snapshotsUpTo(limit)) {
+    if (relationByTerm(node, { last: index, term }) === 'own') return index;
   }
   return (await findTimelineBase(node, abandoned)).index;
 }
