@@ -25,7 +25,7 @@ export const SECTOR_SIZE = 512;
 /** The bytes of a sector after a change that is not durable yet. */
 interface SectorVersion {
   readonly sequence: number;
-  readonly bytes: Uint8Array;
+  bytes: Uint8Array;
   /** The change was a truncation. It becomes durable together with the file size. */
   readonly truncation: boolean;
   /** A sync of this change has failed. Later syncs skip it. */
@@ -41,6 +41,7 @@ interface Sector {
 
 /** A change of the sectors from `first` up to, but not including, `end`. */
 interface RangeChange {
+  readonly sequence: number;
   readonly first: number;
   readonly end: number;
   /** The first sector before the change. It is kept apart because in a log, only zeros follow it, which need no copy. */
@@ -68,8 +69,8 @@ export class FileContent {
   #size = 0;
   #durableSize = 0;
   readonly #unsyncedSectors = new Map<number, Sector>();
-  /** The last change, unless it is durable or in `#unsyncedSectors`. Most changes are synced before their sectors matter. */
-  #unsplitChange: RangeChange | undefined = undefined;
+  /** The unsynced changes after those in `#unsyncedSectors`, oldest first. Most are synced before their sectors matter. */
+  #unsplitChanges: RangeChange[] = [];
   #sizeChanges: SizeChange[] = [];
   #sequence = 0;
 
@@ -112,7 +113,7 @@ export class FileContent {
 
   /** Makes the changes up to `sequence` durable after a successful sync, except those whose earlier sync failed. */
   markSynced(sequence: number): void {
-    this.#settleLastChange(sequence, 0, Infinity);
+    this.#settleChanges(sequence, 0, Infinity);
     this.#makeSizeDurable(sequence);
     for (const [number, sector] of this.#unsyncedSectors) this.#makeSectorDurable(number, sector, sequence);
   }
@@ -121,7 +122,7 @@ export class FileContent {
   markDurableWrite(sequence: number, offset: number, size: number): void {
     if (size === 0) return;
     const end = offset + size;
-    this.#settleLastChange(sequence, firstSector(offset), endSector(end));
+    this.#settleChanges(sequence, firstSector(offset), endSector(end));
     const isShort = (change: SizeChange): boolean => change.sequence <= sequence && change.size < end;
     if (this.#durableSize < end || this.#sizeChanges.some(isShort)) this.#makeSizeDurable(sequence);
     if (this.#unsyncedSectors.size === 0) return;
@@ -133,7 +134,7 @@ export class FileContent {
 
   /** Records a failed sync or durable write. Later syncs skip the changes up to `sequence`. */
   syncFailed(sequence: number): void {
-    this.#splitLastChange();
+    this.#splitChanges();
     for (const { versions } of this.#unsyncedSectors.values()) {
       for (const version of versions)
         if (!version.truncation && version.sequence <= sequence) version.syncFailed = true;
@@ -143,7 +144,7 @@ export class FileContent {
   clone(): FileContent {
     const copy = new FileContent();
     copy.#bytes = this.#bytes.clone();
-    copy.#unsplitChange = this.#unsplitChange;
+    copy.#unsplitChanges = [...this.#unsplitChanges];
     copy.#size = this.#size;
     copy.#durableSize = this.#durableSize;
     copy.#sequence = this.#sequence;
@@ -156,7 +157,7 @@ export class FileContent {
 
   /** Returns one possible state of the file after a power failure. */
   afterPowerFailure(random: SeededRandom): FileContent {
-    this.#splitLastChange();
+    this.#splitChanges();
     const survival = random.pick(SURVIVAL_MODES);
     const kept = survivingCount(this.#sizeChanges.length, survival, random);
     const sizeChange = this.#sizeChanges[kept - 1];
@@ -181,46 +182,45 @@ export class FileContent {
   /** Records the content of the sectors in a range that is about to change. */
   #beginChange(offset: number, endOffset: number, truncation: boolean): void {
     assert(Number.isSafeInteger(endOffset), 'a file size is a safe integer');
-    this.#splitLastChange();
-    this.#sequence++;
+    const sequence = ++this.#sequence;
     const first = firstSector(offset);
     const end = endSector(endOffset);
     if (first === end) return;
     const firstBefore = this.#copySectors(first, first + 1);
     const restBefore = this.#copySectors(first + 1, end);
-    this.#unsplitChange = { first, end, firstBefore, restBefore, truncation };
+    this.#unsplitChanges.push({ sequence, first, end, firstBefore, restBefore, truncation });
   }
 
   #copySectors(first: number, end: number): Uint8Array {
     return this.#bytes.snapshot(first * SECTOR_SIZE, (end - first) * SECTOR_SIZE);
   }
 
-  /** Makes the last change durable if a sync of these sectors up to `sequence` covers all of it. Otherwise splits it. */
-  #settleLastChange(sequence: number, first: number, end: number): void {
-    const change = this.#unsplitChange;
-    if (change === undefined) return;
-    if (sequence < this.#sequence || first > change.first || end < change.end) return this.#splitLastChange();
-    this.#unsplitChange = undefined;
+  /** Makes the unsplit changes up to `sequence` durable if a sync of these sectors covers them all. Otherwise splits them. */
+  #settleChanges(sequence: number, first: number, end: number): void {
+    const synced = this.#unsplitChanges.filter(change => change.sequence <= sequence);
+    if (synced.some(change => change.first < first || change.end > end)) return this.#splitChanges();
+    this.#unsplitChanges.splice(0, synced.length);
     if (this.#unsyncedSectors.size === 0) return;
-    for (let number = change.first; number < change.end; number++) this.#unsyncedSectors.delete(number);
+    for (const change of synced) {
+      for (let number = change.first; number < change.end; number++) this.#unsyncedSectors.delete(number);
+    }
   }
 
-  /** Adds a version to each sector of the last change. */
-  #splitLastChange(): void {
-    if (this.#unsplitChange === undefined) return;
-    const { first, end, firstBefore, restBefore, truncation } = this.#unsplitChange;
-    this.#unsplitChange = undefined;
-    const after = this.#copySectors(first, end);
-    for (let number = first; number < end; number++) {
-      const start = (number - first) * SECTOR_SIZE;
-      let sector = this.#unsyncedSectors.get(number);
-      if (sector === undefined) {
-        const durableBytes = number === first ? firstBefore : restBefore.subarray(start - SECTOR_SIZE, start);
-        sector = { durableBytes, versions: [] };
+  /** Adds a version to each sector of each unsplit change. */
+  #splitChanges(): void {
+    for (const { sequence, first, end, firstBefore, restBefore, truncation } of this.#unsplitChanges.splice(0)) {
+      const current = this.#copySectors(first, end);
+      for (let number = first; number < end; number++) {
+        const start = (number - first) * SECTOR_SIZE;
+        const before = number === first ? firstBefore : restBefore.subarray(start - SECTOR_SIZE, start);
+        const sector = this.#unsyncedSectors.get(number) ?? { durableBytes: before, versions: [] };
         this.#unsyncedSectors.set(number, sector);
+        // A version has the current bytes until the next change shows what it really wrote.
+        const previous = sector.versions.at(-1);
+        if (previous !== undefined) previous.bytes = before;
+        const bytes = current.subarray(start, start + SECTOR_SIZE);
+        sector.versions.push({ sequence, bytes, truncation, syncFailed: false });
       }
-      const bytes = after.subarray(start, start + SECTOR_SIZE);
-      sector.versions.push({ sequence: this.#sequence, bytes, truncation, syncFailed: false });
     }
   }
 
