@@ -38,6 +38,25 @@ const demote = ({ leader, follower }: Pair): Promise<unknown> =>
     leader.replica!.changeMembership({ kind: 'assign', id: follower.replica!.raft.id, role: 'standby' }, resolve),
   );
 
+scenario(
+  'a takeover soon after a store outage is recorded at once, so an old copy of the survivor does not lead',
+  async ({ world, leader, follower }) => {
+    // The new leader fails to record its configuration until its retries are 30 s apart.
+    world.store.faults.set(follower.name, 'down');
+    await new Promise(resolve => leader.replica!.transferLeadership(0n, resolve));
+    await world.sleep(35_000);
+    world.store.faults.clear();
+    const copy = follower.copy();
+    leader.end('kill');
+    await world.until(() => follower.replica!.raft.isOnlyVoter, 'the takeover');
+    await world.sleep(2000);
+    follower.replaceDisk(copy);
+    world.forgetLeaders();
+    void follower.start();
+    assert.equal(await world.reaches(() => world.leader !== undefined, 15_000), false);
+  },
+);
+
 scenario('each voter sends at most two requests per minute to the witness store', async ({ world }) => {
   world.paceMs = 10_000;
   await world.startClients();

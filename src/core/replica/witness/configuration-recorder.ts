@@ -19,6 +19,8 @@ export class ConfigurationRecorder {
   readonly #task: BackgroundTask;
   /** The version of the setting and the index of the configuration that this node has last recorded. */
   #lastRecorded = '';
+  /** The same for the configuration that it last had to record. */
+  #lastWanted = '';
 
   constructor(context: WitnessContext, arming: WitnessArming) {
     this.#context = context;
@@ -35,14 +37,19 @@ export class ConfigurationRecorder {
   tick(): void {
     const { setting, node } = this.#context;
     const index = node.raft.committedConfigurationIndex;
-    if (setting?.location === undefined || this.#lastRecorded === `${setting.version} ${index}`) return;
+    if (setting?.location === undefined) return;
     const { version, location } = setting;
+    const wanted = `${version} ${index}`;
+    if (wanted === this.#lastRecorded) return;
+    // Until a takeover is recorded, an old copy of the survivor can repeat it. So ignore the backoff of earlier failures.
+    if (wanted !== this.#lastWanted) this.#task.reset();
+    this.#lastWanted = wanted;
     const voters = voterIds(node.raft.committedConfiguration);
     this.#task.run(async () => {
       const store = await this.#verifiedStore(version, location);
       await store.recordCommitted(version, index, voters);
       await this.#closeOriginalClusterKey(location);
-      this.#lastRecorded = `${version} ${index}`;
+      this.#lastRecorded = wanted;
       // Ignore pruning failures: old records are harmless, and the credentials may not allow deletion.
       await Promise.all([store.prune(version), store.pruneProbes()]).catch(describeFailure);
     });
