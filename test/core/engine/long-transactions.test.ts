@@ -531,3 +531,16 @@ test('a transaction finishes on the main thread if no thread can be started', as
   assert.match(db.world.errors.pop()!, /cannot start worker threads/);
   db.close();
 });
+
+test('an optimistic transaction can move if its first statement did not compile', async () => {
+  const caller = await Caller.create();
+  caller.run('INSERT INTO t VALUES (5, NULL)');
+  caller.run('BEGIN CONCURRENT');
+  assertFails(caller.exec('DELETE FROM missing'), 1, /no such table/);
+  caller.run('UPDATE t SET value = last_insert_rowid()');
+  caller.run('PRAGMA user_version = 1');
+  caller.move();
+  caller.run('COMMIT');
+  assert.deepEqual(caller.rows('SELECT value = 5 FROM t'), caller.rows('SELECT 1'));
+  caller.close();
+});

@@ -163,6 +163,8 @@ export function replay(connection: SqlConnection, recorded: RecordedStatement, l
   const { sqlite } = connection;
   const { job, offset, rowid, maxRows } = recorded;
   connection.flags = recorded.flags;
+  // Later statements may inherit these counters, even if this one does not compile.
+  if (recorded.counters !== undefined) connection.loadCounters(recorded.counters);
   if (recorded.resultDigest === NO_EFFECT) return sqlite.withTimeLimits(limits, () => openJournal(connection));
   let statement: SqlStatement | undefined;
   let resultDigest: string;
