@@ -280,3 +280,60 @@ for (const [kind, origin] of [
     });
   });
 }
+
+test('a restarted leader reports a gap between the base snapshots of a timeline without log objects', async () => {
+  const world = unarchivedWorld(21);
+  const node = world.leader!;
+  await world.run(async () => {
+    await world.sleep(5000);
+    commitUpTo(world, 40);
+    node.takeSnapshot(31);
+    await world.sleep(SETTLE_MS);
+    assert.deepEqual(await missingEntries(world), [{ first: 1, last: 40 }]);
+    node.kill();
+    node.start();
+    world.elect(node);
+    await world.sleep(SETTLE_MS);
+    assert.deepEqual(gapOf(node), { first: 21, last: 40 });
+  });
+});
+
+test('archiving the entries before the newest base snapshot keeps the times after it restorable', async () => {
+  const world = unarchivedWorld(1);
+  const node = world.leader!;
+  await world.run(async () => {
+    await world.sleep(DAY_MS - 10 * MINUTE_MS);
+    delayChunks(world, node, DAY_MS);
+    commitUpTo(world, 40);
+    while (world.paths('state').length < 2) await world.sleep(MINUTE_MS);
+    node.kill();
+    delayChunks(world, node, 10);
+    await world.sleep(MINUTE_MS);
+    const [checkpoint, time] = [world.checkpoint(), new Date(world.clock.wallMs())];
+    await world.sleep(10 * MINUTE_MS);
+    await world.assertRestores(checkpoint, time);
+    node.start();
+    world.elect(node);
+    await world.sleep(SETTLE_MS);
+    assert.deepEqual(await missingEntries(world), []);
+    await world.assertRestores(checkpoint, time);
+  });
+});
+
+test('a node does not report entries that expired during its outage as a gap', async () => {
+  const world = unarchivedWorld(1, 1);
+  const follower = world.nodes[1]!;
+  await world.run(async () => {
+    await world.sleep(SETTLE_MS);
+    world.objects.delayMs = ({ caller }) => (caller === follower.name ? DAY_MS : 10);
+    commitUpTo(world, 40);
+    await world.sleep(2.5 * DAY_MS);
+    assert.deepEqual(await missingEntries(world), [{ first: 1, last: 40 }]);
+    world.elect(follower);
+    world.nodes[0]!.kill();
+    world.objects.delayMs = () => 10;
+    await world.sleep(15 * MINUTE_MS);
+    assert.equal(follower.archiver!.report.entry, 41);
+    assert.equal(gapOf(follower), undefined);
+  });
+});

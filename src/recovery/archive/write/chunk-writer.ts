@@ -23,7 +23,13 @@ import { ArchiveReader } from '../read/reader.ts';
 import { Timeline } from '../read/timeline.ts';
 import type { InvariantViolations } from '../violations.ts';
 import { lastEntryRef, relationByTerm, relationByContent, type EntryRef } from './history-check.ts';
-import { baseIfInLog, findLastSharedEntry, findMissingStart, findTimelineBase } from './timeline-start.ts';
+import {
+  baseIfInLog,
+  findLastSharedEntry,
+  findEndOfUnlistedLog,
+  findMissingStart,
+  findTimelineBase,
+} from './timeline-start.ts';
 import type { CommitTimestamps } from './timestamps.ts';
 
 const CHUNK_BYTES = 4 * 1024 * 1024;
@@ -71,7 +77,7 @@ export class ChunkWriter {
   #lastStoredIndex: LogIndex = 0;
   /** What the archive has after the gap that this node is filling, in ascending order. */
   #rangesAfterGap: ArchivedRange[] = [];
-  /** The first base snapshot of a timeline whose start this node is filling. Its time bounds those of earlier entries. */
+  /** A base snapshot that contains entries which this node has yet to archive. Its time bounds those of earlier entries. */
   #snapshotAfterGap: BaseSnapshotName | undefined = undefined;
   /** The entries between the archived log and the base snapshot after which this node resumes. `write` reports them. */
   #gapBeforeSnapshot: LogGap | undefined = undefined;
@@ -149,6 +155,8 @@ export class ChunkWriter {
     const missingStart = checksStart ? await findMissingStart(this.#options, timeline, tail[0]?.object) : undefined;
     if (checksStart && missingStart === undefined) this.#timelineWithCheckedStart = timeline;
     const end = missingStart?.end ?? continued ?? newest;
+    this.#gapBeforeSnapshot =
+      end !== undefined && end === snapshot ? await this.#findGapUpTo(end.last, timeline, head) : undefined;
     this.#rangesAfterGap = tail
       .filter(({ object, last }) => object.first > end!.last && object.last === last)
       .map(({ object }) => ({ first: object.first, fromMs: object.fromMs, object }));
@@ -157,9 +165,7 @@ export class ChunkWriter {
       this.#rangesAfterGap.unshift({ first, fromMs, object: continued ?? missingStart.next });
     }
     if (missingStart !== undefined || later.length > 0) this.#snapshotAfterGap = missingStart?.snapshot;
-    const lastLogged = head?.last ?? (later.length === 0 ? this.#lastStoredIndex : 0);
-    this.#gapBeforeSnapshot =
-      end !== undefined && end === snapshot && lastLogged > 0 ? { first: lastLogged + 1, last: end.last } : undefined;
+    if (base !== undefined && end === continued && isAfter(base, continued!)) this.#snapshotAfterGap = base;
     const suspect = later.length === 0 ? this.#suspectEntry : undefined;
     this.timelines.push(...later);
     this.commitTimeFloorMs = tail.findLast(
@@ -171,6 +177,12 @@ export class ChunkWriter {
     this.#endSearchHint = (continued ?? head)?.first ?? 0;
     [this.isArchiveEndStale, this.#suspectEntry] = [false, undefined];
     if (!node.isLeading) this.#timestamps.forgetUpTo(Math.min(this.lastArchivedIndex, node.appliedIndex));
+  }
+
+  async #findGapUpTo(last: LogIndex, timeline: Timeline, head: LogObject | undefined): Promise<LogGap | undefined> {
+    const lastStored = timeline === this.timeline ? this.#lastStoredIndex : 0;
+    const lastLogged = head?.last ?? (await findEndOfUnlistedLog(this.#options, timeline, lastStored));
+    return lastLogged > 0 ? { first: lastLogged + 1, last } : undefined;
   }
 
   /** Archives the entries applied so far. Returns false if the archive is ahead of this node. */
@@ -347,4 +359,9 @@ export class ChunkWriter {
     this.#lastStoredIndex = last;
     timestamps.forgetUpTo(last);
   }
+}
+
+/** Compares the times too, because a snapshot from a slow clock would date new entries before archived ones. */
+function isAfter(snapshot: BaseSnapshotName, object: LogObject): boolean {
+  return snapshot.index > object.last && snapshot.timeMs >= object.toMs;
 }

@@ -51,20 +51,39 @@ export function baseIfInLog({ log, appliedIndex }: ArchivedNode, { index, term }
  * That happens if a node with a shorter log wrote first. `listed` is any object of the timeline, and may save requests.
  */
 export async function findMissingStart(
-  { node, clock, days }: ArchiverOptions,
+  options: ArchiverOptions,
   timeline: Timeline,
   listed: LogObject | undefined,
 ): Promise<ResumePoint | undefined> {
+  const { node } = options;
   const first = Math.max(node.log.firstIndex, timeline.start.firstEntry + 1);
   if (listed !== undefined && listed.first <= first) return undefined;
   const [next] = await oldestObjects(timeline);
   if (next !== undefined && next.first <= first) return undefined;
-  // Expired entries must not return. The retention period may have been shorter than it is now, so allow at most a day.
   const [snapshot] = (await timeline.snapshots.listPage(0, 1)).items;
-  const ageMs = snapshot === undefined ? 0 : Math.abs(clock.wallMs() - snapshot.timeMs);
-  if (ageMs >= Math.min(1, days) * DAY_MS) return undefined;
+  // Expired entries must not return.
+  if (snapshot !== undefined && mayFollowExpiredLog(options, snapshot)) return undefined;
   const end = baseIfInLog(node, await findTimelineBase(node, timeline));
   return end && { end, next, snapshot };
+}
+
+/**
+ * Returns the entry after which a gap would begin, in a timeline whose listing has no log objects. `lastStored` is the
+ * last entry that this node has seen in the timeline, or 0.
+ */
+export async function findEndOfUnlistedLog(
+  options: ArchiverOptions,
+  timeline: Timeline,
+  lastStored: LogIndex,
+): Promise<LogIndex> {
+  const [oldest] = (await timeline.snapshots.listPage(0, 1)).items;
+  if (oldest === undefined) return lastStored;
+  return lastStored === 0 || mayFollowExpiredLog(options, oldest) ? Math.max(lastStored, oldest.index) : lastStored;
+}
+
+/** The retention period may have been shorter than it is now, so assume at most a day. */
+function mayFollowExpiredLog({ clock, days }: ArchiverOptions, oldest: BaseSnapshotName): boolean {
+  return Math.abs(clock.wallMs() - oldest.timeMs) >= Math.min(1, days) * DAY_MS;
 }
 
 /** Returns the last entry up to `limit` that an abandoned timeline is known to share with this node, judging by terms. */
