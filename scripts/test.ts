@@ -6,6 +6,8 @@
 import { appendFileSync } from 'node:fs';
 import { messageOf } from '../src/base/lib/errors.ts';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
+// oxlint-disable-next-line import/no-unassigned-import -- rejects an invalid SEED or SEEDS before any test starts
+import '../test/support/seeds.ts';
 import { orUsage, scriptArguments } from './options.ts';
 import { longestFirst, recordDurations } from './test/durations.ts';
 import { Journal } from './test/journal.ts';

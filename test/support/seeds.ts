@@ -12,7 +12,9 @@ function variable(name: string, min: number): number | undefined {
   const text = process.env[name];
   if (text === undefined || text === '') return undefined;
   if (/^\d+$/.test(text) && Number(text) >= min && Number(text) <= MAX_VALUE) return Number(text);
-  throw new RangeError(`${name} must be an integer from ${min} to ${MAX_VALUE}, not "${text}"`);
+  // This runs during an import, where no script could catch an error.
+  console.error(`the environment variable ${name} must be an integer from ${min} to ${MAX_VALUE}, not "${text}"`);
+  return process.exit(2);
 }
 
 const selectedSeed = variable('SEED', 0);
