@@ -7,6 +7,7 @@ import {
   nodejsHost,
   parseAddress,
   validateServerAddresses,
+  type CredentialReader,
   type Host,
   type Protection,
 } from '../base/host/index.ts';
@@ -53,7 +54,10 @@ export function clusterTargetOf(
 }
 
 /** Loads the secret or certificates from the flags or DQLITE_SECRET. Throws UsageError or DqliteError CONFIGURATION. */
-export function protectionOf(values: CredentialValues & { readonly 'tls-member-ca'?: string }): Protection {
+export function protectionOf(
+  values: CredentialValues & { readonly 'tls-member-ca'?: string },
+  read: CredentialReader = readCredentialFile,
+): Protection {
   const { 'secret-file': secretFile, 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca } = values;
   const memberCa = values['tls-member-ca'];
   if ([cert, key, ca, memberCa].some(file => file !== undefined)) {
@@ -61,8 +65,8 @@ export function protectionOf(values: CredentialValues & { readonly 'tls-member-c
     if (cert === undefined || key === undefined || ca === undefined) {
       throw new UsageError('--tls-cert, --tls-key and --tls-ca must be used together');
     }
-    const tls = { cert: readCredentialFile(cert), key: readCredentialFile(key), ca: readCredentialFile(ca) };
-    return { tls: { ...tls, memberCa: memberCa === undefined ? undefined : readCredentialFile(memberCa) } };
+    const tls = { cert: read(cert), key: read(key), ca: read(ca) };
+    return { tls: { ...tls, memberCa: memberCa === undefined ? undefined : read(memberCa) } };
   }
   if (secretFile !== undefined) return { secretFile };
   const secret = process.env['DQLITE_SECRET'];

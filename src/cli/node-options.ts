@@ -1,7 +1,7 @@
 /** The options of `serve` and `run` that configure the node. */
 
 import { readCredentialFile, isSrvName, LOG_LEVELS, parseAddress } from '../base/host/index.ts';
-import type { Logger, LogLevel } from '../base/host/index.ts';
+import type { CredentialReader, Logger, LogLevel } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { parseValueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
@@ -215,16 +215,15 @@ function warnOfMissingPort(option: string, address: string, logger: Logger): voi
 }
 
 /** Returns the HTTP options, with their token and PEM files read. Throws UsageError or DqliteError CONFIGURATION. */
-export function httpOptionsOf(given: NodeValues): NodeOptions['http'] {
+export function httpOptionsOf(given: NodeValues, readFile: CredentialReader = readCredentialFile): NodeOptions['http'] {
   const values: AllValues = given;
   checkDependentOptions(values, 'http', Object.keys(HTTP_SECTION));
   if (values.http === undefined) return undefined;
-  const read = (file: string | undefined): string | undefined =>
-    file === undefined ? undefined : readCredentialFile(file);
+  const read = (file: string | undefined): string | undefined => (file === undefined ? undefined : readFile(file));
   const tokenFile = values['http-token-file'];
   return {
     address: addressOption(values.http, '--http'),
-    tokens: tokenFile === undefined ? undefined : readTokens(tokenFile),
+    tokens: tokenFile === undefined ? undefined : readTokens(tokenFile, readFile),
     cert: read(values['http-cert']),
     key: read(values['http-key']),
     clientCa: read(values['http-client-ca']),
@@ -233,8 +232,8 @@ export function httpOptionsOf(given: NodeValues): NodeOptions['http'] {
 }
 
 /** Reads one token per line. Throws DqliteError CONFIGURATION with the line number, but never the token. */
-function readTokens(file: string): string[] {
-  const lines = parseValueLines(readCredentialFile(file));
+function readTokens(file: string, read: CredentialReader): string[] {
+  const lines = parseValueLines(read(file));
   if (lines.length === 0) throw new DqliteError('CONFIGURATION', `${file} contains no tokens`);
   return lines.flatMap(({ text, line }) => {
     const token = withoutQuotes(text);

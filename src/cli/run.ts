@@ -9,6 +9,7 @@ import { surveyCluster } from '../client/cluster/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
 import { NO_SETUP, recordVotingOnly } from '../drivers/register/index.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
+import { runningNodeOf } from '../node/node.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
 import { protectionOf } from './connection-options.ts';
@@ -18,7 +19,7 @@ import { optionsHelp, parseArguments, type OptionValues } from './options.ts';
 import { prepareWithoutFiles, FileReplication } from './run-files.ts';
 import { parseApplicationOptions, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
 import { startNode, type StartedNode } from './serve.ts';
-import { Machine } from './supervisor/index.ts';
+import { commandTask, Machine, watchCommand } from './supervisor/index.ts';
 import { UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node run --address <host:port> --join <host:port,...> [options] -- <command...>
@@ -59,14 +60,7 @@ export async function run(args: string[]): Promise<number> {
   const logger = stderrLogger(values['log-level'] ?? 'info');
   const baseOptions = nodeOptionsOf(values, logger);
   const application = parseApplicationOptions(values, baseOptions.address, baseOptions.join !== undefined);
-  const options: NodeOptions = {
-    ...baseOptions,
-    supervisedApplication: application.application,
-    directory: path.resolve(baseOptions.directory),
-    engine: { ...baseOptions.engine, transactionIdleTimeoutMs: transactionIdleMsOf(values) },
-    // Run the node on a worker thread, so that forwarded traffic cannot delay heartbeats.
-    thread: true,
-  };
+  const options = supervisedOptionsOf(values, baseOptions, application.application);
   const protection = protectionOf(values);
   const reservedPaths = reservedPathsOf(options, protection);
   const files = await FileReplication.open(values, { command, directory: options.directory, reservedPaths });
@@ -94,6 +88,7 @@ export async function run(args: string[]): Promise<number> {
     started = await startNode(values, options, logger);
     void started.failed.then(fail);
     const { node } = started;
+    runningNodeOf(node).repeat(commandTask(application.application), watchCommand(command, process.cwd(), env));
     // Enable `exec` only after the first import. A tool that opened a database earlier would create it empty.
     const onReady = (): void => writeExecSettings(options.directory, env, logger);
     writeExecSettings(options.directory, undefined, logger);
@@ -113,6 +108,17 @@ export async function run(args: string[]): Promise<number> {
     await files?.close();
     await started?.close();
   }
+}
+
+function supervisedOptionsOf(values: RunValues, baseOptions: NodeOptions, application: string): NodeOptions {
+  return {
+    ...baseOptions,
+    supervisedApplication: application,
+    directory: path.resolve(baseOptions.directory),
+    engine: { ...baseOptions.engine, transactionIdleTimeoutMs: transactionIdleMsOf(values) },
+    // Run the node on a worker thread, so that forwarded traffic cannot delay heartbeats.
+    thread: true,
+  };
 }
 
 /** Returns the paths that the node itself uses. No `--replicate-files` glob may match them. */

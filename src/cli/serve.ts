@@ -2,11 +2,12 @@
 
 import { flushCompileCache, isLoopback, isWildcard, stderrLogger, terminate } from '../base/host/index.ts';
 import type { Logger, Protection } from '../base/host/index.ts';
-import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
 import { worldReadableKeyFiles, protectionOf } from './connection-options.ts';
-import { NODE_OPTIONS, nodeOptionsOf, httpOptionsOf, type NodeValues } from './node-options.ts';
+import { NODE_OPTIONS, nodeOptionsOf, type NodeValues } from './node-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
+import { rehearseCommand } from './rehearsal.ts';
 
 export const USAGE: string = `dqlite-node serve --address <host:port> --dir <path> [--join <host:port,...>] [options]
 
@@ -26,8 +27,6 @@ A SIZE is written like 2GB or 512MiB, and a DURATION like 500ms, 30s, 5m, 12h or
 option's name. The node prints "ready <address>" once it accepts connections. With --http, it first prints
 "http <address>".`;
 
-/** How often certificate and token files are reloaded. */
-const RELOAD_INTERVAL_MS = 10_000;
 const SHUTDOWN_TIMEOUT_MS = 60_000;
 
 export async function run(args: string[]): Promise<number> {
@@ -74,12 +73,8 @@ export async function startNode(values: NodeValues, options: NodeOptions, logger
   const node = await Node.start({ ...options, ...protection, onFailure: error => failure?.(error) });
   flushCompileCache();
   warnOfUnsafeAddress(options.address, node.boundAddress, protection, logger);
-  const renewals = watchCredentials(values, node, protection, logger);
-  const close = (): Promise<void> => {
-    for (const renewal of renewals) clearInterval(renewal);
-    return node.close();
-  };
-  return { node, failed, close };
+  rehearseCommand(node, values, { protection, http: options.http }, logger);
+  return { node, failed, close: () => node.close() };
 }
 
 function warnOfUnsafeAddress(address: string, boundAddress: string, protection: Protection, logger: Logger): void {
@@ -96,43 +91,6 @@ function warnOfUnsafeAddress(address: string, boundAddress: string, protection: 
       'anybody who reaches this address can read and write: generate a secret with "dqlite-node secret", and see docs/operations/security.md',
     );
   }
-}
-
-/** Starts reloading certificate and token files periodically. Returns the timers. */
-function watchCredentials(values: NodeValues, node: Node, protection: Protection, logger: Logger): NodeJS.Timeout[] {
-  const renewals: NodeJS.Timeout[] = [];
-  // Watch only certificate files, because the node reloads a secret file itself.
-  if (protection.tls !== undefined) {
-    const read = (): Protection => protectionOf(values);
-    renewals.push(reloadOnChange(read, protection => node.renew(protection), logger));
-  }
-  if (values.http !== undefined) {
-    renewals.push(
-      reloadOnChange(
-        () => httpOptionsOf(values)!,
-        http => node.renewHttp(http),
-        logger,
-      ),
-    );
-  }
-  return renewals;
-}
-
-/** Calls `renew` whenever the result of `read` changes. */
-function reloadOnChange<T>(read: () => T, renew: (read: T) => void, logger: Logger): NodeJS.Timeout {
-  let known = JSON.stringify(read());
-  return setInterval(() => {
-    try {
-      const current = read();
-      const text = JSON.stringify(current);
-      if (text === known) return;
-      known = text;
-      renew(current);
-      logger.info({}, 'the certificates or tokens have changed: new connections use them');
-    } catch (error) {
-      logger.error({ error: messageOf(error) }, 'the certificates or tokens have changed, but cannot be used');
-    }
-  }, RELOAD_INTERVAL_MS);
 }
 
 /** Windows never sends SIGTERM. It sends SIGBREAK for Ctrl+Break, and SIGHUP when the console is closed. */

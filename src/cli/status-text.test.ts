@@ -13,6 +13,7 @@ function status(members: readonly Partial<MemberStatus>[], forMs = 0): ClusterSt
     problems: [],
     restartBlockers: [],
     warnings: [],
+    findings: [],
     canWrite: true,
     mayFail: 0,
     writes: '',
@@ -84,22 +85,17 @@ test('status output does not pass on terminal escape sequences from a server', (
   assert.ok(!statusText(status([{ version: '\u001B[2J' }])).includes('\u001B'));
 });
 
-test('status text translates the raw --json values into readable wording', () => {
-  const problems = [
-    'no server leads; writes are stopped: no server leads',
-    'b:1 is not following the leader: it leads in term 2',
-    'c:1: it belongs to cluster without identity',
-  ];
-  assert.deepEqual(restartCheckText({ ...status([{}]), problems, writes: '2 more nodes may fail' }).split('\n'), [
+test('status prints the message of a finding unchanged, whatever words it contains', () => {
+  const message = 'b:1 is gone: no server leads, says the application "x"';
+  const findings = [{ kind: 'task-failing', severity: 'problem', message }] as const;
+  assert.deepEqual(restartCheckText({ ...status([{}]), findings, mayFail: 2 }).split('\n'), [
     'ready for the next restart (can tolerate 2 node failures)',
-    'warning: there is no leader; writes are stopped',
-    'warning: b:1 is not following the leader: it claims to be the leader in term 2',
-    'warning: c:1: it belongs to a cluster that has no ID',
+    `warning: ${message}`,
     '',
   ]);
 });
 
 test('the first line of the restart check warns about an unhealthy application', () => {
-  const problems = ['the application "app" on b:1: these variables point to replicated data on another machine'];
-  assert.match(restartCheckText({ ...status([{}]), problems }), /^ready .*before you restart its active machine\n/);
+  const findings = [{ kind: 'application-concern', severity: 'problem', message: '' }] as const;
+  assert.match(restartCheckText({ ...status([{}]), findings }), /^ready .*before you restart its active machine\n/);
 });

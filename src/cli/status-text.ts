@@ -1,10 +1,11 @@
 /** Formats the text report of `dqlite-node status`. */
 
-import { REPLACE_AFTER_MS } from '../client/cluster/index.ts';
+import { REPLACE_AFTER_MS, writesText } from '../client/cluster/index.ts';
 import type { ArchiveReport, ClusterStatus, MemberStatus, WitnessStatus } from '../client/cluster/index.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { formatBytes } from '../base/lib/bytes-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
+import type { Finding } from '../base/lib/finding.ts';
 import { alignColumns, onOneLine } from './shell/width.ts';
 import { durationText } from './units.ts';
 
@@ -27,29 +28,20 @@ const WITNESS_STATE_LABELS: Readonly<Record<WitnessStatus['state'], string>> = {
 export const witnessText = ({ location, state }: WitnessStatus): string =>
   `${location}, ${WITNESS_STATE_LABELS[state]}`;
 
-/** Rewordings of `writes` and `problems` for the text report. The originals are fixed, as `--json` prints them. */
-const REWORDINGS: readonly (readonly [value: RegExp, text: string])[] = [
-  [/^one more node may fail/, 'can tolerate 1 node failure'],
-  [/^(\d+) more nodes may fail/, 'can tolerate $1 node failures'],
-  [/^no further node may fail/, 'cannot tolerate a node failure'],
-  [/no server leads/, 'there is no leader'],
-  [/: no server leads$/, ''],
-  [/^(\S+) is gone:/, '$1 is down:'],
-  [/(: |: it )leads( in term \d+)?$/, '$1claims to be the leader$2'],
-  [/cluster without identity$/, 'a cluster that has no ID'],
-];
-
-const reword = (value: string): string => REWORDINGS.reduce((text, [from, to]) => text.replace(from, to), value);
+/** Returns a line for each finding that has one of these severities. */
+function findingLines({ findings }: ClusterStatus, prefix: string, ...severities: Finding['severity'][]): string[] {
+  return findings.filter(({ severity }) => severities.includes(severity)).map(({ message }) => `${prefix} ${message}`);
+}
 
 /** Archive lag below this threshold is normal and is not shown. */
 const ARCHIVE_LAG_THRESHOLD_MS = 5000;
 
 export function statusText(status: ClusterStatus): string {
-  const { isHealthy, problems, warnings, writes, leader, term, cluster, members } = status;
+  const { isHealthy, leader, term, cluster, members } = status;
   const lines = [
     isHealthy ? 'healthy' : 'not healthy:',
-    ...problems.map(problem => `- ${reword(problem)}`),
-    ...warnings.map(warning => `warning: ${warning}`),
+    ...findingLines(status, '-', 'unsafe-restart', 'problem'),
+    ...findingLines(status, 'warning:', 'warning'),
     '',
   ];
   if (members.length === 0) return joinLines(lines.slice(0, -1));
@@ -62,7 +54,7 @@ export function statusText(status: ClusterStatus): string {
       ? 'none'
       : `${leader.address}${forMs === undefined ? '' : `, for ${isLowerBound ? 'at least ' : ''}${durationText(forMs)}`}`;
   const overview = [
-    ['writes', reword(writes)],
+    ['writes', writesText(status)],
     ['leader', `${leaderText}${term === undefined ? '' : `, term ${term}`}`],
     ['cluster', cluster ?? 'no ID'],
     ['encryption', encryptionText(members)],
@@ -106,18 +98,19 @@ function storageRows({ address, storage }: MemberStatus): string[][] {
   return [[address, ...[pageFileBytes, diskBytes, diskFreeBytes].map(bytes => formatBytes(bytes)), rate]];
 }
 
-export function restartCheckText({ problems, restartBlockers, warnings, writes }: ClusterStatus): string {
+export function restartCheckText(status: ClusterStatus): string {
+  const { findings, restartBlockers } = status;
   // Application problems do not block a restart, because restarting the supervisor fixes most of them.
-  const caveat = problems.some(problem => problem.includes('the application "'))
+  const caveat = findings.some(({ kind, severity }) => kind.startsWith('application-') && severity !== 'warning')
     ? ', but the application is not healthy: fix the problems below before you restart its active machine'
     : '';
   return joinLines([
     restartBlockers.length === 0
-      ? `ready for the next restart (${reword(writes)})${caveat}`
+      ? `ready for the next restart (${writesText(status)})${caveat}`
       : 'not ready for the next restart:',
-    ...restartBlockers.map(problem => `- ${reword(problem)}`),
-    ...problems.filter(problem => !restartBlockers.includes(problem)).map(problem => `warning: ${reword(problem)}`),
-    ...warnings.map(warning => `warning: ${warning}`),
+    ...findingLines(status, '-', 'unsafe-restart'),
+    ...findingLines(status, 'warning:', 'problem'),
+    ...findingLines(status, 'warning:', 'warning'),
   ]);
 }
 

@@ -22,7 +22,7 @@ import {
 } from '../base/host/index.ts';
 import type { EncryptionReport } from '../client/cluster/index.ts';
 import { EVERYBODY, MEMBER_IDENTITY } from '../core/engine/index.ts';
-import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
 import type { IdFile, Identity } from '../core/replica/id-file.ts';
 import type { NodeOptions } from './options.ts';
@@ -31,8 +31,6 @@ import { PlaintextDeadlineNet } from './plain-text.ts';
 const DAY_MS = 86_400_000;
 /** How long before its certificate expires a node begins to warn. It warns once a day. */
 const EXPIRY_WARNING_MS = 14 * DAY_MS;
-/** How often the secret file is reloaded. */
-const RELOAD_INTERVAL_MS = 10_000;
 /** The key in `dqlite-node-id` that records that the node uses encryption. */
 const ENCRYPTION_KEY = 'encryption';
 
@@ -56,7 +54,7 @@ export class ConnectionSecurity {
   #protection: Protection;
   readonly #address: string;
   #expiryTimer: Timer | undefined = undefined;
-  #reloadTimer: Timer | undefined = undefined;
+  #secretFile: SecretFile | undefined;
 
   /** Loads the credentials. Throws DqliteError CONFIGURATION for an invalid secret or certificate. */
   constructor(options: NodeOptions, host: Host, logger: Logger) {
@@ -90,7 +88,7 @@ export class ConnectionSecurity {
     this.host = net === undefined ? host : withNet(host, net);
     this.#checkCertificateName();
     this.#watchExpiry();
-    this.#watchSecret(file);
+    this.#secretFile = file;
   }
 
   get isOn(): boolean {
@@ -147,7 +145,7 @@ export class ConnectionSecurity {
   close(): void {
     this.#plaintextNet?.close();
     this.#expiryTimer?.cancel();
-    this.#reloadTimer?.cancel();
+    this.#secretFile = undefined;
   }
 
   /** Replaces the secret or the certificates for new connections. Throws DqliteError USAGE or CONFIGURATION. */
@@ -164,32 +162,21 @@ export class ConnectionSecurity {
     this.#protection = protection;
     this.#checkCertificateName();
     this.#watchExpiry();
-    this.#watchSecret(file);
+    this.#secretFile = file;
     this.onRenewed();
   }
 
-  /** Polls `file` for changes, and stops polling the previous file. */
-  #watchSecret(file: SecretFile | undefined): void {
-    this.#reloadTimer?.cancel();
-    if (file === undefined) return;
-    this.#reloadTimer = this.host.clock.setTimer(RELOAD_INTERVAL_MS, () => {
-      this.#reloadSecret(file);
-      this.#watchSecret(file);
-    });
-  }
-
-  /** Reloads the secret file. If the secret has changed, new connections use it. */
-  #reloadSecret(file: SecretFile): void {
-    try {
-      const credentials = file.readIfChanged();
-      if (credentials === undefined) return;
+  /** Rereads the secret file, if any. New connections use a changed secret. Rejects with DqliteError CONFIGURATION. */
+  async reloadSecret(): Promise<void> {
+    const file = this.#secretFile;
+    await file?.reload(credentials => {
+      // `renew` or `close` may have been called during the read.
+      if (file !== this.#secretFile) return;
       this.#net!.renew(credentials);
       this.#credentials = credentials;
       this.#logger.info({}, 'the secret has changed: new connections use it');
       this.onRenewed();
-    } catch (error) {
-      this.#logger.error({ error: messageOf(error) }, 'the secret file has changed, but cannot be used');
-    }
+    });
   }
 
   /** Rejects with DqliteError CONFIGURATION if a new node would be reachable unencrypted, unless its cluster is unencrypted too. */

@@ -15,6 +15,7 @@ export type {
 } from '../base/host/index.ts';
 export type { HttpOptions } from './http/options.ts';
 export type {
+  ClusterFinding,
   ClusterStatus,
   EncryptionReport,
   Following,

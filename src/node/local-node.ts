@@ -1,7 +1,7 @@
 /** A dqlite node that runs in the current thread. It wires together storage, replication and the client services. */
 
 import { nodejsHost, silentLogger, waitAtMost } from '../base/host/index.ts';
-import type { ByteStream, Logger, PeerKind, Protection, Timer } from '../base/host/index.ts';
+import type { MonitoredTask, ByteStream, Logger, PeerKind, Protection, Timer } from '../base/host/index.ts';
 import { bytesToKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
 import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
 import type { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
@@ -18,6 +18,7 @@ import type { HttpOptions } from './http/options.ts';
 import { finishDiscarding, discardData } from './directory/damaged-directory.ts';
 import { closeLogOnError, LEASES_KEY, NO_LEASES, openDirectory, type NodeParts } from './directory/open-directory.ts';
 import { EventJournal } from './report/journal.ts';
+import { LoggedFailures } from './report/logged-failures.ts';
 import type { NodeIdAndAddresses, NodeState, RunningNode } from './running-node.ts';
 import { createAppliedWaiters, closeAfterFailedStart, createServices, type Services } from './services.ts';
 
@@ -42,31 +43,32 @@ export class LocalNode implements RunningNode {
   /** Starts a node with already validated options. Rejects like `Node.start`. */
   static async start(options: NodeOptions): Promise<LocalNode> {
     const system = options.host ?? nodejsHost();
-    const given = options.logger ?? silentLogger;
-    const logger = options.http === undefined ? given : new EventJournal(given, system.clock);
+    const failures = new LoggedFailures(options.logger ?? silentLogger, system.clock);
+    const logger = options.http === undefined ? failures : new EventJournal(failures, system.clock);
     const encryption = new ConnectionSecurity(options, system, logger);
     const { host } = encryption;
     const { join, directory } = options;
     await finishDiscarding(host.files, directory);
     try {
-      return await LocalNode.#openAndAssemble(options, encryption, logger);
+      return await LocalNode.#openAndAssemble(options, encryption, logger, failures);
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'DAMAGED' || join === undefined) throw error;
       await discardData(host, options, join, error, logger);
     }
-    return LocalNode.#openAndAssemble(options, encryption, logger);
+    return LocalNode.#openAndAssemble(options, encryption, logger, failures);
   }
 
   static async #openAndAssemble(
     options: NodeOptions,
     encryption: ConnectionSecurity,
     logger: Logger,
+    failures: LoggedFailures,
   ): Promise<LocalNode> {
     const parts = await openDirectory(options, encryption, logger);
-    return closeLogOnError(parts.log, options.directory, () => LocalNode.#assemble(parts));
+    return closeLogOnError(parts.log, options.directory, () => LocalNode.#assemble(parts, failures));
   }
 
-  static async #assemble(parts: NodeParts): Promise<LocalNode> {
+  static async #assemble(parts: NodeParts, failures: LoggedFailures): Promise<LocalNode> {
     const { options, logger, raft, engine } = parts;
     let node: LocalNode | undefined;
     let refuseStart: (error: unknown) => void = () => {};
@@ -83,7 +85,7 @@ export class LocalNode implements RunningNode {
         .close()
         .catch((reason: unknown) => logger.error({ error: messageOf(reason) }, 'the node did not shut down cleanly'));
     };
-    const services = await createServices(parts, failed);
+    const services = await createServices(parts, failures, failed);
     const { replica, acceptor, http, joiner, followers } = services;
     replica.start();
     try {
@@ -148,6 +150,10 @@ export class LocalNode implements RunningNode {
 
   renewHttp(http: HttpOptions): void {
     this.#services.http.renew(http);
+  }
+
+  repeat(task: MonitoredTask, work: () => Promise<void>): void {
+    this.#services.tasks.repeat(task, work);
   }
 
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void {
@@ -245,6 +251,7 @@ export class LocalNode implements RunningNode {
 
   async #close(): Promise<void> {
     this.#joinController.abort();
+    this.#services.tasks.close();
     this.#roleManager?.close();
     await this.#joined;
     this.#services.httpReadWaiters.close();

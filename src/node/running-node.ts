@@ -2,7 +2,7 @@
 
 import type { ReplicaPosition } from '../protocol/read-token.ts';
 import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
-import type { ByteStream, Net, PeerKind, Protection } from '../base/host/index.ts';
+import type { MonitoredTask, ByteStream, Net, PeerKind, Protection } from '../base/host/index.ts';
 import type { MessagePort } from '../base/host/mailbox.ts';
 import type { HttpOptions } from './http/options.ts';
 import type { HeldVersion } from '../core/in-process/index.ts';
@@ -35,6 +35,8 @@ export interface RunningNode {
   status(): Promise<ClusterStatus>;
   renew(protection: Protection): void;
   renewHttp(http: HttpOptions): void;
+  /** Runs `work` in this thread every 10 s. The node reports a finding while it keeps failing. */
+  repeat(task: MonitoredTask, work: () => Promise<void>): void;
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void;
   /** Opens a connection from this thread to the node, without a socket. It has all permissions. */
   connect(timeoutMs: number): ReturnType<Net['connect']>;

@@ -1,5 +1,6 @@
 /** Creates and connects the services that handle clients and other members. */
 
+import { BackgroundTasks } from '../base/host/index.ts';
 import { MIB } from '../base/lib/bytes.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
@@ -21,6 +22,9 @@ import { asGatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpEndpoint } from './http-endpoint.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
+import { LeadershipRehearsal } from './rehearsal/leadership.ts';
+import { rehearseStart } from './rehearsal/start.ts';
+import type { LoggedFailures } from './report/logged-failures.ts';
 import { EventStream } from './report/event-stream.ts';
 import { formatMetrics } from './report/prometheus.ts';
 import { MetricHistory } from './report/history.ts';
@@ -57,6 +61,7 @@ export interface Services {
   /** Undefined if the node has no cluster to join. */
   readonly joiner: Joiner | undefined;
   readonly reporter: Reporter;
+  readonly tasks: BackgroundTasks;
   readonly storage: StorageMonitor;
   readonly http: HttpEndpoint;
   readonly archiver: Archiver | undefined;
@@ -66,27 +71,33 @@ export interface Services {
   readonly historyThread: HistoryThread | undefined;
 }
 
-type ReplicaDeps = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
+type ReplicaDeps = Pick<ReplicaOptions, 'identity' | 'followers' | 'tasks' | 'onEvent' | 'failed'> & {
   readonly silenceMs: number;
 };
 
 /** Creates all services of a node. `failed` is called if the node cannot continue. */
-export async function createServices(parts: NodeParts, failed: (error: unknown) => void): Promise<Services> {
+export async function createServices(
+  parts: NodeParts,
+  loggedFailures: LoggedFailures,
+  failed: (error: unknown) => void,
+): Promise<Services> {
   const { options, host, logger, raft, engine, idFile } = parts;
   const storage = new StorageMonitor(parts);
   await storage.start();
+  const tasks = new BackgroundTasks(host.clock, logger);
+  const leadership = new LeadershipRehearsal(tasks, parts);
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
-  const durations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity);
-  if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = durations;
+  const durations = recordDurations(parts);
   const silenceMs = Math.max(PEER_SILENCE_MS, timingOf(options).electionTimeoutMs);
   const followers = new FollowerMonitor(logger, silenceMs);
   const onEvent = (event: ReplicaEvent): void => {
     reporter.onEvent(event);
+    if (event.kind === 'configuration') leadership.updateVoters();
     events.emit(event);
     if (!isFollowing(raft)) httpReadWaiters.close();
   };
-  const replica = createReplica(parts, { identity, followers, silenceMs, onEvent, failed });
+  const replica = createReplica(parts, { identity, followers, silenceMs, tasks, onEvent, failed });
   const httpReadWaiters = createAppliedWaiters(replica);
   engine.start(replica);
   const joiner = await makeJoiner(parts, replica);
@@ -100,11 +111,7 @@ export async function createServices(parts: NodeParts, failed: (error: unknown) 
       ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica },
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
-      metrics: async process => {
-        const report = reporter.report();
-        const isHealthy = report.state === 'leader' ? (await reporter.status()).isHealthy : undefined;
-        return formatMetrics(report, isHealthy, durations, process);
-      },
+      metrics: process => metricsText(reporter, durations, process),
       status: async () => toJson(await reporter.status()),
       metricHistory: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
       events: after => (logger instanceof EventJournal ? logger.eventsAfter(after) : '[]'),
@@ -116,20 +123,31 @@ export async function createServices(parts: NodeParts, failed: (error: unknown) 
     options.http,
   );
   const leases = createLeases(parts, replica, followers);
-  const reporter: Reporter = new Reporter({
-    ...parts,
-    leases,
-    followers,
-    replica,
-    joiner,
-    archiver,
-    storage,
-    connectionCount: () => acceptor.connectionCount,
-  });
+  const checks = [tasks, leadership, loggedFailures];
+  const reported = { leases, followers, replica, joiner, archiver, storage, checks };
+  const reporter: Reporter = new Reporter({ ...parts, ...reported, connectionCount: () => acceptor.connectionCount });
   const gateway = Object.assign(asGatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = createAcceptor(parts, gateway);
+  rehearseStart(tasks, parts);
+  leadership.start(archiver);
   const services = { replica, httpReadWaiters, feeds, acceptor, events, followers, joiner, reporter, storage, http };
-  return { ...services, archiver, history, historyThread };
+  return { ...services, tasks, archiver, history, historyThread };
+}
+
+function recordDurations({ options, logger, engine }: NodeParts): DurationRecorder {
+  const durations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity);
+  if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = durations;
+  return durations;
+}
+
+async function metricsText(
+  reporter: Reporter,
+  durations: DurationRecorder,
+  process: Parameters<typeof formatMetrics>[3],
+): Promise<string> {
+  const report = reporter.report();
+  const isHealthy = report.state === 'leader' ? (await reporter.status()).isHealthy : undefined;
+  return formatMetrics(report, isHealthy, durations, process);
 }
 
 export function createAppliedWaiters(replica: Replica): AppliedIndexWaiters {
@@ -146,8 +164,9 @@ function isFollowing(raft: Raft): boolean {
 /** Closes the services of a node that failed to start. */
 export async function closeAfterFailedStart(
   { engine }: NodeParts,
-  { http, acceptor, archiver, replica, storage, history, historyThread, feeds }: Services,
+  { http, acceptor, archiver, replica, storage, history, historyThread, feeds, tasks }: Services,
 ): Promise<void> {
+  tasks.close();
   feeds.close();
   storage.close();
   history?.close();
@@ -159,7 +178,10 @@ export async function closeAfterFailedStart(
   await replica.stop();
 }
 
-function createReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent, failed }: ReplicaDeps): Replica {
+function createReplica(
+  parts: NodeParts,
+  { identity, followers, silenceMs, tasks, onEvent, failed }: ReplicaDeps,
+): Replica {
   const { options, host, logger, log, raft, engine } = parts;
   return new Replica(raft, log, engine, {
     clock: host.clock,
@@ -183,6 +205,7 @@ function createReplica(parts: NodeParts, { identity, followers, silenceMs, onEve
     dedicatedThread: options.dedicatedThread ?? false,
     isNew: parts.isNew,
     flush: () => host.net.flush(),
+    tasks,
     onEvent,
     snapshotThreshold: options.snapshotThreshold ?? 0,
     snapshotTrailing: options.snapshotTrailing ?? DEFAULT_TRAILING_ENTRIES,

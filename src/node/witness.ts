@@ -8,7 +8,7 @@ import { archiveOf, witnessOf, type NodeOptions } from './options.ts';
 
 type StoreOptions = Pick<NodeOptions, 'archive' | 'witness'>;
 
-const isBucket = (location: string): boolean => location.startsWith('s3://');
+export const isBucket = (location: string): boolean => location.startsWith('s3://');
 
 /** Returns the location in the `witness` option, with a directory path made absolute. */
 export function configuredWitness(options: StoreOptions): string | undefined {
@@ -21,7 +21,12 @@ export async function openWitness(
   { host, options }: { readonly host: Host; readonly options: StoreOptions },
   location: string,
 ): Promise<ObjectStore> {
-  if (!isBucket(location)) return openArchiveLocation(host, { to: location });
+  return openArchiveLocation(host, witnessStoreOptions(options, location));
+}
+
+/** Returns the options with which this node opens the witness at `location`. */
+export function witnessStoreOptions(options: StoreOptions, location: string): S3Options & { readonly to: string } {
+  if (!isBucket(location)) return { to: location };
   const settings = s3SettingsOf(options);
   // Parameters in the location override the node's S3 settings, which may describe a different server.
   const {
@@ -29,7 +34,7 @@ export async function openWitness(
     region = settings.region,
     addressing = settings.addressing,
   } = parseS3Url(location);
-  return openArchiveLocation(host, { ...settings, endpoint, region, addressing, to: location });
+  return { ...settings, endpoint, region, addressing, to: location };
 }
 
 /** The witness step of `dqlite-node recover`. */

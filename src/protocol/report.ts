@@ -81,6 +81,10 @@ export interface NodeReport {
   readonly supervises?: string | undefined;
   /** True if `dqlite-node serve` runs this node. Undefined for versions before 0.8.0. */
   readonly isStandalone?: boolean | undefined;
+  /** The time since the node started. Undefined for versions before 0.10.0, like `limits`. */
+  readonly uptimeMs?: number | undefined;
+  /** The limits on stored data that the node enforces while it leads, by option name. Unlimited ones are omitted. */
+  readonly limits?: Readonly<Record<string, number>> | undefined;
   /** The warnings and problems that the node has detected. Undefined for versions before 0.7.0, which do not check. */
   readonly findings?: readonly Finding[] | undefined;
   readonly metrics: NodeMetrics;

@@ -13,6 +13,8 @@ export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
 export { systemErrorText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
 export { repeatEvery, sleep, waitAtMost } from './timers.ts';
+export { BackgroundTasks, type MonitoredTask } from './background-tasks.ts';
+export { checkReadable, queueFileCheck, watchReadable } from './file-checks.ts';
 export { retryWhileBusySync } from './busy-files.ts';
 export { absolutePath } from './nodejs-files.ts';
 export { readExactly, readSmallFile, removeIfExists, writeAndClose, type ReadableFile } from './file-operations.ts';
@@ -20,7 +22,7 @@ export { KEEP_ALIVE_MS } from './nodejs-net.ts';
 export { nodejsHost, sameBytes } from './node.ts';
 export { loadCredentials, splitKeySource } from './s3/credentials.ts';
 export { parseS3Url } from './s3/address.ts';
-export { s3LocationOf, type S3Options } from './s3/keys.ts';
+export { s3LocationOf, watchS3Credentials, type S3Options } from './s3/keys.ts';
 export { decrypt, encrypt, freeBuffers, findLargeBuffers, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { StreamProxy, StreamForwarder, type StreamMessage } from './shared-stream.ts';
@@ -28,12 +30,12 @@ export { temporaryDirectory } from './temporary-file.ts';
 export { Rpc, type RpcMessage } from './rpc.ts';
 export { runThread } from './run-thread.ts';
 export { NodejsThreads } from './threads.ts';
-export { removeExitedThreadLock } from './nodejs-lock.ts';
+export { C_LOCK_NAME, LOCK_NAME, removeExitedThreadLock } from './nodejs-lock.ts';
 export { flushCompileCache } from './compile-cache.ts';
 export { checkRuntime } from './runtime.ts';
 export { CLIENT_CERTIFICATE_OPTIONS } from './tls/client-certificates.ts';
 export { credentialsOf, createClientHost, secretFileOf, withNet } from './tls/protection.ts';
-export { readCredentialFile, type SecretFile } from './tls/secret-file.ts';
+export { readCredentialFile, reloadCredentials, type CredentialReader, type SecretFile } from './tls/secret-file.ts';
 export {
   formatClientFile,
   clientIdOfCertificate,

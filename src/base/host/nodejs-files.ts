@@ -240,6 +240,14 @@ export class NodejsFiles implements Files {
     return stamps;
   }
 
+  async checkAccess(target: string, mode: OpenOptions['mode']): Promise<void> {
+    const { R_OK, W_OK, X_OK } = fs.constants;
+    // On Windows, the lock file cannot be opened twice.
+    if (mode !== 'create' && !isWindows) return (await this.open(target, { mode })).close();
+    const permissions = { read: R_OK, write: R_OK | W_OK, create: R_OK | W_OK | X_OK }[mode];
+    await callFs(target, done => fs.access(target, permissions, done));
+  }
+
   remove(target: string): Promise<void> {
     return callFsWithBusyRetry(target, done => fs.unlink(target, done));
   }

@@ -25,8 +25,8 @@ import { errorCodeOf } from './system-text.ts';
 import { sleep } from './timers.ts';
 import type { DirectoryLock } from './types.ts';
 
-const LOCK_NAME = 'dqlite-node-lock';
-const C_LOCK_NAME = 'dqlite-lock';
+export const LOCK_NAME = 'dqlite-node-lock';
+export const C_LOCK_NAME = 'dqlite-lock';
 /** Error codes of file systems without hard links. */
 const NO_HARD_LINK_CODES: ReadonlySet<string> = new Set(['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EINVAL']);
 /** The delay before rechecking a missing lock file. A starting process may rename it briefly while replacing a stale file. */

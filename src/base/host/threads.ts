@@ -7,6 +7,7 @@ import type { MessagePort, TransferListItem, WorkerOptions } from 'node:worker_t
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { shareDirectories } from './shared-directories.ts';
 import { cpuTimeMs } from './cpu-time.ts';
+import { checkWorkingDirectory, watchReadable } from './file-checks.ts';
 import { errorCodeOf } from './system-text.ts';
 import { threadOptions, withoutRejectedOption } from './thread-options.ts';
 import type { ObjectStore, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
@@ -36,6 +37,13 @@ export class NodejsThreads implements Threads {
 
   constructor(openDirectory?: (directory: string) => Promise<ObjectStore>) {
     this.#openDirectory = openDirectory;
+  }
+
+  watchPrerequisites(): () => Promise<void> {
+    // A CommonJS bundle has no `import.meta.url`.
+    const isFile = (import.meta.url as string | undefined)?.startsWith('file:');
+    const checkEntry = watchReadable(isFile ? [fileURLToPath(new URL(ENTRY_MODULE, import.meta.url))] : []);
+    return () => checkEntry().then(checkWorkingDirectory);
   }
 
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread {

@@ -115,6 +115,8 @@ export interface Files {
   kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
   /** Returns the stamps of a directory's files, by name. `wanted` is a list of names or a predicate that selects them. */
   stamps?(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>>;
+  /** Rejects with `FileError` unless a file could be opened in this mode, or files could be created in a directory. Changes nothing. */
+  checkAccess?(path: string, mode: OpenOptions['mode']): Promise<void>;
   /** Removes a file. Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
   /** Makes earlier file creations, renames and removals in a directory durable. */
@@ -432,6 +434,8 @@ export interface Thread extends ThreadPort {
 
 export interface Threads {
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread;
+  /** Returns a check that rejects once this process has lost a file or directory that it needs to start a thread. */
+  watchPrerequisites?(): () => Promise<void>;
 }
 
 export interface Memory {

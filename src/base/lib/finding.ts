@@ -10,4 +10,6 @@ export interface Finding {
   readonly severity: 'warning' | 'problem' | 'unsafe-restart';
   /** What is wrong and what to do, starting in lower case. `status` puts the node's address in front of it. */
   readonly message: string;
+  /** The address of the member that this node cannot reach. `status` omits the finding while that member is down. */
+  readonly peer?: string | undefined;
 }

@@ -13,6 +13,8 @@ export class Disk {
   readonly locks: Map<string, object> = new Map();
   /** The maximum total size of all linked files. */
   capacity: number = Infinity;
+  /** The files that cannot be opened, as after `chmod 0`. The paths must come from `resolvePath`. */
+  deniedPaths: readonly string[] = [];
 
   /** Returns a directory. `path` must come from `resolvePath`. */
   directory(path: string): Directory | undefined {
@@ -56,6 +58,7 @@ export class Disk {
   #transform(change: (directory: Directory) => Directory): Disk {
     const disk = new Disk();
     disk.capacity = this.capacity;
+    disk.deniedPaths = this.deniedPaths;
     for (const [path, directory] of this.#directories) disk.#directories.set(path, change(directory));
     return disk;
   }

@@ -156,6 +156,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
         if (place.disk.directory(resolvePath(path)) !== undefined)
           throw simulatedError('OTHER', path, 'is a directory');
         if (present === undefined) throw simulatedError('ENOENT', path);
+        if (place.disk.deniedPaths.includes(resolvePath(path))) throw simulatedError('EACCES', path);
         return present;
       },
     });
@@ -195,6 +196,10 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
       if (content !== undefined) stamps.set(name, { identity: content.identity, version: String(content.lastChange) });
     }
     return Promise.resolve(stamps);
+  }
+
+  async checkAccess(path: string): Promise<void> {
+    if (this.disk.deniedPaths.includes(resolvePath(path))) throw simulatedError('EACCES', path);
   }
 
   makeDirectory(path: string): Promise<void> {

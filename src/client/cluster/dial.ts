@@ -88,6 +88,11 @@ export async function describeMember(host: ClientHost, member: Server): Promise<
   return { ...unresponsiveMember(member), isUp: true, failureDomain: reply.failureDomain, weight: reply.weight };
 }
 
+/** Sends a request that every version of dqlite answers, on a new connection. Rejects with DqliteError. */
+export async function pingMember(host: ClientHost, address: string, timeoutMs: number): Promise<void> {
+  await withConnection(host, address, connection => connection.call({ kind: 'describe', format: 0 }), timeoutMs);
+}
+
 /** Like `withConnection`, but resolves with undefined if the server is unreachable, rejects the request, or times out. */
 export async function tryWithConnection<Result>(
   host: ClientHost,

@@ -4,13 +4,23 @@ import type { Finding } from '../../base/lib/finding.ts';
 import type { ApplicationStatus } from '../../protocol/lease/index.ts';
 import type { ArchiveReport } from '../../protocol/report.ts';
 import { nextRoleChange } from './roles.ts';
-import type { ClusterStatus, MemberStatus } from './status-report.ts';
+import type { ClusterFinding, ClusterStatus, MemberStatus, ServerStatus } from './status-report.ts';
 import { reportOf, type SurveyReply } from './survey.ts';
+import { countVoters } from './write-availability.ts';
+
+/** The other voters may need this long to notice that a member has started. */
+const REDIAL_MS = 5000;
+
+export interface NonMember extends ServerStatus {
+  /** `reason` in the words of the text report, if they differ. */
+  readonly text?: string;
+}
 
 interface HealthInputs extends Pick<
   ClusterStatus,
-  'members' | 'others' | 'writes' | 'rights' | 'archive' | 'witness' | 'applications'
+  'members' | 'writes' | 'rights' | 'archive' | 'witness' | 'applications'
 > {
+  readonly others: readonly NonMember[];
   readonly replies: readonly SurveyReply[];
   /** The leader's reply, if there is a leader. */
   readonly leaderReply: SurveyReply | undefined;
@@ -18,103 +28,157 @@ interface HealthInputs extends Pick<
   readonly hasAnyMember: boolean;
 }
 
-type Health = Pick<ClusterStatus, 'isHealthy' | 'problems' | 'restartBlockers' | 'warnings'>;
-type HealthIssue = Omit<Finding, 'kind'>;
+type Health = Pick<ClusterStatus, 'isHealthy' | 'problems' | 'restartBlockers' | 'warnings' | 'findings'>;
 
-const withSeverity = (severity: Finding['severity'], messages: readonly string[]): HealthIssue[] =>
-  messages.map(message => ({ severity, message }));
+interface HealthIssue extends ClusterFinding {
+  /** The sentence in `problems`, if it differs from `message`. It is fixed, because scripts match it in the JSON. */
+  readonly problem?: string | undefined;
+}
+
+const issuesOf = (kind: string, severity: Finding['severity'], messages: readonly string[]): HealthIssue[] =>
+  messages.map(message => ({ kind, severity, message }));
+
+function restartBlocker(kind: string, address: string, message: string, problem?: string): HealthIssue {
+  return { kind, severity: 'unsafe-restart', message, address, problem };
+}
 
 export function assessHealth(inputs: HealthInputs): Health {
-  const { replies, leaderReply, members, others, hasAnyMember, writes, rights, archive, applications = [] } = inputs;
+  const { replies, leaderReply, members, others, hasAnyMember, rights, archive, applications = [] } = inputs;
   const issues = [
-    ...withSeverity(
-      'unsafe-restart',
-      leaderReply === undefined
-        ? noLeaderProblems(replies, members, writes)
-        : [...members.flatMap(memberProblems), ...pendingRoleChange(members, leaderReply)],
-    ),
-    ...withSeverity('unsafe-restart', witnessProblems(inputs)),
-    ...members.flatMap(member => memberIssues(member, replies)),
-    ...withSeverity(
+    ...(leaderReply === undefined
+      ? noLeaderIssues(inputs)
+      : [
+          ...members.flatMap(member => replicationIssues(member, replies)),
+          ...issuesOf('role-change-pending', 'unsafe-restart', pendingRoleChange(members, leaderReply)),
+        ]),
+    ...witnessIssues(inputs),
+    ...members.flatMap(member => memberIssues(member, inputs)),
+    ...issuesOf(
+      'permissions-ineffective',
       'problem',
       rights.isOn
         ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
         : [],
     ),
-    ...withSeverity('problem', [...archiveProblems(archive), ...missingArchiverProblems(inputs)]),
-    ...withSeverity('warning', archiveMismatchWarnings(replies)),
-    ...withSeverity('problem', unreportedApplicationProblems(inputs)),
+    ...archiveIssues(archive),
+    ...members.flatMap(member => successorIssues(member, inputs)),
+    ...issuesOf('archive-no-writer', 'problem', missingArchiverProblems(inputs)),
+    ...issuesOf('archive-not-shared', 'warning', archiveMismatchWarnings(replies)),
+    ...issuesOf('application-not-running', 'problem', unreportedApplicationProblems(inputs)),
     ...applications.flatMap(applicationIssues),
-    ...withSeverity('problem', applications.flatMap(fileMismatchProblems)),
-    ...withSeverity('problem', applications.flatMap(databaseMismatchProblems)),
-    ...withSeverity('problem', applications.flatMap(unverifiedStandbyProblems)),
-    ...withSeverity('warning', applications.flatMap(versionMismatchWarnings)),
-    ...withSeverity(
-      'unsafe-restart',
-      others.map(({ address, reason }) => `${address}${hasAnyMember ? ' is not a member' : ''}: ${reason}`),
-    ),
+    ...issuesOf('application-mismatch', 'problem', applications.flatMap(fileMismatchProblems)),
+    ...issuesOf('application-mismatch', 'problem', applications.flatMap(databaseMismatchProblems)),
+    ...issuesOf('application-mismatch', 'problem', applications.flatMap(unverifiedStandbyProblems)),
+    ...issuesOf('application-mismatch', 'warning', applications.flatMap(versionMismatchWarnings)),
+    ...others.map(({ address, reason, text = reason }) => {
+      const subject = hasAnyMember ? `${address} is not a member` : address;
+      return restartBlocker('not-a-member', address, `${subject}: ${text}`, `${subject}: ${reason}`);
+    }),
   ];
-  const messages = (...severities: Finding['severity'][]): string[] =>
-    issues.filter(({ severity }) => severities.includes(severity)).map(({ message }) => message);
-  const problems = messages('unsafe-restart', 'problem');
+  const sentences = (...severities: Finding['severity'][]): string[] =>
+    issues.filter(({ severity }) => severities.includes(severity)).map(({ message, problem }) => problem ?? message);
+  const problems = sentences('unsafe-restart', 'problem');
   return {
     isHealthy: problems.length === 0,
     problems,
-    restartBlockers: messages('unsafe-restart'),
-    warnings: messages('warning'),
+    restartBlockers: sentences('unsafe-restart'),
+    warnings: sentences('warning'),
+    findings: issues.map(({ problem: _problem, ...finding }) => finding),
   };
 }
 
 /** Returns the problems that a member reports about itself, or a warning if its version runs no self-checks. */
-function memberIssues(
-  { id, address, state, hasAnswered }: MemberStatus,
-  replies: readonly SurveyReply[],
-): HealthIssue[] {
-  const report = reportOf(replies, { id });
+function memberIssues({ id, address, state, hasAnswered }: MemberStatus, inputs: HealthInputs): HealthIssue[] {
+  const report = reportOf(inputs.replies, { id });
   const { pageDamage, findings } = report ?? {};
-  const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
+  const issues: HealthIssue[] = [];
   // Check the member's own report, because the leader's report may predate a restart in which the member lost its log.
-  const isEmpty = state === 'upToDate' && report?.metrics.lastIndex === 0;
-  return [
-    ...withSeverity('unsafe-restart', isEmpty ? [`${address} is behind: its log is empty`] : []),
-    ...withSeverity(
-      'unsafe-restart',
-      pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`],
-    ),
-    ...(findings ?? []).map(({ severity, message }) => ({ severity, message: `${address}: ${message}` })),
-    ...withSeverity(
-      'warning',
-      hasAnswered && findings === undefined
-        ? [`${address} runs ${software}, which does not check that it could restart`]
-        : [],
-    ),
-  ];
+  if (state === 'upToDate' && report?.metrics.lastIndex === 0)
+    issues.push(restartBlocker('member-behind', address, `${address} is behind: its log is empty`));
+  if (pageDamage !== undefined)
+    issues.push(restartBlocker('page-file-damaged', address, `${address} has a damaged page file: ${pageDamage}`));
+  for (const { kind, severity, message, peer } of findings ?? []) {
+    if (peer === undefined || shouldBeReachable(peer, inputs))
+      issues.push({ kind, severity, message: `${address}: ${message}`, address });
+  }
+  if (hasAnswered && findings === undefined) {
+    const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
+    const message = `${address} runs ${software}, which does not check that it could restart`;
+    issues.push({ kind: 'member-unchecked', severity: 'warning', message, address });
+  }
+  return issues;
+}
+
+/** Whether a failure to reach this member points to the network, and not to the member's own downtime. */
+function shouldBeReachable(address: string, { members, replies }: HealthInputs): boolean {
+  const member = members.find(candidate => candidate.address === address);
+  if (member?.role !== 'voter' || !member.hasAnswered || member.state === 'gone') return false;
+  return (reportOf(replies, member)?.uptimeMs ?? Infinity) > REDIAL_MS;
+}
+
+/** Reports what works on the leader, but would not work if this member took over. */
+function successorIssues(member: MemberStatus, { replies, leaderReply, archive }: HealthInputs): HealthIssue[] {
+  const { address, role } = member;
+  const report = reportOf(replies, member);
+  if (report === undefined || role === 'spare') return [];
+  const issues: HealthIssue[] = [];
+  if (report.archive?.problem !== undefined && archive?.problem === undefined) {
+    const message = `${address}: this node could not use the archive as leader: ${report.archive.problem}`;
+    issues.push({ kind: 'archive-unusable', severity: 'problem', message, address });
+  }
+  const leaderLimits = leaderReply?.report?.limits;
+  for (const [name, limit] of Object.entries(report.limits ?? {})) {
+    if (leaderLimits === undefined || limit >= (leaderLimits[name] ?? Infinity)) continue;
+    const message = `${address}: its ${name} of ${limit} is lower than the leader's, so statements may fail after a failover: use the same limits on all nodes`;
+    issues.push({ kind: 'limit-lower', severity: 'warning', message, address });
+  }
+  return issues;
 }
 
 /** Returns the problems of a cluster without a leader, including each member's response. */
-function noLeaderProblems(replies: readonly SurveyReply[], members: readonly MemberStatus[], writes: string): string[] {
-  if (members.length === 0) {
-    const isWaiting = replies.some(({ report }) => report?.waits !== undefined);
-    if (replies.some(({ report }) => report?.supervises !== undefined))
-      return ['no responding server belongs to a cluster: start "dqlite-node run" on all machines in --join'];
-    const next = isWaiting
-      ? ': run "dqlite-node bootstrap" to create one, or "dqlite-node restore" if its disks were lost'
-      : '';
-    return [`no responding server belongs to a cluster${next}`];
-  }
-  return [`no server leads; writes are ${writes}`, ...members.map(({ address, answer }) => `${address}: ${answer}`)];
+function noLeaderIssues({ replies, members, writes }: HealthInputs): HealthIssue[] {
+  if (members.length === 0) return issuesOf('no-cluster', 'unsafe-restart', [noClusterProblem(replies)]);
+  const message = `there is no leader; writes are ${countVoters(members).surplus < 0 ? writes : 'stopped'}`;
+  return [
+    { kind: 'no-leader', severity: 'unsafe-restart', message, problem: `no server leads; writes are ${writes}` },
+    ...members.map(member => answerIssue('member-response', `${member.address}:`, member, replies)),
+  ];
 }
 
-function memberProblems(member: MemberStatus): string[] {
+function noClusterProblem(replies: readonly SurveyReply[]): string {
+  const problem = 'no responding server belongs to a cluster';
+  if (replies.some(({ report }) => report?.supervises !== undefined))
+    return `${problem}: start "dqlite-node run" on all machines in --join`;
+  if (replies.some(({ report }) => report?.waits !== undefined))
+    return `${problem}: run "dqlite-node bootstrap" to create one, or "dqlite-node restore" if its disks were lost`;
+  return problem;
+}
+
+/** Returns a problem that ends with the response of a member other than the leader. */
+function answerIssue(kind: string, start: string, member: MemberStatus, replies: readonly SurveyReply[]): HealthIssue {
+  const { address, answer, hasAnswered } = member;
+  const claim = replies.find(({ isLeader, leader }) => isLeader === true && leader === address);
+  const term = claim?.report === undefined ? '' : ` in term ${claim.report.metrics.term}`;
+  const text = hasAnswered && claim !== undefined ? `claims to be the leader${term}` : answer;
+  return restartBlocker(kind, address, `${start} ${text}`, `${start} ${answer}`);
+}
+
+function replicationIssues(member: MemberStatus, replies: readonly SurveyReply[]): HealthIssue[] {
   const { address, role, state, lag, answer, hasAnswered, isFollowing, version } = member;
-  if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader gets no response from it' : answer}`];
-  if (state === 'behind') return [`${address} is behind${lag === undefined ? '' : ` by ${lag.entries} entries`}`];
+  if (state === 'gone') {
+    const reason = hasAnswered ? 'the leader gets no response from it' : answer;
+    return [restartBlocker('member-down', address, `${address} is down: ${reason}`, `${address} is gone: ${reason}`)];
+  }
+  if (state === 'behind') {
+    const distance = lag === undefined ? '' : ` by ${lag.entries} entries`;
+    return [restartBlocker('member-behind', address, `${address} is behind${distance}`)];
+  }
   // The leader may still report a member as up to date after it has crashed.
-  if (!hasAnswered) return [`${address} is not responding: ${answer}`];
+  if (!hasAnswered) return [answerIssue('member-not-responding', `${address} is not responding:`, member, replies)];
   // A C dqlite node reports the leader's address only if the node is a voter.
   const namesLeader = role === 'voter' || (role === 'standby' && version !== undefined);
-  if (!isFollowing && namesLeader) return [`${address} is not following the leader: it ${answer}`];
-  return [];
+  if (isFollowing || !namesLeader) return [];
+  return [answerIssue('member-not-following', `${address} is not following the leader: it`, member, replies)];
 }
 
 /** Describes the leader's next role change as a problem. Returns nothing if none is due or it does not manage roles. */
@@ -131,17 +195,19 @@ function pendingRoleChange(members: readonly MemberStatus[], { report, leader }:
 }
 
 /** Reports a witness cluster that has only one copy left or cannot fail over. Stopping a node could then stop writes. */
-function witnessProblems({ witness }: HealthInputs): string[] {
-  if (witness?.state === 'noFailover') return [`no failover: ${witness.reason!}`];
-  return witness?.state === 'oneCopy' ? [`one copy: ${witness.reason!}`] : [];
+function witnessIssues({ witness }: HealthInputs): HealthIssue[] {
+  if (witness?.state === 'noFailover')
+    return issuesOf('no-failover', 'unsafe-restart', [`no failover: ${witness.reason!}`]);
+  return witness?.state === 'oneCopy' ? issuesOf('one-copy', 'unsafe-restart', [`one copy: ${witness.reason!}`]) : [];
 }
 
-function archiveProblems(archive: ArchiveReport | undefined): string[] {
-  const { problem, upkeepProblem, proof } = archive ?? {};
+function archiveIssues(archive: ArchiveReport | undefined): HealthIssue[] {
+  const failure = (kind: string, summary: string, reason: string | undefined): HealthIssue[] =>
+    reason === undefined ? [] : issuesOf(kind, 'problem', [`${summary}: ${reason}`]);
   return [
-    ...(problem === undefined ? [] : [`the archive cannot be written: ${problem}`]),
-    ...(upkeepProblem === undefined ? [] : [`archive maintenance is failing: ${upkeepProblem}`]),
-    ...(proof?.defect === undefined ? [] : [`the databases cannot be restored: ${proof.defect}`]),
+    ...failure('archive-not-written', 'the archive cannot be written', archive?.problem),
+    ...failure('archive-maintenance-failing', 'archive maintenance is failing', archive?.upkeepProblem),
+    ...failure('archive-verification-failed', 'the databases cannot be restored', archive?.proof?.defect),
   ];
 }
 
@@ -229,18 +295,24 @@ function archiveMismatchWarnings(replies: readonly SurveyReply[]): string[] {
 
 function applicationIssues({ name, obstacle, machines }: ApplicationStatus): HealthIssue[] {
   if (obstacle !== undefined)
-    return withSeverity('problem', [`the application "${name}" cannot be started: ${obstacle}`]);
+    return issuesOf('application-cannot-start', 'problem', [
+      `the application "${name}" cannot be started: ${obstacle}`,
+    ]);
   const concerns = machines.flatMap(({ address, concerns: all = [] }) =>
-    all.flatMap(({ severity, message }) =>
-      withSeverity(severity === 'warning' ? severity : 'problem', [
-        `the application "${name}" on ${address}: ${message}`,
-      ]),
-    ),
+    all.map(({ severity, message }): HealthIssue => ({
+      kind: 'application-concern',
+      severity: severity === 'warning' ? severity : 'problem',
+      message: `the application "${name}" on ${address}: ${message}`,
+      address,
+    })),
   );
   const isExplained = concerns.some(({ severity }) => severity !== 'warning');
   if (isExplained || machines.some(({ state }) => state === 'running')) return concerns;
   const failures = machines.flatMap(({ address, failure }) =>
     failure === undefined ? [] : `; on ${address} it ${failure}`,
   );
-  return [...concerns, ...withSeverity('problem', [`the application "${name}" is not running${failures.join('')}`])];
+  return [
+    ...concerns,
+    ...issuesOf('application-not-running', 'problem', [`the application "${name}" is not running${failures.join('')}`]),
+  ];
 }

@@ -2,7 +2,15 @@ export type { BootstrapArchive } from './bootstrap.ts';
 export { sendWitnessSync, fetchCommitIndex, anyKnowsLeader, fetchMembers } from './dial.ts';
 export { isNodeRunningAt, reportOf, surveyCluster } from './survey.ts';
 export { clusterStatus } from './status.ts';
-export type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
+export { writesText } from './write-availability.ts';
+export type {
+  ClusterFinding,
+  ClusterStatus,
+  MemberStatus,
+  PermissionsStatus,
+  ServerStatus,
+  WitnessStatus,
+} from './status-report.ts';
 export type {
   ArchiveReport,
   EncryptionReport,

@@ -1,5 +1,6 @@
 /** The state of a whole cluster, as `dqlite-node status` and `Node.status` return it. */
 
+import type { Finding } from '../../base/lib/finding.ts';
 import type { ServerRole } from '../index.ts';
 import type { ApplicationStatus } from '../../protocol/lease/index.ts';
 import type { ArchiveReport, EncryptionReport, Following, Lag, StorageMetrics } from '../../protocol/report.ts';
@@ -14,6 +15,8 @@ export interface ClusterStatus {
   readonly restartBlockers: readonly string[];
   /** One sentence for each finding that endangers no data. Warnings do not make the cluster unhealthy. */
   readonly warnings: readonly string[];
+  /** The problems and warnings with their kinds, in the words of the text report. */
+  readonly findings: readonly ClusterFinding[];
   /** Whether there is a leader that a majority of the voters follows. */
   readonly canWrite: boolean;
   /** How many more nodes may fail before writes stop. */
@@ -38,6 +41,13 @@ export interface ClusterStatus {
   readonly members: readonly MemberStatus[];
   /** Servers that were queried but are not members. */
   readonly others: readonly ServerStatus[];
+}
+
+export interface ClusterFinding extends Pick<Finding, 'kind' | 'severity'> {
+  /** A complete sentence. Its wording may change, so programs should use `kind`. */
+  readonly message: string;
+  /** The server that the finding is about, if it is about one. */
+  readonly address?: string | undefined;
 }
 
 export interface WitnessStatus {

@@ -305,3 +305,25 @@ test('a two-voter cluster is protected only if both voters report that they coul
   assert.equal(summary({ state: 'follower', leader: undefined }, down(2))[0], 'waiting');
   assert.equal(summary({ members: members(3) }, follower)[0], 'majority');
 });
+
+test('findings have a kind and the printed wording, while problems keep theirs', () => {
+  const leader = { ...leading(3, { 2: 'upToDate', 3: 'gone' }).report!, cluster: 'a', findings: [] };
+  const deposed = ours(2, { state: 'leader', leader: { ...led, id: 2n, address: address(2) }, findings: [] });
+  const { findings, problems } = deriveStatus([ours(1, leader), deposed, down(3), ours(4, {})]);
+  assert.deepEqual(
+    findings.map(({ kind, message }) => [kind, message]),
+    [
+      ['member-not-following', 'n2:1 is not following the leader: it claims to be the leader in term 1'],
+      ['member-down', 'n3:1 is down: refused'],
+      ['not-a-member', 'n4:1 is not a member: it belongs to a cluster that has no ID'],
+    ],
+  );
+  assert.deepEqual(problems, [
+    'n2:1 is not following the leader: it leads in term 1',
+    'n3:1 is gone: refused',
+    'n4:1 is not a member: it belongs to cluster without identity',
+  ]);
+  const electing = deriveStatus([ours(1, { leader: undefined, members: members(1) })]);
+  assert.equal(electing.findings[0]!.message, 'there is no leader; writes are stopped');
+  assert.equal(electing.problems[0], 'no server leads; writes are stopped: no server leads');
+});

@@ -2,11 +2,10 @@
 
 import type { ArchiveReport, NodeReport, StorageMetrics } from '../../protocol/report.ts';
 import type { ClientHost } from '../host.ts';
-import { assessHealth } from './health.ts';
-import type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
+import { assessHealth, type NonMember } from './health.ts';
+import type { ClusterStatus, MemberStatus, PermissionsStatus, WitnessStatus } from './status-report.ts';
 import { surveyCluster, reportOf, type SurveyReply } from './survey.ts';
-
-const WRITES_WITH_FAILOVER = { canWrite: true, mayFail: 1, summary: 'one more node may fail' };
+import { writeAvailability } from './write-availability.ts';
 
 /** Queries the servers of a cluster. `localReport` is the caller's report, if it is a node. Does not reject if servers are down. */
 export async function clusterStatus(
@@ -24,18 +23,8 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
   const leaderReply = source?.isLeader === true ? source : undefined;
   const members = (source?.members ?? []).map(member => memberStatus(member, replies, leaderReply));
   const others = replies.flatMap(reply => nonMemberStatus(reply, source));
-  const voters = members.filter(({ role }) => role === 'voter');
-  const up = voters.filter(({ state }) => state !== 'gone' && state !== 'behind').length;
   const witness = witnessStatusOf(members, replies, leaderReply);
-  const writes =
-    witness?.state === 'protected' && up === 2
-      ? WRITES_WITH_FAILOVER
-      : writeAvailability(
-          leaderReply !== undefined,
-          up,
-          voters.length,
-          voters.some(({ state }) => state === 'behind'),
-        );
+  const availability = writeAvailability(members, leaderReply !== undefined, witness);
   const rights = permissionsStatus(members, replies);
   const archive = archiveStatus(replies, leaderReply);
   const applications = leaderReply?.report?.applications;
@@ -47,15 +36,13 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
       members,
       others,
       hasAnyMember,
-      writes: writes.summary,
+      writes: availability.writes,
       rights,
       archive,
       witness,
       applications,
     }),
-    canWrite: writes.canWrite,
-    mayFail: writes.mayFail,
-    writes: writes.summary,
+    ...availability,
     cluster: ranked.find(({ report }) => report?.cluster !== undefined)?.report?.cluster,
     term: ranked.find(({ report }) => report !== undefined)?.report?.metrics.term,
     leader: leaderReply && { address: leaderReply.leader!, forMs: leadershipDurationMs(leaderReply, replies) },
@@ -65,7 +52,7 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
     ...(witness && { witness }),
     ...(applications && { applications }),
     members,
-    others,
+    others: others.map(({ address, reason }) => ({ address, reason })),
   };
 }
 
@@ -176,40 +163,23 @@ function describeReply(reply: SurveyReply | undefined): string {
 }
 
 /** Returns why the server is not a member, or nothing if it is. A member may also respond at a second address. */
-function nonMemberStatus(reply: SurveyReply, source: SurveyReply | undefined): ServerStatus[] {
+function nonMemberStatus(reply: SurveyReply, source: SurveyReply | undefined): NonMember[] {
   const { address, isDiscovered = false, error, report, members = [] } = reply;
   const known = source?.members ?? [];
-  const other = (reason: string): ServerStatus[] => [{ address, reason }];
+  const other = (reason: string): NonMember[] => [{ address, reason }];
   if (report !== undefined) {
     if (known.some(member => member.id === report.id && member.address === report.address)) return [];
     if (report.waits !== undefined) return other(report.waits);
     if (isDiscovered) return [];
-    const isSameCluster = report.cluster === source?.report?.cluster;
-    return other(
-      isSameCluster
-        ? 'it was removed from the cluster'
-        : `it belongs to cluster ${report.cluster ?? 'without identity'}`,
-    );
+    if (report.cluster === source?.report?.cluster) return other('it was removed from the cluster');
+    if (report.cluster !== undefined) return other(`it belongs to cluster ${report.cluster}`);
+    return [
+      { address, reason: 'it belongs to cluster without identity', text: 'it belongs to a cluster that has no ID' },
+    ];
   }
   if (isDiscovered || known.some(member => member.address === address)) return [];
   if (error !== undefined) return other(error);
   return members.length > 0 ? [] : other('it does not belong to a cluster');
-}
-
-function writeAvailability(
-  hasLeader: boolean,
-  up: number,
-  voters: number,
-  isAnyBehind: boolean,
-): { canWrite: boolean; mayFail: number; summary: string } {
-  const needed = Math.floor(voters / 2) + 1;
-  const canWrite = hasLeader && up >= needed;
-  const mayFail = canWrite ? up - needed : 0;
-  const count = `${up} of ${voters} voters ${up === 1 ? 'is' : 'are'} ${isAnyBehind ? 'up to date' : 'up'}, and ${needed} ${needed === 1 ? 'is' : 'are'} needed`;
-  if (!canWrite) return { canWrite, mayFail, summary: up < needed ? `stopped: ${count}` : 'stopped: no server leads' };
-  if (mayFail > 1) return { canWrite, mayFail, summary: `${mayFail} more nodes may fail` };
-  if (mayFail === 1) return { canWrite, mayFail, summary: 'one more node may fail' };
-  return { canWrite, mayFail, summary: `no further node may fail: ${voters === 1 ? 'there is one voter' : count}` };
 }
 
 /** Returns how long the leader has held leadership, according to its own report or those of its followers. */

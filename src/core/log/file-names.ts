@@ -16,6 +16,11 @@ export function isLoadedAtStartup(name: string): boolean {
   );
 }
 
+/** Returns whether the log opens this existing file for writing, at startup or later. */
+export function isWrittenInPlace(name: string): boolean {
+  return METADATA_FILES.has(name) || name === PAGE_FILE || parseFileName(name)?.kind === 'open';
+}
+
 /** Whether the file is a segment, a part of a snapshot, or holds the term and vote. */
 export function isLogFile(name: string): boolean {
   return METADATA_FILES.has(name) || (parseFileName(name)?.kind ?? 'temporary') !== 'temporary';

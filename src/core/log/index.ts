@@ -3,7 +3,14 @@ export { addDamagedPage, readSkippingDamage, readRootFile, type DamagedPages } f
 export { CapturedFiles, isSnapshotReplaced } from './captured-files.ts';
 export { describeScanResult } from './load-segments.ts';
 export { type ExistingLog, Log } from './log.ts';
-export { isLoadedAtStartup, PAGE_FILE, PAGES_SUSPECT_FILE, UNFINISHED_FILE } from './file-names.ts';
+export {
+  isLogFile,
+  isWrittenInPlace,
+  isLoadedAtStartup,
+  PAGE_FILE,
+  PAGES_SUSPECT_FILE,
+  UNFINISHED_FILE,
+} from './file-names.ts';
 export { runScan } from './segment-reader.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { LogRetention } from './retention.ts';

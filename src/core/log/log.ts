@@ -200,6 +200,11 @@ export class Log {
     return isNewDirectory(this.#metadata, this.#snapshot, this.#segments);
   }
 
+  /** Why the log has stopped closing full segments until the next start; undefined if it has not. */
+  get segmentCloseFailure(): string | undefined {
+    return this.#segmentCloser.hasFailedPermanently ? messageOf(this.#segmentCloser.error) : undefined;
+  }
+
   /** The newest snapshot. */
   get snapshot(): Snapshot | undefined {
     return this.#snapshot;

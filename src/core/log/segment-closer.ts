@@ -46,6 +46,10 @@ export class SegmentCloser {
     return this.#idle;
   }
 
+  get hasFailedPermanently(): boolean {
+    return this.#hasFailedPermanently;
+  }
+
   /** The oldest segment that is not closed yet. */
   get oldest(): WrittenSegment | undefined {
     return this.#queue[0];

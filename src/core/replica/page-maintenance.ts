@@ -3,6 +3,7 @@
  * verifies its checksums (design rules, "The page file").
  */
 
+import type { MonitoredTask } from '../../base/host/index.ts';
 import { FileError } from '../../base/host/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import type { PageStorage } from '../log/index.ts';
@@ -24,6 +25,13 @@ const SCRUB_CYCLE_MS = 86_400_000;
 /** Maximum number of page tables that one tick verifies, for example after the clock has jumped. */
 const MAX_SCRUB_TABLES_PER_TICK = 8;
 const FAILURE_PAUSE_MS = 10_000;
+const MAINTENANCE_TASK: MonitoredTask = {
+  kind: 'task-failing',
+  severity: 'problem',
+  failure: 'maintenance of the page file keeps failing',
+  // The duration of a round depends on the size of the file.
+  hungMs: Infinity,
+};
 /** The minimum interval between attempts to reread a damaged slot. */
 const RECHECK_MS = 10_000;
 /** The minimum time between handovers caused by damage, so that leadership does not circulate if all voters are damaged. */
@@ -101,7 +109,8 @@ export class PageMaintenance {
       this.#events.requestHandover();
     }
     if (this.#running !== undefined || nowMs < this.#pausedUntilMs) return;
-    this.#running = this.#runMaintenance()
+    this.#running = this.#loop.tasks
+      .attempt(MAINTENANCE_TASK, () => this.#runMaintenance())
       .catch((error: unknown) => this.#handleFailure(error))
       .finally(() => (this.#running = undefined));
   }

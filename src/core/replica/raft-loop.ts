@@ -1,5 +1,6 @@
 /** What `Replica`, the loop around the consensus core, exposes to its components. */
 
+import type { BackgroundTasks } from '../../base/host/index.ts';
 import type { Clock, Logger } from '../../base/host/types.ts';
 import type { Engine } from '../engine/index.ts';
 import type { Log } from '../log/index.ts';
@@ -11,6 +12,7 @@ export interface RaftLoop {
   readonly engine: Engine;
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly tasks: BackgroundTasks;
   /** Whether the node is stopping. No new work may start. */
   readonly isStopped: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */

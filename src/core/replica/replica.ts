@@ -8,6 +8,7 @@
  * `raft-requests.ts` keeps requests to the core until they are finished. `witness/` drives failover between two voters.
  */
 
+import type { BackgroundTasks } from '../../base/host/index.ts';
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { leadershipLost } from '../engine/index.ts';
@@ -56,6 +57,7 @@ import { WriteRecovery } from './write-recovery.ts';
 export interface ReplicaOptions extends SnapshotOptions {
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly tasks: BackgroundTasks;
   readonly heartbeatMs: number;
   readonly electionTimeoutMs: number;
   /** Creates the connections to the other members, which call back into `received` and the related methods. */
@@ -96,6 +98,7 @@ export class Replica implements Replicator, RaftLoop {
   readonly engine: Engine;
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly tasks: BackgroundTasks;
   readonly witness: WitnessDriver;
   readonly #options: ReplicaOptions;
   readonly #peers: Peers;
@@ -132,6 +135,7 @@ export class Replica implements Replicator, RaftLoop {
     this.engine = engine;
     this.clock = options.clock;
     this.logger = options.logger;
+    this.tasks = options.tasks;
     this.#options = options;
     this.#starvation = new StarvationDetector(options.electionTimeoutMs, options.clock.monotonicMs());
     this.#requests = new RaftRequests(this, options.electionTimeoutMs);

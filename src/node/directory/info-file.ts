@@ -9,7 +9,7 @@ import { decodeAscii } from '../../base/lib/user-text.ts';
 import type { ServerId } from '../../core/raft/index.ts';
 import type { NodeOptions } from '../options.ts';
 
-const FILE_NAME = 'info.yaml';
+export const INFO_FILE = 'info.yaml';
 /** Matches `key: value` with a single-quoted, double-quoted or plain value, and an optional comment. */
 const FIELD_PATTERN =
   /^(\w+):[ \t]+(?:'(?<single>(?:[^']|'')*)'|(?<double>"(?:[^"\\]|\\.)*")|(?<plain>[^\s'"#&*!|>%@`[\]{},](?:\S|[ \t]+[^\s#])*))[ \t]*(?:[ \t]#.*)?$/;
@@ -25,7 +25,7 @@ export async function readInfoYaml(
   files: Files,
   { directory, ...asked }: Pick<NodeOptions, 'directory' | 'id' | 'address'>,
 ): Promise<InfoYaml | undefined> {
-  const bytes = await readSmallFile(files, files.join(directory, FILE_NAME));
+  const bytes = await readSmallFile(files, files.join(directory, INFO_FILE));
   if (bytes === undefined) return undefined;
   const fields = parseFields(directory, decodeAscii(bytes));
   const id = fields.get('ID');
@@ -36,9 +36,9 @@ export async function readInfoYaml(
   const self = asked.id === undefined ? asked.address : `${asked.id} at ${asked.address}`;
   throw new DqliteError(
     'CONFIGURATION',
-    `${directory}: ${FILE_NAME} specifies node ${id ?? asked.id} at ${address}, not ${self}`,
+    `${directory}: ${INFO_FILE} specifies node ${id ?? asked.id} at ${address}, not ${self}`,
     {
-      hint: `start the node with that id and address. If the address has changed, correct ${FILE_NAME} and start the node again. Its data is preserved`,
+      hint: `start the node with that id and address. If the address has changed, correct ${INFO_FILE} and start the node again. Its data is preserved`,
     },
   );
 }
@@ -52,7 +52,7 @@ function parseFields(directory: string, text: string): Map<string, string> {
     if (value === undefined) {
       throw new DqliteError(
         'CONFIGURATION',
-        `${directory}: ${FILE_NAME} cannot be read: line ${index + 1} is not a valid field`,
+        `${directory}: ${INFO_FILE} cannot be read: line ${index + 1} is not a valid field`,
         { hint: "restore the file, or remove it: the node's identity is also stored elsewhere in the directory" },
       );
     }

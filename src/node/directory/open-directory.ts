@@ -68,11 +68,7 @@ export async function openDirectory(
     return restorer;
   };
   const names: string[] = await files.list(directory).catch(() => []);
-  if (names.includes(UNFINISHED_FILE)) {
-    throw new DqliteError('CONFIGURATION', `${directory} contains an incomplete restore`, {
-      hint: 'delete the directory, and run the restore again',
-    });
-  }
+  checkRestoreFinished(directory, names);
   const mustHaveData = names.includes(PAGE_FILE) && !(await mayAwaitSnapshot(options, host));
   let approved: CheckedFiles | undefined;
   const approve = async (found: ExistingLog): Promise<void> => {
@@ -96,6 +92,14 @@ export async function openDirectory(
     engine ??= await newEngine(limits, { host, logger, directory }, log.pages!);
     const isNew = startMode === 'join' || formerIdentity(idFile) !== undefined;
     return { options, host, logger, log, raft, engine, encryption, idFile, isNew };
+  });
+}
+
+/** Throws DqliteError CONFIGURATION if the files of the directory belong to an interrupted restore. */
+export function checkRestoreFinished(directory: string, names: readonly string[]): void {
+  if (!names.includes(UNFINISHED_FILE)) return;
+  throw new DqliteError('CONFIGURATION', `${directory} contains an incomplete restore`, {
+    hint: 'delete the directory, and run the restore again',
   });
 }
 

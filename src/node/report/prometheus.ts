@@ -122,7 +122,9 @@ function writeProcess(to: MetricsWriter, process: ProcessMetrics): void {
 
 function writeHealth(to: MetricsWriter, { findings = [] }: NodeReport, isHealthy: boolean | undefined): void {
   to.gauge('dqlite_cluster_healthy', 'Whether the cluster is healthy.', isHealthy);
-  const distinct = new Map(findings.map(({ kind, severity }) => [`${kind} ${severity}`, { kind, severity }]));
+  // Only `status` can tell an unreachable peer from one that is down, which has its own alert.
+  const local = findings.filter(({ peer }) => peer === undefined);
+  const distinct = new Map(local.map(({ kind, severity }) => [`${kind} ${severity}`, { kind, severity }]));
   const samples = [...distinct.values()].map(labels => [1, labels] as const);
   to.metric('dqlite_finding', 'gauge', 'What this node has found to be wrong.', samples);
 }

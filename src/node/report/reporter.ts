@@ -20,16 +20,19 @@ interface ReportedNode extends NodeParts {
   readonly archiver: Archiver | undefined;
   readonly storage: StorageMonitor;
   readonly leases: Leases;
+  readonly checks: readonly { readonly findings: readonly Finding[] }[];
   readonly connectionCount: () => number;
 }
 
 export class Reporter {
   readonly #node: ReportedNode;
+  readonly #startMs: number;
   #leaderSinceMs: number;
 
   constructor(node: ReportedNode) {
     this.#node = node;
-    this.#leaderSinceMs = node.host.clock.monotonicMs();
+    this.#startMs = node.host.clock.monotonicMs();
+    this.#leaderSinceMs = this.#startMs;
   }
 
   onEvent(event: ReplicaEvent): void {
@@ -60,6 +63,8 @@ export class Reporter {
       applications: this.#node.leases.status(),
       supervises: options.supervisedApplication,
       isStandalone: options.isStandalone,
+      uptimeMs: Math.round(nowMs - this.#startMs),
+      limits: dataLimitsOf(engine),
       findings: findingsOf(this.#node),
       metrics: this.metrics(),
     };
@@ -116,6 +121,16 @@ export class Reporter {
   }
 }
 
+function dataLimitsOf({ options }: NodeParts['engine']): NodeReport['limits'] {
+  const { maxDatabaseBytes, maxSchemaBytes, maxRowBytes, sqlite } = options;
+  return {
+    ...(maxDatabaseBytes > 0 && { maxDatabaseBytes }),
+    maxSchemaBytes,
+    maxRowBytes,
+    maxTriggers: sqlite.maxTriggers,
+  };
+}
+
 /** Returns the node's findings. It runs for every status request, so it reads only cached state. */
 function findingsOf(node: ReportedNode): Finding[] {
   const { heldSpace } = node.engine;
@@ -123,9 +138,26 @@ function findingsOf(node: ReportedNode): Finding[] {
     ...node.replica.storageFindings,
     ...(node.archiver?.findings ?? []),
     ...witnessFindings(node.replica.witness, configuredWitness(node.options)),
+    ...node.checks.flatMap(check => check.findings),
+    ...abandonedTaskFindings(node),
     ...freezeFindings(node),
     ...(heldSpace === undefined ? [] : [heldSpaceFinding(heldSpace)]),
   ];
+}
+
+/** Reports background work that is not retried until the next start. */
+function abandonedTaskFindings({ log, engine }: NodeParts): Finding[] {
+  const findings: Finding[] = [];
+  if (log.segmentCloseFailure !== undefined) {
+    const message = `full log segments cannot be closed (${log.segmentCloseFailure}): repair the disk, then restart this node`;
+    findings.push({ kind: 'task-failing', severity: 'problem', message });
+  }
+  if (engine.readRunners?.isAvailable === false || engine.writeRunners?.isAvailable === false) {
+    const message =
+      'a worker thread could not start, so long statements block all clients: fix the logged cause, then restart this node';
+    findings.push({ kind: 'task-failing', severity: 'warning', message });
+  }
+  return findings;
 }
 
 /** Returns this node's witness findings. Those that need both voters' reports are in `client/cluster/status.ts`. */

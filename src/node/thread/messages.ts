@@ -1,6 +1,6 @@
 /** The calls between an application and the thread of its node. */
 
-import type { Logger, PeerKind, S3Keys } from '../../base/host/index.ts';
+import type { MonitoredTask, Logger, PeerKind, S3Keys } from '../../base/host/index.ts';
 import type { PackedError } from '../../base/lib/packed-error.ts';
 import type { NodeMetrics } from '../../client/cluster/index.ts';
 import type { ReplicaEvent } from '../../core/replica/index.ts';
@@ -36,6 +36,8 @@ export interface NodeMethods extends Pick<
 > {
   start(start: NodeThreadData): Promise<NodeIdAndAddresses>;
   close(): void;
+  /** Starts a task whose attempts run in the application's thread. */
+  repeat(id: number, task: MonitoredTask): void;
   /** Sets whether the application has clients that read the local replica. */
   setHasReaders(hasReaders: boolean): void;
   /** Passes on a connection that the application has accepted. */
@@ -63,6 +65,8 @@ export interface ApplicationMethods {
   dial(stream: number, address: string): void;
   /** Cancels a `dial` that has timed out. */
   abortDial(stream: number): void;
+  /** Runs one attempt of a task that was passed to `repeat`. */
+  attempt(id: number): Promise<void>;
   keys(store: StoreOptionName): Promise<S3Keys>;
 }
 

@@ -67,6 +67,7 @@ class HostedNode {
     reach: (index, timeoutMs) => this.#node!.reach(index, timeoutMs),
     renew: protection => this.#node!.renew(protection),
     renewHttp: http => this.#node!.renewHttp(http),
+    repeat: (id, task) => this.#node!.repeat(task, () => this.#applicationRpc.call('attempt', id)),
     share: (database, port) => this.#node!.share(database, port),
     accepted: (stream, peer, from) => this.#node!.accept(this.#createStreamProxy(stream, peer), new Uint8Array(), from),
     setHasReaders: hasReaders => {

@@ -15,6 +15,7 @@ import {
   splitKeySource,
   Rpc,
   loadCredentials,
+  type MonitoredTask,
   type ByteStream,
   type PeerKind,
   type Protection,
@@ -56,6 +57,8 @@ export class RemoteNode implements RunningNode {
   readonly #net = new ChannelNet(address => this.#dialNode(address), nodejsHost().clock);
   /** The abort controllers of the pending `dial` calls, keyed by stream id. */
   readonly #dials = new Map<number, AbortController>();
+  /** The functions that were passed to `repeat`. The position is the task's id. */
+  readonly #repeated: (() => Promise<void>)[] = [];
   #localReaderCount = 0;
   #lastStreamId = 0;
   #hasStarted = false;
@@ -135,6 +138,11 @@ export class RemoteNode implements RunningNode {
     this.#liveRpc.callSync(checkTimeout, 'renewHttp', http);
   }
 
+  repeat(task: MonitoredTask, work: () => Promise<void>): void {
+    if (!this.#hasEnded) this.#rpc.send('repeat', this.#repeated.length, task);
+    this.#repeated.push(work);
+  }
+
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void {
     if (this.#hasEnded) {
       stream.destroy();
@@ -204,6 +212,7 @@ export class RemoteNode implements RunningNode {
     stopped: error => this.#stopThread(error && unpackError(error)),
     dial: (stream, address) => void this.#dial(stream, address),
     abortDial: stream => this.#dials.get(stream)?.abort(),
+    attempt: id => this.#repeated[id]!(),
     keys: store => loadCredentials(this.#s3KeySources.get(store)!),
   };
 

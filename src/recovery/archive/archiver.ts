@@ -24,6 +24,7 @@ import { TimeLimitedObjectStore } from './time-limited-object-store.ts';
 import { InvariantViolations } from './violations.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
 import { ArchiveDeputy } from './write/deputy.ts';
+import { WriteProbe } from './write/probe.ts';
 import { ArchiveBacklog } from './write/queue.ts';
 import { RestoreCheck } from './write/restore-check.ts';
 import { CommitTimestamps, ArchiveLag, type EntryAge } from './write/timestamps.ts';
@@ -65,6 +66,7 @@ export class Archiver {
   readonly #timestamps: CommitTimestamps;
   readonly #memberFormats: MemberFormats;
   readonly #deputy: ArchiveDeputy;
+  readonly #probe: WriteProbe;
   readonly #verifier: Verifier;
   readonly #violations: InvariantViolations;
   /** Undefined until the cluster has an identity. */
@@ -95,6 +97,7 @@ export class Archiver {
     this.#options = options;
     this.#writerStore = new TimeLimitedObjectStore(options.objects, options.clock);
     this.#maintenanceStore = new TimeLimitedObjectStore(options.objects, options.clock);
+    this.#probe = new WriteProbe(this.#maintenanceStore, options.clock);
     this.#violations = new InvariantViolations(options);
     this.#lag = new ArchiveLag(options);
     this.#backlog = new ArchiveBacklog(options);
@@ -141,6 +144,14 @@ export class Archiver {
       );
     }
     return this.#verifier.verify();
+  }
+
+  /** Rejects if this follower could not write the archive. Does nothing while real requests show whether it can. */
+  async rehearseWrite(): Promise<void> {
+    const { cluster, lastArchivedIndex = 0 } = this.#clusterTasks?.writer ?? {};
+    if (this.#isWriter || this.#writeProblem !== undefined) this.#probe.forgetResult();
+    // In an empty archive, the test object would look like the remains of a cluster.
+    else if (cluster !== undefined && lastArchivedIndex > 0) await this.#probe.run(cluster);
   }
 
   secretsChanged(): void {

@@ -2,7 +2,7 @@
 
 import { createHash } from 'node:crypto';
 import type { Client } from '../../../src/client/client.ts';
-import { DqliteError } from '../../../src/base/lib/errors.ts';
+import { DqliteError, messageOf } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { resolvePath } from '../../../src/base/simulation/disk.ts';
 import type { Directory } from '../../../src/base/simulation/directory.ts';
@@ -19,6 +19,10 @@ const YEAR_MS = 365 * DAY_MS;
 export const FILE_NOTICE_MS = 10_000;
 export const ARCHIVE_NOTICE_MS = 90_000;
 const IDLE_ARCHIVE_NOTICE_MS = 330_000;
+export const START_NOTICE_MS = 15_000;
+/** The documented 15 s and three election timeouts. */
+export const LINK_NOTICE_MS = 33_000;
+const FAILOVER_MS = 60_000;
 const RELOAD_MS = 60_000;
 
 export interface Scene {
@@ -125,6 +129,26 @@ async function reload({ site }: Scene, tables: readonly string[]): Promise<void>
   if (other !== undefined) await transfer(id);
   await run(db => db.exec('DELETE FROM scratch'));
   await reader.close();
+}
+
+const followersOf = ({ machines }: Site): Machine[] => machines.filter(({ node }) => node?.isLeader === false);
+
+/** Waits for as long as the fault may go unnoticed. If the cluster then reports health, a failover must leave it fully working. */
+async function observeFailover({ site }: Scene, noticeMs: number): Promise<void> {
+  await site.world.sleep(noticeMs);
+  const leader = site.machines.find(({ node }) => node?.isLeader === true);
+  if (leader === undefined || !(await site.status()).isHealthy) return;
+  leader.kill();
+  const grow = 'CREATE TABLE growth AS SELECT zeroblob(1000000); DROP TABLE growth';
+  await site
+    .withClient(db => db.exec(grow), FAILOVER_MS)
+    .catch((error: unknown) => {
+      throw new Violation(`healthy, but a write after a failover fails: ${messageOf(error)}`);
+    });
+  await site.world.sleep(FAILOVER_MS);
+  const problem = (await site.status()).archive?.problem;
+  if (problem !== undefined) throw new Violation(`healthy, but archiving after a failover fails: ${problem}`);
+  await leader.start();
 }
 
 const anyError = (random: SeededRandom): number => random.pick([-1, 1]) * random.pick([40 * DAY_MS, 3 * YEAR_MS]);
@@ -322,6 +346,49 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
       const isIdle = random.chance(0.3);
       if (!isIdle) await write();
       await observe(isIdle ? IDLE_ARCHIVE_NOTICE_MS : ARCHIVE_NOTICE_MS);
+    },
+  },
+  'files lose their permissions': {
+    // A node that has needed one of the files may stop.
+    isLasting: true,
+    async happen({ site, random, observe }) {
+      const machine = random.pick(site.machines);
+      machine.host.files.disk.deniedPaths = someFiles(machine, random).map(name => resolvePath(`${DIRECTORY}/${name}`));
+      await observe(START_NOTICE_MS);
+      machine.host.files.disk.deniedPaths = [];
+    },
+  },
+  'a firewall separates the followers': {
+    async happen(scene) {
+      const [one, other] = followersOf(scene.site);
+      if (one === undefined || other === undefined) return;
+      scene.site.network.block(one.name, other.name);
+      await observeFailover(scene, LINK_NOTICE_MS);
+      scene.site.network.heal();
+    },
+  },
+  'the followers lose write access to the archive': {
+    needs: 'archive',
+    async happen(scene) {
+      const { store } = scene.site.options;
+      store.readOnlyFor = followersOf(scene.site);
+      if (store.readOnlyFor.length > 0) await observeFailover(scene, ARCHIVE_NOTICE_MS);
+      store.readOnlyFor = [];
+    },
+  },
+  'the followers get a size limit that the data exceeds': {
+    async happen(scene) {
+      const { site, random } = scene;
+      const followers = followersOf(site);
+      const restartWith = async (flags: Machine['flags']): Promise<void> => {
+        for (const machine of followers) {
+          machine.flags = flags;
+          await restart(machine, random);
+        }
+      };
+      await restartWith({ engine: { ...site.options.settings.engine, maxDatabaseBytes: 4096 } });
+      if (followers.length > 0) await observeFailover(scene, START_NOTICE_MS);
+      await restartWith({});
     },
   },
   'a script leaves its transaction open': {

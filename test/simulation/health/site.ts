@@ -30,6 +30,8 @@ const isStorageError = (error: unknown): boolean =>
 /** An object store that can hang, and deny each kind of request. */
 export class Store extends SimulatedObjectStore {
   denied: readonly (keyof ObjectStore)[] = [];
+  /** The machines whose credentials allow no writes. */
+  readOnlyFor: readonly Machine[] = [];
   /** While it is set, requests wait for it. */
   hang: Promise<void> | undefined = undefined;
 
@@ -37,7 +39,9 @@ export class Store extends SimulatedObjectStore {
     const objects = super.openAs(caller, clock);
     const admit = async (kind: keyof ObjectStore): Promise<void> => {
       await this.hang;
-      if (!this.denied.includes(kind)) return;
+      // All machines use the same location, so only its clock identifies a process.
+      const isRevoked = kind === 'write' && this.readOnlyFor.some(({ host }) => host.clock === clock);
+      if (!isRevoked && !this.denied.includes(kind)) return;
       await new Promise<void>(resolve => clock.setTimer(10, resolve));
       throw new DqliteError('IO', `${caller}: access denied`);
     };

@@ -3,7 +3,7 @@
 import { DqliteError } from '../../lib/errors.ts';
 import { parseValueLines, withoutQuotes } from '../../lib/user-text.ts';
 import { validateCredentials } from './credentials.ts';
-import { readCredentialFile } from '../tls/secret-file.ts';
+import { readCredentialFile, type CredentialReader } from '../tls/secret-file.ts';
 import type { S3Keys } from '../types.ts';
 
 type CredentialField = 'id' | 'secret' | 'session';
@@ -20,8 +20,12 @@ const fieldOf = (name: string): CredentialField | undefined =>
   FIELD_PATTERNS.find(([, pattern]) => pattern.test(name.toLowerCase().replaceAll(/[^a-z0-9]/g, '')))?.[0];
 
 /** Reads credentials from a file. `profile` applies only to files with profiles. Throws DqliteError CONFIGURATION. */
-export function readKeyFile(file: string, profile: string | undefined): S3Keys {
-  const text = readCredentialFile(file);
+export function readKeyFile(
+  file: string,
+  profile: string | undefined,
+  read: CredentialReader = readCredentialFile,
+): S3Keys {
+  const text = read(file);
   const lines = parseValueLines(text).map(line => line.text);
   const settings = text.trimStart().startsWith('{')
     ? jsonSettings(file, text)
@@ -52,8 +56,8 @@ export function readKeyFile(file: string, profile: string | undefined): S3Keys {
 }
 
 /** Reads a web identity token. Throws DqliteError CONFIGURATION. */
-export function readToken(file: string): string {
-  const token = readCredentialFile(file).trim();
+export function readToken(file: string, read: CredentialReader = readCredentialFile): string {
+  const token = read(file).trim();
   if (/^[!-~]+$/.test(token)) return token;
   throw new DqliteError('CONFIGURATION', `${file} does not contain a web identity token`, {
     hint: 'the file must contain the token and nothing else',

@@ -10,6 +10,7 @@ import { withoutQuotes } from '../../lib/user-text.ts';
 import { resolveS3Address, amazonEndpoint, endpointUrl, parseS3Url } from './address.ts';
 import { validateCredentials } from './credentials.ts';
 import { readKeyFile, readToken } from './key-file.ts';
+import { reloadCredentials, type CredentialReader } from '../tls/secret-file.ts';
 import type { WebIdentity } from './web-identity.ts';
 import type { Clock, S3Keys, S3KeySource, S3Location } from '../types.ts';
 
@@ -41,10 +42,9 @@ export interface S3Options {
 /** Reads an environment variable, without the trailing newline of Kubernetes secrets or the quotes of `docker --env-file`. */
 const readEnvVariable = (name: string): string | undefined => withoutQuotes(process.env[name] ?? '') || undefined;
 
-/** Combines options and environment, without network access. Throws DqliteError CONFIGURATION if credentials are missing. */
-export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3Location {
+function bucketSettingsOf(url: string, options: S3Options): Omit<S3Location, 'keys'> {
   const parsed = parseS3Url(url);
-  const place = {
+  return {
     url,
     endpoint:
       options.endpoint ??
@@ -54,6 +54,11 @@ export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3L
     region: options.region ?? parsed.region ?? readEnvVariable('AWS_REGION') ?? readEnvVariable('AWS_DEFAULT_REGION'),
     addressing: options.addressing,
   };
+}
+
+/** Combines options and environment, without network access. Throws DqliteError CONFIGURATION if credentials are missing. */
+export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3Location {
+  const place = bucketSettingsOf(url, options);
   if (options.keys !== undefined) return { ...place, keys: options.keys };
   const identity = webIdentityOf(place, options);
   if (identity !== undefined) {
@@ -62,10 +67,23 @@ export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3L
     return { ...place, keys: async () => (await import('./web-identity.ts')).assumeRole(identity, clock) };
   }
   const { file, keys } = selectKeySource(options.keysFile, options.profile);
-  const first = [keys()];
+  const initial = keys();
+  const first = [initial];
   // Reload only regular files, because a pipe can be read only once.
   const isReloaded = file !== undefined && statSync(file, { throwIfNoEntry: false })?.isFile() === true;
-  return { ...place, keys: isReloaded ? () => first.pop() ?? keys() : first[0]! };
+  return {
+    ...place,
+    keys: isReloaded ? async () => first.pop() ?? (await reloadCredentials(keys)) ?? initial : initial,
+  };
+}
+
+/** Returns a check that rereads the file from which `s3LocationOf` loads credentials, if any. Both fail like that function. */
+export function watchS3Credentials(url: string, options: S3Options): (() => Promise<unknown>) | undefined {
+  if (options.keys !== undefined) return undefined;
+  const identity = webIdentityOf(bucketSettingsOf(url, options), options);
+  if (identity !== undefined) return () => reloadCredentials(read => readToken(identity.tokenFile, read));
+  const { file, keys } = selectKeySource(options.keysFile, options.profile);
+  return file === undefined ? undefined : () => reloadCredentials(keys);
 }
 
 /** Returns the web identity settings, or undefined if other credentials take precedence. Throws DqliteError CONFIGURATION. */
@@ -103,7 +121,7 @@ export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Option
 export function selectKeySource(
   file: string | undefined,
   profile?: string,
-): { readonly file: string | undefined; readonly keys: () => S3Keys } {
+): { readonly file: string | undefined; readonly keys: (read?: CredentialReader) => S3Keys } {
   const [id, secret, session] = ['ACCESS_KEY_ID', 'SECRET_ACCESS_KEY', 'SESSION_TOKEN'].map(name =>
     readEnvVariable(`AWS_${name}`),
   );
@@ -112,8 +130,8 @@ export function selectKeySource(
   const chosen = (file ?? shared) === undefined ? undefined : path.resolve((file ?? shared)!);
   return {
     file: chosen,
-    keys() {
-      if (chosen !== undefined) return readKeyFile(chosen, profile ?? readEnvVariable('AWS_PROFILE'));
+    keys(read) {
+      if (chosen !== undefined) return readKeyFile(chosen, profile ?? readEnvVariable('AWS_PROFILE'), read);
       if (profile === undefined && id !== undefined && secret !== undefined) {
         return validateCredentials({ id, secret, session }, 'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY');
       }

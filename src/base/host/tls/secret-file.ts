@@ -1,10 +1,10 @@
 /** Reloads a secret file, so that the secret can be rotated without a restart. */
 
 import { readFileSync } from 'node:fs';
+import { readFile, stat } from 'node:fs/promises';
 import path from 'node:path';
-import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
-import { systemErrorText } from '../system-text.ts';
+import { queueFileCheck, unreadableFileError } from '../file-checks.ts';
 import type { Credentials } from '../types.ts';
 import { SecretCredentials } from './credentials.ts';
 import { normalizePem } from './pem.ts';
@@ -29,6 +29,14 @@ export class SecretFile {
     this.#text = text;
     return new SecretCredentials(parseSecretFile(text, this.#path));
   }
+
+  /** Reads the file without blocking, and calls `apply` if it has changed. Keeps rejecting while the file is unusable. */
+  async reload(apply: (credentials: Credentials) => void): Promise<void> {
+    const text = await rereadCredentialFile(this.#path);
+    if (text === undefined || text === this.#text) return;
+    apply(new SecretCredentials(parseSecretFile(text, this.#path)));
+    this.#text = text;
+  }
 }
 
 /**
@@ -39,6 +47,44 @@ export function readCredentialFile(file: string): string {
   try {
     return normalizePem(decodeAscii(readFileSync(file)));
   } catch (error) {
-    throw new DqliteError('CONFIGURATION', `${file} cannot be read: ${systemErrorText(error)}`, { cause: error });
+    throw unreadableFileError(file, error);
+  }
+}
+
+export type CredentialReader = typeof readCredentialFile;
+
+/** Like `readCredentialFile`, but does not block. Resolves with undefined for a pipe or terminal, which can be read only once. */
+function rereadCredentialFile(file: string): Promise<string | undefined> {
+  return queueFileCheck(async () => {
+    try {
+      const stats = await stat(file);
+      if (stats.isFIFO() || stats.isSocket() || stats.isCharacterDevice()) return undefined;
+      return normalizePem(decodeAscii(await readFile(file)));
+    } catch (error) {
+      throw unreadableFileError(file, error);
+    }
+  });
+}
+
+/**
+ * Runs the synchronous code with which a start loads credentials, but reads its files without blocking. `load` is interrupted at
+ * each file that has not been read yet, and runs again. Resolves with undefined if a file can be read only once.
+ */
+export async function reloadCredentials<Result>(load: (read: CredentialReader) => Result): Promise<Result | undefined> {
+  const texts = new Map<string, string>();
+  for (;;) {
+    let wanted: string | undefined;
+    try {
+      return load(file => {
+        if (texts.has(file)) return texts.get(file)!;
+        wanted = file;
+        throw new Error(`${file} has not been read yet`);
+      });
+    } catch (error) {
+      if (wanted === undefined) throw error;
+    }
+    const text = await rereadCredentialFile(wanted);
+    if (text === undefined) return undefined;
+    texts.set(wanted, text);
   }
 }

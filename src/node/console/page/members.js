@@ -55,10 +55,12 @@ function view(status, page) {
 
 /** Returns the status banner. `slowdowns` lists the causes of slow writes. `isBlocked` means that a client blocks other writers. */
 function headline(status, slowdowns, isBlocked) {
-  const { canWrite, mayFail, isHealthy, problems, warnings = [] } = status;
+  const { canWrite, mayFail, isHealthy, findings, warnings = [] } = status;
   // Omit the "no leader" problem, because the headline already reports it.
   const others = [
-    ...problems.filter(problem => !problem.startsWith('no server leads;')),
+    ...findings
+      .filter(({ kind, severity }) => severity !== 'warning' && kind !== 'no-leader')
+      .map(({ message }) => message),
     ...slowdowns,
     ...warnings.map(warning => `warning: ${warning}`),
   ];
@@ -71,12 +73,7 @@ function headline(status, slowdowns, isBlocked) {
     h('p.lead', {}, toleranceText(status)),
     // Hide the quorum dots if a witness protects the pair, because one voter is then enough.
     status.witness?.state !== 'protected' && quorumDots(status.members),
-    others.length > 0 &&
-      h(
-        'ul.problems',
-        {},
-        ...others.map(problem => h('li', {}, capitalize(problem.replace(' is gone:', ' is down:')))),
-      ),
+    others.length > 0 && h('ul.problems', {}, ...others.map(problem => h('li', {}, capitalize(problem)))),
   );
 }
 

@@ -1,0 +1,47 @@
+/** File access for periodic checks, which must not block the event loop if a mount hangs. */
+
+import fs from 'node:fs/promises';
+import { DqliteError } from '../lib/errors.ts';
+import { systemErrorText } from './system-text.ts';
+
+let lastCall: Promise<unknown> = Promise.resolve();
+
+/** Runs calls one at a time. A hung mount then occupies only one thread of the pool, which the log needs too. */
+export function queueFileCheck<Result>(call: () => Promise<Result>): Promise<Result> {
+  const result = lastCall.then(call);
+  lastCall = result.catch(() => {});
+  return result;
+}
+
+export const unreadableFileError = (file: string, cause: unknown): DqliteError =>
+  new DqliteError('CONFIGURATION', `${file} cannot be read: ${systemErrorText(cause)}`, { cause });
+
+/** Rejects with DqliteError CONFIGURATION if a file or directory is missing or unreadable. */
+export async function checkReadable(file: string): Promise<void> {
+  try {
+    await queueFileCheck(() => fs.access(file, fs.constants.R_OK));
+  } catch (error) {
+    throw unreadableFileError(file, error);
+  }
+}
+
+/**
+ * Returns a check that rejects like `checkReadable` for those of the files that are readable now. The others are evidently not
+ * needed, like the file of a package that has been bundled.
+ */
+export function watchReadable(files: readonly string[]): () => Promise<void> {
+  const atStart = Promise.allSettled(files.map(checkReadable));
+  return async () => {
+    for (const [position, { status }] of (await atStart).entries()) {
+      if (status === 'fulfilled') await checkReadable(files[position]!);
+    }
+  };
+}
+
+/** Rejects with DqliteError CONFIGURATION if the working directory was deleted, even if another one has its path now. */
+export async function checkWorkingDirectory(): Promise<void> {
+  // `process.cwd` would return a cached path.
+  await queueFileCheck(() => fs.realpath('.')).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT') throw new DqliteError('CONFIGURATION', 'its working directory was deleted');
+  });
+}
