@@ -4,7 +4,7 @@ import { BackgroundTasks } from '../base/host/index.ts';
 import { MIB } from '../base/lib/bytes.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
-import { findServer, type Raft, type RaftServer } from '../core/raft/index.ts';
+import { findServer, leadershipRank, type Raft, type RaftServer } from '../core/raft/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { ChangeFeeds } from '../core/feed/index.ts';
@@ -109,6 +109,7 @@ export async function createServices(
   const http = new HttpEndpoint(
     {
       ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica },
+      disk: replica.disk,
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
       metrics: process => metricsText(reporter, durations, process),
@@ -274,6 +275,12 @@ function createLeases(
     isMember: address => memberAt(address) !== undefined,
     isFollowing: address =>
       address === raft.address || (raft.progress?.get(memberAt(address)?.id ?? 0n)?.match ?? 0) > 0,
+    diskStateOf(address) {
+      const progress = raft.progress?.get(memberAt(address)?.id ?? 0n);
+      if (progress === undefined) return 'healthy';
+      // A member that cannot store the leader's term sends no response at all.
+      return followers.stateOf(progress, clock.monotonicMs()) === 'gone' ? 'unwritable' : progress.disk.state;
+    },
     voterWithoutFencing: () =>
       raft.configuration.servers.find(
         ({ id, role }) => role === 'voter' && raft.progress?.get(id)?.supportsFencing === false,
@@ -283,6 +290,7 @@ function createLeases(
       const member = memberAt(address);
       const progress = member?.role === 'voter' ? raft.progress?.get(member.id) : undefined;
       if (progress === undefined || followers.stateOf(progress, clock.monotonicMs()) !== 'upToDate') return false;
+      if (leadershipRank(progress) > 0) return false;
       replica.transferLeadership(member!.id, () => {});
       return true;
     },

@@ -1,4 +1,4 @@
-/** Decides which operations of a simulated disk fail. */
+/** Decides which operations of a simulated disk fail or are slow. */
 
 export type OperationKind =
   | 'open'
@@ -31,10 +31,21 @@ export interface DiskFault {
   readonly at: number;
   /** The kinds of operations that match. Default: all. */
   readonly kinds?: readonly OperationKind[];
-  /** The name of the file whose operations match. Default: all files. */
-  readonly file?: string;
+  /** The name of the file whose operations match, or a pattern for its path. Default: all files. */
+  readonly file?: string | RegExp;
   /** Whether all later matching operations fail too, until `heal`. */
   readonly repeat?: boolean;
+}
+
+/** Makes asynchronous operations slow until `heal`. */
+export interface DiskDelay extends Pick<DiskFault, 'kinds' | 'file'> {
+  /** With Infinity, they hang, and `heal` completes them. */
+  readonly ms: number;
+}
+
+export function matches({ kinds, file }: DiskFault | DiskDelay, kind: OperationKind, path: string): boolean {
+  if (kinds !== undefined && !kinds.includes(kind)) return false;
+  return typeof file === 'string' ? path.endsWith(`/${file}`) : (file?.test(path) ?? true);
 }
 
 export function needsSpace(kind: OperationKind): boolean {
@@ -67,9 +78,8 @@ export class FaultPlan {
   nextFault(kind: OperationKind, path = ''): DiskFault['code'] | undefined {
     let code: DiskFault['code'] | undefined;
     for (const entry of this.#faults) {
-      const { kinds, file, repeat = false } = entry.fault;
-      if (kinds !== undefined && !kinds.includes(kind)) continue;
-      if (file !== undefined && !path.endsWith(`/${file}`)) continue;
+      const { repeat = false } = entry.fault;
+      if (!matches(entry.fault, kind, path)) continue;
       if (entry.fault.code === 'ENOSPC' && !needsSpace(kind)) continue;
       entry.countdown--;
       if (entry.countdown === 0 || (repeat && entry.countdown < 0)) code ??= entry.fault.code;

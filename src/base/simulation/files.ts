@@ -21,7 +21,7 @@ import { SeededRandom } from '../lib/random.ts';
 import { FileError } from '../host/types.ts';
 import type { DirectoryLock, File, Files, FileStamp, OpenOptions } from '../host/types.ts';
 import { Disk, resolvePath, splitPath } from './disk.ts';
-import { FaultPlan, type DiskFault, type OperationKind } from './faults.ts';
+import { FaultPlan, matches, type DiskDelay, type DiskFault, type OperationKind } from './faults.ts';
 import { FileContent } from './file-content.ts';
 import { SimulatedFile } from './file.ts';
 import type { Directory } from './directory.ts';
@@ -51,6 +51,9 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
   readonly #random: SeededRandom;
   readonly #faults = new FaultPlan();
   readonly #bitFlips = new FaultPlan();
+  #delays: DiskDelay[] = [];
+  /** Each function resumes an operation that is being delayed. */
+  readonly #delayedOperations = new Set<() => void>();
   readonly #target: DiskTarget;
   /** Operations that were called and have not taken effect yet. */
   readonly #pendingOperations = new Set<DiskOperation<unknown>>();
@@ -108,16 +111,22 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
     this.#faults.add(fault);
   }
 
+  delay(delay: DiskDelay): void {
+    this.#delays.push(delay);
+  }
+
   /** Makes blocking reads succeed with one wrong bit. The file stays intact. */
   flipBits(when: Pick<DiskFault, 'at' | 'repeat'>): void {
     this.#bitFlips.add({ ...when, code: 'EIO' });
   }
 
-  /** Removes all injected faults and the disk's capacity limit. */
+  /** Removes all injected faults and delays, and the disk's capacity limit. */
   heal(): void {
     this.#faults.clear();
     this.#bitFlips.clear();
     this.disk.capacity = Infinity;
+    this.#delays = [];
+    for (const resume of this.#delayedOperations) resume();
   }
 
   /** Halts the process when it calls its nth disk operation, counted from 1. */
@@ -304,7 +313,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
       }
       const fault = this.#faults.nextFault(kind, path);
       const latencyMs = this.#options.latencyMs?.(kind, size) ?? 0;
-      this.#runAfter(latencyMs / 2, true, () => {
+      const takeEffect = (): void => {
         this.#pendingOperations.delete(waiting);
         const outcome = this.#applyOperation(operation, fault);
         this.#runAfter(latencyMs / 2, false, () => {
@@ -315,8 +324,19 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
           operation.onSuccess?.(outcome.result);
           resolve(outcome.result);
         });
-      });
+      };
+      this.#afterInjectedDelay(waiting, () => this.#runAfter(latencyMs / 2, true, takeEffect));
     });
+  }
+
+  #afterInjectedDelay({ kind, path }: DiskOperation<unknown>, run: () => void): void {
+    const delay = this.#delays.findLast(candidate => matches(candidate, kind, path));
+    if (delay === undefined) return run();
+    const resume = (): void => {
+      if (this.#delayedOperations.delete(resume)) run();
+    };
+    this.#delayedOperations.add(resume);
+    if (delay.ms < Infinity) this.#runAfter(delay.ms, true, resume);
   }
 
   #applyOperation<Result>(

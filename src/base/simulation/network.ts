@@ -49,6 +49,10 @@ export class SimulatedNetwork implements NetworkView {
     this.#blockedRoutes.set(from, blocked.add(to));
   }
 
+  unblock(from: string, to: string): void {
+    this.#blockedRoutes.get(from)?.delete(to);
+  }
+
   /** Separates every machine of one group from every machine of the other. */
   partition(group: readonly string[], others: readonly string[]): void {
     for (const one of group) {

@@ -27,4 +27,5 @@ export {
   type SnapshotContent,
 } from './snapshot-store.ts';
 export type { SnapshotStream } from './snapshot-data.ts';
+export type { PendingOperation } from './timed-files.ts';
 export type { PageStorage } from './page-storage.ts';

@@ -29,6 +29,7 @@ import { SegmentPreparer } from './segment-preparer.ts';
 import { LockedFiles } from './locked-files.ts';
 import { isQuarantined, METADATA_FILES, PAGE_FILE, PAGES_SUSPECT_FILE, UNEXPECTED_PREFIX } from './file-names.ts';
 import type { PageStorage } from './page-storage.ts';
+import { writeProbeFile } from './replace.ts';
 import { firstRetainedIndex, ObsoleteSegments, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentLayout, findSegment } from './segment-layout.ts';
@@ -44,6 +45,7 @@ import {
   type RestoreSink,
 } from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
+import { TimedFiles } from './timed-files.ts';
 import { removeNewestFirst, writeClosedSegment } from './truncation.ts';
 import { WatchedFiles } from './watched-files.ts';
 
@@ -76,6 +78,7 @@ const OPEN_ERROR_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
 };
 
 export class Log {
+  readonly timedFiles: TimedFiles;
   readonly #options: LogOptions;
   readonly #files: LockedFiles;
   readonly #watchedFiles: WatchedFiles;
@@ -107,7 +110,12 @@ export class Log {
 
   private constructor(
     options: LogOptions,
-    { files, watched, lock }: { files: LockedFiles; watched: WatchedFiles; lock: DirectoryLock },
+    {
+      files,
+      timed,
+      watched,
+      lock,
+    }: { files: LockedFiles; timed: TimedFiles; watched: WatchedFiles; lock: DirectoryLock },
     metadata: MetadataStore,
     snapshots: SnapshotStore,
     snapshot: Snapshot | undefined,
@@ -115,6 +123,7 @@ export class Log {
   ) {
     this.#options = options;
     this.#files = files;
+    this.timedFiles = timed;
     this.#watchedFiles = watched;
     for (const name of METADATA_FILES) this.#restorers.set(name, () => metadata.restore());
     snapshots.isIntact = name => this.#isSnapshotIntact(name);
@@ -137,12 +146,13 @@ export class Log {
 
   /** Opens or creates a directory. Rejects with DqliteError DAMAGED, LOCKED or IO. A damaged directory is left unchanged. */
   static async open(options: LogOptions): Promise<Log> {
-    const { files, directory } = options;
+    const { directory } = options;
+    const files = new TimedFiles(options.files, options.clock);
     try {
       await files.makeDirectory(directory);
       const lock = await files.lock(directory);
       try {
-        return await Log.#load(options, lock);
+        return await Log.#load(options, files, lock);
       } catch (error) {
         await lock.release();
         throw error;
@@ -157,10 +167,10 @@ export class Log {
     }
   }
 
-  static async #load(options: LogOptions, lock: DirectoryLock): Promise<Log> {
+  static async #load(options: LogOptions, timed: TimedFiles, lock: DirectoryLock): Promise<Log> {
     const { clock, directory, logger } = options;
     if (lock.weakness !== undefined) logger.warn({ directory }, lock.weakness);
-    const watched = await WatchedFiles.create(options.files, directory);
+    const watched = await WatchedFiles.create(timed, directory);
     const files = new LockedFiles(watched, clock, lock);
     const { approve } = options;
     const approved =
@@ -187,7 +197,7 @@ export class Log {
       if (names.includes(PAGES_SUSPECT_FILE) && options.restore !== undefined) {
         await files.remove(files.join(directory, PAGES_SUSPECT_FILE));
       }
-      return new Log(options, { files, watched, lock }, metadata, snapshots, snapshot, segments);
+      return new Log(options, { files, timed, watched, lock }, metadata, snapshots, snapshot, segments);
     } catch (error) {
       await metadata.close();
       await snapshots.closePages(true);
@@ -320,6 +330,18 @@ export class Log {
   /** Rejects with DqliteError IO if the directory was deleted or replaced while it is in use. */
   async checkDirectory(): Promise<void> {
     if (this.#files.isCheckDue) await this.#files.check();
+  }
+
+  /**
+   * Waits for the running append, reads a page, and writes a file as a new segment is written. Resolves with the free bytes on
+   * the disk. Only one call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
+   */
+  async probeDisk(): Promise<number> {
+    const { directory } = this.#options;
+    await this.#lastAppend.catch(() => {});
+    await this.pages?.probeRead();
+    await writeProbeFile(this.#files, directory);
+    return this.timedFiles.freeBytes(directory);
   }
 
   /** Makes `checkFiles` call `restore` if another process removes or changes the file. Write the file only via `ExistingLog.files`. */

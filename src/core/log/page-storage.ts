@@ -21,6 +21,8 @@ export class PageStorage {
   readonly #file: File;
   readonly #originalBytes: number;
   #lastSync: Promise<void> = Promise.resolve();
+  /** `SlotAllocator.takenSinceSweep` when the last completed sync began. */
+  #takenBeforeSync: number;
   #isClosed = false;
   /** Whether the databases have a damaged page. */
   isDamaged = false;
@@ -61,6 +63,12 @@ export class PageStorage {
     this.#originalBytes = bytes;
     this.file = PageFile.open(file.blocking(), bytes, cacheBytes);
     this.flushBytes = flushBytes;
+    this.#takenBeforeSync = this.file.slots.takenSinceSweep;
+  }
+
+  /** An estimate of the bytes that all threads have written, and that are not durable yet. */
+  get unsyncedBytes(): number {
+    return Math.max(0, this.file.slots.takenSinceSweep - this.#takenBeforeSync) * PAGE_SIZE;
   }
 
   /**
@@ -74,16 +82,23 @@ export class PageStorage {
   /** Makes all writes so far durable. After one failure it always rejects, because a later sync would prove nothing. */
   sync(): Promise<void> {
     if (this.#isClosed) return Promise.reject(new Error('the page file is closed'));
-    this.#lastSync = this.#lastSync.then(() =>
-      this.#file.sync().catch((error: unknown) => {
+    this.#lastSync = this.#lastSync.then(async () => {
+      const taken = this.file.slots.takenSinceSweep;
+      await this.#file.sync().catch((error: unknown) => {
         this.failure = new DqliteError('IO', `the page file could not be synced: ${messageOf(error)}`, {
           cause: error,
           hint: 'repair the disk, then restart this node. It recovers all data from its last snapshot and its log',
         });
         throw this.failure;
-      }),
-    );
+      });
+      this.#takenBeforeSync = taken;
+    });
     return this.#lastSync;
+  }
+
+  /** Reads one slot, because a read that hangs on another thread would go unnoticed. Those threads do report errors. */
+  async probeRead(): Promise<void> {
+    if (this.file.slots.count > 1) await this.#file.read(new Uint8Array(PAGE_SIZE), PAGE_SIZE).catch(() => {});
   }
 
   /** Returns whether the open file is still at its path, where the next startup looks for it. Rejects with `FileError`. */
@@ -115,6 +130,7 @@ export class PageStorage {
       slots.hasGarbage = true;
       throw error;
     }
+    this.#takenBeforeSync = Math.min(this.#takenBeforeSync, slots.takenSinceSweep);
     for (const slot of slots.freeSlots) this.file.uncache(slot);
   }
 

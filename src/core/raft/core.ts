@@ -13,13 +13,14 @@
 import { assert } from '../../base/lib/assert.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import type { Configuration } from './configuration.ts';
-import { encodeFeatures } from './features.ts';
+import { encodeFeatures, UNMEASURED_DISK, withDiskReport } from './features.ts';
 import { Configurations } from './membership.ts';
 import type { InstallSnapshot, RaftMessage } from './messages.ts';
 import { resolveSettings, type LoadedState, type RaftOptions, type RaftSettings } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { Demotion } from './restoration.ts';
 import type {
+  DiskReport,
   RaftEntry,
   LogIndex,
   RaftOutput,
@@ -46,6 +47,7 @@ export class RaftState {
   features: bigint;
   #wantsCommitAnnouncements = false;
   #isDamaged = false;
+  #disk = UNMEASURED_DISK;
   nowMs = 0;
   role: RaftRole = 'follower';
   leader: RaftPeer | undefined = undefined;
@@ -116,9 +118,20 @@ export class RaftState {
     this.features = this.#encodeFeatures();
   }
 
+  /** What the host last reported about this node's disk. Its responses pass that on to the leader. */
+  get disk(): DiskReport {
+    return this.#disk;
+  }
+
+  set disk(disk: DiskReport) {
+    this.#disk = disk;
+    this.features = this.#encodeFeatures();
+  }
+
   #encodeFeatures(): bigint {
     const { leases, electionTimeoutMs } = this.settings;
-    return encodeFeatures(leases ? electionTimeoutMs : 0, this.#wantsCommitAnnouncements, this.#isDamaged);
+    const features = encodeFeatures(leases ? electionTimeoutMs : 0, this.#wantsCommitAnnouncements, this.#isDamaged);
+    return withDiskReport(features, this.#disk);
   }
 
   get id(): ServerId {

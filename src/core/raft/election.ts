@@ -2,7 +2,7 @@
  * Elections (Raft paper, section 5.2; dissertation, sections 4.2.3 and 9.6; raft and disk spec section 6.3).
  *
  * Candidates: after an election timeout a candidate first asks for pre-votes, even if its last election failed (design rules,
- * "Pre-vote and quorum").
+ * "Pre-vote and quorum"). A node that is unfit to lead waits longer, so that it is elected only if no other voter can be.
  *
  * Voters: a node refuses to vote while it has a leader. It also refuses for one election timeout after it last heard from a
  * leader, even if it has seen a higher term since, because that leader's lease may depend on it (design rules, "Leases"). A node
@@ -13,6 +13,7 @@
 
 import { SeededRandom } from '../../base/lib/random.ts';
 import type { RaftState, RoleTransitions } from './core.ts';
+import { leadershipRank } from './features.ts';
 import type { RequestVote, RequestVoteResult, TimeoutNow } from './messages.ts';
 import { majorityOf } from './quorum.ts';
 import type { RaftPeer, ServerId, Term } from './types.ts';
@@ -51,6 +52,8 @@ export class Election {
   #pendingTimeoutNow: { readonly from: RaftPeer; readonly message: TimeoutNow } | undefined = undefined;
   /** Whether a received snapshot is currently replacing the log. */
   isInstalling = false;
+  /** Whether this node has resigned, and has neither followed a leader nor started a term since. */
+  hasResigned = false;
 
   constructor(core: RaftState, transitions: RoleTransitions) {
     this.#core = core;
@@ -92,6 +95,7 @@ export class Election {
   /** Records a message from the leader of the current term, and restarts the election timer. */
   heardFromLeader(leader: RaftPeer): void {
     this.#lastLeader = { leader, term: this.#core.term, atMs: this.#core.nowMs };
+    this.hasResigned = false;
     this.restartTimer();
   }
 
@@ -121,8 +125,11 @@ export class Election {
 
   tick(): void {
     const core = this.#core;
-    if (core.role === 'leader' || core.nowMs - this.#lastContactMs < this.#timeoutMs) return;
-    if (this.#mayCampaign) {
+    const overdueMs = core.nowMs - this.#lastContactMs - this.#timeoutMs;
+    if (core.role === 'leader' || overdueMs < 0) return;
+    if (overdueMs < this.#campaignDelayMs) {
+      core.setLeader(undefined);
+    } else if (this.#mayCampaign) {
       this.#startPreVote();
     } else {
       // This node cannot be elected now, but another candidate may need its vote. So forget the silent leader.
@@ -147,7 +154,14 @@ export class Election {
   campaign(): void {
     const core = this.#core;
     if (core.role === 'leader' || core.leader !== undefined || core.nowMs - this.#lastGrantMs < VOTE_GRACE_MS) return;
-    if (this.#mayCampaign) this.#startPreVote();
+    if (this.#mayCampaign && this.#campaignDelayMs === 0) this.#startPreVote();
+  }
+
+  /** The head start that this node gives to fitter voters before its first campaign. */
+  get #campaignDelayMs(): number {
+    const core = this.#core;
+    if (core.role === 'candidate' || core.configurations.isOnlyVoter) return 0;
+    return Math.max(leadershipRank(core), Number(this.hasResigned)) * core.settings.electionTimeoutMs;
   }
 
   get #mayCampaign(): boolean {
@@ -193,6 +207,7 @@ export class Election {
 
   #startTerm(skipped: number): void {
     const core = this.#core;
+    this.hasResigned = false;
     core.setTerm(core.term + 1 + skipped, core.id);
     core.setRole('candidate');
     core.setLeader(undefined);

@@ -12,7 +12,10 @@
  * - Bit 5: the member accepts page deltas. `peers` sets this bit; the core never does ("Page deltas").
  * - Bit 12: as a leader, the member rejects clients of old epochs ("Fencing").
  * - Bit 15: as a leader, the member rejects writes to frozen databases ("Frozen databases").
+ * - Bits 16-17: the state of the member's disk. Bits 18-31: its latency in milliseconds, or 0 if unknown ("Slow disks").
  */
+
+import type { DiskReport, DiskState } from './types.ts';
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
 const DQLITE_NODE_SIGNATURE = 0xd7n;
@@ -28,6 +31,15 @@ const ACCEPTS_DELTAS = 32n;
 const ACCEPTS_SHARED_PAGES = 1n << 9n;
 const SUPPORTS_FENCING = 1n << 12n;
 const SUPPORTS_FREEZING = 1n << 15n;
+const DISK_STATE_SHIFT = 16n;
+const DISK_STATE_MASK = 3n;
+const DISK_LATENCY_SHIFT = 18n;
+const DISK_LATENCY_MASK = 0x3fffn;
+/** The states by their code, from best to worst. */
+const DISK_STATES: readonly DiskState[] = ['healthy', 'impaired', 'unwritable'];
+
+/** What is assumed of a member that reports nothing. */
+export const UNMEASURED_DISK: DiskReport = { state: 'healthy', latencyMs: undefined };
 
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
@@ -87,6 +99,24 @@ export function supportsFreezing(features: bigint | undefined): boolean {
 
 export function isDamaged(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & IS_DAMAGED) !== 0n;
+}
+
+export function withDiskReport(features: bigint, { state, latencyMs = 0 }: DiskReport): bigint {
+  const latency = BigInt(Math.min(latencyMs, Number(DISK_LATENCY_MASK)));
+  return features | (BigInt(DISK_STATES.indexOf(state)) << DISK_STATE_SHIFT) | (latency << DISK_LATENCY_SHIFT);
+}
+
+export function diskReportOf(features: bigint | undefined): DiskReport {
+  if (!isDqliteNode(features)) return UNMEASURED_DISK;
+  return {
+    state: DISK_STATES[Number((features >> DISK_STATE_SHIFT) & DISK_STATE_MASK)] ?? 'unwritable',
+    latencyMs: Number((features >> DISK_LATENCY_SHIFT) & DISK_LATENCY_MASK) || undefined,
+  };
+}
+
+/** Returns 0 for a member that is fit to lead, and up to 2 for one that should leave that to a member of a lower rank. */
+export function leadershipRank(member: { readonly disk: DiskReport; readonly isDamaged: boolean }): number {
+  return DISK_STATES.indexOf(member.isDamaged ? 'unwritable' : member.disk.state);
 }
 
 export function wantsCommitAnnouncements(features: bigint | undefined): boolean {

@@ -13,6 +13,7 @@ import { capabilitiesOf, NO_CAPABILITIES, type Capabilities } from './capabiliti
 import { encodeConfiguration, findServer, withRole, type Configuration, type RaftServer } from './configuration.ts';
 import { LeadershipConfirmation } from './confirmation.ts';
 import type { RaftState, RoleTransitions } from './core.ts';
+import { leadershipRank } from './features.ts';
 import { changedConfiguration, changeError } from './membership.ts';
 import type { AppendEntriesResult, ReadProbeResult } from './messages.ts';
 import { PeerProgress } from './progress.ts';
@@ -469,8 +470,16 @@ export class Leader {
     this.#changeRequest = undefined;
     if (request !== undefined) core.finishRequest(request, undefined);
     if (core.configurations.isVoter || core.configurations.isChanging) return;
-    // This leader is no longer a voter. Announce the commit to the other members, then ask the most up-to-date voter to
-    // take over, so that the cluster need not wait for an election timeout.
+    // This leader is no longer a voter.
+    this.resign();
+  }
+
+  /**
+   * Steps down. First announces the last commit to the other members, and asks the most up-to-date voter to take over, so that
+   * the cluster need not wait for an election timeout.
+   */
+  resign(): void {
+    const core = this.#core;
     const successor = this.#chooseSuccessor();
     for (const progress of this.#progress.values()) this.#replicator.heartbeat(progress);
     if (successor !== undefined && successor.match === core.log.lastIndex) this.#sendTimeoutNow(successor);
@@ -480,7 +489,10 @@ export class Leader {
   #changeError(change: MembershipChange): RaftErrorCode | undefined {
     if (!this.canPropose) return 'notLeader';
     if (this.#isChangingMembership) return 'cannotChange';
-    return changeError(this.#core.configurations.current, change);
+    const isPromotion = change.kind === 'assign' && change.role === 'voter';
+    // A voter that cannot write would only raise the quorum.
+    const isUseless = isPromotion && this.#progress.get(change.id)?.disk.state === 'unwritable';
+    return changeError(this.#core.configurations.current, change) ?? (isUseless ? 'noConnection' : undefined);
   }
 
   get #isChangingMembership(): boolean {
@@ -510,12 +522,13 @@ export class Leader {
     this.#core.finishRequest(promotion.request, error);
   }
 
-  /** Returns the voter with the highest match index, preferring voters that replied recently and are not damaged. */
+  /** Returns the voter with the highest match index among those that can write, preferring those that replied recently and are fit. */
   #chooseSuccessor(): PeerProgress | undefined {
     const core = this.#core;
-    const candidates = core.configurations.voters.flatMap(({ id }) => this.#progress.get(id) ?? []);
+    const others = core.configurations.voters.flatMap(({ id }) => this.#progress.get(id) ?? []);
+    const candidates = others.filter(({ disk }) => disk.state !== 'unwritable');
     const active = candidates.filter(({ isRecentlyActive, countsForQuorum }) => isRecentlyActive && countsForQuorum);
-    const healthy = active.filter(({ isDamaged }) => !isDamaged);
+    const healthy = active.filter(progress => leadershipRank(progress) === 0);
     let best: PeerProgress | undefined;
     for (const progress of [healthy, active].find(({ length }) => length > 0) ?? candidates) {
       if (best === undefined || progress.match >= best.match) best = progress;

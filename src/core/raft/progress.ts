@@ -17,14 +17,16 @@ import {
   acceptsForks,
   acceptsSharedPages,
   acceptsParts,
+  diskReportOf,
   electionTimeoutOf,
   supportsFencing,
   supportsFreezing,
   hasPageFile,
   isDamaged,
+  UNMEASURED_DISK,
   wantsCommitAnnouncements,
 } from './features.ts';
-import type { LogIndex, RaftPeer } from './types.ts';
+import type { DiskReport, LogIndex, RaftPeer } from './types.ts';
 
 /** Base delay before a failed snapshot is resent. It doubles with each failure, because a snapshot sends all databases. */
 const SNAPSHOT_PAUSE_MS = 1000;
@@ -112,6 +114,7 @@ export class PeerProgress {
   withheldFork: LogIndex = 0;
   /** Whether the member has reported that its databases are damaged. */
   isDamaged = false;
+  disk: DiskReport = UNMEASURED_DISK;
   /** Whether the member accepts snapshots that contain pages shared between databases only once. */
   acceptsSharedPages = false;
   /** To repair the member, the leader sends a snapshot instead of the entries up to this index (see `repair.ts`). */
@@ -184,6 +187,7 @@ export class PeerProgress {
     this.acceptsSharedPages = acceptsSharedPages(features);
     this.isDamaged = isDamaged(features);
     if (!this.isDamaged) this.failedRepairs = 0;
+    this.disk = diskReportOf(features);
     this.hasPageFile = hasPageFile(features);
     this.supportsFencing = supportsFencing(features);
     this.supportsFreezing = supportsFreezing(features);

@@ -16,6 +16,7 @@ import { messageError } from './message-validation.ts';
 import type { LoadedState, RaftOptions } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
 import type {
+  DiskReport,
   WitnessDecision,
   RaftEntry,
   LogIndex,
@@ -174,8 +175,16 @@ export class Raft {
   }
 
   /** Set while this node's databases are damaged, so that the leader replaces them (design rules, "Repair"). */
+  get isDamaged(): boolean {
+    return this.#core.isDamaged;
+  }
+
   set isDamaged(isDamaged: boolean) {
     this.#core.isDamaged = isDamaged;
+  }
+
+  get disk(): DiskReport {
+    return this.#core.disk;
   }
 
   /** On a leader, whether a member is still waiting for the announcement of the latest commit. See `announce`. */
@@ -261,6 +270,11 @@ export class Raft {
         if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
         else this.#leader.transferLeadership(input.request, input.target);
         break;
+      case 'resign':
+        if (this.#leader === undefined || core.configurations.isOnlyVoter) break;
+        this.#leader.resign();
+        this.#election.hasResigned = true;
+        break;
       case 'read':
         if (this.#leader === undefined) {
           core.emit({ kind: 'readFinished', request: input.request, confirmed: false });
@@ -321,6 +335,9 @@ export class Raft {
         core.storeFailed = false;
         // Append the barrier again, because it may be among the entries that could not be written.
         this.#leader?.appendBarrier();
+        break;
+      case 'diskChanged':
+        core.disk = input.disk;
         break;
       case 'truncated':
         core.onTruncated();

@@ -40,6 +40,19 @@ export interface SnapshotInfo {
   readonly configurationIndex: LogIndex;
 }
 
+/**
+ * An `impaired` disk stores the log, but its node should not lead if another can. An `unwritable` one hangs, fails or is full
+ * (design rules, "Slow disks").
+ */
+export type DiskState = 'healthy' | 'impaired' | 'unwritable';
+
+/** What a member reports about its disk. */
+export interface DiskReport {
+  readonly state: DiskState;
+  /** The duration of a recent durable write, at least 1; undefined if it is unknown. */
+  readonly latencyMs: number | undefined;
+}
+
 export type RaftRole = 'follower' | 'candidate' | 'leader';
 
 /** Why the core refused or abandoned a request (codes of C raft: raft and disk spec section 7). */
@@ -93,6 +106,8 @@ export type RaftInput =
   | { readonly kind: 'change'; readonly request: RequestId; readonly change: MembershipChange }
   /** Transfers leadership to `target`, or to the most up-to-date voter if it is 0. The host must drain first (design rules, "Drain"). */
   | { readonly kind: 'transfer'; readonly request: RequestId; readonly target: ServerId }
+  /** Ends this leadership at once, without waiting for any write. A sole voter ignores it. */
+  | { readonly kind: 'resign' }
   /** Asks for proof that this node still leads, for reads that were already executed. */
   | { readonly kind: 'read'; readonly request: RequestId }
   /** Sent every `PROBE_ALL_AFTER_MS` while a `read` is unanswered, so that the core can probe more voters. */
@@ -135,6 +150,7 @@ export type RaftInput =
   | { readonly kind: 'storeFailed' }
   /** Writing works again after `storeFailed`. */
   | { readonly kind: 'storeRecovered' }
+  | { readonly kind: 'diskChanged'; readonly disk: DiskReport }
   /** The oldest unanswered `truncate` is durable. */
   | { readonly kind: 'truncated' }
 

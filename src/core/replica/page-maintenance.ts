@@ -34,8 +34,6 @@ const MAINTENANCE_TASK: MonitoredTask = {
 };
 /** The minimum interval between attempts to reread a damaged slot. */
 const RECHECK_MS = 10_000;
-/** The minimum time between handovers caused by damage, so that leadership does not circulate if all voters are damaged. */
-const HANDOVER_PAUSE_MS = 60_000;
 
 const REPAIR_HINT =
   'the leader replaces the data of this node as soon as the other voters have a quorum. If the leader runs C dqlite or ' +
@@ -55,7 +53,6 @@ type PageTableRef = readonly [version: StoredVersion, number: number];
 export interface PageMaintenanceEvents {
   /** Requests snapshots that replace both root files on disk, so that the slots they refer to become free. */
   requestSnapshots(): void;
-  requestHandover(): void;
 }
 
 export class PageMaintenance {
@@ -74,7 +71,6 @@ export class PageMaintenance {
   #isDetachmentLogged = false;
   #pausedUntilMs = 0;
   #nextSweepMs = 0;
-  #nextHandoverMs = 0;
   /** `SlotAllocator.takenSinceSweep` at the last sync. */
   #takenAtLastSync: number;
   /** Whether to try moving pages from the end of the file to free slots. Set after a sweep or a successful move. */
@@ -99,15 +95,11 @@ export class PageMaintenance {
 
   /** Must be called several times a second. */
   tick(): void {
-    const { clock, raft } = this.#loop;
+    const { clock } = this.#loop;
     const { failure, file } = this.#pages;
     if (failure !== undefined) return this.#loop.fail(failure);
     if (file.slots.count === 1) return;
     const nowMs = clock.monotonicMs();
-    if (this.damage !== undefined && raft.role === 'leader' && !raft.isOnlyVoter && nowMs >= this.#nextHandoverMs) {
-      this.#nextHandoverMs = nowMs + HANDOVER_PAUSE_MS;
-      this.#events.requestHandover();
-    }
     if (this.#running !== undefined || nowMs < this.#pausedUntilMs) return;
     this.#running = this.#loop.tasks
       .attempt(MAINTENANCE_TASK, () => this.#runMaintenance())

@@ -5,7 +5,8 @@
  * The loop calls these parts: `applier.ts` applies committed entries, `log-writer.ts` writes the log,
  * `write-recovery.ts` handles a disk that rejects writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
  * receives them, `page-maintenance.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
- * `raft-requests.ts` keeps requests to the core until they are finished. `witness/` drives failover between two voters.
+ * `raft-requests.ts` keeps requests to the core until they are finished. `disk-monitor.ts` watches the disk, `step-down.ts`
+ * makes an unfit leader give way, and `witness/` drives failover between two voters.
  */
 
 import type { BackgroundTasks } from '../../base/host/index.ts';
@@ -39,6 +40,7 @@ import { CommitAnnouncer } from './announcements.ts';
 import { Applier } from './applier.ts';
 import { readOldEntries, sendSnapshot } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
+import { DiskMonitor } from './disk-monitor.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import { RaftRequests, type FinishCallback } from './raft-requests.ts';
 import type { FollowerMonitor } from './followers.ts';
@@ -50,6 +52,7 @@ import { LogWriter } from './log-writer.ts';
 import { PageMaintenance } from './page-maintenance.ts';
 import { SnapshotManager, type SnapshotOptions } from './snapshots.ts';
 import { StarvationDetector } from './starvation.ts';
+import { StepDownPolicy } from './step-down.ts';
 import type { WitnessOptions } from './witness/context.ts';
 import { WitnessDriver } from './witness/driver.ts';
 import { WriteRecovery } from './write-recovery.ts';
@@ -100,6 +103,7 @@ export class Replica implements Replicator, RaftLoop {
   readonly logger: Logger;
   readonly tasks: BackgroundTasks;
   readonly witness: WitnessDriver;
+  readonly disk: DiskMonitor;
   readonly #options: ReplicaOptions;
   readonly #peers: Peers;
   readonly #writer: LogWriter;
@@ -119,6 +123,7 @@ export class Replica implements Replicator, RaftLoop {
   readonly #announcer: CommitAnnouncer = new CommitAnnouncer(this);
   #ticker: Timer | undefined = undefined;
   readonly #starvation: StarvationDetector;
+  readonly #stepDown: StepDownPolicy;
   readonly #warnings: PeerWarnings;
   readonly #leaderMonitor: LeaderMonitor;
   #isStopped = false;
@@ -174,11 +179,12 @@ export class Replica implements Replicator, RaftLoop {
     );
     this.#snapshots = new SnapshotManager(this, this.#applier, this.#writer, options);
     this.#pageMaintenance =
-      log.pages &&
-      new PageMaintenance(this, log.pages, {
-        requestSnapshots: () => this.#snapshots.replaceAll(),
-        requestHandover: () => this.transferLeadership(0n, () => {}),
-      });
+      log.pages && new PageMaintenance(this, log.pages, { requestSnapshots: () => this.#snapshots.replaceAll() });
+    this.disk = new DiskMonitor(this, options.electionTimeoutMs, {
+      log: () => this.#writeRecovery.error,
+      snapshots: () => this.#snapshots.persistentError,
+    });
+    this.#stepDown = new StepDownPolicy(this, options.electionTimeoutMs);
     this.#fileMonitor = new FileMonitor(this);
     this.#incomingSnapshots = new IncomingSnapshots(this, this.#warnings);
     this.#memberLookups = new MemberLookups(this, options.readMembers);
@@ -223,7 +229,7 @@ export class Replica implements Replicator, RaftLoop {
 
   /** The current problems with the data directory, for health reports. */
   get storageFindings(): Finding[] {
-    return [...this.#fileMonitor.findings, ...this.#incomingSnapshots.findings];
+    return [...this.disk.findings, ...this.#fileMonitor.findings, ...this.#incomingSnapshots.findings];
   }
 
   get deltaMetrics(): Peers['deltaMetrics'] {
@@ -371,6 +377,7 @@ export class Replica implements Replicator, RaftLoop {
     await this.#writer.idle();
     await this.#writeRecovery.idle();
     await this.#writer.pendingSnapshot;
+    await this.disk.stop();
     await this.#fileMonitor.stop();
     await this.#pageMaintenance?.stop(this.#hasFailed);
     if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
@@ -405,6 +412,8 @@ export class Replica implements Replicator, RaftLoop {
     const dueMs = clock.monotonicMs() + heartbeatMs;
     const tick = (): void => {
       if (this.#isStopped) return;
+      this.guard(() => this.disk.tick());
+      this.guard(() => this.#stepDown.tick());
       this.guardedStep({ kind: 'tick' });
       const nowMs = clock.monotonicMs();
       this.#options.followers.sample(this.raft, nowMs);

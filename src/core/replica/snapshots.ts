@@ -2,6 +2,7 @@
 
 import { sleep } from '../../base/host/index.ts';
 import { assert } from '../../base/lib/assert.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { findLastIncompatibleEntry, KEPT_SNAPSHOTS, type ReceivedSnapshot, type LogRetention } from '../log/index.ts';
 import type { RaftEntry, LogIndex } from '../raft/index.ts';
@@ -25,6 +26,8 @@ const SNAPSHOT_ON_STOP_BYTES = 4 * 1024 * 1024;
 const CLEANUP_PAUSE_MS = 10_000;
 /** The delay before a failed snapshot is retried. */
 const FAILURE_PAUSE_MS = 10_000;
+/** Without new entries, the delay grows, because each attempt may briefly fill the disk. */
+const IDLE_RETRY_BACKOFF = { firstMs: FAILURE_PAUSE_MS, maxMs: 60_000 };
 const CLEANUP_PAUSE_RATIO = 20;
 
 /** The minimum interval between removals of entries that were retained only for the archive. */
@@ -69,7 +72,8 @@ export class SnapshotManager {
   #incompatibleEntryIndex: LogIndex = 0;
   /** The earliest time at which an incompatible entry may trigger another snapshot. */
   #cleanupPausedUntilMs = 0;
-  #retryAtMs = 0;
+  /** The failures since the last successful snapshot. */
+  #failure: { readonly count: number; readonly message: string; readonly atMs: number } | undefined = undefined;
   /** How many more snapshots to take even without new entries (see `replaceAll`). */
   #forcedSnapshots = 0;
   /** The first entry that the archive needed when entries were last removed. */
@@ -93,6 +97,11 @@ export class SnapshotManager {
     return this.#logBytesSinceSnapshot;
   }
 
+  /** Why snapshots keep failing; undefined unless the last two have failed. */
+  get persistentError(): string | undefined {
+    return this.#failure !== undefined && this.#failure.count > 1 ? this.#failure.message : undefined;
+  }
+
   entriesStored(entries: readonly RaftEntry[]): void {
     for (const entry of entries) this.#logBytesSinceSnapshot += entry.data.length;
   }
@@ -112,7 +121,19 @@ export class SnapshotManager {
 
   /** Whether a snapshot may become due without any new entry. */
   get hasPendingWork(): boolean {
-    return this.hasIncompatibleEntry || this.#forcedSnapshots > 0 || this.#isRepairDue || this.#isArchivedRemovalDue;
+    return (
+      this.hasIncompatibleEntry ||
+      this.#forcedSnapshots > 0 ||
+      this.#isRepairDue ||
+      this.#isRetryDue ||
+      this.#isArchivedRemovalDue
+    );
+  }
+
+  get #isRetryDue(): boolean {
+    if (this.#failure === undefined) return false;
+    const { atMs, count } = this.#failure;
+    return this.#loop.clock.monotonicMs() >= atMs + backoffDelayMs(IDLE_RETRY_BACKOFF, count - 1);
   }
 
   /**
@@ -152,6 +173,7 @@ export class SnapshotManager {
     }
     const isReplacing =
       this.#isRepairDue ||
+      this.#isRetryDue ||
       (this.#forcedSnapshots > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#cleanupPausedUntilMs);
     if (
       (lastIndex === this.#lastSnapshotIndex && !isReplacing) ||
@@ -193,7 +215,7 @@ export class SnapshotManager {
 
   /** Whether a snapshot failed recently. Without this pause, every write would trigger and log another attempt. */
   get #hasFailedRecently(): boolean {
-    return this.#retryAtMs > 0 && this.#loop.clock.monotonicMs() < this.#retryAtMs;
+    return this.#failure !== undefined && this.#loop.clock.monotonicMs() < this.#failure.atMs + FAILURE_PAUSE_MS;
   }
 
   /** Writes a snapshot of all databases at the last applied index. Log writes continue meanwhile. */
@@ -215,14 +237,15 @@ export class SnapshotManager {
       await log.writeSnapshot(snapshot, content, this.#retention);
       this.#lastArchiveIndex = needed;
       this.#lastSnapshotIndex = index;
+      this.#failure = undefined;
       this.#loop.step({ kind: 'snapshotTaken', snapshot, firstIndex: log.firstIndex });
       this.#logBytesSinceSnapshot -= logBytesBefore;
       logger.info({ index, bytes: content.size, ms: Math.round(clock.monotonicMs() - startMs) }, 'snapshot taken');
       if (wasFullSnapshot && log.storedDatabases !== undefined) logger.info({ bytes: content.size }, CONVERTED_MESSAGE);
     } catch (error) {
-      // The log is intact. Try again when it has grown enough for the next snapshot.
+      // The log is intact, so the snapshot can wait for its retry.
       this.#logBytesSinceSnapshot = 0;
-      this.#retryAtMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
+      this.#failure = { count: (this.#failure?.count ?? 0) + 1, message: messageOf(error), atMs: clock.monotonicMs() };
       logger.error({ index, error: messageOf(error) }, 'a snapshot could not be written');
     } finally {
       content.release();

@@ -22,6 +22,8 @@ const outcomeUnknownError = (): SqlError =>
   new SqlError(SQLITE_IOERR, 'disk I/O error: this node cannot write its log; the write may or may not be committed');
 
 export class WriteRecovery {
+  /** Why the log cannot be written; undefined while it can. */
+  error: FileError | undefined = undefined;
   readonly #loop: RaftLoop;
   readonly #applier: Applier;
   #retryTimer: Timer | undefined = undefined;
@@ -78,6 +80,7 @@ export class WriteRecovery {
     // Any error other than FileError means that the directory was deleted or replaced, so no write may be acknowledged.
     if (!(error instanceof FileError)) return this.#loop.fail(error);
     if (this.#isStartPending && !isOutOfResources(error)) return this.#loop.fail(error);
+    this.error = error;
     // With other voters, the core steps down because they may have the entries, and that undoes all executed writes. A sole
     // voter continues leading, so its writes are undone here.
     const isAlone = raft.isOnlyVoter;
@@ -113,6 +116,7 @@ export class WriteRecovery {
 
   #onRecovered(): void {
     if (this.#loop.isStopped) return;
+    this.error = undefined;
     this.#loop.logger.info({}, 'the log is writable again');
     this.#loop.engine.writeRecovered();
     this.#loop.step({ kind: 'storeRecovered' });

@@ -3,6 +3,7 @@
  */
 
 import { advanceEpoch, notLeader, SqlError, catchSqlError, type Engine } from '../engine/index.ts';
+import type { DiskState } from '../raft/index.ts';
 import type { Clock, Logger } from '../../base/host/types.ts';
 import { LeaseArbiter } from '../../protocol/lease/index.ts';
 import type { ApplicationStatus, LeaseAssignment, LeaseResponse } from '../../protocol/lease/index.ts';
@@ -19,11 +20,13 @@ export interface LeaseNode {
   isMember(address: string): boolean;
   /** Whether a member has acknowledged this leader. */
   isFollowing(address: string): boolean;
+  /** The state of a member's disk. The leader's own counts as healthy, because every write depends on it anyway. */
+  readonly diskStateOf: (address: string) => DiskState;
   /** Returns the address of a voter that could not fence applications if it became the leader. */
   voterWithoutFencing(): string | undefined;
   /** Resolves with whether `address` accepts a connection within the timeout. See `Host.accepts`. */
   accepts(address: string, timeoutMs: number): Promise<boolean>;
-  /** Begins a leadership transfer if the member is an up-to-date voter. Returns whether it did. */
+  /** Begins a leadership transfer if the member is an up-to-date voter that is fit to lead. Returns whether it did. */
   transferTo(address: string): boolean;
 }
 
@@ -107,6 +110,12 @@ export class Leases {
       const message = all.length === 0 ? 'no machine runs "dqlite-node run"' : `name one of the applications: ${names}`;
       throw new SqlError(SQLITE_ERROR, message);
     }
+    if (
+      address !== status.active &&
+      this.#node.diskStateOf(address) !== 'healthy' &&
+      status.machines.some(machine => machine.address === address)
+    )
+      throw new SqlError(SQLITE_ERROR, `${address} has or recently had a disk problem: see "dqlite-node status"`);
     const application = this.#applications.get(status.name)!;
     const nowMs = this.#node.clock.monotonicMs();
     const rejection =
@@ -117,13 +126,13 @@ export class Leases {
 
   #updateAssignment(application: ApplicationLease): void {
     const { name, arbiter } = application;
-    const { engine, clock, logger, address: leader } = this.#node;
+    const { engine, clock, logger, address: leader, diskStateOf } = this.#node;
     const current = engine.epochs.assignmentOf(name);
     if (current === undefined || engine.epochs.pendingChanges.has(name) || engine.writeRejection() !== undefined)
       return;
     const isFollowing = this.#node.isFollowing(current.address);
     const mayGrant = this.#node.voterWithoutFencing() === undefined;
-    const next = arbiter.nextAssignment(current, { leader, isFollowing, mayGrant }, clock.monotonicMs());
+    const next = arbiter.nextAssignment(current, { leader, isFollowing, mayGrant, diskStateOf }, clock.monotonicMs());
     if (next === undefined) return;
     // Errors are ignored, because the next lease renewal triggers a new decision.
     advanceEpoch(engine, name, next, error => {

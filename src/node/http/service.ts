@@ -43,6 +43,7 @@ export interface HttpNode extends AdminNode, FollowerNode {
   /** Resolves with the state of the whole cluster as JSON. */
   status(): Promise<string>;
   readonly feeds: ChangeFeeds;
+  readonly disk: { readonly isHung: boolean };
 }
 
 const READY_TIMEOUT_MS = 2000;
@@ -206,6 +207,7 @@ export class HttpService {
       case 'health':
         return send('ok\n');
       case 'ready': {
+        if (this.#node.disk.isHung) throw new HttpFailure('NOT_READY', "this node's disk is not responding", 503);
         const runLocally = (): Promise<void> => this.#serveReady(exchange);
         return this.#router
           .run(exchange, { ...NO_BODY, runLocally, limitMs: READY_TIMEOUT_MS })

@@ -16,6 +16,17 @@ export interface LeaseAssignment {
   readonly supervisor: string;
 }
 
+/** What the leader knows about the members. */
+interface ClusterView {
+  /** This node's address. */
+  readonly leader: string;
+  /** Whether the holder's node has acknowledged this leader. */
+  readonly isFollowing: boolean;
+  /** If false, a lease may end but is not granted. */
+  readonly mayGrant: boolean;
+  readonly diskStateOf: (address: string) => 'healthy' | 'impaired' | 'unwritable';
+}
+
 interface ReceivedReport {
   readonly renewal: LeaseRenewal;
   readonly atMs: number;
@@ -82,17 +93,20 @@ export class LeaseArbiter {
     return undefined;
   }
 
-  /**
-   * Returns the assignment that must replace `current`, or undefined. `leader` is this node's address. `isFollowing` is true
-   * if the holder's node has acknowledged this leader. If `mayGrant` is false, a lease may end but is not granted.
-   */
-  nextAssignment(
-    current: LeaseAssignment,
-    { leader, isFollowing, mayGrant }: { leader: string; isFollowing: boolean; mayGrant: boolean },
-    nowMs: number,
-  ): LeaseAssignment | undefined {
+  /** Returns the assignment that must replace `current`, or undefined. */
+  nextAssignment(current: LeaseAssignment, view: ClusterView, nowMs: number): LeaseAssignment | undefined {
+    const { leader, isFollowing, mayGrant, diskStateOf } = view;
     this.#forgetSilentSupervisors(nowMs);
-    const state = this.#leaseStateOf(current, isFollowing, nowMs);
+    const standbys = this.#reports().filter(({ state }) => state === 'standby');
+    const healthy = standbys.filter(({ address }) => diskStateOf(address) === 'healthy');
+    if (!healthy.some(({ address }) => address === this.#moveTarget)) this.#moveTarget = undefined;
+    let state = this.#leaseStateOf(current, isFollowing, nowMs);
+    if (state === 'held' && mayGrant && healthy[0]?.isEverywhere === false) {
+      const diskState = diskStateOf(current.address);
+      // Do not wait for the holder to release the lease: a process that waits for a hung disk cannot exit.
+      if (diskState === 'unwritable') state = 'lost';
+      else if (diskState === 'impaired') this.#moveTarget ??= chooseHolder(healthy, [leader], current.address)?.address;
+    }
     if (state === 'held') {
       if (this.#moveTarget === current.address) this.#moveTarget = undefined;
       return undefined;
@@ -101,7 +115,9 @@ export class LeaseArbiter {
     const stays = state === 'released' && last?.stays === true;
     // If the holder was lost, prefer the leader's machine, which avoids a leadership transfer.
     const preferred = [this.#moveTarget, stays ? current.address : undefined, state === 'lost' ? leader : undefined];
-    const chosen = mayGrant ? this.#chooseHolder(preferred, current.address) : undefined;
+    const chosen = mayGrant
+      ? chooseHolder(healthy.length > 0 ? healthy : standbys, preferred, current.address)
+      : undefined;
     if (chosen === undefined && state === 'vacant') return undefined;
     return {
       epoch: current.epoch + 1,
@@ -123,13 +139,6 @@ export class LeaseArbiter {
     // Use the shorter `graceMs` if the holder's node does not follow this leader: it was silent for a whole election.
     const { expireMs, graceMs } = this.#timeouts;
     return nowMs - this.#startMs > (isFollowing ? expireMs : graceMs) ? 'lost' : 'held';
-  }
-
-  /** Picks the first preferred machine that is on standby. Otherwise machines take turns in address order. */
-  #chooseHolder(preferred: readonly (string | undefined)[], last: string): LeaseRenewal | undefined {
-    const ready = this.#reports().filter(({ state }) => state === 'standby');
-    const wanted = preferred.flatMap(address => ready.filter(report => report.address === address));
-    return wanted[0] ?? ready.find(({ address }) => address > last) ?? ready[0];
   }
 
   /** Returns the application's status, or undefined if no supervisor has reported recently. */
@@ -167,4 +176,14 @@ export class LeaseArbiter {
       if (nowMs - atMs > this.#timeouts.expireMs) this.#lastReports.delete(address);
     if (this.#lastReports.get(this.#moveTarget ?? '')?.renewal.state !== 'standby') this.#moveTarget = undefined;
   }
+}
+
+/** Picks the first preferred machine that is ready. Otherwise machines take turns in address order. */
+function chooseHolder(
+  ready: readonly LeaseRenewal[],
+  preferred: readonly (string | undefined)[],
+  last: string,
+): LeaseRenewal | undefined {
+  const wanted = preferred.flatMap(address => ready.filter(report => report.address === address));
+  return wanted[0] ?? ready.find(({ address }) => address > last) ?? ready[0];
 }

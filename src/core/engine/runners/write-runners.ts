@@ -107,6 +107,11 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
     this.limits = { ...sqlite, heapBytes, tempBytesPerConnection: sqlite.tempBytes, cacheKib };
   }
 
+  /** Whether a thread is executing a write. */
+  get isBusy(): boolean {
+    return [...this.runners].some(({ running }) => running !== undefined);
+  }
+
   start(write: RunnerWrite): void {
     this.#queuedWrites.push(write);
     this.#dispatch();
@@ -134,7 +139,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
   }
 
   #resolveCloseIfIdle(): void {
-    if ([...this.runners].some(({ running }) => running !== undefined)) return;
+    if (this.isBusy) return;
     for (const resolve of this.#closeWaiters.splice(0)) resolve();
   }
 

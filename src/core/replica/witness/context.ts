@@ -4,6 +4,7 @@ import { FileError, sleep, type Clock } from '../../../base/host/index.ts';
 import { backoffDelayMs, type Backoff } from '../../../base/lib/backoff.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { MembershipChange, RaftPeer, RaftErrorCode, ServerRole, RaftServer } from '../../raft/index.ts';
+import type { DiskMonitor } from '../disk-monitor.ts';
 import type { RaftLoop } from '../raft-loop.ts';
 import type { FinishCallback } from '../raft-requests.ts';
 import type { LeaderMonitorOptions } from '../leader-monitor.ts';
@@ -24,6 +25,7 @@ export interface WitnessOptions {
 }
 
 export interface WitnessedNode extends RaftLoop {
+  readonly disk: DiskMonitor;
   readonly identity: { readonly id: string | undefined };
   changeMembership(change: MembershipChange, finished: FinishCallback): void;
   renewConfiguration(finished: FinishCallback): void;

@@ -307,6 +307,7 @@ export class WitnessDriver {
       return 'the witness is not armed for the current voters';
     if (!key.isStoreVerified) return 'the witness has not been tested since the start';
     if (raft.leader === undefined) return 'there is no leader';
+    if (raft.disk.state === 'unwritable') return `${raft.address} cannot write to its disk`;
     return hasCaughtUp ? undefined : `${raft.address} has not caught up since its start`;
   }
 

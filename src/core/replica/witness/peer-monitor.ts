@@ -34,10 +34,11 @@ export class PeerMonitor {
   /** Whether the peer's address has ever accepted a connection. Behind some proxies and firewalls it never does. */
   #hasAcceptedConnection = false;
   #isChecking = false;
+  #isTestingDisk = false;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
 
-  /** `lost` is called when the peer is found to be lost, and then at every tick until it is back. */
+  /** `lost` is called when the peer is found to be lost, and then at every tick until it is back, if this node can write. */
   constructor(context: WitnessContext, peer: RaftPeer, lost: () => void) {
     this.peer = peer;
     this.#context = context;
@@ -82,7 +83,9 @@ export class PeerMonitor {
     let heardMs = node.raft.leaderHeardMs;
     if (progress === undefined || progress.match >= node.raft.storedIndex) this.#stall = undefined;
     else if (this.#stall?.match !== progress.match) this.#stall = { match: progress.match, sinceMs: nowMs };
-    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
+    const stallMs =
+      progress?.disk.state === 'unwritable' ? options.heartbeatMs : STALL_TIMEOUTS * options.electionTimeoutMs;
+    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= stallMs;
     if (progress?.countsForQuorum === true && !isStalled) heardMs = progress.lastReplyMs;
     if (heardMs <= this.#lastHeardMs) return;
     // Test the address again, because the peer may have been down when monitoring began.
@@ -114,9 +117,16 @@ export class PeerMonitor {
     return isAccepted;
   }
 
+  /** Tests the disk first: a node that wins the witness and then cannot write would lock out its peer. */
   #declareLost(): void {
+    const { node } = this.#context;
     this.#heardMsWhenLost = this.#lastHeardMs;
-    this.#onLost();
+    if (this.#isTestingDisk) return;
+    this.#isTestingDisk = true;
+    void node.disk.canWrite().then(canWrite => {
+      this.#isTestingDisk = false;
+      if (canWrite && this.isLost && !this.#isStopped) node.guard(this.#onLost);
+    });
   }
 
   #schedule(delayMs: number, work: () => void): void {

@@ -75,11 +75,13 @@ export class SecondVoterPromoter {
     this.#steadySinceMs.delete(id);
   }
 
-  /** Whether a member has replied recently and has every entry that was committed at the previous tick. */
+  /** Whether a member can write, has replied recently, and has every entry that was committed at the previous tick. */
   #isKeepingUp(id: ServerId): boolean {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(id);
     if (progress?.state !== 'pipeline' || !progress.countsForQuorum || progress.isDamaged) return false;
+    if (progress.disk.state === 'unwritable' || (progress.disk.latencyMs ?? 0) >= options.electionTimeoutMs)
+      return false;
     return progress.match >= this.#lastCommitIndex && nowMs - progress.lastReplyMs < 3 * options.heartbeatMs;
   }
 

@@ -1,0 +1,190 @@
+/**
+ * Determines whether this node's disk works, from its pending operations and from a periodic test write (design rules,
+ * "Slow disks"). The result goes to the core, which sends it to the leader, and to the node's health report.
+ */
+
+import { FileError } from '../../base/host/index.ts';
+import { formatBytes } from '../../base/lib/bytes-text.ts';
+import { MIB } from '../../base/lib/bytes.ts';
+import type { Finding } from '../../base/lib/finding.ts';
+import type { PendingOperation } from '../log/index.ts';
+import type { DiskState } from '../raft/index.ts';
+import type { RaftLoop } from './raft-loop.ts';
+
+const PROBE_INTERVAL_MS = 10_000;
+/** The shorter interval while the disk is slow or faulty. */
+const RECHECK_INTERVAL_MS = 1000;
+/** A node needs space for its current log segment and the next one. */
+const MIN_FREE_BYTES = 16 * MIB;
+/** An operation hangs after this many election timeouts. A short election timeout says nothing about the disk, hence the minimum. */
+const HANG_TIMEOUTS = 1.5;
+const MIN_HANG_MS = 4500;
+/** The limit for bulk operations, such as the sync of a snapshot, is this many times as long. */
+const BULK_FACTOR = 4;
+/** Every limit is extended by the time needed to write the queued bytes at this rate (50 MB/s). */
+const QUEUED_BYTES_PER_MS = 50_000;
+/** A disk is slow if its durable writes take this long, and persistently so after `SLOW_PERIOD_MS`. */
+export const SLOW_WRITE_MS = 100;
+export const SLOW_PERIOD_MS = 20_000;
+/** A node that gave up leadership avoids it until its disk has worked well for this long. */
+const PROBATION_MS = 30_000;
+
+interface DiskFault extends Finding {
+  readonly kind: 'disk-unresponsive' | 'disk-failing' | 'disk-full' | 'snapshots-failing';
+}
+
+/** Why the node's own writes keep failing; undefined while they work. */
+export interface WriteErrors {
+  log(): FileError | undefined;
+  snapshots(): string | undefined;
+}
+
+export class DiskMonitor {
+  /** How long an operation may be pending on an otherwise idle disk. */
+  readonly hangMs: number;
+  /** The most severe current fault. */
+  fault: DiskFault | undefined = undefined;
+  readonly #loop: RaftLoop;
+  readonly #errors: WriteErrors;
+  #lastTickMs: number;
+  /** A description of the operation that hangs, if any. */
+  #hungOperation: string | undefined = undefined;
+  /** How long the log has waited for the disk since `storedIndex` last changed. One append can take several operations. */
+  #logWait = { storedIndex: 0, ms: 0 };
+  #queuedBytes = 0;
+  #latencyMs: number | undefined = undefined;
+  #lastFastMs: number;
+  #probationEndMs = -Infinity;
+  /** The probe in progress. The promise never rejects. */
+  #probing: Promise<void> | undefined = undefined;
+  #lastProbeMs = -Infinity;
+  #probeFailure: { readonly error: FileError; readonly isRepeated: boolean } | undefined = undefined;
+  #freeBytes = Infinity;
+
+  constructor(loop: RaftLoop, electionTimeoutMs: number, errors: WriteErrors) {
+    this.#loop = loop;
+    this.#errors = errors;
+    this.hangMs = Math.max(MIN_HANG_MS, HANG_TIMEOUTS * electionTimeoutMs);
+    this.#lastTickMs = this.#lastFastMs = loop.clock.monotonicMs();
+  }
+
+  get isHung(): boolean {
+    return this.#hungOperation !== undefined;
+  }
+
+  get findings(): Finding[] {
+    if (this.fault !== undefined) return [this.fault];
+    if (this.#lastTickMs - this.#lastFastMs < SLOW_PERIOD_MS) return [];
+    const message = `the disk takes ${this.#latencyMs} ms to sync a write: check its load and its I/O limits`;
+    return [{ kind: 'disk-slow', severity: 'warning', message }];
+  }
+
+  tick(): void {
+    const { clock, log } = this.#loop;
+    const nowMs = clock.monotonicMs();
+    // A paused process completes no operation either, so one late tick must not reach the limit.
+    const intervalMs = Math.min(nowMs - this.#lastTickMs, this.hangMs / 3);
+    this.#lastTickMs = nowMs;
+    this.#findHungOperation(log.timedFiles.tick(intervalMs), intervalMs);
+    log.timedFiles.sampleNextWrite((ms, bytes) => {
+      this.#latencyMs = Math.max(1, Math.round(ms - Math.max(bytes, this.#queuedBytes) / QUEUED_BYTES_PER_MS));
+    });
+    const isSlow = (this.#latencyMs ?? 0) >= SLOW_WRITE_MS;
+    if (!isSlow) this.#lastFastMs = nowMs;
+    const isSuspect = isSlow || this.fault !== undefined || this.#probeFailure !== undefined;
+    if (isSuspect && nowMs < this.#probationEndMs) this.#probationEndMs = nowMs + PROBATION_MS;
+    if (nowMs - this.#lastProbeMs >= (isSuspect ? RECHECK_INTERVAL_MS : PROBE_INTERVAL_MS)) void this.#probe();
+    this.#update();
+  }
+
+  /** Must be called when this node gives up leadership because of its disk. */
+  startProbation(): void {
+    this.#probationEndMs = this.#loop.clock.monotonicMs() + PROBATION_MS;
+    this.#update();
+  }
+
+  /** Tests the disk now. Resolves with whether the node can write, and stays pending while the disk hangs. */
+  async canWrite(): Promise<boolean> {
+    await this.#probing;
+    if (this.#loop.isStopped) return false;
+    await this.#probe();
+    return this.#probeFailure === undefined && this.#state !== 'unwritable';
+  }
+
+  async stop(): Promise<void> {
+    await this.#probing;
+  }
+
+  #findHungOperation(pending: readonly PendingOperation[], intervalMs: number): void {
+    const { log, raft } = this.#loop;
+    this.#queuedBytes = pending.reduce((sum, { bytes }) => sum + bytes, log.pages?.unsyncedBytes ?? 0);
+    const limitMs = this.hangMs + this.#queuedBytes / QUEUED_BYTES_PER_MS;
+    const { storedIndex } = raft;
+    if (storedIndex !== this.#logWait.storedIndex || storedIndex === raft.log.lastIndex)
+      this.#logWait = { storedIndex, ms: 0 };
+    else if (pending.some(({ waitedMs = 0 }) => waitedMs > 0)) this.#logWait.ms += intervalMs;
+    const hung = pending.find(({ isBulk, waitedMs = 0 }) => waitedMs >= (isBulk ? BULK_FACTOR : 1) * limitMs);
+    if (hung !== undefined) this.#hungOperation = `the ${hung.name} of ${hung.path}`;
+    else this.#hungOperation = this.#logWait.ms >= limitMs ? 'a write to the log' : undefined;
+  }
+
+  #probe(): Promise<void> {
+    return (this.#probing ??= this.#runProbe().finally(() => (this.#probing = undefined)));
+  }
+
+  async #runProbe(): Promise<void> {
+    const { clock, log } = this.#loop;
+    try {
+      this.#freeBytes = await log.probeDisk();
+      this.#probeFailure = undefined;
+    } catch (error) {
+      if (!(error instanceof FileError)) return this.#loop.fail(error);
+      this.#probeFailure = { error, isRepeated: this.#probeFailure !== undefined };
+    }
+    this.#lastProbeMs = clock.monotonicMs();
+    this.#loop.guard(() => this.#update());
+  }
+
+  #update(): void {
+    const { logger, raft } = this.#loop;
+    const previous = this.fault;
+    this.fault = this.#findFault();
+    if (this.fault !== undefined && this.fault.kind !== previous?.kind)
+      logger.error({ problem: this.fault.message }, 'the disk has a problem');
+    else if (this.fault === undefined && previous !== undefined) logger.info({}, 'the disk works again');
+    const disk = { state: this.#state, latencyMs: this.#latencyMs };
+    if (disk.state !== raft.disk.state || disk.latencyMs !== raft.disk.latencyMs)
+      this.#loop.step({ kind: 'diskChanged', disk });
+  }
+
+  get #state(): DiskState {
+    if (this.fault !== undefined) return this.fault.kind === 'snapshots-failing' ? 'impaired' : 'unwritable';
+    return this.#lastTickMs < this.#probationEndMs ? 'impaired' : 'healthy';
+  }
+
+  #findFault(): DiskFault | undefined {
+    const severity = 'unsafe-restart';
+    if (this.#hungOperation !== undefined) {
+      const message = `the disk does not complete ${this.#hungOperation}: check the disk, or replace the machine`;
+      return { kind: 'disk-unresponsive', severity, message };
+    }
+    const logError = this.#errors.log();
+    const error = logError ?? this.#probeFailure?.error;
+    if (error?.code === 'ENOSPC') {
+      return { kind: 'disk-full', severity, message: `the disk is full (${error.message}): free some space or inodes` };
+    }
+    if (logError !== undefined || this.#probeFailure?.isRepeated === true) {
+      const restart = logError === undefined || logError.code === 'EMFILE' ? '' : ', then restart this node';
+      const message = `the data directory cannot be written (${error!.message}): fix the cause${restart}`;
+      return { kind: 'disk-failing', severity, message };
+    }
+    if (this.#freeBytes < MIN_FREE_BYTES) {
+      const message = `the disk has ${formatBytes(this.#freeBytes)} left, and the log needs ${formatBytes(MIN_FREE_BYTES)}: free some space`;
+      return { kind: 'disk-full', severity, message };
+    }
+    const snapshotError = this.#errors.snapshots();
+    if (snapshotError === undefined) return undefined;
+    const message = `snapshots keep failing (${snapshotError}), so the log grows: check the disk and its free space`;
+    return { kind: 'snapshots-failing', severity: 'problem', message };
+  }
+}

@@ -1,0 +1,144 @@
+/**
+ * Decides when a leader that still has a quorum gives up leadership (design rules, "Slow disks"). Each rule needs evidence that
+ * another voter would do better, so a fault that all voters share causes no election.
+ */
+
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
+import { leadershipRank, majorityOf, voters } from '../raft/index.ts';
+import type { LogIndex, PeerProgress, ServerId } from '../raft/index.ts';
+import { SLOW_PERIOD_MS, SLOW_WRITE_MS, type DiskMonitor } from './disk-monitor.ts';
+import type { RaftLoop } from './raft-loop.ts';
+import type { FinishCallback } from './raft-requests.ts';
+
+/** A slow leader hands over to a voter whose disk is this many times as fast. */
+const SLOW_FACTOR = 10;
+/** The pause between handovers, which abort open transactions. It grows in case leading is what makes a disk slow. */
+const HANDOVER_BACKOFF = { firstMs: 10_000, maxMs: 600_000 };
+
+interface LeadingNode extends RaftLoop {
+  readonly disk: DiskMonitor;
+  /** A description of the damage to the page file, if any. */
+  readonly pageDamage: string | undefined;
+  transferLeadership(target: ServerId, finished: FinishCallback): void;
+}
+
+export class StepDownPolicy {
+  readonly #node: LeadingNode;
+  readonly #electionTimeoutMs: number;
+  #lastTickMs = 0;
+  /** The entry with which a leader whose disk hangs tests the disks of its followers. */
+  #testEntry: { readonly index: LogIndex; readonly atMs: number } | undefined = undefined;
+  /** The commit index, and the time since which later entries have waited for it to advance. */
+  #commitWait = { index: 0, sinceMs: 0 };
+  /** Grows while a follower's disk is far faster than this node's, and shrinks otherwise. */
+  #slowerForMs = 0;
+  #recentHandovers = 0;
+  #nextHandoverMs = -Infinity;
+
+  constructor(node: LeadingNode, electionTimeoutMs: number) {
+    this.#node = node;
+    this.#electionTimeoutMs = electionTimeoutMs;
+  }
+
+  tick(): void {
+    const { clock, disk, raft } = this.#node;
+    const nowMs = clock.monotonicMs();
+    const intervalMs = Math.min(nowMs - this.#lastTickMs, this.#electionTimeoutMs);
+    this.#lastTickMs = nowMs;
+    const { commitIndex, progress } = raft;
+    const hasFollowers = progress !== undefined && !raft.isOnlyVoter;
+    if (!hasFollowers || commitIndex !== this.#commitWait.index || commitIndex === raft.log.lastIndex)
+      this.#commitWait = { index: commitIndex, sinceMs: nowMs };
+    if (!hasFollowers || !disk.isHung) this.#testEntry = undefined;
+    if (!hasFollowers) {
+      this.#slowerForMs = 0;
+      return;
+    }
+    const followers = voters(raft.configuration).flatMap(({ id }) => progress.get(id) ?? []);
+    const responsive = followers.filter(
+      ({ isVersionKnown, lastReplyMs }) => isVersionKnown && nowMs - lastReplyMs < this.#electionTimeoutMs,
+    );
+    const working = responsive.filter(follower => this.#canWrite(follower));
+    if (disk.isHung) this.#resignIfFollowerWrites(working, nowMs);
+    else if (this.#blocksOtherMajority(working.length, followers.length - responsive.length, nowMs))
+      this.#resign('too few of the voters that it reaches can write');
+    else this.#handOverIfWorse(working, intervalMs, nowMs);
+  }
+
+  /** A voter that needs an election timeout to store its vote cannot take part in an election. */
+  #canWrite({ disk: { state, latencyMs = 0 }, countsForQuorum }: PeerProgress): boolean {
+    return countsForQuorum && state !== 'unwritable' && latencyMs < this.#electionTimeoutMs;
+  }
+
+  /** A follower may not have noticed yet that its disk hangs too, so it must first store a new entry. */
+  #resignIfFollowerWrites(working: readonly PeerProgress[], nowMs: number): void {
+    const { disk, raft } = this.#node;
+    if (working.length === 0) {
+      this.#testEntry = undefined;
+      return;
+    }
+    if (this.#testEntry === undefined) {
+      this.#node.step({ kind: 'propose', entries: [{ type: 'barrier', data: new Uint8Array(8) }] });
+      this.#testEntry = { index: raft.log.lastIndex, atMs: nowMs };
+    }
+    const { index, atMs } = this.#testEntry;
+    // A follower that is behind may need entries from the hung disk. By this time it would have reported a hang of its own.
+    const isOverdue = nowMs - atMs > disk.hangMs + this.#electionTimeoutMs;
+    if (!isOverdue && !working.some(({ match }) => match >= index)) return;
+    disk.startProbation();
+    this.#resign(disk.fault!.message);
+  }
+
+  /**
+   * Whether this node keeps its quorum only through voters that cannot write, while its other followers might form a majority
+   * with the voters that it does not reach. They vote for nobody else while they hear from this node.
+   */
+  #blocksOtherMajority(working: number, silent: number, nowMs: number): boolean {
+    const { disk, raft } = this.#node;
+    const majority = majorityOf(voters(raft.configuration).length);
+    return nowMs - this.#commitWait.sinceMs >= disk.hangMs && working + 1 < majority && working + silent >= majority;
+  }
+
+  #handOverIfWorse(working: readonly PeerProgress[], intervalMs: number, nowMs: number): void {
+    const { disk, engine, pageDamage, raft } = this.#node;
+    const { latencyMs = 0 } = raft.disk;
+    const candidates = working
+      .filter(({ state }) => state === 'pipeline')
+      .toSorted((a, b) => leadershipRank(a) - leadershipRank(b) || b.match - a.match);
+    const fault = disk.fault?.message ?? pageDamage;
+    const better = candidates.find(follower => leadershipRank(follower) < leadershipRank(raft));
+    if (fault !== undefined && better !== undefined) return this.#handOver(better, fault, nowMs);
+
+    const faster = candidates.find(
+      follower => leadershipRank(follower) === 0 && SLOW_FACTOR * (follower.disk.latencyMs ?? Infinity) <= latencyMs,
+    );
+    if (faster === undefined || latencyMs < SLOW_WRITE_MS) {
+      this.#slowerForMs = Math.max(0, this.#slowerForMs - intervalMs);
+    } else if (this.#slowerForMs >= SLOW_PERIOD_MS) {
+      this.#handOver(faster, `a sync takes ${latencyMs} ms, against ${faster.disk.latencyMs} ms on a follower`, nowMs);
+    } else if (engine.writeRunners?.isBusy !== true) {
+      // A long write loads only the leader's disk, and would load the next leader's just as much.
+      this.#slowerForMs += intervalMs;
+    }
+  }
+
+  #handOver({ peer }: PeerProgress, reason: string, nowMs: number): void {
+    const { disk, logger, raft } = this.#node;
+    if (nowMs < this.#nextHandoverMs) return;
+    if (nowMs > this.#nextHandoverMs + HANDOVER_BACKOFF.maxMs) this.#recentHandovers = 0;
+    this.#nextHandoverMs = nowMs + backoffDelayMs(HANDOVER_BACKOFF, this.#recentHandovers++);
+    logger.warn({ reason, to: peer.address }, 'this node gives up leadership');
+    disk.startProbation();
+    const { term } = raft;
+    this.#node.transferLeadership(peer.id, error => {
+      // A transfer waits for this node's own log writes, which may be too slow for its timeout.
+      const isDelayedByDisk = error !== undefined && raft.term === term && raft.storedIndex < raft.log.lastIndex;
+      if (isDelayedByDisk) this.#node.step({ kind: 'resign' });
+    });
+  }
+
+  #resign(reason: string): void {
+    this.#node.logger.warn({ reason }, 'this node gives up leadership');
+    this.#node.step({ kind: 'resign' });
+  }
+}
