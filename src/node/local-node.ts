@@ -250,6 +250,7 @@ export class LocalNode implements RunningNode {
   }
 
   async #close(): Promise<void> {
+    this.#services.replica.witness.isStopping = true;
     this.#joinController.abort();
     this.#services.tasks.close();
     this.#roleManager?.close();

@@ -3,6 +3,7 @@
 import { DEFAULT_HAPPENINGS, simulateCluster } from './cluster-simulation.ts';
 import { DEFAULT_FAULTS, simulateCoordination, simulateLive } from './coordination/simulation.ts';
 import { DEFAULT_ACCIDENTS, simulateHealth } from './health/simulation.ts';
+import { DEFAULT_LIVENESS_ROUNDS, simulateLiveness } from './liveness/simulation.ts';
 import { DEFAULT_LOSSES, simulateRecovery } from './recovery-simulation.ts';
 import { DEFAULT_STEPS, simulate } from './simulation.ts';
 import { DEFAULT_SUPERVISION_FAULTS, simulateSupervision } from './supervision/simulation.ts';
@@ -28,6 +29,7 @@ export const SIMULATIONS: Readonly<Record<string, SimulationKind>> = {
   coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS, description: 'faults amid once() and locks' },
   health: { run: simulateHealth, steps: DEFAULT_ACCIDENTS, description: "operators' accidents" },
   live: { run: simulateLive, steps: DEFAULT_FAULTS, description: 'faults amid notifications and live queries' },
+  liveness: { run: simulateLiveness, steps: DEFAULT_LIVENESS_ROUNDS, description: 'rounds of lasting faults' },
   recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES, description: 'losses of all disks' },
   supervision: {
     run: simulateSupervision,

@@ -20,6 +20,8 @@ import type { RaftPeer, ServerId, Term } from './types.ts';
 
 /** After a node has granted a vote, it ignores `campaign` for this long, so that the other candidate can win. */
 const VOTE_GRACE_MS = 100;
+/** After a refusal, a candidate waits only this fraction of its timeout for the other votes. */
+const SPLIT_VOTE_TIMEOUT_FRACTION = 1 / 3;
 
 /**
  * A sole voter skips a random number of terms below this limit in each election (design rules, "Terms of an only voter"). The
@@ -298,9 +300,17 @@ export class Election {
       this.#transitions.becomeFollower(message.term, undefined);
       return;
     }
-    if (message.term < asked || !message.granted) return;
+    if (message.term < asked) return;
     if (message.preVote !== undefined && message.preVote !== isPreVote) return;
-    this.#countVote(from.id);
+    if (message.granted) this.#countVote(from.id);
+    else if (this.#phase === 'vote') this.#retrySooner();
+  }
+
+  /** A refusal after a successful pre-vote suggests a split vote, so the election will probably not succeed. */
+  #retrySooner(): void {
+    if (this.#timeoutMs < this.#core.settings.electionTimeoutMs) return;
+    this.#timeoutMs *= SPLIT_VOTE_TIMEOUT_FRACTION;
+    this.restartTimer();
   }
 
   /** Handles the leader's request to take over: starts an election without a pre-vote, as soon as this node's log is durable. */

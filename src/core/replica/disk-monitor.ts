@@ -8,7 +8,7 @@ import { formatBytes } from '../../base/lib/bytes-text.ts';
 import { MIB } from '../../base/lib/bytes.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { PendingOperation } from '../log/index.ts';
-import type { DiskState } from '../raft/index.ts';
+import type { DiskState, LogIndex } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
 const PROBE_INTERVAL_MS = 10_000;
@@ -49,8 +49,8 @@ export class DiskMonitor {
   #lastTickMs: number;
   /** A description of the operation that hangs, if any. */
   #hungOperation: string | undefined = undefined;
-  /** How long the log has waited for the disk since `storedIndex` last changed. One append can take several operations. */
-  #logWait = { storedIndex: 0, ms: 0 };
+  /** How long entries have waited for the disk, oldest first. That can span an earlier append, and several operations. */
+  #logWaits: { readonly index: LogIndex; ms: number }[] = [];
   #queuedBytes = 0;
   #latencyMs: number | undefined = undefined;
   #lastFastMs: number;
@@ -116,16 +116,25 @@ export class DiskMonitor {
   }
 
   #findHungOperation(pending: readonly PendingOperation[], intervalMs: number): void {
-    const { log, raft } = this.#loop;
+    const { log } = this.#loop;
     this.#queuedBytes = pending.reduce((sum, { bytes }) => sum + bytes, log.pages?.unsyncedBytes ?? 0);
     const limitMs = this.hangMs + this.#queuedBytes / QUEUED_BYTES_PER_MS;
-    const { storedIndex } = raft;
-    if (storedIndex !== this.#logWait.storedIndex || storedIndex === raft.log.lastIndex)
-      this.#logWait = { storedIndex, ms: 0 };
-    else if (pending.some(({ waitedMs = 0 }) => waitedMs > 0)) this.#logWait.ms += intervalMs;
+    const logWaitMs = this.#ageLogWaits(pending.some(({ waitedMs = 0 }) => waitedMs > 0) ? intervalMs : 0);
     const hung = pending.find(({ isBulk, waitedMs = 0 }) => waitedMs >= (isBulk ? BULK_FACTOR : 1) * limitMs);
     if (hung !== undefined) this.#hungOperation = `the ${hung.name} of ${hung.path}`;
-    else this.#hungOperation = this.#logWait.ms >= limitMs ? 'a write to the log' : undefined;
+    else this.#hungOperation = logWaitMs >= limitMs ? 'a write to the log' : undefined;
+  }
+
+  /** Returns how long the oldest entry that is not durable has waited. */
+  #ageLogWaits(diskBusyMs: number): number {
+    const { storedIndex, log } = this.#loop.raft;
+    const waits = (this.#logWaits = this.#logWaits.filter(
+      ({ index }) => index > storedIndex && index <= log.lastIndex,
+    ));
+    for (const wait of waits) wait.ms += diskBusyMs;
+    if (!this.isHung && log.lastIndex > (waits.at(-1)?.index ?? storedIndex))
+      waits.push({ index: log.lastIndex, ms: 0 });
+    return waits[0]?.ms ?? 0;
   }
 
   #probe(): Promise<void> {

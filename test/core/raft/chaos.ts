@@ -132,6 +132,7 @@ function interrupt(cluster: Cluster): void {
   else if (dice < 50 && leader !== undefined) cluster.isolate(leader);
   else if (dice < 60) cluster.silence(leader !== undefined && random.chance(0.5) ? leader : node);
   else if (dice < 65) cluster.partition();
+  else if (dice < 67 && leader !== undefined) cluster.input(leader, { kind: 'resign' });
   else if (dice < 75 && leader !== undefined) cluster.transfer(leader, random.pick(cluster.nodes).id);
   else if (dice < 80 && cluster.exchanges) cluster.exchange(node);
   else if (dice < 95) {

@@ -9,12 +9,13 @@ import {
   type SupervisorOptions,
 } from '../../../src/cli/supervisor/supervisor.ts';
 import { ClusterWorld, type ClusterWorldOptions, type Member } from '../cluster-world.ts';
+import type { World } from '../world.ts';
 
 export const KILLED: ProcessExit = { code: 137, text: 'was ended by SIGKILL' };
 
 /** An application that accepts connections after `bootMs`, and does nothing else. */
-export class IdleInstance implements ApplicationInstance {
-  readonly member: Member;
+export class IdleInstance<Machine = Member> implements ApplicationInstance {
+  readonly member: Machine;
   /** 0 if the application runs on every machine. */
   readonly epoch: number;
   readonly startMs: number;
@@ -24,7 +25,7 @@ export class IdleInstance implements ApplicationInstance {
   hasEnded = false;
   #end: (exit: ProcessExit) => void = () => {};
 
-  constructor(world: ClusterWorld, member: Member, epoch: string | undefined, bootMs = 200) {
+  constructor(world: World, member: Machine, epoch: string | undefined, bootMs = 200) {
     this.member = member;
     this.epoch = parseEpoch(epoch ?? '')?.number ?? 0;
     this.startMs = world.scheduler.nowMs;

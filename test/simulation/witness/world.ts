@@ -1,4 +1,4 @@
-/** Two or three machines with a witness, and clients that write to and read from every machine that claims to lead. */
+/** Machines with a witness, and clients that write to and read from every machine that claims to lead. */
 
 import { forceConfiguration } from '../../../src/recovery/index.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
@@ -6,7 +6,7 @@ import { isOutOfResources, type Clock } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { ID_FILE, IdFile } from '../../../src/core/replica/id-file.ts';
-import { Node } from '../../../src/node/index.ts';
+import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { voters } from '../../../src/core/raft/index.ts';
 import { Replica, retireWitness, type WitnessState } from '../../../src/core/replica/index.ts';
 import { BINDING_KEY, SETTING_KEY } from '../../../src/core/replica/witness/notes.ts';
@@ -28,6 +28,9 @@ const CALL_MS = 700;
 
 export interface WitnessWorldOptions {
   readonly seed: number;
+  /** The number of voters. By default there are two, and a third machine can join. */
+  readonly size?: number;
+  readonly engine?: NodeOptions['engine'];
   readonly leases?: boolean;
   readonly snapshotThreshold?: number | undefined;
   /** Whether the nodes have the `witness` option. Default true. */
@@ -73,7 +76,7 @@ export class Machine {
     if (this.isRunning) return;
     this.isRunning = true;
     const [world, { host, isOldVersion }] = [this.#world, this];
-    const { leases, snapshotThreshold } = world.options;
+    const { leases, snapshotThreshold, engine, size = 2 } = world.options;
     host.objectsAt = async location => world.store.open(location as string, this.name, host.clock);
     starting.set(host.clock, replica => {
       this.replica = replica;
@@ -83,12 +86,14 @@ export class Machine {
     const node = await Node.start({
       ...{ address: this.address, directory: DIRECTORY, host, insecure: true, leases, snapshotThreshold },
       snapshotTrailing: snapshotThreshold,
+      engine,
+      roles: size > 3 ? { voters: size } : undefined,
       join: world.members.map(({ address }) => address),
       witness: this.hasOption && !isOldVersion ? LOCATION : undefined,
       logger: world.logger(this.name, fields => world.noted(this.name, fields)),
       onFailure: error => {
-        // A node stops if its disk is full while it truncates or replaces its log.
-        if (isOutOfResources(error)) world.scheduler.schedule(0, () => this.host === host && this.end('kill'));
+        if (world.isExpectedFailure(this, error))
+          world.scheduler.schedule(0, () => this.host === host && this.end('kill'));
         else world.violated(new Violation(`${this.name} gave up: ${String(error)}`, { cause: error }));
       },
     });
@@ -164,6 +169,8 @@ export class WitnessWorld extends World {
   readonly options: WitnessWorldOptions;
   readonly random: SeededRandom;
   readonly store: FaultyStore;
+  /** The extra one-way latency between a machine and the other machines. */
+  readonly linkDelaysMs: Map<string, number>;
   readonly machines: readonly Machine[];
   /** The machines that belong to the cluster. */
   members: readonly Machine[];
@@ -179,17 +186,21 @@ export class WitnessWorld extends World {
 
   constructor(options: WitnessWorldOptions, trace: (line: string) => void = () => {}) {
     const latency = randomStreamFor(options.seed, 'latency');
-    super(options.seed, trace, () => 0.2 + latency.float() * 5);
+    const delays = new Map<string, number>();
+    const delayOf = (...ends: string[]): number =>
+      ends.includes('clients') ? 0 : Math.max(...ends.map(name => delays.get(name) ?? 0));
+    super(options.seed, trace, (from, to) => 0.2 + latency.float() * 5 + delayOf(from, to));
+    this.linkDelaysMs = delays;
     this.options = options;
     this.random = randomStreamFor(options.seed, 'witness');
     this.store = new FaultyStore(randomStreamFor(options.seed, 'store'), this.clientHost.clock);
-    this.machines = ['n1', 'n2', 'n3'].map(name => new Machine(this, name));
-    this.members = this.machines.slice(0, 2);
+    this.machines = Array.from({ length: options.size ?? 3 }, (_, index) => new Machine(this, `n${index + 1}`));
+    this.members = this.machines.slice(0, options.size ?? 2);
     this.#violation = new Promise((_resolve, reject) => (this.#violate = reject));
     this.#violation.catch(() => {});
   }
 
-  /** Bootstraps a cluster of two machines, and runs `script`. Rejects with the first violation. */
+  /** Bootstraps a cluster of the members, and runs `script`. Rejects with the first violation. */
   run(script: () => Promise<void>): Promise<void> {
     const live = async (): Promise<void> => {
       await Promise.all(this.members.map(machine => machine.start()));
@@ -202,6 +213,11 @@ export class WitnessWorld extends World {
       for (const machine of this.machines) machine.end('kill');
     };
     return this.scheduler.run(Promise.race([live(), this.#violation]).finally(end));
+  }
+
+  /** A node stops if its disk is full while it truncates or replaces its log. */
+  isExpectedFailure(_machine: Machine, error: unknown): boolean {
+    return isOutOfResources(error);
   }
 
   violated(error: unknown): void {

@@ -40,6 +40,8 @@ export class WitnessDriver {
   readonly #demoteOrCloseTask: BackgroundTask;
   readonly #startMs: number;
   #peerMonitor: PeerMonitor | undefined = undefined;
+  /** Set when a planned stop begins. A node that took over and then stopped would leave its peer waiting. */
+  isStopping = false;
   #isLeaving = false;
   #takeovers = 0;
   /** The current problem, when it began, and whether it has been logged. */
@@ -235,6 +237,7 @@ export class WitnessDriver {
   }
 
   #onPeerLost(peer: RaftPeer): void {
+    if (this.isStopping) return;
     const { raft } = this.#context.node;
     const { key } = this.#arming;
     if (key !== undefined && raft.witness.decision !== 'closed') {
@@ -307,7 +310,7 @@ export class WitnessDriver {
       return 'the witness is not armed for the current voters';
     if (!key.isStoreVerified) return 'the witness has not been tested since the start';
     if (raft.leader === undefined) return 'there is no leader';
-    if (raft.disk.state === 'unwritable') return `${raft.address} cannot write to its disk`;
+    if (raft.disk.state === 'unwritable') return 'it cannot write to its disk';
     return hasCaughtUp ? undefined : `${raft.address} has not caught up since its start`;
   }
 

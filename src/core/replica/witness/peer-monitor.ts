@@ -5,6 +5,7 @@
 
 import type { Timer } from '../../../base/host/types.ts';
 import type { LogIndex, RaftPeer } from '../../raft/index.ts';
+import { SLOW_WRITE_MS } from '../disk-monitor.ts';
 import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-monitor.ts';
 import type { WitnessContext } from './context.ts';
 
@@ -59,7 +60,8 @@ export class PeerMonitor {
     if (lateMs > options.heartbeatMs && this.#pausedMs === 0) this.#pausedMs = lateMs;
     const silentMs = nowMs - this.#lastHeardMs - this.#pausedMs;
     const allowedTimeouts = this.#isLeader ? LEADER_SILENCE_TIMEOUTS : FOLLOWER_SILENCE_TIMEOUTS;
-    if (this.isLost || silentMs >= allowedTimeouts * options.electionTimeoutMs) this.#declareLost();
+    if (this.isLost || this.#hasDiskFailed || silentMs >= allowedTimeouts * options.electionTimeoutMs)
+      this.#declareLost();
     else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#checkPeerAlive(0, 2 * options.heartbeatMs);
   }
 
@@ -77,16 +79,23 @@ export class PeerMonitor {
     return this.#context.node.raft.role === 'leader';
   }
 
+  /** Whether the follower holds up commits and reports that it cannot write, while this node's disk is fast. */
+  get #hasDiskFailed(): boolean {
+    const { node, options, nowMs } = this.#context;
+    const { disk, progress } = node.raft;
+    if (progress?.get(this.peer.id)?.disk.state !== 'unwritable' || (disk.latencyMs ?? 0) >= SLOW_WRITE_MS)
+      return false;
+    return nowMs - (this.#stall?.sinceMs ?? nowMs) >= options.electionTimeoutMs / 3;
+  }
+
   #updateHeardTime(): void {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(this.peer.id);
     let heardMs = node.raft.leaderHeardMs;
     if (progress === undefined || progress.match >= node.raft.storedIndex) this.#stall = undefined;
     else if (this.#stall?.match !== progress.match) this.#stall = { match: progress.match, sinceMs: nowMs };
-    const stallMs =
-      progress?.disk.state === 'unwritable' ? options.heartbeatMs : STALL_TIMEOUTS * options.electionTimeoutMs;
-    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= stallMs;
-    if (progress?.countsForQuorum === true && !isStalled) heardMs = progress.lastReplyMs;
+    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
+    if (progress?.countsForQuorum === true && !isStalled && !this.#hasDiskFailed) heardMs = progress.lastReplyMs;
     if (heardMs <= this.#lastHeardMs) return;
     // Test the address again, because the peer may have been down when monitoring began.
     if (!this.#hasAcceptedConnection && (this.isLost || this.#lastHeardMs === this.#startMs)) void this.#tryConnect();

@@ -113,6 +113,19 @@ export const SCENARIOS: Record<string, Bounded> = {
     setup: leased('2 to 1', '2 to 3', '3 to 1', '3 to 2'),
     budget: { transfers: 1, reads: 1, crashes: 1, campaigns: 1 },
   },
+  'a leader resigns during a write': {
+    roles: THREE,
+    setup: ELECTED,
+    budget: { resignations: 1, writes: 1, crashes: 1, slowWrites: 1 },
+    large: { timeouts: 1 },
+  },
+  'the leader of a pair with leases resigns': {
+    roles: TWO,
+    leases: true,
+    setup: [...leased('2 to 1'), ...ARMING],
+    budget: { resignations: 1, writes: 1, slowWrites: 1 },
+    large: { timeouts: 1 },
+  },
   'a voter has lost an entry': {
     roles: THREE,
     setup: LOST_ENTRY,

@@ -21,6 +21,7 @@ const BUDGETS = [
   'reads',
   'changes',
   'transfers',
+  'resignations',
   /** True or false reports that the leader's process is down, and elections that start before the timeout. */
   'suspicions',
   'campaigns',
@@ -111,6 +112,7 @@ const SUSPICIONS = IDS.map(leader => ({
   name: `suspects leader ${leader}`,
   event: input({ kind: 'leaderGone', leader }),
 }));
+const RESIGN = { name: 'resigns', event: input({ kind: 'resign' }) };
 const TRANSFERS = IDS.map(target => ({
   name: `transfers to ${target}`,
   event: input({ kind: 'transfer', request: 1, target }),
@@ -247,6 +249,7 @@ class Steps {
     if (node.mayRead && !isStale) add(READ, 'reads');
     if (node.mayRead && isStale && !node.hasStaleRead) add(STALE_READ);
     for (const event of TRANSFERS) add(event, 'transfers');
+    add(RESIGN, 'resignations');
     for (const event of this.#changes) add(event, 'changes');
     return steps;
   }

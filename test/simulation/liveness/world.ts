@@ -1,0 +1,153 @@
+/** A cluster with the default timeouts whose machines keep their faults until they are healed. A pair has a witness. */
+
+import { FileError } from '../../../src/base/host/types.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import { Supervisor } from '../../../src/cli/supervisor/supervisor.ts';
+import { voters } from '../../../src/core/raft/index.ts';
+import { leaseTimeouts } from '../../../src/protocol/lease/index.ts';
+import { IdleInstance } from '../supervision/world.ts';
+import { WitnessWorld, type Machine, type WitnessWorldOptions } from '../witness/world.ts';
+import { FAULTS, type Fault } from './faults.ts';
+
+/** The guarantee: writes resume within this time. */
+export const RESUME_MS = 15_000;
+
+export interface LivenessWorldOptions extends WitnessWorldOptions {
+  readonly size: number;
+  /** Whether the machines supervise an application, as `dqlite-node run` does. */
+  readonly isSupervised?: boolean;
+}
+
+export class LivenessWorld extends WitnessWorld {
+  declare readonly options: LivenessWorldOptions;
+  readonly #faults = new Map<Machine, Fault[]>();
+  readonly #stopping = new Set<Machine>();
+  /** The instance of the application that started last, and the process that supervises it. */
+  #application: { readonly instance: IdleInstance<Machine>; readonly host: Machine['host'] } | undefined = undefined;
+
+  constructor(options: LivenessWorldOptions, trace?: (line: string) => void) {
+    super({ hasOption: options.size === 2, ...options }, trace);
+    this.onLog = (name, { role, term }: { role?: string; term?: number }) => {
+      if (term !== undefined && role !== undefined) this.trace(`${name} is ${role} in term ${term}`);
+    };
+  }
+
+  /** Runs `script` once all machines are voters and clients are writing. */
+  override run(script: () => Promise<void>): Promise<void> {
+    return super.run(async () => {
+      for (const machine of this.members) this.#supervise(machine);
+      await this.settle();
+      await this.startClients();
+      await script();
+    });
+  }
+
+  override isExpectedFailure(machine: Machine, error: unknown): boolean {
+    const isDiskError = error instanceof FileError || (error instanceof DqliteError && error.code === 'IO');
+    return isDiskError && machine.host.files.failureCount + Number(this.hasDiskFault(machine)) > 0;
+  }
+
+  /** A frozen process may still believe that it leads an earlier term. */
+  override get leader(): Machine | undefined {
+    const leaders = this.members.filter(({ replica }) => replica?.engine.isLeading === true);
+    return leaders.toSorted((a, b) => b.replica!.raft.term - a.replica!.raft.term)[0];
+  }
+
+  /** The machine on which the application is running. */
+  get activeMachine(): Machine | undefined {
+    const { instance, host } = this.#application ?? {};
+    return instance?.isServing === true && instance.member.host === host ? instance.member : undefined;
+  }
+
+  /** The highest term of a running node. */
+  get term(): number {
+    return Math.max(...this.members.map(({ replica }) => replica?.raft.term ?? 0));
+  }
+
+  othersThan(machine: Machine): Machine[] {
+    return this.members.filter(other => other !== machine);
+  }
+
+  /** Returns the same array until the machine is healed. */
+  faultsOf(machine: Machine): Fault[] {
+    if (!this.#faults.has(machine)) this.#faults.set(machine, []);
+    return this.#faults.get(machine)!;
+  }
+
+  hasDiskFault(machine: Machine): boolean {
+    return this.faultsOf(machine).some(({ scope }) => scope === 'disk' || scope === 'file');
+  }
+
+  inject(name: string, machine: Machine): void {
+    const fault = FAULTS[name]!;
+    this.trace(`${machine.name}: injecting ${name}`);
+    this.faultsOf(machine).push(fault);
+    fault.inject(machine, this);
+  }
+
+  /** Begins a planned stop, which a hung disk can delay for ever. */
+  stop(machine: Machine): void {
+    const { node, host } = machine;
+    this.#stopping.add(machine);
+    const end = (): void => void (machine.host === host && machine.end('kill'));
+    if (node === undefined) return end();
+    node.close().then(end, (error: unknown) => (this.isExpectedFailure(machine, error) ? end() : this.violated(error)));
+  }
+
+  /** Ends the faults of these machines and of the links between them. Resolves when they are running. */
+  async heal(machines: readonly Machine[]): Promise<void> {
+    this.trace(`healing ${machines.map(({ name }) => name).join(', ')}`);
+    for (const machine of machines) {
+      // After an I/O error, a node needs a restart.
+      if (this.#stopping.delete(machine) || machine.host.files.failureCount > 0) machine.end('kill');
+      machine.host.files.heal();
+      this.#faults.delete(machine);
+      this.store.faults.delete(machine.name);
+      this.linkDelaysMs.delete(machine.name);
+      for (const other of machines) this.network.unblock(machine.name, other.name);
+    }
+    const stopped = machines.filter(({ isRunning }) => !isRunning);
+    const started = stopped.map(machine => machine.start().then(() => this.#supervise(machine)));
+    await this.answered(Promise.all(started), 'the healed machines start');
+  }
+
+  /** Heals all machines, and waits until they are voters with healthy disks. */
+  async settle(): Promise<void> {
+    await this.heal(this.members);
+    const { size, isSupervised = false } = this.options;
+    const isHealthyVoter = ({ replica }: Machine): boolean =>
+      replica?.raft.disk.state === 'healthy' &&
+      replica.raft.leader?.address === this.leader?.address &&
+      voters(replica.raft.committedConfiguration).length === size;
+    const isSettled = (): boolean =>
+      this.leader !== undefined &&
+      this.members.every(isHealthyVoter) &&
+      (size !== 2 || (this.isProtected && this.store.pendingCreates === 0)) &&
+      (!isSupervised || this.activeMachine === this.leader);
+    await this.until(isSettled, 'the healed cluster settles');
+  }
+
+  /** Requires that writes never pause for longer than guaranteed during the next `durationMs`. */
+  async keepsWriting(durationMs: number): Promise<void> {
+    const endMs = this.scheduler.nowMs + durationMs;
+    while (this.scheduler.nowMs < endMs) await this.writes(RESUME_MS);
+  }
+
+  #supervise(machine: Machine): void {
+    if (this.options.isSupervised !== true) return;
+    const { host, address, node, name } = machine;
+    const supervisor = new Supervisor({
+      ...{ host, address, application: 'app', listen: undefined, isEverywhere: false, maxRestarts: Infinity },
+      logger: this.logger(`${name} supervisor`),
+      times: leaseTimeouts(3000),
+      leader: () => node!.leader?.address,
+      start: epoch => {
+        const instance = new IdleInstance(this, machine, epoch);
+        if (instance.epoch > (this.#application?.instance.epoch ?? 0)) this.#application = { instance, host };
+        return instance;
+      },
+      onChange() {},
+    });
+    supervisor.finished.catch((error: unknown) => this.violated(error));
+  }
+}
