@@ -7,19 +7,17 @@
 import { createHash } from 'node:crypto';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { randomStreamFor } from '../../../src/base/simulation/index.ts';
-import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { majorityOf } from '../../../src/core/raft/index.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import type { Machine } from '../witness/world.ts';
 import { FAULTS, WRITES, type Fault } from './faults.ts';
-import { LivenessWorld, RESUME_MS } from './world.ts';
+import { LivenessWorld, PAGED, RESUME_MS } from './world.ts';
 
 export const DEFAULT_LIVENESS_ROUNDS = 1;
 const HANDOVER_MS = 60_000;
 /** How long the cluster is watched once the faulty machines are out of the way. */
 const WATCH_MS = 20_000;
-const PAGED = { flushBytes: 4 * PAGE_SIZE, cacheBytes: PAGE_SIZE, sqlite: { cacheKib: 16 } };
 
 export async function simulateLiveness(options: SimulationOptions): Promise<SimulationReport> {
   const simulation = new LivenessSimulation(options);

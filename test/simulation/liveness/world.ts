@@ -3,6 +3,7 @@
 import { FileError } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { Supervisor } from '../../../src/cli/supervisor/supervisor.ts';
+import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { voters } from '../../../src/core/raft/index.ts';
 import { leaseTimeouts } from '../../../src/protocol/lease/index.ts';
 import { IdleInstance } from '../supervision/world.ts';
@@ -11,6 +12,12 @@ import { FAULTS, type Fault } from './faults.ts';
 
 /** The guarantee: writes resume within this time. */
 export const RESUME_MS = 15_000;
+/** With these limits, even a small database is read from the page file. */
+export const PAGED: WitnessWorldOptions['engine'] = {
+  flushBytes: 4 * PAGE_SIZE,
+  cacheBytes: PAGE_SIZE,
+  sqlite: { cacheKib: 16 },
+};
 
 export interface LivenessWorldOptions extends WitnessWorldOptions {
   readonly size: number;

@@ -1,0 +1,170 @@
+/** One lasting fault at a time, in simulated time with the default timeouts. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { MIB } from '../../../src/base/lib/bytes.ts';
+import type { Machine } from '../witness/world.ts';
+import { WRITES } from './faults.ts';
+import { LivenessWorld, PAGED, RESUME_MS, type LivenessWorldOptions } from './world.ts';
+
+type Scenario = (world: LivenessWorld, leader: Machine, followers: Machine[]) => Promise<void>;
+
+function scenario(name: string, options: Omit<LivenessWorldOptions, 'seed'>, play: Scenario): void {
+  test(name, () => {
+    const world = new LivenessWorld({ seed: 1, ...options });
+    world.paceMs = 800;
+    return world.run(async () => {
+      await world.keepsWriting(options.snapshotThreshold === undefined ? 1000 : 10_000);
+      await play(world, world.leader!, world.othersThan(world.leader!));
+    });
+  });
+}
+
+const findingsOf = ({ replica }: Machine): string[] => replica!.disk.findings.map(({ kind }) => kind);
+
+const replaced = (world: LivenessWorld, leader: Machine, limitMs: number): Promise<void> =>
+  world.until(() => (world.leader ?? leader) !== leader, 'another machine leads', limitMs);
+
+function leaveSpace({ host: { files } }: Machine, bytes: number): void {
+  files.disk.capacity = files.disk.usedBytes + bytes;
+}
+
+const LEADER_FAULTS: readonly (readonly [fault: string, limitMs: number, findings: string[]])[] = [
+  ['hung disk', 12_000, ['disk-unresponsive']],
+  ['hung log', 12_000, ['disk-unresponsive']],
+  ['hung snapshots', 35_000, ['disk-unresponsive']],
+  ['hung page reads', 20_000, ['disk-unresponsive']],
+  ['failing snapshots', 25_000, ['snapshots-failing']],
+  ['failing page reads', 12_000, []],
+  ['full disk', 12_000, ['disk-full']],
+];
+
+for (const size of [2, 3]) {
+  for (const [fault, limitMs, findings] of LEADER_FAULTS) {
+    const options = { size, snapshotThreshold: 16, engine: fault.includes('page') ? PAGED : undefined };
+    scenario(`the leader of ${size} voters gives way for good: ${fault}`, options, async (world, leader) => {
+      world.inject(fault, leader);
+      await replaced(world, leader, limitMs);
+      const { term } = world;
+      await world.keepsWriting(10_000);
+      assert.equal(world.term, term);
+      if (findings.length > 0) assert.deepEqual(findingsOf(leader), findings);
+      await world.settle();
+      assert.deepEqual(findingsOf(leader), []);
+      await world.verify();
+    });
+  }
+
+  scenario(`the application leaves a hung leader of ${size}`, { size, isSupervised: true }, async (world, leader) => {
+    world.inject('hung disk', leader);
+    await world.until(() => (world.activeMachine ?? leader) !== leader, 'the application moves', RESUME_MS);
+  });
+}
+
+scenario(
+  'a slow leader hands over, and the application follows',
+  { size: 3, isSupervised: true },
+  async (world, leader) => {
+    leader.host.files.delay({ kinds: WRITES, ms: 500 });
+    await replaced(world, leader, 30_000);
+    const { term } = world;
+    await world.keepsWriting(35_000);
+    assert.equal(world.term, term);
+    assert.equal(world.activeMachine, world.leader);
+    assert.deepEqual(findingsOf(leader), ['disk-slow']);
+  },
+);
+
+scenario('an idle leader appends nothing, and still notices a hung disk', { size: 3 }, async (world, leader) => {
+  world.stopClients();
+  await world.sleep(1000);
+  const { lastIndex } = leader.replica!.raft.log;
+  await world.sleep(30_000);
+  assert.equal(leader.replica!.raft.log.lastIndex, lastIndex);
+  world.inject('hung writes', leader);
+  await replaced(world, leader, 17_000);
+});
+
+for (const ms of [500, 7000, Infinity]) {
+  scenario(`the leader stays if all disks take ${ms} ms`, { size: 3 }, async (world, leader) => {
+    const { term } = world;
+    for (const { host } of world.members) host.files.delay({ kinds: WRITES, ms });
+    assert.equal(await world.reaches(() => world.leader !== leader, 60_000), false);
+    await world.settle();
+    assert.equal(world.term, term);
+  });
+}
+
+scenario('a busy leader does not blame its disk', { size: 3 }, async (world, leader) => {
+  const isBlamed = (): boolean => world.leader !== leader || findingsOf(leader).length > 0;
+  // Each write ends during a long callback.
+  const { perform } = leader.host.files;
+  leader.host.files.perform = function (operation) {
+    if (operation.kind === 'write') leader.host.processor.pause(400);
+    return perform.call(this, operation) as never;
+  };
+  assert.equal(await world.reaches(isBlamed, 60_000), false);
+});
+
+scenario('a sole voter keeps leading while its disk hangs', { size: 2 }, async (world, leader, [peer]) => {
+  peer!.end('kill');
+  await world.writes(RESUME_MS);
+  world.inject('hung disk', leader);
+  await peer!.start();
+  assert.equal(await world.reaches(() => world.leader !== leader, 30_000), false);
+  await world.settle();
+});
+
+scenario('a voter without space loses every election to a healthy one', { size: 3 }, async (world, _leader, [full]) => {
+  leaveSpace(full!, 4 * MIB);
+  await world.until(() => findingsOf(full!).includes('disk-full'), 'the finding', 11_000);
+  for (let election = 0; election < 6; election++) {
+    const leader = world.leader!;
+    leader.end('kill');
+    await replaced(world, leader, RESUME_MS);
+    assert.notEqual(world.leader, full);
+    await leader.start();
+    await world.keepsWriting(4000);
+  }
+});
+
+scenario('voters that are all short of space still elect a leader', { size: 3 }, async (world, leader) => {
+  for (const machine of world.members) leaveSpace(machine, 4 * MIB);
+  assert.equal(await world.reaches(() => world.leader !== leader, 15_000), false);
+  leader.end('kill');
+  await world.writes(RESUME_MS);
+});
+
+for (const loss of ['kill', 'planned stop']) {
+  scenario(`a full follower does not lock out its peer after a ${loss}`, { size: 2 }, async (world, leader, [full]) => {
+    leaveSpace(full!, 100_000);
+    if (loss !== 'kill') await world.until(() => leader.state!.protection === 'no-failover', 'the report', 20_000);
+    world.inject(loss, leader);
+    assert.equal(await world.reaches(() => world.leader === full, 20_000), false);
+    await world.heal([leader]);
+    await world.writes(RESUME_MS);
+  });
+}
+
+for (const fault of ['hung disk', 'planned stop']) {
+  scenario(`a partitioned leader leaves the witness to its peer: ${fault}`, { size: 2 }, async (world, leader) => {
+    world.inject(fault, leader);
+    world.inject('partial partition', leader);
+    await replaced(world, leader, RESUME_MS);
+    await world.writes(2000);
+  });
+}
+
+scenario(
+  'a leader that keeps its quorum through a hung voter resigns',
+  { size: 5 },
+  async (world, leader, followers) => {
+    const [hung, , ...unreachable] = followers;
+    world.inject('hung log', hung!);
+    world.network.partition(
+      [leader.name],
+      unreachable.map(({ name }) => name),
+    );
+    await world.writes(RESUME_MS);
+  },
+);
