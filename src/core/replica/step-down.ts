@@ -1,6 +1,6 @@
 /**
  * Decides when a leader that still has a quorum gives up leadership (design rules, "Slow disks"). Each rule needs evidence that
- * another voter would do better, so a fault that all voters share causes no election.
+ * another voter would do better, so leadership does not circulate if all voters share a fault.
  */
 
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
@@ -46,7 +46,8 @@ export class StepDownPolicy {
     const intervalMs = Math.min(nowMs - this.#lastTickMs, this.#electionTimeoutMs);
     this.#lastTickMs = nowMs;
     const { commitIndex, progress } = raft;
-    const hasFollowers = progress !== undefined && !raft.isOnlyVoter;
+    // A second voter cannot take over before its promotion is committed.
+    const hasFollowers = progress !== undefined && !raft.isOnlyVoter && voters(raft.committedConfiguration).length > 1;
     if (!hasFollowers || commitIndex !== this.#commitWait.index || commitIndex === raft.log.lastIndex)
       this.#commitWait = { index: commitIndex, sinceMs: nowMs };
     if (!hasFollowers || !disk.isHung) this.#testEntry = undefined;

@@ -98,10 +98,10 @@ for (const ms of [500, 7000, Infinity]) {
 scenario('a busy leader does not blame its disk', { size: 3 }, async (world, leader) => {
   const isBlamed = (): boolean => world.leader !== leader || findingsOf(leader).length > 0;
   // Each write ends during a long callback.
-  const { perform } = leader.host.files;
-  leader.host.files.perform = function (operation) {
+  const perform = leader.host.files.perform.bind(leader.host.files);
+  leader.host.files.perform = operation => {
     if (operation.kind === 'write') leader.host.processor.pause(400);
-    return perform.call(this, operation) as never;
+    return perform(operation);
   };
   assert.equal(await world.reaches(isBlamed, 60_000), false);
 });
@@ -128,16 +128,18 @@ scenario('a voter without space loses every election to a healthy one', { size: 
   }
 });
 
-scenario('voters that are all short of space still elect a leader', { size: 3 }, async (world, leader) => {
+scenario('voters that are all short of space still elect a leader', { size: 3 }, async world => {
   for (const machine of world.members) leaveSpace(machine, 4 * MIB);
-  assert.equal(await world.reaches(() => world.leader !== leader, 15_000), false);
+  await world.keepsWriting(12_000);
+  const leader = world.leader!;
+  assert.equal(await world.reaches(() => world.leader !== leader, 30_000), false);
   leader.end('kill');
   await world.writes(RESUME_MS);
 });
 
 for (const loss of ['kill', 'planned stop']) {
   scenario(`a full follower does not lock out its peer after a ${loss}`, { size: 2 }, async (world, leader, [full]) => {
-    leaveSpace(full!, 100_000);
+    leaveSpace(full!, 4 * MIB);
     if (loss !== 'kill') await world.until(() => leader.state!.protection === 'no-failover', 'the report', 20_000);
     world.inject(loss, leader);
     assert.equal(await world.reaches(() => world.leader === full, 20_000), false);
