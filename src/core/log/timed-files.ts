@@ -29,7 +29,7 @@ export class TimedFiles implements Files {
   constructor(files: Files, clock: Clock) {
     this.#files = files;
     this.#clock = clock;
-    if (files.stamps !== undefined) this.stamps = files.stamps.bind(files);
+    if (files.stamps !== undefined) this.stamps = (directory, wanted) => files.stamps!(directory, wanted);
   }
 
   /** Ages the pending operations and returns them. Must be called after the event loop has polled for I/O. */

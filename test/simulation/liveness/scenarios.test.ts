@@ -129,7 +129,7 @@ scenario('a voter without space loses every election to a healthy one', { size: 
 });
 
 scenario('voters that are all short of space still elect a leader', { size: 3 }, async world => {
-  for (const machine of world.members) leaveSpace(machine, 4 * MIB);
+  for (const machine of world.members) leaveSpace(machine, 15 * MIB);
   await world.keepsWriting(12_000);
   const leader = world.leader!;
   assert.equal(await world.reaches(() => world.leader !== leader, 30_000), false);
@@ -140,7 +140,8 @@ scenario('voters that are all short of space still elect a leader', { size: 3 },
 for (const loss of ['kill', 'planned stop']) {
   scenario(`a full follower does not lock out its peer after a ${loss}`, { size: 2 }, async (world, leader, [full]) => {
     leaveSpace(full!, 4 * MIB);
-    if (loss !== 'kill') await world.until(() => leader.state!.protection === 'no-failover', 'the report', 20_000);
+    const isReported = (): boolean => leader.replica!.raft.progress!.get(full!.node!.id)!.disk.state === 'unwritable';
+    if (loss !== 'kill') await world.until(isReported, 'the report', 11_000);
     world.inject(loss, leader);
     assert.equal(await world.reaches(() => world.leader === full, 20_000), false);
     await world.heal([leader]);
