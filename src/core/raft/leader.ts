@@ -266,7 +266,7 @@ export class Leader {
     if (!this.canPropose) core.finishRequest(request, 'notLeader');
     else if (this.#isChangingMembership || !core.witness.mayArm || core.witness.isClaimed)
       core.finishRequest(request, 'cannotChange');
-    else this.#appendConfiguration(request, core.configurations.current);
+    else this.#appendConfiguration(request, core.configurations.current, core.witness.isClosed);
   }
 
   /** Appends or rejects the change that was waiting for the witness to close the configuration. */
@@ -281,14 +281,15 @@ export class Leader {
     core.finishRequest(closing.request, this.canPropose ? 'notClosed' : 'notLeader');
   }
 
-  /** Demotes `peer` once the witness has chosen this node. The current configuration is known to be committed. */
+  /** Demotes `peer` once the witness rules have chosen this node. No other leader can replace the current configuration. */
   takeOver(peer: ServerId): void {
     const core = this.#core;
     if (core.storeFailed) return;
     if (this.#transfer !== undefined) core.finishRequest(this.#transfer.request, 'noConnection');
     this.#transfer = undefined;
     this.#failPromotion('cannotChange');
-    this.#appendConfiguration(INTERNAL_REQUEST, withRole(core.configurations.current, peer, 'standby'));
+    if (this.#changeRequest !== undefined) core.finishRequest(this.#changeRequest, 'leadershipLost');
+    this.#appendConfiguration(INTERNAL_REQUEST, withRole(core.configurations.current, peer, 'standby'), false);
   }
 
   transferLeadership(request: RequestId, target: ServerId): void {
@@ -366,16 +367,19 @@ export class Leader {
 
   #appendApprovedChange({ request, change }: RequestedChange): void {
     const core = this.#core;
-    this.#appendConfiguration(request, changedConfiguration(core.configurations.current, change));
+    // Of three voters, the other two can still elect a leader in the previous configuration.
+    const isOwned = core.configurations.voters.length <= 2;
+    this.#appendConfiguration(request, changedConfiguration(core.configurations.current, change), isOwned);
     if (request === INTERNAL_REQUEST && change.kind === 'assign' && change.role === 'spare')
       this.#recordDemotion(change.id);
   }
 
-  #appendConfiguration(request: RequestId, next: Configuration): void {
+  #appendConfiguration(request: RequestId, next: Configuration, isOwned: boolean): void {
     const core = this.#core;
     core.append([{ term: core.term, type: 'change', data: encodeConfiguration(next) }]);
     this.#changeRequest = request;
     core.useConfiguration(core.log.lastIndex, next);
+    core.witness.setOwned(isOwned);
     this.#syncProgress();
     for (const progress of this.#progress.values()) this.#replicator.replicate(progress);
   }

@@ -12,8 +12,8 @@ interface IndexedConfiguration {
 /**
  * The committed configuration and the uncommitted configurations that follow it in the log.
  * 1. The newest configuration is in use, committed or not (Raft dissertation, section 4.1).
- * 2. A leader appends a configuration only after the previous one is committed. A follower learns of commits late, so it may hold
- * several uncommitted configurations.
+ * 2. A leader appends a configuration only after the previous one is committed, except in a takeover (`witness.ts`). A follower
+ * learns of commits late, so it may hold several uncommitted configurations.
  */
 export class Configurations {
   readonly #self: ServerId;

@@ -297,6 +297,9 @@ export class Raft {
       case 'witnessAnswered':
         this.#onWitnessResponse(input.index, input.decision);
         break;
+      case 'willClose':
+        core.witness.willClose();
+        break;
       case 'closeFailed':
         this.#leader?.onWitnessCloseResult(false);
         break;

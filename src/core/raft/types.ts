@@ -129,6 +129,8 @@ export type RaftInput =
   | { readonly kind: 'witnessUsed' }
   /** Answers 'close' on an unbound node: the configuration was never armed, as the peer is unbound too or this process appended it. */
   | { readonly kind: 'notArmed' }
+  /** The host is about to close the latest configuration without a 'close' request, in order to renew it. */
+  | { readonly kind: 'willClose' }
   /** The witness store did not confirm a 'close' request, but may still execute it. */
   | { readonly kind: 'closeFailed' }
   /** Appends the latest configuration again, which gives it a new key in the witness. Answered by `finished`. */

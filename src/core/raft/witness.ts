@@ -9,6 +9,8 @@
  *    in its log (`Election.takeOver`, `Leader.takeOver`).
  * 4. Close: a leader changes a two-voter configuration only after the decision is 'closed'. If it is not bound, it needs
  *    evidence that the configuration is not armed, because an old copy of a directory has lost its binding.
+ * 5. Own: a leader owns a configuration that it closes, or that it appends when no claim can succeed. As long as its term
+ *    does not change, its peer can neither claim nor be elected, so the owner may take over without a claim.
  */
 
 import type { RaftServer } from './configuration.ts';
@@ -23,6 +25,7 @@ interface WitnessRaftState {
   readonly term: Term;
   readonly log: RaftLog;
   readonly commitIndex: LogIndex;
+  readonly storedIndex: LogIndex;
   readonly configurations: Configurations;
   readonly storeFailed: boolean;
   readonly isDamaged: boolean;
@@ -42,6 +45,10 @@ export class Witness {
   hasCaughtUp = false;
   /** Whether this node is barred from leading as the only voter, because its directory may be an old copy. */
   isHeld = false;
+  /** The configuration that this node owns, and the term that it led. A restart ends the ownership. */
+  #owned: { readonly index: LogIndex; readonly term: Term } | undefined = undefined;
+  /** The index of the configuration that this node takes over as its owner. */
+  #takenIndex: LogIndex | undefined = undefined;
 
   constructor(core: WitnessRaftState, index: LogIndex) {
     this.#core = core;
@@ -65,8 +72,13 @@ export class Witness {
     return this.isBound && this.decision !== undefined && this.decision !== 'closed';
   }
 
-  /** Rule 3: whether this node must take over. */
+  get isClosed(): boolean {
+    return this.isBound && this.decision === 'closed';
+  }
+
+  /** Rules 3 and 5: whether this node must take over. */
   get hasWonClaim(): boolean {
+    if (this.#takenIndex === this.#core.configurations.currentIndex) return true;
     return this.decision === this.#core.id && this.isBound;
   }
 
@@ -93,6 +105,27 @@ export class Witness {
     this.index = index;
     this.isArmed = false;
     this.decision = undefined;
+    this.#owned = undefined;
+  }
+
+  /** Rule 5: must be called before this node asks the store to close the latest configuration. */
+  willClose(): void {
+    if (this.isBound && this.mayArm) this.setOwned(true);
+  }
+
+  /** Rule 5: records whether this leader owns the latest configuration. Must be called for each one that it appends. */
+  setOwned(isOwned: boolean): void {
+    const { configurations, term } = this.#core;
+    this.#owned = isOwned && this.peer !== undefined ? { index: configurations.currentIndex, term } : undefined;
+  }
+
+  /** Rule 5. A leader that can change the membership does not need it, and demotes its peer by rule 4. */
+  get #mayTakeOverAsOwner(): boolean {
+    const { configurations, term, storedIndex } = this.#core;
+    const owned = this.#owned;
+    if (owned?.term !== term || owned.index !== configurations.currentIndex || this.mayArm) return false;
+    // At a start, all configurations but the latest count as committed, so this one must survive a crash.
+    return owned.index <= storedIndex && (!this.isBound || this.isClosed);
   }
 
   /** Rule 1: asks the host to record the configuration at `index` as armed in the witness store. */
@@ -103,11 +136,14 @@ export class Witness {
   /** Rule 2: claims the configuration. A node that cannot write, or whose data is damaged, leaves the claim to its peer. */
   peerLost(): void {
     const { storeFailed, isDamaged } = this.#core;
-    if (!this.isBound || this.decision !== undefined || storeFailed || isDamaged) return;
+    if (storeFailed || isDamaged) return;
+    if (this.#mayTakeOverAsOwner) this.#takenIndex = this.#core.configurations.currentIndex;
+    if (!this.isBound || this.decision !== undefined) return;
     if (this.isArmed && this.hasCaughtUp) this.request('claim');
   }
 
   request(action: 'arm' | 'claim' | 'close'): void {
+    if (action === 'close') this.willClose();
     this.#core.emit({ kind: 'witnessRequest', action, index: this.#core.configurations.currentIndex });
   }
 
