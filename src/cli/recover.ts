@@ -8,6 +8,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { ROLES } from '../client/internal.ts';
 import type { Configuration, RaftServer } from '../core/raft/index.ts';
 import { IdFile } from '../core/replica/id-file.ts';
+import { clearExcluded, nextRecovery, writeRecovery } from '../core/replica/index.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
 import { inspectRecoverable, forceConfiguration, type RecoverableState } from '../recovery/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
@@ -70,6 +71,11 @@ export async function run(args: string[]): Promise<number> {
   }
   const index = await forceConfiguration(host, dir, configuration);
   console.log(`Wrote the new membership to ${dir} as entry ${index}.`);
+  if (self !== undefined) {
+    const change = { from: present.configuration, to: configuration, index };
+    if (values.copy === true) await clearExcluded(idFile, self);
+    else await writeRecovery(idFile, self, nextRecovery(idFile, change, host.clock.wallMs()));
+  }
   for (const warning of await witness.finish(index)) console.error(`warning: ${warning}`);
   const goFiles = GO_DQLITE_FILES.filter(file => existsSync(path.join(dir, file)));
   if (goFiles.length > 0) {

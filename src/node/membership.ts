@@ -15,7 +15,13 @@ import { stageRestore, restoreContextOf, type StagedRestore } from './bootstrap/
 import { formerIdentity } from './directory/moved-directory.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { rolesOf } from './options.ts';
-import type { FollowerMonitor, Replica } from '../core/replica/index.ts';
+import {
+  markExcluded,
+  readRecovery,
+  writeRecovery,
+  type FollowerMonitor,
+  type Replica,
+} from '../core/replica/index.ts';
 
 /** Creates the joiner, loading the client on demand. Returns undefined if the node has no `join` list. */
 export async function makeJoiner(parts: NodeParts, replica: Replica): Promise<Joiner | undefined> {
@@ -44,6 +50,17 @@ function asJoiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): J
     get clusterId() {
       return replica.identity.id;
     },
+    get history() {
+      return {
+        id: formerIdentity(idFile)?.id ?? self.id,
+        cluster: replica.identity.id,
+        recovery: readRecovery(idFile),
+        hasData: raft.log.lastIndex > 0,
+        isOnlyVoter: raft.isOnlyVoter,
+      };
+    },
+    adoptRecovery: recovery => writeRecovery(idFile, self, recovery),
+    exclude: async () => replica.fail(await markExcluded(idFile, self)),
     async onAdmitted(clusterId) {
       if (clusterId !== undefined) replica.identity.learn(clusterId);
       await idFile.write(self, { state: undefined, former: undefined });

@@ -11,12 +11,12 @@ import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
 import { toJson } from '../base/lib/json.ts';
 import { Peers } from '../core/peers/index.ts';
-import { ClusterIdentity, FollowerMonitor, Replica } from '../core/replica/index.ts';
+import { ClusterIdentity, FollowerMonitor, isExcludedPeer, Replica } from '../core/replica/index.ts';
 import type { ReplicaEvent, ReplicaOptions } from '../core/replica/index.ts';
 import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '../core/server/index.ts';
 import { makeJoiner } from './membership.ts';
 import { startArchiver } from './archive.ts';
-import { restoredFrom } from '../recovery/directory/restored-identity.ts';
+import { replacesOrigin, restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { asFeedNode } from './feed-node.ts';
 import { asGatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpEndpoint } from './http-endpoint.ts';
@@ -198,6 +198,7 @@ function createReplica(
       configuredLocation: configuredWitness(options),
       promotesSecondVoter: options.roles !== false && options.roles?.voters !== 1,
       restoredFrom: () => restoredFrom(parts.idFile)?.cluster,
+      replacesOrigin: () => replacesOrigin(parts.idFile),
     },
     followers,
     random: host.random,
@@ -233,7 +234,7 @@ function createAcceptor({ options, host, encryption }: NodeParts, node: GatewayN
 
 /** Creates the connections to the other members. `handler` gets their messages. */
 function createPeers(
-  { host, logger, raft, engine }: NodeParts,
+  { host, logger, raft, engine, idFile }: NodeParts,
   identity: ClusterIdentity,
   maxSilenceMs: number,
   handler: Replica,
@@ -254,7 +255,7 @@ function createPeers(
       snapshot: (from, message, size) => handler.snapshotOffered(from, message, size),
       unreachable: peer => handler.unreachable(peer),
       isMember: peer => handler.isMember(peer),
-      isRefused: (peer, cluster) => identity.isRefused(peer, cluster),
+      isRefused: (peer, cluster) => identity.isRefused(peer, cluster, isExcludedPeer(idFile, raft, peer.id)),
     },
   );
 }

@@ -47,12 +47,23 @@ export interface ArchiveVerification {
   readonly defect?: string | undefined;
 }
 
+/** The latest run of `dqlite-node recover` in the history of a node's data. */
+export interface Recovery {
+  /** The time of the run in milliseconds, raised if necessary to exceed the previous version. */
+  readonly version: number;
+  /** The index of the configuration that it wrote. */
+  readonly index: number;
+  /** The ids of the members that this run and earlier ones removed. */
+  readonly excluded: readonly string[];
+}
+
 export interface NodeReport {
   /** The version of dqlite-node. */
   readonly version: string;
   readonly id: bigint;
   readonly address: string;
   readonly cluster?: string | undefined;
+  readonly recovery?: Recovery | undefined;
   /** Why the node has not joined a cluster yet, or undefined if it has. */
   readonly waits?: string | undefined;
   readonly state: 'follower' | 'candidate' | 'leader';

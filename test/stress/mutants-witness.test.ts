@@ -60,6 +60,14 @@ const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
   ],
   'a decision counts in an emptied store': ['store emptied', ...UNCHECKED_STORE],
   'a decision counts on an unmounted share': ['partition', ...UNCHECKED_STORE],
+  'a store passes although two concurrent creates succeed': [
+    'store not atomic',
+    { file: 'core/replica/witness/atomicity-test', find: 'results.filter(Boolean).length < 2', replace: 'true' },
+  ],
+  'the voters do not prove that they share the store': [
+    'store copied',
+    { file: 'core/replica/witness/key', find: 'this.proof.tick();', replace: ';' },
+  ],
   'recover leaves the old key open': [
     'recover',
     { file: 'core/replica/witness/retire', find: 'if (location !== undefined) {', replace: 'if (false) {' },

@@ -11,8 +11,7 @@
 import type { Logger } from '../../base/host/types.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { parseNodeReport } from '../../protocol/report.ts';
-import { requestReport } from '../admin/requests.ts';
+import type { NodeReport, Recovery } from '../../protocol/report.ts';
 import { resolveServers, sleep, type ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
 import type { WireConnection } from '../transport/connection.ts';
@@ -20,6 +19,7 @@ import { LeaderAccess } from '../admin/leader-access.ts';
 import { fetchClusterId } from '../transport/leader.ts';
 import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
 import { describeMember, withConnection } from './dial.ts';
+import { checkSameHistory, fetchReport, showsExclusion, type NodeHistory } from './recovery-check.ts';
 import { roleChangeForJoiner, type RoleChange } from './roles.ts';
 
 /** The parts of the node that the joiner needs. */
@@ -34,6 +34,11 @@ export interface JoiningNode {
   readonly clusterId: string | undefined;
   /** Whether the node is a voter and knows a leader, which implies that it is still a member. */
   readonly isVoterWithLeader: boolean;
+  readonly history: NodeHistory;
+  /** Durably records the latest recovery of the cluster that the node joins. */
+  adoptRecovery(recovery: Recovery): Promise<void>;
+  /** Stops the node, and bars its directory from starting again. Never rejects. */
+  exclude(): Promise<void>;
   /**
    * Call this when the node's ADD is committed. The node then responds to members, even after a restart. If `clusterId` is
    * set, the node never follows the leader of another cluster, even one that lists its address.
@@ -70,6 +75,8 @@ export class Joiner {
   readonly #bootstrap: Bootstrap;
   /** Maps each random number sent by `#isSelf` to whether this node has received it. */
   readonly #nonces = new Map<bigint, boolean>();
+  /** The listed servers that have answered `#askForExclusion`. */
+  readonly #askedServers = new Set<string>();
   /** Whether this node has sent an ADD for itself, which may have been committed even if the request failed. */
   #mayBeAdded = false;
   #lastRemovedId: bigint | undefined = undefined;
@@ -106,6 +113,7 @@ export class Joiner {
     const { host, logger, servers, node } = this.#options;
     if (node.isNew) logger.info({ id: String(node.id), servers: servers.join(',') }, 'asking to become a member');
     this.#startMs = host.clock.monotonicMs();
+    void this.#askForExclusion(signal);
     for (;;) {
       try {
         const role = await this.#advanceJoin(signal);
@@ -162,6 +170,7 @@ export class Joiner {
     const former = members.find(
       ({ id, address }) => id === node.formerMembership?.id && address === node.formerMembership.address,
     );
+    if (self === undefined || node.isNew) await this.#checkHistory(former !== undefined, signal);
     if (former !== undefined) {
       await this.#removeFormerMembership(former, signal);
       return undefined;
@@ -184,6 +193,39 @@ export class Joiner {
     return undefined;
   }
 
+  /** Rejects with DqliteError if this node's data is from before a recovery of the cluster that it is about to join. */
+  async #checkHistory(isListed: boolean, signal: AbortSignal): Promise<void> {
+    const { node } = this.#options;
+    const report = await this.#fetchLeaderReport(signal);
+    if (showsExclusion(node.history, report)) await node.exclude();
+    if (!isListed) checkSameHistory(node.history, report);
+    const recovery = report?.recovery;
+    if (recovery !== undefined && recovery.version > (node.history.recovery?.version ?? 0))
+      await node.adoptRecovery(recovery);
+  }
+
+  /** Asks each listed server until it answers, because an excluded node may find a leader among the excluded nodes, or lead itself. */
+  async #askForExclusion(signal: AbortSignal): Promise<void> {
+    const { host, node, servers } = this.#options;
+    if (!node.history.hasData) return;
+    const askAddress = async (address: string): Promise<void> => {
+      const report = await fetchReport(host, address);
+      if (!signal.aborted && showsExclusion(node.history, report)) await node.exclude();
+    };
+    const ask = async (server: string): Promise<void> => {
+      await Promise.all((await resolveServers(host, [server])).map(askAddress));
+      this.#askedServers.add(server);
+    };
+    await Promise.allSettled(
+      servers.filter(server => server !== node.address && !this.#askedServers.has(server)).map(ask),
+    );
+  }
+
+  async #fetchLeaderReport(signal: AbortSignal): Promise<NodeReport | undefined> {
+    const leader = await this.#leaderAccess.cluster.leader({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
+    return fetchReport(this.#options.host, leader.address);
+  }
+
   /** Returns the next change needed to give this node its role, or undefined if there is none. */
   async #nextRoleChange(members: readonly Server[]): Promise<RoleChange | undefined> {
     const { id: self } = this.#options.node;
@@ -198,9 +240,7 @@ export class Joiner {
     if (!(await withConnection(host, node.address, connection => this.#isSelf(connection)))) {
       throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${node.address}`);
     }
-    const leader = await this.#leaderAccess.cluster.leader({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
-    const report = await withConnection(host, leader.address, requestReport);
-    const members = report === undefined ? [] : parseNodeReport(report).members;
+    const members = (await this.#fetchLeaderReport(signal))?.members ?? [];
     const following = members.find(member => member.id === id)?.following;
     if (following !== undefined && following.state !== 'gone') {
       throw new DqliteError(
@@ -256,6 +296,7 @@ export class Joiner {
   #watchForRemoval(signal: AbortSignal): void {
     const timer = this.#options.host.clock.setTimer(REMOVAL_CHECK_MS, () => {
       signal.removeEventListener('abort', cancel);
+      void this.#askForExclusion(signal);
       void this.#isRemoved(signal).then(isRemoved => {
         if (signal.aborted) return;
         if (!isRemoved) return this.#watchForRemoval(signal);

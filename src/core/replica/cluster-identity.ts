@@ -134,7 +134,12 @@ export class ClusterIdentity {
   }
 
   /** Returns whether to refuse a peer's connection, and logs the reason if so. */
-  isRefused({ id, address }: RaftPeer, cluster: string | undefined): boolean {
+  isRefused({ id, address }: RaftPeer, cluster: string | undefined, isExcluded: boolean): boolean {
+    if (isExcluded) {
+      const reason = '"recover" has excluded it: stop it, move its directory aside, and start it with --join';
+      this.#warnings.warn(address, reason, 'a peer was refused');
+      return true;
+    }
     if (id === this.#self.id) {
       const reason =
         'it has the same id as this node: stop one of the two nodes, remove it from the cluster, and let it rejoin';

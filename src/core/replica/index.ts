@@ -1,4 +1,6 @@
 export { ClusterIdentity, newClusterId } from './cluster-identity.ts';
+export { checkNotExcluded, clearExcluded, isExcludedPeer, markExcluded } from './exclusion.ts';
+export { nextRecovery, readRecovery, writeRecovery } from './exclusion.ts';
 export { FollowerMonitor } from './followers.ts';
 export { readBinding } from './witness/notes.ts';
 export { describeWitness, detachWitness, witnessLocationOf } from './witness/recovery-plan.ts';

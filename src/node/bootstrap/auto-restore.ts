@@ -80,7 +80,7 @@ export async function stageRestore(
     throw error;
   }
   const writeIdentity = async (): Promise<void> => {
-    await idFile.write(self, { ...restoredIdFileFields(cluster, from), state: RESTORING_STATE });
+    await idFile.write(self, { ...restoredIdFileFields(cluster, from, source.addresses), state: RESTORING_STATE });
     const lastWrite = new Date(source.extent!.toMs).toISOString();
     logger.warn(
       { from: from.cluster, entry: from.entry, lastWrite, cluster },

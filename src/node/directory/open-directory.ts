@@ -9,7 +9,7 @@ import type { EngineOptions } from '../../core/engine/index.ts';
 import { Log, PAGE_FILE, UNFINISHED_FILE } from '../../core/log/index.ts';
 import type { ExistingLog, PageStorage, RestoreSinkFactory } from '../../core/log/index.ts';
 import { Raft, type Configuration, type LoadedState } from '../../core/raft/index.ts';
-import { readBinding, newClusterId } from '../../core/replica/index.ts';
+import { checkNotExcluded, readBinding, newClusterId } from '../../core/replica/index.ts';
 import { sqliteEnvironmentOf } from '../../recovery/directory/replay.ts';
 import { restoreSingleNode, restoreContextOf } from '../bootstrap/auto-restore.ts';
 import { rejectConnection } from '../connection-set.ts';
@@ -110,6 +110,7 @@ async function checkStart(
 ): Promise<CheckedFiles> {
   const info = await readInfoYaml(files, options);
   const idFile = await IdFile.open(files, options.directory);
+  checkNotExcluded(idFile);
   encryption.checkStillEncrypted(options, idFile);
   const startMode = startModeOf(options, isNew, idFile, info);
   if (startMode === 'continue') {

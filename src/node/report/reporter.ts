@@ -6,7 +6,7 @@ import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } fro
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
 import { VERSION } from '../../base/lib/version.ts';
 import type { RaftServer } from '../../core/raft/index.ts';
-import type { FollowerMonitor, ReplicaEvent, Replica } from '../../core/replica/index.ts';
+import { readRecovery, type FollowerMonitor, type ReplicaEvent, type Replica } from '../../core/replica/index.ts';
 import type { Leases } from '../../core/server/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
@@ -48,6 +48,7 @@ export class Reporter {
       id: raft.id,
       address: raft.address,
       cluster: replica.identity.id,
+      recovery: readRecovery(this.#node.idFile),
       waits: this.#waitReason,
       state: raft.role,
       leader: leader && { id: leader.id, address: leader.address, forMs: Math.round(nowMs - this.#leaderSinceMs) },

@@ -16,6 +16,7 @@ import {
   snapshotContentSize,
 } from '../../core/disk-format/index.ts';
 import type { RaftPeer } from '../../core/raft/index.ts';
+import { readClusterRecord } from '../archive/cluster-record.ts';
 import { restoredIdFileFields } from '../directory/restored-identity.ts';
 import { fileNamesFor } from './file-names.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
@@ -127,6 +128,8 @@ export async function writeDirectory(
 ): Promise<void> {
   const { files, random } = host;
   await checkDirectoryIsFree(host, directory);
+  const { objects, cluster } = restored.point.timeline;
+  const origin = await readClusterRecord(objects, cluster);
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {
     if (!log.isNew) throw directoryNotEmptyError(directory);
@@ -136,7 +139,7 @@ export async function writeDirectory(
     await files.syncDirectory(directory);
     await log.installSnapshot(await stageSnapshot(log, restored, self, onProgress));
     const idFile = await IdFile.open(files, directory);
-    await idFile.write(self, restoredIdFileFields(newClusterId(random), originOf(restored.point)));
+    await idFile.write(self, restoredIdFileFields(newClusterId(random), originOf(restored.point), origin?.addresses));
     await files.remove(marker);
     await files.syncDirectory(directory);
   } finally {

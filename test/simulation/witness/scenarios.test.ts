@@ -1,42 +1,10 @@
 /** Two voters with a witness, one fault at a time, in simulated time with the default timeouts. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { closeOriginalClusterKey } from '../../../src/core/replica/witness/retire.ts';
 import { WitnessStore } from '../../../src/core/replica/witness/store.ts';
-import { LOCATION, WitnessWorld, type Machine } from './world.ts';
-
-const MINUTE_MS = 60_000;
-
-interface Pair {
-  readonly world: WitnessWorld;
-  readonly leader: Machine;
-  readonly follower: Machine;
-  /** Returns how often a log message has appeared since the scenario began. */
-  readonly count: (message: string) => number;
-}
-
-/** Without the option, the follower is a standby. */
-function scenario(name: string, script: (pair: Pair) => Promise<void>, hasOption = true): void {
-  test(name, () => {
-    const lines: string[] = [];
-    const world = new WitnessWorld({ seed: 1, hasOption }, line => lines.push(line));
-    return world.run(async () => {
-      await world.sleep(5000);
-      if (hasOption) await world.protected();
-      await world.verify();
-      const leader = world.leader!;
-      lines.length = 0;
-      const count = (message: string): number => lines.filter(line => line.includes(message)).length;
-      await script({ world, leader, follower: world.members.find(machine => machine !== leader)!, count });
-    });
-  });
-}
-
-const demote = ({ leader, follower }: Pair): Promise<unknown> =>
-  new Promise(resolve =>
-    leader.replica!.changeMembership({ kind: 'assign', id: follower.replica!.raft.id, role: 'standby' }, resolve),
-  );
+import { demote, MINUTE_MS, scenario, type Pair } from './scenario.ts';
+import { LOCATION } from './world.ts';
 
 scenario(
   'a takeover soon after a store outage is recorded at once, so an old copy of the survivor does not lead',
@@ -57,15 +25,16 @@ scenario(
   },
 );
 
-scenario('each voter sends at most two requests per minute to the witness store', async ({ world }) => {
+scenario('each voter sends one request per minute to the witness store, and four for each proof', async ({ world }) => {
   world.paceMs = 10_000;
   await world.startClients();
+  await world.sleep(15_000);
   world.store.requests.clear();
   await world.sleep(5 * MINUTE_MS);
-  assert.equal(world.store.requests.size, 2);
-  for (const times of world.store.requests.values()) {
-    for (const ms of times) assert.ok(times.filter(other => other >= ms && other <= ms + MINUTE_MS).length <= 2);
-  }
+  assert.deepEqual(
+    [...world.store.requests.values()].map(({ length }) => length),
+    [25, 25],
+  );
 });
 
 scenario(
@@ -119,6 +88,47 @@ scenario('a voter that is stopped is demoted first, and promoted when it returns
   }
   assert.equal(count('continues without the other voter'), 0);
 });
+
+const addSpare = ({ leader }: Pair): void =>
+  leader.replica!.changeMembership({ kind: 'add', id: 9n, address: 'n9.example:9001' }, () => {});
+
+const CLOSING_CHANGES: Record<string, (pair: Pair) => unknown> = {
+  'a planned stop': ({ follower }) => follower.close(),
+  'a new member': addSpare,
+  'a move of the witness': ({ leader }) => leader.replica!.witness.set('/other').catch(() => {}),
+};
+
+for (const [name, change] of Object.entries(CLOSING_CHANGES)) {
+  scenario(`the survivor continues if the key is closed for ${name} after it has stepped down`, async pair => {
+    const { world, leader, follower } = pair;
+    const { raft } = leader.replica!;
+    world.store.decisionsResume = world.sleep(15_000);
+    change(pair);
+    await world.sleep(3000);
+    follower.end('kill');
+    await world.until(() => raft.role !== 'leader', 'the step-down', 10_000);
+    await world.store.decisionsResume;
+    await world.until(() => world.leader === leader, 'the takeover', 8000);
+    assert.equal(raft.witness.decision, 'closed');
+    await follower.start();
+    await world.until(() => leader.state!.protection === 'protected', 'protection');
+  });
+}
+
+for (const [name, change] of Object.entries({ 'its promotion': demote, 'a new member': addSpare })) {
+  scenario(`the leader continues if its peer dies before it has stored the entry for ${name}`, async pair => {
+    const { world, leader, follower } = pair;
+    await world.startClients();
+    await change(pair);
+    for await (const { kind } of leader.node!.events()) if (kind === 'configuration') break;
+    follower.end('crash');
+    await world.writes(8000);
+    await follower.start();
+    await world.until(() => leader.state!.protection === 'protected', 'protection');
+    world.stopClients();
+    await world.verify();
+  });
+}
 
 scenario('a flapping link between the two voters causes few membership changes and no leader change', async pair => {
   const { world, leader, follower, count } = pair;
@@ -232,23 +242,6 @@ scenario("a restored cluster closes its origin's witness key, and a running orig
   );
 });
 
-scenario('a surviving voter that `recover` excluded never leads again', async ({ world, leader, follower }) => {
-  follower.end('kill');
-  await world.until(() => leader.state!.protection === 'one-copy', 'the takeover');
-  await world.startClients();
-  await world.sleep(3000);
-  world.stopClients();
-  leader.end('kill');
-  assert.match((await follower.recover()).join(), /has taken over/);
-  await follower.start();
-  assert.equal(world.leader, follower);
-  for (let start = 0; start < 2; start++) {
-    await leader.start();
-    assert.match(leader.state!.waiting?.reason ?? '', /old copy/);
-    leader.end('kill');
-  }
-});
-
 scenario(
   'a voter restored from a copy that predates the witness never leads at the same time as its peer',
   async pair => {
@@ -360,6 +353,7 @@ scenario('an invalid witness message gets an error and changes nothing', async (
     { kind: 'greet', ...sender, cluster: 'other' },
     { kind: 'greet', ...sender, setting: '9 command %' },
     { kind: 'bind', ...sender, term: 1, binding: '' },
+    { kind: 'greet', ...sender, probe: '../id' },
     { kind: 'leave', ...sender, from: '1' },
   ];
   for (const json of ['', '[', ...messages.map(message => JSON.stringify(message))]) {

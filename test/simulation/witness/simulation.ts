@@ -134,6 +134,18 @@ class WitnessSimulation {
       }
       this.#world.store.expire(this.#location, this.#random.chance(0.5) ? 1 : this.#random.float());
     },
+    'store copied': machine => this.#copyStore(machine),
+    'store not atomic': machine => this.#breakAtomicity(machine),
+    'peer lost during a change': async () => {
+      const { leader, store, members } = this.#world;
+      if (leader === undefined || members.length !== 2) return false;
+      store.decisionsResume = this.#world.sleep(this.#random.pick([0, 4000, 15_000]));
+      const id = this.#random.pick(members).replica?.raft.id ?? 0n;
+      leader.replica!.changeMembership({ kind: 'assign', id, role: 'standby' }, () => {});
+      await this.#world.sleep(this.#random.below(2500));
+      this.#isolate(leader);
+      return store.decisionsResume;
+    },
     'old copy': machine => this.#restoreCopy(machine),
     'old copy that comes to lead': async machine => {
       if (!this.#restoreCopy(machine)) return false;
@@ -206,6 +218,42 @@ class WitnessSimulation {
     this.#count(`store ${fault}`);
   }
 
+  /** The voters have a minute to notice the copy. */
+  async #copyStore(machine: Machine): Promise<void> {
+    const world = this.#world;
+    await this.#settle();
+    await this.#isAtRest();
+    world.store.copyFor(machine.name, this.#location);
+    world.paceMs = 4000;
+    await world.sleep(60_000);
+    world.paceMs = 300;
+    await this.#splitAndSuspect(machine);
+  }
+
+  /** The voters test the store at their start, and distrust it until they restart again. */
+  async #breakAtomicity(machine: Machine): Promise<void> {
+    const world = this.#world;
+    await this.#settle();
+    await this.#isAtRest();
+    for (const member of world.members) member.end('kill');
+    for (const member of world.members) {
+      world.store.faults.set(member.name, 'racy');
+      this.#start(member);
+    }
+    await world.sleep(10_000);
+    await this.#splitAndSuspect(machine);
+    for (const member of world.members) member.end('kill');
+  }
+
+  /** Lets both sides of a partition claim at the same time, and then repairs the store. */
+  async #splitAndSuspect(machine: Machine): Promise<void> {
+    this.#isolate(machine);
+    for (const { replica } of this.#world.members) replica?.guardedStep({ kind: 'peerLost' });
+    await this.#world.sleep(AFTER_SILENCE_MS);
+    this.#world.store.faults.clear();
+    this.#hasFaults = true;
+  }
+
   async #changeDuringClaim(machine: Machine): Promise<boolean> {
     const { leader, store } = this.#world;
     if (leader === undefined || this.#world.members.length !== 2) return false;
@@ -268,7 +316,14 @@ class WitnessSimulation {
     if (warnings.length > 0) peer.end('kill');
     world.store.faults.delete(peer.name);
     this.#start(machine);
+    peer.isExcluded = true;
     await world.sleep(6000);
+    if (warnings.length === 0 && this.#random.chance(0.5)) {
+      peer.end('kill');
+      this.#start(peer);
+      this.#count('excluded node restarted');
+      await world.sleep(6000);
+    }
     this.#wipe(peer);
     this.#hasFaults = true;
     return true;

@@ -12,10 +12,13 @@ import { SimulatedObjectStore } from '../../../src/base/simulation/index.ts';
  * - `flaky`: some requests fail, before or after they have taken effect.
  * - `read-only`: creates fail.
  * - `overwriting`: creates ignore their condition. Random runs leave it out: it is only detected at a start or an arming.
+ * - `racy`: creates check their condition some time before they write.
+ * - `throttling`: a create fails while another one of the same object is in progress.
+ * - `copied`: the machine sees the store that `copyFor` has made.
  * - `unmounted`: the machine sees a directory of its own.
  */
 export const STORE_FAULTS = ['down', 'slow', 'late', 'flaky', 'read-only', 'unmounted'] as const;
-export type StoreFault = (typeof STORE_FAULTS)[number] | 'overwriting';
+export type StoreFault = (typeof STORE_FAULTS)[number] | 'overwriting' | 'racy' | 'throttling' | 'copied';
 
 export class FaultyStore {
   /** The fault of each machine that has one. */
@@ -24,8 +27,12 @@ export class FaultyStore {
   readonly requests: Map<string, number[]> = new Map();
   /** Creates that have not taken effect or failed yet. */
   pendingCreates = 0;
+  /** Creates of a decision take effect only after this has resolved. */
+  decisionsResume: Promise<void> | undefined = undefined;
   /** By location, and for an unmounted share by location and machine. */
   readonly #stores = new Map<string, SimulatedObjectStore>();
+  /** The objects that a throttling store is creating. */
+  readonly #busy = new Set<string>();
   readonly #random: SeededRandom;
   /** Outlives the processes of the machines. */
   readonly #clock: Clock;
@@ -50,6 +57,20 @@ export class FaultyStore {
     for (const name of [...stored.keys()].slice(0, Math.ceil(share * stored.size))) stored.delete(name);
   }
 
+  /** Copies the store, and points one machine at the copy. */
+  copyFor(machine: string, location: string): void {
+    const { stored } = this.at(`copy of ${location}`);
+    stored.clear();
+    for (const [name, object] of this.at(location).stored) stored.set(name, object);
+    this.faults.set(machine, 'copied');
+  }
+
+  #seenBy(machine: string, location: string): SimulatedObjectStore {
+    const fault = this.faults.get(machine);
+    if (fault === 'copied') return this.at(`copy of ${location}`);
+    return this.at(fault === 'unmounted' ? `${location} on ${machine}` : location);
+  }
+
   /** Returns the store for the process with this clock. */
   open(location: string, machine: string, clock: Clock): ObjectStore {
     const send = <T>(work: (objects: ObjectStore) => Promise<T>, isCreate = false): Promise<T> =>
@@ -65,16 +86,27 @@ export class FaultyStore {
       list: (folder, options) => send(objects => objects.list(folder, options)),
       read: name => send(objects => objects.read(name)),
       write: () => Promise.reject(new Error('a witness never overwrites')),
-      create: (name, bytes) =>
-        send(
-          objects =>
-            this.faults.get(machine) === 'overwriting'
-              ? objects.write(name, bytes).then(() => true)
-              : objects.create(name, bytes),
-          true,
-        ),
+      create: (name, bytes) => send(objects => this.#create(objects, machine, name, bytes), true),
       remove: names => send(objects => objects.remove(names)),
     };
+  }
+
+  async #create(objects: ObjectStore, machine: string, name: string, bytes: Uint8Array): Promise<boolean> {
+    if (name.endsWith('.decision')) await this.decisionsResume;
+    const fault = this.faults.get(machine);
+    const pause = (): Promise<void> => new Promise(resolve => this.#clock.setTimer(30, resolve));
+    if (fault === 'throttling') {
+      if (this.#busy.has(name)) throw new DqliteError('IO', 'slow down');
+      this.#busy.add(name);
+      await pause();
+      this.#busy.delete(name);
+    }
+    if (fault === 'racy') {
+      if ((await objects.read(name)) !== undefined) return false;
+      await pause();
+    } else if (fault !== 'overwriting') return objects.create(name, bytes);
+    await objects.write(name, bytes);
+    return true;
   }
 
   async #serve<T>(
@@ -94,9 +126,8 @@ export class FaultyStore {
     const delayMs = isLate ? 5000 + random.below(20_000) : random.below(fault === 'slow' ? 3000 : 20);
     this.pendingCreates += Number(isCreate);
     await new Promise<void>(resolve => this.#clock.setTimer(delayMs, resolve));
-    const key = this.faults.get(machine) === 'unmounted' ? `${location} on ${machine}` : location;
-    const result = await work(this.at(key).openAs(location, this.#clock));
-    this.pendingCreates -= Number(isCreate);
+    const objects = this.#seenBy(machine, location).openAs(location, this.#clock);
+    const result = await work(objects).finally(() => (this.pendingCreates -= Number(isCreate)));
     if (fails()) throw new DqliteError('IO', 'the response was lost');
     return result;
   }

@@ -1,14 +1,20 @@
 /** Machines with a witness, and clients that write to and read from every machine that claims to lead. */
 
-import { forceConfiguration } from '../../../src/recovery/index.ts';
+import { forceConfiguration, inspectRecoverable } from '../../../src/recovery/index.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
 import { isOutOfResources, type Clock } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { ID_FILE, IdFile } from '../../../src/core/replica/id-file.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
-import { voters } from '../../../src/core/raft/index.ts';
-import { Replica, retireWitness, type WitnessState } from '../../../src/core/replica/index.ts';
+import { voters, type RaftServer } from '../../../src/core/raft/index.ts';
+import {
+  nextRecovery,
+  Replica,
+  retireWitness,
+  writeRecovery,
+  type WitnessState,
+} from '../../../src/core/replica/index.ts';
 import { BINDING_KEY, SETTING_KEY } from '../../../src/core/replica/witness/notes.ts';
 import { simulatedHost, randomStreamFor, type Disk, type SimulatedHost } from '../../../src/base/simulation/index.ts';
 import { History, INSERT, SUMMARY, Violation } from '../history.ts';
@@ -57,6 +63,10 @@ export class Machine {
   isOldVersion = false;
   /** Whether the next process has the `witness` option. */
   hasOption: boolean;
+  /** Whether the next process has the `join` option. */
+  joins = true;
+  /** Whether a recovery or restore has left this directory out, so that its node may stop. */
+  isExcluded = false;
   /** The lines that such a version keeps, but does not understand. */
   #hidden: Record<string, string | undefined> | undefined = undefined;
 
@@ -88,16 +98,24 @@ export class Machine {
       snapshotTrailing: snapshotThreshold,
       engine,
       roles: size > 3 ? { voters: size } : undefined,
-      join: world.members.map(({ address }) => address),
+      join: this.joins ? world.members.map(({ address }) => address) : undefined,
       witness: this.hasOption && !isOldVersion ? LOCATION : undefined,
       logger: world.logger(this.name, fields => world.noted(this.name, fields)),
       onFailure: error => {
-        if (world.isExpectedFailure(this, error))
+        if (world.isExpectedFailure(this, error) || this.#isExclusion(error))
           world.scheduler.schedule(0, () => this.host === host && this.end('kill'));
         else world.violated(new Violation(`${this.name} gave up: ${String(error)}`, { cause: error }));
       },
+    }).catch((error: unknown) => {
+      if (!this.#isExclusion(error)) throw error;
+      if (this.host === host) this.end('kill');
+      return undefined;
     });
     if (this.host === host) this.node = node;
+  }
+
+  #isExclusion(error: unknown): boolean {
+    return this.isExcluded && error instanceof DqliteError && error.message.startsWith('this node is excluded');
   }
 
   end(how: 'kill' | 'crash'): void {
@@ -131,16 +149,20 @@ export class Machine {
     this.end('kill');
     this.host.kill();
     this.#hidden = undefined;
+    this.isExcluded = false;
     this.host = this.#newHost(disk);
   }
 
-  /** Makes this stopped node the only member, as `dqlite-node recover` does. Resolves with the warnings. */
-  async recover(): Promise<string[]> {
+  /** Makes this stopped node and `others` the only members, as `dqlite-node recover` does. Resolves with the warnings. */
+  async recover(others: readonly RaftServer[] = []): Promise<string[]> {
     const { host } = this;
     await this.#hideWitness(false);
     const file = await IdFile.open(host.files, DIRECTORY);
     const self = file.self!;
-    const index = await forceConfiguration(host, DIRECTORY, { servers: [{ ...self, role: 'voter' }] });
+    const { configuration: from } = await inspectRecoverable(host, DIRECTORY);
+    const to = { servers: [{ ...self, role: 'voter' as const }, ...others] };
+    const index = await forceConfiguration(host, DIRECTORY, to);
+    await writeRecovery(file, self, nextRecovery(file, { from, to, index }, host.clock.wallMs()));
     const open = async (location: string) => this.#world.store.open(location, this.name, host.clock);
     return retireWitness(file, self, index, open, host.clock);
   }

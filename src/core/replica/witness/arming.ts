@@ -4,15 +4,17 @@
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { LogIndex, RaftPeer, Term } from '../../raft/index.ts';
+import type { LogIndex, Term } from '../../raft/index.ts';
 import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
 import { WitnessKey } from './key.ts';
 import { BINDING_KEY, readBinding, encodeBinding, voterIds, type WitnessBinding } from './notes.ts';
+import type { StoreChecks } from './store-checks.ts';
 
 export class WitnessArming {
   readonly #context: WitnessContext;
   readonly #exchange: WitnessExchange;
+  readonly #storeChecks: StoreChecks;
   readonly #task: BackgroundTask;
   /** Settles when the current attempt has ended. */
   #running: Promise<unknown> = Promise.resolve();
@@ -21,12 +23,13 @@ export class WitnessArming {
   /** The key of the configuration that this node was last bound to. */
   lastKey: WitnessKey | undefined;
 
-  constructor(context: WitnessContext, exchange: WitnessExchange) {
+  constructor(context: WitnessContext, exchange: WitnessExchange, storeChecks: StoreChecks) {
     this.#context = context;
     this.#exchange = exchange;
+    this.#storeChecks = storeChecks;
     this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
     const binding = readBinding(context.options.file, context.node.raft.log.lastIndex);
-    this.lastKey = binding && new WitnessKey(context, binding, false);
+    this.lastKey = binding && new WitnessKey(context, exchange, storeChecks, binding, false);
   }
 
   /** The key of the latest configuration, if this node is bound to it. */
@@ -74,15 +77,6 @@ export class WitnessArming {
     return running;
   }
 
-  /** Verifies that this node and `members` can use the store and all see the same store. Resolves with the store id. */
-  async verifyStore(location: string, members: readonly RaftPeer[]): Promise<string> {
-    const [store, { random }] = [this.#context.storeAt(location), this.#context.options];
-    const storeId = await store.ensureId(random);
-    await store.verifyStore(random);
-    await Promise.all(members.map(member => this.#exchange.send(member, { kind: 'check', location, storeId })));
-    return storeId;
-  }
-
   /** Durably binds this node to a configuration for the leader of `term`. Rejects if it is already bound to it. */
   async bind(binding: WitnessBinding, term: Term): Promise<WitnessKey> {
     const { node } = this.#context;
@@ -90,7 +84,8 @@ export class WitnessArming {
     const isNew = witness.index !== binding.index && binding.voters === voterIds(configuration);
     if (isNew) node.step({ kind: 'bind', index: binding.index, term });
     if (!isNew || witness.index !== binding.index) throw concurrentChangeError();
-    const key = (this.lastKey = new WitnessKey(this.#context, binding, true));
+    void this.lastKey?.proof.removeProbe();
+    const key = (this.lastKey = new WitnessKey(this.#context, this.#exchange, this.#storeChecks, binding, true));
     const written = this.#context.writeIdFile({ [BINDING_KEY]: encodeBinding(binding) });
     key.arming = written.catch(() => {});
     await written;
@@ -102,7 +97,7 @@ export class WitnessArming {
     const { node, setting } = this.#context;
     const { witness } = node.raft;
     if (!witness.mayArm) return false;
-    if (this.#isHalfBound) return true;
+    if (this.#isHalfBound || this.#isKeyUnsafe) return true;
     const { key } = this;
     const answer = this.#exchange.latestResponse(witness.peer!.id);
     if (setting?.location === undefined || answer === 'unsupported') return key !== undefined;
@@ -117,16 +112,24 @@ export class WitnessArming {
     return typeof answer === 'object' && (answer.bound === configurationIndex) !== witness.isBound;
   }
 
+  /** Whether either voter has found that both could win the key. The leader then disarms at once. */
+  get #isKeyUnsafe(): boolean {
+    const { key } = this;
+    if (key === undefined) return false;
+    const answer = this.#exchange.latestResponse(this.#context.node.raft.witness.peer!.id);
+    return key.hazard !== undefined || (typeof answer === 'object' && answer.isKeyUnsafe === true);
+  }
+
   async #update(): Promise<void> {
     const { node, setting } = this.#context;
     const { raft } = node;
     const peer = raft.witness.peer!;
     const answer = this.#exchange.latestResponse(peer.id);
     if (setting?.location === undefined || answer === 'unsupported') return this.#renew();
-    if (this.#isHalfBound) await this.#renew();
+    if (this.#isHalfBound || this.#isKeyUnsafe) await this.#renew();
     const { location, version } = setting;
     // Keep the old key until the new store is verified, because the peer may still be able to use the old key.
-    const storeId = await this.verifyStore(location, [peer]);
+    const storeId = await this.#storeChecks.verify(location, [peer]);
     if (this.key !== undefined && !this.#isUpdateNeeded) return;
     if (this.key !== undefined) await this.#renew();
     if (!raft.witness.mayArm || raft.witness.peer?.id !== peer.id) throw concurrentChangeError();
@@ -153,7 +156,13 @@ export class WitnessArming {
         throw concurrentChangeError();
     };
     await confirm();
-    if (key !== undefined && key.problem === undefined && node.raft.witness.decision === undefined) {
+    if (
+      key !== undefined &&
+      key.problem === undefined &&
+      !this.#isKeyUnsafe &&
+      node.raft.witness.decision === undefined
+    ) {
+      node.step({ kind: 'willClose' });
       await key.decide('closed').catch(describeFailure);
       await confirm();
     }

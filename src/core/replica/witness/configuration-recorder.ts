@@ -1,17 +1,11 @@
 /** Records each committed configuration in the store, so that an old copy of a directory can be recognized. */
 
-import { DqliteError } from '../../../base/lib/errors.ts';
 import type { LogIndex } from '../../raft/index.ts';
 import type { WitnessArming } from './arming.ts';
 import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import { ORIGIN_CLOSED_KEY, voterIds } from './notes.ts';
-import { closeOriginalClusterKey } from './retire.ts';
-import { WitnessStore } from './store.ts';
-
-const unknownStoreError = (location: string): DqliteError =>
-  new DqliteError('IO', `the witness ${location} has no record of this cluster`, {
-    hint: 'check that the share is mounted. If the store was emptied, run "dqlite-node cluster witness" with this location again',
-  });
+import { closeOriginalClusterKey, fenceOriginalSurvivor } from './retire.ts';
+import { unknownStoreError, WitnessStore } from './store.ts';
 
 export class ConfigurationRecorder {
   readonly #context: WitnessContext;
@@ -77,12 +71,14 @@ export class ConfigurationRecorder {
     return store;
   }
 
-  /** On a restored cluster, closes the witness key of the original cluster, which disables that cluster's failover. */
+  /** On a restored cluster, closes the witness key of the original cluster, and fences its survivor if this node replaces it. */
   async #closeOriginalClusterKey(location: string): Promise<void> {
     const { node, options } = this.#context;
     const cluster = options.restoredFrom();
     if (cluster === undefined || options.file.note(ORIGIN_CLOSED_KEY) === cluster) return;
-    const warning = await closeOriginalClusterKey(new WitnessStore(location, cluster, options.open, node.clock));
+    const openStore = (): WitnessStore => new WitnessStore(location, cluster, options.open, node.clock);
+    if (options.replacesOrigin()) await fenceOriginalSurvivor(openStore());
+    const warning = await closeOriginalClusterKey(openStore());
     const message = 'the cluster that this one was restored from may still be running';
     if (warning !== undefined) node.logger.warn({ cluster, warning }, message);
     await this.#context.writeIdFile({ [ORIGIN_CLOSED_KEY]: cluster });

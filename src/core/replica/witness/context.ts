@@ -22,6 +22,8 @@ export interface WitnessOptions {
   readonly promotesSecondVoter: boolean;
   /** Returns the id of the cluster whose archive this node was restored from. */
   readonly restoredFrom: () => string | undefined;
+  /** Returns whether this node has the address of a member of that cluster. */
+  readonly replacesOrigin: () => boolean;
 }
 
 export interface WitnessedNode extends RaftLoop {

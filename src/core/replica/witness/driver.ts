@@ -4,10 +4,10 @@
  *
  * `setup.ts` changes the setting, `arming.ts` keeps a two-voter configuration armed, and `key.ts` claims and closes it.
  * `peer-monitor.ts` detects a lost peer, and `second-voter.ts` promotes a returning one. `configuration-recorder.ts` and
- * `staleness-check.ts` keep an old copy of a directory from leading alone.
+ * `staleness-check.ts` keep an old copy of a directory from leading alone. `store-checks.ts` and `same-store-proof.ts` test
+ * the store.
  */
 
-import { waitAtMost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { voters, type RaftPeer, type ServerId } from '../../raft/index.ts';
 import { WitnessArming } from './arming.ts';
@@ -23,15 +23,15 @@ import { PeerMonitor } from './peer-monitor.ts';
 import { SecondVoterPromoter } from './second-voter.ts';
 import { WitnessSetup } from './setup.ts';
 import { describeWait, type WitnessState, type WitnessWait } from './state.ts';
+import { StoreChecks } from './store-checks.ts';
 
 /** A problem, or a wait for another machine, is logged once it has lasted this many election timeouts. */
 const LOG_AFTER_TIMEOUTS = 2;
-/** Timeout for a store check requested by a peer. It is below the peer's own timeout, so that the peer learns the reason. */
-const STORE_CHECK_TIMEOUT_MS = 4000;
 
 export class WitnessDriver {
   readonly #context: WitnessContext;
   readonly #exchange: WitnessExchange;
+  readonly #storeChecks: StoreChecks;
   readonly #arming: WitnessArming;
   readonly #secondVoter: SecondVoterPromoter;
   readonly #stalenessCheck: StalenessCheck;
@@ -52,13 +52,14 @@ export class WitnessDriver {
   constructor(node: WitnessedNode, options: WitnessOptions & LeaderMonitorOptions) {
     const context = (this.#context = new WitnessContext(node, options));
     const exchange = (this.#exchange = new WitnessExchange(context));
-    const arming = (this.#arming = new WitnessArming(context, exchange));
+    const storeChecks = (this.#storeChecks = new StoreChecks(context, exchange));
+    const arming = (this.#arming = new WitnessArming(context, exchange, storeChecks));
     this.#secondVoter = new SecondVoterPromoter(context, exchange, (location, member) =>
-      arming.verifyStore(location, [member]),
+      storeChecks.verify(location, [member]),
     );
     this.#recorder = new ConfigurationRecorder(context, arming);
     this.#stalenessCheck = new StalenessCheck(context, exchange, this.#recorder);
-    this.#setup = new WitnessSetup(context, exchange, arming, this.#recorder);
+    this.#setup = new WitnessSetup(context, exchange, arming, this.#recorder, storeChecks);
     this.#demoteOrCloseTask = new BackgroundTask(node, STORE_BACKOFF);
     this.#startMs = context.nowMs;
   }
@@ -246,6 +247,9 @@ export class WitnessDriver {
     } else if (raft.witness.mayArm && this.#context.options.promotesSecondVoter) {
       // If the configuration is closed or not armed, the leader can demote the peer without a claim.
       this.#demoteOrCloseTask.run(() => this.#context.assignRole(peer, 'standby'));
+    } else if (key !== undefined || this.#context.options.promotesSecondVoter) {
+      // The peer was lost during a membership change. The core takes over if this node owns the configuration.
+      this.#context.node.guardedStep({ kind: 'peerLost' });
     }
   }
 
@@ -261,12 +265,15 @@ export class WitnessDriver {
     if (this.#isLeaving && message.kind !== 'greet') throw new DqliteError('CLOSED', 'it is stopping');
     await context.adoptSetting(decodeSetting(message.setting));
     await this.#performAction(message);
+    const hasProbe = await this.#findProbe(message);
     const { index, peer } = raft.witness;
     return {
       setting: context.setting && encodeSetting(context.setting),
       committed: Math.max(raft.commitIndex, raft.committedConfigurationIndex, index),
       bound: index,
       obstacle: peer === undefined || context.setting?.location === undefined ? undefined : this.#takeoverBlocker,
+      isKeyUnsafe: this.#arming.key?.hazard !== undefined,
+      hasProbe,
       uptimeMs: context.nowMs - this.#startMs,
     };
   }
@@ -274,14 +281,7 @@ export class WitnessDriver {
   async #performAction(message: WitnessMessage): Promise<void> {
     const { peer } = this.#context.node.raft.witness;
     if (message.kind === 'greet') return;
-    if (message.kind === 'check') {
-      const checked = this.#verifyStore(message.location, message.storeId).then(() => true);
-      if (await waitAtMost(this.#context.node.clock, STORE_CHECK_TIMEOUT_MS, checked)) return;
-      throw new DqliteError(
-        'TIMEOUT',
-        `the witness ${message.location} did not respond within ${STORE_CHECK_TIMEOUT_MS} ms`,
-      );
-    }
+    if (message.kind === 'check') return this.#storeChecks.answer(message);
     if (String(peer?.id) !== message.from)
       throw new DqliteError('CONFIGURATION', 'the sender is not the other of two voters');
     if (message.kind === 'bind') await this.#arming.bind(decodeBinding(message.binding)!, message.term);
@@ -289,13 +289,11 @@ export class WitnessDriver {
     else await this.#context.assignRole(peer!, 'standby');
   }
 
-  /** Verifies the store. Reads its id first, so that nothing is written to the mount point of an unmounted share. */
-  async #verifyStore(location: string, storeId: string): Promise<void> {
-    const store = this.#context.storeAt(location);
-    if ((await store.id()) === storeId) return store.verifyStore(this.#context.options.random);
-    throw new DqliteError('CONFIGURATION', `it sees another store at ${location} than the leader does`, {
-      hint: 'use a bucket, or a share that is mounted on both machines',
-    });
+  async #findProbe(message: WitnessMessage): Promise<boolean | undefined> {
+    const { key } = this.#arming;
+    if (message.kind !== 'greet' || message.probe === undefined || message.index !== key?.binding.index)
+      return undefined;
+    return key?.proof.answer(message.probe);
   }
 
   // --- Reporting ------------------------------------------------------------------------------------------------
@@ -311,7 +309,7 @@ export class WitnessDriver {
     if (!key.isStoreVerified) return 'the witness has not been tested since the start';
     if (raft.leader === undefined) return 'there is no leader';
     if (raft.disk.state === 'unwritable') return 'it cannot write to its disk';
-    return hasCaughtUp ? undefined : `${raft.address} has not caught up since its start`;
+    return hasCaughtUp ? key.proof.problem : `${raft.address} has not caught up since its start`;
   }
 
   /** On the leader, why the follower could not take over now. On either voter, also reports a peer without witness support. */

@@ -7,12 +7,21 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import type { LogIndex, RaftPeer, ServerId, Term } from '../../raft/index.ts';
 import { CHECK_INTERVAL_MS, BackgroundTask, type WitnessContext } from './context.ts';
 import { decodeSetting, encodeSetting } from './notes.ts';
+import { PROBE_NAME } from './store.ts';
+
+/** Asks the receiver to test the store at `location`, and to confirm that it has this id and this probe. */
+export interface StoreCheckRequest {
+  readonly kind: 'check';
+  readonly location: string;
+  readonly storeId: string;
+  readonly probe?: string;
+  readonly retest?: boolean;
+}
 
 export type WitnessAction =
-  /** Exchanges settings and does nothing else. */
-  | { readonly kind: 'greet' }
-  /** Asks the receiver to confirm that the store at `location` has this id. */
-  | { readonly kind: 'check'; readonly location: string; readonly storeId: string }
+  /** Exchanges settings. A receiver that is bound to the configuration at `index` also looks for `probe` in its store. */
+  | { readonly kind: 'greet'; readonly probe?: string | undefined; readonly index?: LogIndex }
+  | StoreCheckRequest
   /** Asks the receiver to bind itself durably. `binding` is the line to write to `dqlite-node-id`. */
   | { readonly kind: 'bind'; readonly term: Term; readonly binding: string }
   /** Asks the receiver to read the newly armed key from the store, so that it learns that it can take over. */
@@ -36,6 +45,10 @@ export interface WitnessResponse {
   readonly bound: LogIndex;
   /** Why the member could not take over now. */
   readonly obstacle?: string | undefined;
+  /** Whether the member has found that both voters could win its key. */
+  readonly isKeyUnsafe?: boolean | undefined;
+  /** Whether the member has found the probe of a greeting. */
+  readonly hasProbe?: boolean | undefined;
   readonly uptimeMs: number;
 }
 
@@ -146,7 +159,8 @@ export class WitnessExchange {
 
 /** Parses a WITNESSSYNC request. Returns undefined if it is malformed. */
 export function readMessage(json: string): WitnessMessage | undefined {
-  const { kind, cluster, from, setting = '', location, storeId, term, binding } = parseFields(json);
+  const { kind, cluster, from, setting = '', location, storeId, term, binding, probe } = parseFields(json);
+  if (probe !== undefined && (typeof probe !== 'string' || !PROBE_NAME.test(probe))) return undefined;
   const areStrings = (...values: unknown[]): boolean => values.every(value => typeof value === 'string');
   const isAction =
     (kind === 'check' && areStrings(location, storeId)) ||

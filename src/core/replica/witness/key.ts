@@ -3,21 +3,27 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { WitnessDecision } from '../../raft/index.ts';
 import { CHECK_INTERVAL_MS, describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
+import type { WitnessExchange } from './exchange.ts';
 import type { WitnessBinding } from './notes.ts';
+import { SameStoreProof } from './same-store-proof.ts';
+import { copiedStoreError, type StoreChecks } from './store-checks.ts';
 import type { WitnessKeyStatus } from './store.ts';
 
 /** The cluster is down until a claim succeeds, so claims are retried more often than other requests. */
 const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
+/** A store that throttles concurrent creates may never finish the atomicity test. */
+const ATOMICITY_BACKOFF = { firstMs: 5000, maxMs: 3_600_000 };
 /** How long a follower gives the leader to arm a new binding before it reads the key on its own. */
 const ARMING_GRACE_MS = 10_000;
 
 export class WitnessKey {
   readonly binding: WitnessBinding;
+  readonly proof: SameStoreProof;
   readonly #context: WitnessContext;
+  readonly #storeChecks: StoreChecks;
   readonly #checkTask: BackgroundTask;
   readonly #claimTask: BackgroundTask;
-  #checkCount = 0;
-  #hasWarnedAboutProbe = false;
+  readonly #atomicityTask: BackgroundTask;
   /** The key's status in the store's last response; undefined before the first response. */
   lastStatus: WitnessKeyStatus['kind'] | undefined = undefined;
   #readProblem: string | undefined = undefined;
@@ -25,15 +31,25 @@ export class WitnessKey {
   #createProblem: string | undefined = undefined;
   /** Whether this process has verified that the store rejects a duplicate create. Credentials and mounts can change at a restart. */
   #isStoreVerified: boolean;
-  /** The name of the test object that the last routine check created in the store. The next check removes it. */
-  #probe: string | undefined = undefined;
   /** Settles when the leader's attempt to arm has ended. */
   arming: Promise<void> = Promise.resolve();
 
   /** `isNew` is true if the configuration is about to be armed. */
-  constructor(context: WitnessContext, binding: WitnessBinding, isNew: boolean) {
+  constructor(
+    context: WitnessContext,
+    exchange: WitnessExchange,
+    storeChecks: StoreChecks,
+    binding: WitnessBinding,
+    isNew: boolean,
+  ) {
     this.binding = binding;
+    this.proof = new SameStoreProof(context, exchange, binding, () => {
+      this.#isStoreVerified = false;
+      this.#checkSoon();
+    });
     this.#context = context;
+    this.#storeChecks = storeChecks;
+    this.#atomicityTask = new BackgroundTask(context.node, ATOMICITY_BACKOFF);
     this.#checkTask = new BackgroundTask(context.node, STORE_BACKOFF);
     this.#claimTask = new BackgroundTask(context.node, CLAIM_BACKOFF);
     this.#isStoreVerified = isNew;
@@ -46,43 +62,48 @@ export class WitnessKey {
 
   /** Why the store is failing, or why its response cannot be used. */
   get problem(): string | undefined {
-    return this.#readProblem ?? this.#createProblem;
+    const { hazard } = this;
+    return hazard === undefined ? (this.#readProblem ?? this.#createProblem) : describeFailure(hazard);
+  }
+
+  /** Why both voters could win this key. This node then proposes no decision, but still honors an existing one. */
+  get hazard(): DqliteError | undefined {
+    const { location } = this.binding;
+    return this.proof.isRefuted ? copiedStoreError(location) : this.#storeChecks.atomicityOf(location).failure;
+  }
+
+  tick(): void {
+    const { witness, leader } = this.#context.node.raft;
+    this.#checkTask.run(() => this.#check(), CHECK_INTERVAL_MS);
+    if (!this.#isUsable || witness.decision !== undefined) return;
+    this.#testAtomicity();
+    if (leader !== undefined) this.proof.tick();
+  }
+
+  get #isUsable(): boolean {
+    return this.lastStatus === 'armed' && this.problem === undefined && this.#isStoreVerified;
   }
 
   /** Reads the key at the start and then every minute, to find a late claim, a lost record or a failing store. */
-  tick(): void {
-    this.#checkTask.run(async () => {
-      if (this.lastStatus === 'armed' && this.problem === undefined && this.#isStoreVerified) {
-        if (
-          this.#context.node.raft.witness.decision !== undefined ||
-          (await this.#runRoutineCheck().catch(() => false))
-        )
-          return;
-        this.#isStoreVerified = false;
-      }
-      await this.decide();
-      if (!this.#isStoreVerified || this.#createProblem !== undefined) await this.#verifyStore();
-    }, CHECK_INTERVAL_MS);
+  async #check(): Promise<void> {
+    if (this.#isUsable) {
+      if (this.#context.node.raft.witness.decision !== undefined) return;
+      const store = this.#context.storeAt(this.binding.location);
+      if (await store.isUndecided(this.binding).catch(() => false)) return;
+      this.#isStoreVerified = false;
+    }
+    await this.decide();
+    if (!this.#isStoreVerified || this.#createProblem !== undefined) await this.#verifyStore();
   }
 
-  /** The routine check, in two requests: a listing, then one of creating a test object, removing it, or reading the store id. */
-  async #runRoutineCheck(): Promise<boolean> {
-    const store = this.#context.storeAt(this.binding.location);
-    if (!(await store.isUndecided(this.binding))) return false;
-    const probe = this.#probe;
-    this.#probe = undefined;
-    if (probe !== undefined) await store.removeProbe(probe).catch((error: unknown) => this.#warnProbeNotRemoved(error));
-    else if (this.#checkCount++ % 2 === 1) return (await store.id()) === this.binding.storeId;
-    else this.#probe = await store.createProbe(this.#context.options.random);
-    return true;
-  }
-
-  /** Warns once that a probe could not be removed. This is not reported as a `problem`, because failover still works. */
-  #warnProbeNotRemoved(error: unknown): void {
-    const fields = { error: describeFailure(error) };
-    if (!this.#hasWarnedAboutProbe)
-      this.#context.node.logger.warn(fields, 'test objects accumulate in the witness: allow this node to delete them');
-    this.#hasWarnedAboutProbe = true;
+  /** Tests a store that was set up before this process started, or finishes a test that errors have interrupted. */
+  #testAtomicity(): void {
+    const test = this.#storeChecks.atomicityOf(this.binding.location);
+    if (test.isFinished) return;
+    this.#atomicityTask.run(async () => {
+      await test.run();
+      if (!test.isFinished) throw new DqliteError('IO', 'the store did not answer concurrent creates');
+    });
   }
 
   async #verifyStore(): Promise<void> {
@@ -125,6 +146,11 @@ export class WitnessKey {
     const { node } = this.#context;
     const { index, location } = this.binding;
     if (proposal !== undefined && !this.#isStoreVerified) await this.#verifyStore();
+    const { hazard } = this;
+    if (proposal !== undefined && hazard !== undefined) {
+      await this.decide();
+      throw hazard;
+    }
     try {
       const reading = await this.#context.storeAt(location).decide(this.binding, proposal, node.raft.commitIndex);
       // If this node is missing entries that it had when it claimed, its directory is an old copy.

@@ -89,11 +89,12 @@ export function isNewer(setting: WitnessSetting, than: WitnessSetting | undefine
     : setting.version > than.version;
 }
 
-export function nextVersion(previous: WitnessSetting | undefined, wallMs: number): number {
+export function nextVersion(previous: { readonly version: number } | undefined, wallMs: number): number {
   return Math.max((previous?.version ?? 0) + 1, Math.floor(wallMs));
 }
 
-function decodeLine<T>(
+/** Parses the value of a line. Throws DqliteError CONFIGURATION if it is invalid. */
+export function decodeLine<T>(
   key: string,
   pattern: RegExp,
   line: string | undefined,
@@ -107,6 +108,6 @@ function decodeLine<T>(
     if (!(error instanceof URIError)) throw error;
   }
   throw new DqliteError('CONFIGURATION', `invalid line in dqlite-node-id: ${key} ${line}`, {
-    hint: 'copy the line from the other voter',
+    hint: 'copy the line from another member',
   });
 }

@@ -34,6 +34,7 @@ export async function retireWitness(
   if (setting === undefined || cluster === undefined) return [];
   const warnings: string[] = [];
   const { location } = setting;
+  let { version } = setting;
   if (location !== undefined) {
     const store = new WitnessStore(location, cluster, open, clock);
     try {
@@ -43,9 +44,11 @@ export async function retireWitness(
           `the witness ${location} has no record of this cluster, so it was not closed: ${KEEP_STOPPED_ADVICE}`,
         );
       } else {
+        // A node that continued alone may have a later setting. Retire first: the owner of a closed key may take over.
+        version = Math.max(version, (await store.newestVersion()) ?? 0);
+        for (const used of new Set([version, setting.version])) await store.retire(used, 'replaced');
         const decision = await store.closeNewest();
         const newest = await store.newestCommitted(setting.version);
-        await store.retire(setting.version);
         if (![undefined, 'closed', String(self.id)].includes(decision)) warnings.push(takeoverWarning(decision!));
         else if (newest !== undefined && (newest.index >= index || !newest.voters.includes(String(self.id)))) {
           warnings.push(
@@ -58,7 +61,7 @@ export async function retireWitness(
     }
     await store.close();
   }
-  const next = { ...setting, version: nextVersion(setting, clock.wallMs()) };
+  const next = { ...setting, version: nextVersion({ version }, clock.wallMs()) };
   await file.write(self, {
     [SETTING_KEY]: encodeSetting(next),
     [BINDING_KEY]: undefined,
@@ -77,6 +80,21 @@ export async function closeOriginalClusterKey(store: WitnessStore): Promise<stri
     return decision === undefined || decision === 'closed' ? undefined : takeoverWarning(decision);
   } catch (error) {
     return notClosedWarning(error);
+  } finally {
+    await store.close();
+  }
+}
+
+/**
+ * Keeps the node that continued alone in the original cluster from starting again. Two voters keep their setting, so that they
+ * are never stopped. Closes the connection to the store. Rejects with DqliteError.
+ */
+export async function fenceOriginalSurvivor(store: WitnessStore): Promise<void> {
+  try {
+    // Close first, so that no voter can win a claim after the check.
+    await store.closeNewest();
+    const version = await store.newestVersion();
+    if (version !== undefined && (await store.hasSurvivor(version))) await store.retire(version, 'replaced');
   } finally {
     await store.close();
   }

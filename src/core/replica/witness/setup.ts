@@ -7,6 +7,7 @@ import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } f
 import type { WitnessExchange } from './exchange.ts';
 import type { ConfigurationRecorder } from './configuration-recorder.ts';
 import { nextVersion, type WitnessSetting } from './notes.ts';
+import type { StoreChecks } from './store-checks.ts';
 
 const retryableError = (code: 'CONFIGURATION' | 'NOT_LEADER', message: string): DqliteError =>
   new DqliteError(code, message, { hint: 'retry when all members are running' });
@@ -16,6 +17,7 @@ export class WitnessSetup {
   readonly #exchange: WitnessExchange;
   readonly #arming: WitnessArming;
   readonly #recorder: ConfigurationRecorder;
+  readonly #storeChecks: StoreChecks;
   readonly #task: BackgroundTask;
   #isChanging = false;
 
@@ -24,11 +26,13 @@ export class WitnessSetup {
     exchange: WitnessExchange,
     arming: WitnessArming,
     recorder: ConfigurationRecorder,
+    storeChecks: StoreChecks,
   ) {
     this.#context = context;
     this.#exchange = exchange;
     this.#arming = arming;
     this.#recorder = recorder;
+    this.#storeChecks = storeChecks;
     this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
   }
 
@@ -79,7 +83,7 @@ export class WitnessSetup {
     // Greet the members first to learn of any newer setting, because the new version must exceed it.
     await Promise.all(members.map(location === undefined ? tryToGreet : greet));
     if (isAutomatic && !this.#isOptionPending && !this.#isRetired) return;
-    if (location !== undefined) await this.#arming.verifyStore(location, members);
+    if (location !== undefined) await this.#storeChecks.verify(location, members, !isAutomatic);
     if (!(await context.confirmLeadership()))
       throw retryableError('NOT_LEADER', 'the leader changed before the witness was set');
     const { setting } = context;

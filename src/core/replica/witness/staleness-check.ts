@@ -5,10 +5,11 @@
 
 import { sleep } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
+import { markExcluded } from '../exclusion.ts';
 import { describeFailure, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
 import type { ConfigurationRecorder } from './configuration-recorder.ts';
-import { RECOVERED_KEY } from './notes.ts';
+import { RECOVERED_KEY, type WitnessSetting } from './notes.ts';
 
 const BACKOFF = { firstMs: 500, maxMs: 5000 };
 
@@ -26,6 +27,8 @@ export class StalenessCheck {
   #isBehindMember = false;
   /** The setting version for which the store showed a configuration newer than this node's. */
   #supersededVersion: number | undefined = undefined;
+  /** A superseded setting, until the store has shown why it is superseded. */
+  #supersededSetting: WitnessSetting | undefined = undefined;
 
   constructor(context: WitnessContext, exchange: WitnessExchange, recorder: ConfigurationRecorder) {
     this.#context = context;
@@ -53,8 +56,18 @@ export class StalenessCheck {
     return this.#context.setting?.version ?? 0;
   }
 
+  /** Stops this node for good if `recover` or a restore has superseded `setting`. Rejects with DqliteError if the store fails. */
+  async #stopIfReplaced(setting: WitnessSetting | undefined): Promise<void> {
+    const { node, options } = this.#context;
+    if (setting?.location === undefined || !(await this.#context.storeAt(setting.location).isReplaced(setting.version)))
+      return;
+    const error = await markExcluded(options.file, { id: node.raft.id, address: node.raft.address });
+    node.fail(error);
+    throw error;
+  }
+
   async #check(): Promise<void> {
-    const { node, otherMembers, options } = this.#context;
+    const { node, otherMembers, options, setting } = this.#context;
     const { raft } = node;
     const version = this.#settingVersion;
     let storeProblem: string | undefined;
@@ -78,8 +91,13 @@ export class StalenessCheck {
       fromStore,
       ...fromMembers.map(verdict => Promise.race([verdict, memberTimeout])),
     ]);
-    if (verdicts[0] === 'old') this.#supersededVersion = version;
+    if (verdicts[0] === 'old') {
+      this.#supersededVersion = version;
+      this.#supersededSetting ??= setting;
+    }
     this.#isBehindMember ||= verdicts.includes('old', 1);
+    await this.#stopIfReplaced(this.#supersededSetting);
+    this.#supersededSetting = undefined;
     if (this.isStaleCopy)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
     if (version !== this.#settingVersion) return this.#check();

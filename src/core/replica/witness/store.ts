@@ -32,10 +32,17 @@ const KEPT_CONFIGURATIONS = 8;
 const LIST_LIMIT = 200;
 /** Probe objects older than this are no longer in use, even allowing for clock skew, and can be removed. */
 const PROBE_EXPIRY_MS = 3_600_000;
+const RACING_CREATES = 4;
+export const PROBE_NAME: RegExp = /^probe-\d+-[\da-f]{32}$/;
 const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
 
 const newestFirstName = (number: number): string => String(SUPERSEDING_INDEX - number).padStart(16, '0');
 const armingRecord = ({ storeId, voters }: WitnessBinding): string => `${storeId} ${voters}`;
+
+export const unknownStoreError = (location: string): DqliteError =>
+  new DqliteError('IO', `the witness ${location} has no record of this cluster`, {
+    hint: 'check that the share is mounted. If the store was emptied, run "dqlite-node cluster witness" with this location again',
+  });
 
 /** A cluster's records in the witness store. Methods reject with DqliteError IO if the store fails or times out. */
 export class WitnessStore {
@@ -64,10 +71,11 @@ export class WitnessStore {
 
   /** Verifies that this node can create an object and that a duplicate create fails. Each node must check its own access. */
   async verifyStore(random: Random): Promise<void> {
-    const name = await this.createProbe(random);
+    const probe = await this.createProbe(random);
+    const name = this.#keyPrefix + probe;
     const isCreatedTwice = await this.#create(name, 'second');
     const text = await this.#read(name);
-    this.removeProbe(name).catch(() => {});
+    this.removeProbe(probe).catch(() => {});
     if (!isCreatedTwice && text === 'first') return;
     throw new DqliteError('CONFIGURATION', `${this.location} overwrites an object that must be created only once`, {
       hint: 'use a directory, or an S3 server that supports If-None-Match',
@@ -76,13 +84,26 @@ export class WitnessStore {
 
   /** Creates a test object under a new name: a server can reject an existing name without checking permissions or space. */
   async createProbe(random: Random): Promise<string> {
-    const name = `${this.#keyPrefix}probe-${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
-    await this.#create(name, 'first');
-    return name;
+    const probe = this.#newProbeName(random);
+    await this.#create(this.#keyPrefix + probe, 'first');
+    return probe;
   }
 
-  async removeProbe(name: string): Promise<void> {
-    await this.#request(objects => objects.remove([name]));
+  /** Sends concurrent creates of one new test object. Resolves with the results of those that did not fail. Never rejects. */
+  async raceCreates(random: Random): Promise<boolean[]> {
+    const probe = this.#newProbeName(random);
+    const creates = Array.from({ length: RACING_CREATES }, (_, i) => this.#create(this.#keyPrefix + probe, String(i)));
+    const results = await Promise.allSettled(creates);
+    this.removeProbe(probe).catch(() => {});
+    return results.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []));
+  }
+
+  async hasProbe(probe: string): Promise<boolean> {
+    return (await this.#read(this.#keyPrefix + probe)) !== undefined;
+  }
+
+  async removeProbe(probe: string): Promise<void> {
+    await this.#request(objects => objects.remove([this.#keyPrefix + probe]));
   }
 
   id(): Promise<string | undefined> {
@@ -140,9 +161,24 @@ export class WitnessStore {
     await this.#create(this.#recordName({ version, index }, 'committed'), voters);
   }
 
-  /** Marks all configurations under this version of the setting as superseded. */
-  retire(version: number): Promise<void> {
-    return this.recordCommitted(version, SUPERSEDING_INDEX, 'retired');
+  /** Marks all configurations under this version of the setting as superseded. `replaced` also excludes their voters. */
+  retire(version: number, reason: 'retired' | 'replaced' = 'retired'): Promise<void> {
+    return this.recordCommitted(version, SUPERSEDING_INDEX, reason);
+  }
+
+  /** Resolves with whether a recovered or restored cluster has replaced the one that used this version of the setting. */
+  async isReplaced(version: number): Promise<boolean> {
+    return (await this.#read(this.#recordName({ version, index: SUPERSEDING_INDEX }, 'committed'))) === 'replaced';
+  }
+
+  /** Resolves with whether the newest configuration has one voter, or a voter has claimed it. */
+  async hasSurvivor(version: number): Promise<boolean> {
+    const records = await this.#listRecords(version, KEPT_CONFIGURATIONS);
+    const index = records.find(record => record.index !== SUPERSEDING_INDEX)?.index;
+    if (index === undefined) return false;
+    const decision = await this.#read(this.#recordName({ version, index }, 'decision'));
+    if (decision !== undefined) return decision !== 'closed';
+    return (await this.#read(this.#recordName({ version, index }, 'committed')))?.split(',').length === 1;
   }
 
   /** Resolves with the newest configuration that `recordCommitted` has recorded, and the ids of its voters. */
@@ -201,6 +237,10 @@ export class WitnessStore {
     this.#isClosed = true;
     const objects = await this.#objectStore?.catch(() => undefined);
     await objects?.close?.();
+  }
+
+  #newProbeName(random: Random): string {
+    return `probe-${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
   }
 
   #recordName({ version, index }: Pick<WitnessBinding, 'version' | 'index'>, kind: string): string {

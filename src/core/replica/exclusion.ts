@@ -1,0 +1,82 @@
+/**
+ * The lines of `dqlite-node-id` that keep former members out of a recovered cluster (design rules, "Excluded members"). Both
+ * sides have the same cluster id, but their logs have diverged, so terms and indexes cannot tell which one is right.
+ */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { Recovery } from '../../protocol/report.ts';
+import { findServer, type Configuration, type Raft, type RaftPeer, type ServerId } from '../raft/index.ts';
+import { decodeLine, nextVersion, type KeyValueFile } from './witness/notes.ts';
+
+const RECOVERY_KEY = 'recovery';
+const EXCLUDED_KEY = 'excluded';
+const RECOVERY_LINE = /^(\d{1,15}) (\d{1,15})(?: (\d+(?:,\d+)*))?$/;
+/** The ids of earlier recoveries are kept up to this number. */
+const MAX_EXCLUDED_IDS = 64;
+
+/** Returns the latest recovery in the history of this directory. Throws DqliteError CONFIGURATION if the line is invalid. */
+export function readRecovery(file: KeyValueFile): Recovery | undefined {
+  return decodeLine(RECOVERY_KEY, RECOVERY_LINE, file.note(RECOVERY_KEY), ([version, index, ids]) => ({
+    version: Number(version),
+    index: Number(index),
+    excluded: ids?.split(',') ?? [],
+  }));
+}
+
+/** Returns the recovery that replaces the configuration `from` by `to`, in the entry at `index`. */
+export function nextRecovery(
+  file: KeyValueFile,
+  { from, to, index }: { readonly from: Configuration; readonly to: Configuration; readonly index: number },
+  wallMs: number,
+): Recovery {
+  const previous = readRecovery(file);
+  const known = new Set([...from.servers.map(({ id }) => String(id)), ...(previous?.excluded ?? [])]);
+  const excluded = [...known].filter(id => findServer(to, BigInt(id)) === undefined).slice(0, MAX_EXCLUDED_IDS);
+  return { version: nextVersion(previous, wallMs), index, excluded };
+}
+
+/** Makes the directory part of a recovered cluster, even if an earlier recovery has excluded it. Rejects with FileError. */
+export function writeRecovery(
+  file: KeyValueFile,
+  self: RaftPeer,
+  { version, index, excluded }: Recovery,
+): Promise<void> {
+  return file.write(self, {
+    [RECOVERY_KEY]: `${version} ${index} ${excluded.join()}`.trim(),
+    [EXCLUDED_KEY]: undefined,
+  });
+}
+
+/** Returns whether `recover` has excluded the node with this id, and no new member has taken the id since. */
+export function isExcludedPeer(file: KeyValueFile, raft: Raft, id: ServerId): boolean {
+  const recovery = readRecovery(file);
+  if (recovery?.excluded.includes(String(id)) !== true) return false;
+  // A new member that is still catching up does not know the current members.
+  const isCurrent = raft.configurationIndex >= recovery.index && findServer(raft.configuration, raft.id) !== undefined;
+  return isCurrent && findServer(raft.configuration, id) === undefined;
+}
+
+/** Bars this directory from starting again. Resolves with the error that must stop the node. */
+export async function markExcluded(file: KeyValueFile, self: RaftPeer): Promise<DqliteError> {
+  // If the write fails, the next start looks for the evidence again.
+  await file.write(self, { [EXCLUDED_KEY]: 'yes' }).catch(() => {});
+  return excludedError();
+}
+
+/** Lets a directory start again as a copy, which excludes no node of the original cluster. Rejects with FileError. */
+export function clearExcluded(file: KeyValueFile, self: RaftPeer): Promise<void> {
+  return file.write(self, { [EXCLUDED_KEY]: undefined });
+}
+
+/** Throws DqliteError CONFIGURATION if the directory is excluded, or its `recovery` line is invalid. */
+export function checkNotExcluded(file: KeyValueFile): void {
+  readRecovery(file);
+  if (file.note(EXCLUDED_KEY) !== undefined) throw excludedError();
+}
+
+const excludedError = (): DqliteError =>
+  new DqliteError('CONFIGURATION', 'this node is excluded: its cluster was recovered or restored without it', {
+    hint:
+      'move its data directory aside, and start it with --join and an empty one. The old directory may have writes that the ' +
+      'cluster has lost: see docs/operations/disaster-recovery.md, "A lost node returns"',
+  });
