@@ -35,7 +35,7 @@ const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
   'a leader that has lost its binding changes the configuration': [
     'old copy that comes to lead',
     { file: 'core/raft/witness', find: 'this.wasConfigured && this.peer !== undefined', replace: 'false' },
-    { file: 'core/replica/witness/arming', find: "typeof answer === 'object' &&", replace: 'false &&' },
+    { file: 'core/replica/witness/arming', find: "return typeof answer === 'object' &&", replace: 'return false &&' },
   ],
   'the store overwrites decisions': [
     'false suspicion',
