@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { findServer, type ServerId } from '../../../src/core/raft/index.ts';
+import { SafetyError } from './checker.ts';
 import { Cluster, ELECTION_TIMEOUT_MS, type Mutation, type SimulatedNode } from './cluster.ts';
 
 const MAX_NODES = 7;
@@ -78,6 +79,7 @@ export function meeting({ seed, durationMs = 6000, mutation }: ChaosOptions): Ch
   const run = (untilMs: number): void => {
     while (cluster.nowMs < untilMs) {
       cluster.run(1 + random.below(10));
+      checkLeadersAreMembers(cluster);
       for (const one of both) if (one.leader !== undefined && random.chance(0.3)) one.write(one.leader);
       if (cluster.leader !== undefined && random.chance(0.3)) cluster.read(cluster.leader);
     }
@@ -99,6 +101,14 @@ export function meeting({ seed, durationMs = 6000, mutation }: ChaosOptions): Ch
   for (const one of both) one.heal();
   recover(cluster, seed);
   return resultOf(cluster);
+}
+
+function checkLeadersAreMembers({ nodes }: Cluster): void {
+  for (const { id, process } of nodes) {
+    const address = process?.raft.leader?.address;
+    if (address !== undefined && !nodes.some(({ peer }) => peer.address === address))
+      throw new SafetyError(`separate clusters: ${id} follows ${address}`);
+  }
 }
 
 function disturb(cluster: Cluster): void {

@@ -52,7 +52,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   'full disk': {
     scope: 'disk',
     inject: ({ host: { files } }, { random }) => {
-      files.disk.capacity = random.pick([0, files.disk.usedBytes + 100_000]);
+      files.disk.capacity = random.pick([0, files.disk.usedBytes + 100_000, files.disk.usedBytes + 10_000_000]);
     },
   },
   'slow disk': {

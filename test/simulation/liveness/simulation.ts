@@ -124,10 +124,29 @@ class LivenessSimulation {
         await world.writes(RESUME_MS);
       }
       await world.keepsWriting(WATCH_MS);
+      if (healthy.length > 1 && healthy.includes(world.leader!)) await this.#restartLeader();
     } catch (error) {
       if (!(error instanceof Violation && this.#hasLostClaim(healthy))) throw error;
       this.#count('a slow machine won the witness');
     }
+  }
+
+  /** Forces an election, which no machine may win that knows its disk to be faulty. */
+  async #restartLeader(): Promise<void> {
+    const world = this.#world;
+    const leader = world.leader!;
+    const unfit = world.members.filter(
+      machine => world.hasDiskFault(machine) && machine.replica?.raft.disk.state === 'unwritable',
+    );
+    if (unfit.length === 0) return;
+    this.#count('elections beside a faulty machine');
+    const { term } = leader.replica!.raft;
+    const findWinner = (): Machine | undefined =>
+      world.members.find(({ replica }) => replica?.raft.role === 'leader' && replica.raft.term > term);
+    leader.end('kill');
+    await world.heal([leader]);
+    await world.until(() => findWinner() !== undefined, 'an election', RESUME_MS);
+    if (unfit.includes(findWinner()!)) throw new Violation(`${findWinner()!.name} cannot write, but won an election`);
   }
 
   /** Whether the other machine of a pair could write and claimed first. The healthy one is then no longer a voter. */

@@ -1,0 +1,80 @@
+/** Bugs that let a slow or half-broken machine stop the cluster. Random schedules of the liveness simulation must find each one. */
+
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { promisify } from 'node:util';
+import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+
+/** Prints the first seed that fails, and its violation. */
+const SEARCH = `
+  import { simulateLiveness } from './dist/test/simulation/liveness/simulation.js';
+  for (let seed = 1; seed <= 1000; seed++) {
+    const { failure } = await simulateLiveness({ seed });
+    if (failure === undefined) continue;
+    console.log('seed ' + seed + ': ' + failure.message);
+    break;
+  }`;
+
+const STEP_DOWN = 'core/replica/step-down';
+const DISK_MONITOR = 'core/replica/disk-monitor';
+const NO_WRITES = /writes resume/;
+const UNFIT_MACHINE = /after a minute/;
+
+const MUTANTS: Readonly<Record<string, readonly [violation: RegExp, ...patches: Patch[]]>> = {
+  'a leader whose disk hangs keeps leading': [
+    /writes resume|after a minute/,
+    { file: STEP_DOWN, find: 'this.#resign(disk.fault.message);', replace: '' },
+  ],
+  'a hung snapshot goes unnoticed': [
+    UNFIT_MACHINE,
+    { file: DISK_MONITOR, find: 'BULK_FACTOR = 4', replace: 'BULK_FACTOR = Infinity' },
+    { file: 'core/log/timed-files', find: "'open', path, false", replace: "'open', path, true" },
+  ],
+  'failing snapshots go unnoticed': [
+    UNFIT_MACHINE,
+    { file: DISK_MONITOR, find: 'this.#errors.snapshots()', replace: 'undefined' },
+  ],
+  'a leader that cannot read its pages keeps leading': [
+    /writes resume|after a minute/,
+    { file: STEP_DOWN, find: ' ?? pageDamage', replace: '' },
+  ],
+  'a slow leader keeps leading': [
+    UNFIT_MACHINE,
+    { file: STEP_DOWN, find: 'SLOW_FACTOR = 10', replace: 'SLOW_FACTOR = Infinity' },
+  ],
+  'a slow leader hands over to an equally slow follower': [
+    /equally slow disks/,
+    { file: STEP_DOWN, find: 'SLOW_FACTOR = 10', replace: 'SLOW_FACTOR = 0' },
+  ],
+  'the application stays on a machine with a faulty disk': [
+    UNFIT_MACHINE,
+    { file: 'protocol/lease/arbiter', find: 'diskStateOf(current.address)', replace: "'healthy'" },
+  ],
+  'a node that cannot write campaigns like any other': [
+    /won an election/,
+    { file: 'core/raft/election', find: 'leadershipRank(core)', replace: '0' },
+  ],
+  'a node that cannot write claims the witness': [
+    /writes resume|after a minute/,
+    { file: 'core/replica/witness/peer-monitor', find: 'node.disk.canWrite()', replace: 'Promise.resolve(true)' },
+  ],
+  'a stopping node claims the witness': [
+    NO_WRITES,
+    { file: 'core/replica/witness/driver', find: 'if (this.isStopping)', replace: 'if (false)' },
+  ],
+};
+
+assertPatchesApply(Object.values(MUTANTS).flatMap(([, ...patches]) => patches));
+
+for (const [what, [violation, ...patches]] of Object.entries(MUTANTS)) {
+  test(`detects the injected bug: ${what}`, async t => {
+    const folder = patchedBuild(t, patches);
+    writeFileSync(path.join(folder, 'search.js'), SEARCH);
+    const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
+    t.diagnostic(stdout.trim());
+    assert.match(stdout, violation);
+  });
+}
