@@ -74,10 +74,18 @@ describe('status reports what would prevent a start', { concurrency: true }, () 
     await node.expect('program-missing');
     for (const name of Object.keys(contents)) node.write(name, '');
     for (const name of ['main.js', 'cwd']) rmSync(node.file(name), { recursive: true });
+    mkdirSync(node.file('data/tmp-backup'));
     await until(() => child.stderr.includes('the secret file has changed, but cannot be used'), 'a rehearsal');
-    await node.expect('cannot-start', /its secret file/, /contains no tokens/, /contains no S3 credentials/);
+    await node.expect(
+      'cannot-start',
+      /its secret file/,
+      /contains no tokens/,
+      /contains no S3 credentials/,
+      /tmp-backup/,
+    );
     await node.expect('program-missing', /main\.js cannot be read/, /working directory was deleted/);
     writeAll();
+    rmSync(node.file('data/tmp-backup'), { recursive: true });
     await node.expect('cannot-start');
     assert.equal(child.stderr.split('the secret file has changed').length, 2, 'the error is logged once');
   });
@@ -100,16 +108,18 @@ describe('status reports what would prevent a start', { concurrency: true }, () 
     await node.expect('cannot-start', /does not match the certificate/, /dqlite-lock/);
   });
 
-  fullTest("a supervised application's missing script and program", async t => {
+  fullTest("a supervised application's missing script and program, but not its replaced directory", async t => {
     const node = new Installation(t);
     const source = 'console.log("ready"); setInterval(() => {}, 1000);';
     symlinkSync(process.execPath, node.file('runtime'));
     await node.start('run', ['--', node.file('runtime'), node.write('app.js', source)]);
-    for (const name of ['app.js', 'runtime']) rmSync(node.file(name));
+    for (const name of ['app.js', 'runtime', 'cwd']) rmSync(node.file(name), { recursive: true });
+    mkdirSync(node.file('cwd'));
     await node.expect('application-cannot-start', /app\.js cannot be read/);
     node.write('app.js', source);
     await node.expect('application-cannot-start', /runtime was not found/);
     symlinkSync(process.execPath, node.file('runtime'));
     await node.expect('application-cannot-start');
+    await node.expect('program-missing');
   });
 });

@@ -149,31 +149,31 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     violation: /healthy, but an automatic restore/,
     seed: 2,
   },
-  'no rehearsal: the data directory is not checked for access': {
+  'the data directory is not checked for access': {
     patches: [{ file: 'node/rehearsal/start', find: '() => checkDirectory(parts)', replace: '() => {}' }],
     accident: 'files lose their permissions',
     violation: LOST_DATA,
     seed: 1,
   },
-  'no rehearsal: voters do not dial each other': {
+  'voters do not dial each other': {
     patches: [
       { file: 'node/rehearsal/leadership', find: '() => pingMember(host, peer, timeoutMs)', replace: '() => {}' },
     ],
     accident: 'a firewall separates the followers',
     violation: /healthy, but a write after a failover/,
-    seed: 1,
+    seed: 8,
   },
-  'no rehearsal: followers do not test the archive': {
+  'followers do not test the archive': {
     patches: [{ file: 'node/rehearsal/leadership', find: '() => archiver.rehearseWrite()', replace: '() => {}' }],
     accident: 'the followers lose write access to the archive',
     violation: /healthy, but archiving after a failover/,
-    seed: 1,
+    seed: 8,
   },
-  'no rehearsal: limits are not compared with the data': {
+  'limits are not compared with the data': {
     patches: [{ file: 'node/rehearsal/leadership', find: 'maxDatabaseBytes === 0', replace: 'true' }],
     accident: 'the followers get a size limit that the data exceeds',
     violation: /healthy, but a write after a failover/,
-    seed: 1,
+    seed: 8,
   },
 };
 

@@ -14,7 +14,7 @@ export { systemErrorText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
 export { repeatEvery, sleep, waitAtMost } from './timers.ts';
 export { BackgroundTasks, type MonitoredTask } from './background-tasks.ts';
-export { checkReadable, queueFileCheck, watchReadable } from './file-checks.ts';
+export { checkReadable, checkWorkingDirectory, queueFileCheck, watchReadable } from './file-checks.ts';
 export { retryWhileBusySync } from './busy-files.ts';
 export { absolutePath } from './nodejs-files.ts';
 export { readExactly, readSmallFile, removeIfExists, writeAndClose, type ReadableFile } from './file-operations.ts';

@@ -2,7 +2,13 @@
 
 import fs from 'node:fs/promises';
 import path from 'node:path';
-import { checkReadable, queueFileCheck, watchReadable, type MonitoredTask } from '../../base/host/index.ts';
+import {
+  checkReadable,
+  checkWorkingDirectory,
+  queueFileCheck,
+  watchReadable,
+  type MonitoredTask,
+} from '../../base/host/index.ts';
 
 /** Other files in a command may be outputs, which can disappear. */
 const SCRIPT_NAME = /^[^-].*\.(?:[cm]?[jt]s|sh)$/;
@@ -37,6 +43,8 @@ export function watchCommand(
   const isNodeScript = path.basename(program) === 'node' && SCRIPT_NAME.test(firstArgument);
   return async () => {
     await checkInputs();
+    // A deployment may replace the directory. Enter the new one, because no thread can start in a deleted directory.
+    await checkWorkingDirectory().catch(() => process.chdir(cwd));
     if (isNodeScript) await checkReadable(path.resolve(cwd, firstArgument));
     for (const file of candidates) if (await queueFileCheck(() => isExecutable(file))) return;
     throw new Error(`${program} was not found, or is not executable`);

@@ -3,6 +3,7 @@
 import { C_LOCK_NAME, ignoreMissingFile, LOCK_NAME, watchS3Credentials } from '../../base/host/index.ts';
 import type { MonitoredTask, BackgroundTasks } from '../../base/host/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
+import { parseFileName } from '../../core/disk-format/index.ts';
 import { isLogFile, isWrittenInPlace, UNFINISHED_FILE } from '../../core/log/index.ts';
 import { ID_FILE } from '../../core/replica/id-file.ts';
 import { INFO_FILE, readInfoYaml } from '../directory/info-file.ts';
@@ -40,21 +41,25 @@ export function rehearseStart(tasks: BackgroundTasks, parts: NodeParts): void {
   }
 }
 
-/** Returns how a start opens a file of the data directory, or undefined if it ignores the file. */
-function openModeOf(name: string): 'read' | 'write' | undefined {
-  if (name === C_LOCK_NAME || isWrittenInPlace(name)) return 'write';
-  return isLogFile(name) || [ID_FILE, INFO_FILE, LOCK_NAME, UNFINISHED_FILE].includes(name) ? 'read' : undefined;
+/** Returns how a start uses a file of the data directory, or undefined if it ignores the file. */
+function useAtStart(name: string): 'read' | 'write' | 'remove' | undefined {
+  if (parseFileName(name)?.kind === 'temporary') return 'remove';
+  if (name === C_LOCK_NAME || name === LOCK_NAME || isWrittenInPlace(name)) return 'write';
+  return isLogFile(name) || [ID_FILE, INFO_FILE, UNFINISHED_FILE].includes(name) ? 'read' : undefined;
 }
 
 /** Missing and changed files of the log are left to `FileMonitor`, which also repairs them. */
 async function checkDirectory({ options, host: { files } }: NodeParts): Promise<void> {
   const { directory } = options;
   await files.checkAccess?.(directory, 'create');
-  const stamps = await files.stamps?.(directory, name => openModeOf(name) !== undefined);
+  const stamps = await files.stamps?.(directory, name => useAtStart(name) !== undefined);
   const names = [...(stamps?.keys() ?? [])];
   for (const name of names) {
+    const [path, use] = [files.join(directory, name), useAtStart(name)!];
     // The node may have renamed or removed the file since the listing.
-    await files.checkAccess?.(files.join(directory, name), openModeOf(name)!).catch(ignoreMissingFile);
+    if (use !== 'remove') await files.checkAccess?.(path, use).catch(ignoreMissingFile);
+    else if ((await files.kindOf?.(path)) === 'directory')
+      throw new Error(`${path} is a directory, but its name is reserved for temporary files`);
   }
   if (names.includes(INFO_FILE)) await readInfoYaml(files, options);
   try {
