@@ -84,6 +84,7 @@ const STRESS_IN_GATE = [
   'test/stress/compatibility-data.',
   'test/stress/compatibility-programs.',
   'test/stress/compatibility-surface.',
+  'test/stress/hung-disk.',
   'test/stress/package.',
 ];
 

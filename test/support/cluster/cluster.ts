@@ -312,13 +312,18 @@ interface ServedMember extends Address {
   server: ServedNode;
 }
 
+/** Returns additional environment variables for a start of the node with this data directory. */
+type EnvironmentOf = (directory: string) => NodeJS.ProcessEnv;
+
 export class ServedCluster extends AnyCluster {
   override readonly members: ServedMember[] = [];
   readonly #args: readonly string[];
+  readonly #environmentOf: EnvironmentOf;
 
-  private constructor(scope: Scope, args: readonly string[]) {
+  private constructor(scope: Scope, args: readonly string[], environmentOf: EnvironmentOf) {
     super(scope);
     this.#args = args;
+    this.#environmentOf = environmentOf;
   }
 
   /** With an empty `timing`, the nodes have the default timeouts. */
@@ -327,8 +332,9 @@ export class ServedCluster extends AnyCluster {
     voters: number,
     args: readonly string[] = [],
     timing: readonly string[] = ['--latency-ms', String(LATENCY_MS)],
+    environmentOf: EnvironmentOf = () => ({}),
   ): Promise<ServedCluster> {
-    const cluster = new ServedCluster(scope, [...timing, ...args]);
+    const cluster = new ServedCluster(scope, [...timing, ...args], environmentOf);
     for (let number = 1; number <= voters; number++) await cluster.join(`127.0.0.1:${await freePort()}`);
     return cluster;
   }
@@ -353,7 +359,8 @@ export class ServedCluster extends AnyCluster {
   }
 
   #serve(id: bigint, address: string, directory: string): Promise<ServedNode> {
-    return serve(this.scope, { id, address, directory, args: this.#args });
+    const env = { ...process.env, ...this.#environmentOf(directory) };
+    return serve(this.scope, { id, address, directory, env, args: this.#args });
   }
 }
 
