@@ -6,7 +6,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
-import { choiceOption, numberOption } from '../src/cli/usage.ts';
+import { choiceOption, numberOption, UsageError } from '../src/cli/usage.ts';
 import { endWithOutside, inNamespaces, isInside, namespacesMissing } from '../test/chaos/namespaces.ts';
 import { LAST_RELEASE, releaseOf, RELEASES } from '../test/support/builds/earlier-versions.ts';
 import { freshSeed } from '../test/support/seeds.ts';
@@ -26,17 +26,26 @@ directories, new addresses, partitions. In the end all nodes are lost for good, 
   --release X.Y.Z  like --mixed, with this release
   --c-member       an additional machine runs C dqlite (needs at most 5 nodes, and gcc, libdqlite-dev and sqlite3)
   --supervisor     instead runs an application under "dqlite-node run" on three machines, and kills, pauses and partitions
-                   its supervisor, the application or both
+                   its supervisor, the application or both, or hangs its disk (needs gcc)
   --witness KIND   instead runs two machines with a witness, "s3" (needs weed) or "directory", and prints the failover
                    times. Can be combined with --supervisor
-  --leases         with --witness: the nodes use leases
-  --fault PATTERN  with --witness or --supervisor: only the faults whose names match this regular expression. With
-                   --witness, each happens at least once
+  --liveness       instead hangs, slows and fills disks, pauses nodes and cuts links, heals only a majority, and requires
+                   that writes resume within 15 s. All nodes are voters. Can be combined with --witness (needs gcc)
+  --leases         with --witness or --liveness: the nodes use leases
+  --fault PATTERN  with --witness, --supervisor or --liveness: only the faults whose names match this regular
+                   expression. With --witness and without --liveness, each happens at least once
   --lose-writes    replaces the directories of all nodes by older copies: the run must fail`;
 
 const TEXT = { type: 'string' } as const;
 const FLAG = { type: 'boolean' } as const;
-const flags = { mixed: FLAG, 'c-member': FLAG, supervisor: FLAG, 'lose-writes': FLAG, leases: FLAG } as const;
+const flags = {
+  mixed: FLAG,
+  'c-member': FLAG,
+  supervisor: FLAG,
+  liveness: FLAG,
+  'lose-writes': FLAG,
+  leases: FLAG,
+} as const;
 const options = {
   seconds: TEXT,
   seed: TEXT,
@@ -61,6 +70,14 @@ const store = orUsage(USAGE, () =>
 );
 const only = values.fault === undefined ? undefined : new RegExp(values.fault);
 const leases = values.leases === true;
+const isSupervised = values.supervisor === true;
+const isLiveness = values.liveness === true;
+orUsage(USAGE, () => {
+  if (!isLiveness) return;
+  const other = ['supervisor', 'mixed', 'release', 'c-member', 'lose-writes'].find(option => option in values);
+  if (other !== undefined) throw new UsageError(`--liveness cannot be combined with --${other}`);
+  if (nodes % 2 === 0) throw new UsageError('--liveness requires an odd number of nodes');
+});
 
 /** Passes the directory to the process inside the namespaces. */
 const FOLDER = 'DQLITE_NODE_CHAOS_FOLDER';
@@ -78,22 +95,25 @@ async function outside(): Promise<void> {
   process.exit(code);
 }
 
-async function inside(): Promise<void> {
-  endWithOutside(() => console.error('interrupted'));
+async function createChaos(): Promise<{ readonly counts: Record<string, number>; run(): Promise<void> }> {
   const { Chaos } = await import('../test/chaos/chaos.ts');
   const { SupervisedChaos } = await import('../test/chaos/supervised.ts');
   const { PairChaos } = await import('../test/chaos/pair.ts');
   const { PairApplicationChaos } = await import('../test/chaos/pair-application.ts');
+  const { LivenessChaos } = await import('../test/chaos/liveness.ts');
   // The namespaces and everything in them are destroyed when this process exits.
   const scope = { after(): void {} };
   const common = { seconds, seed, folder: process.env[FOLDER]!, report: console.log };
-  const isSupervised = values.supervisor === true;
-  const chaos =
-    store !== undefined
-      ? new (isSupervised ? PairApplicationChaos : PairChaos)(scope, { ...common, store, leases, only })
-      : isSupervised
-        ? new SupervisedChaos(scope, { ...common, only })
-        : new Chaos(scope, { ...common, nodes, release, hasCMember, losesWrites: values['lose-writes'] === true });
+  if (isLiveness) return new LivenessChaos(scope, { ...common, voters: store ? 2 : nodes, store, leases, only });
+  if (store !== undefined)
+    return new (isSupervised ? PairApplicationChaos : PairChaos)(scope, { ...common, store, leases, only });
+  if (isSupervised) return new SupervisedChaos(scope, { ...common, only });
+  return new Chaos(scope, { ...common, nodes, release, hasCMember, losesWrites: values['lose-writes'] === true });
+}
+
+async function inside(): Promise<void> {
+  endWithOutside(() => console.error('interrupted'));
+  const chaos = await createChaos();
   console.log(`seed ${seed}`);
   let failure: unknown;
   try {
@@ -105,10 +125,11 @@ async function inside(): Promise<void> {
   if (failure !== undefined) {
     console.error(failure);
     const versions = `${release ? ` --release ${release.version}` : ''}${hasCMember ? ' --c-member' : ''}`;
-    const pair = store === undefined ? '' : ` --witness ${store}${leases ? ' --leases' : ''}`;
+    const pair = store === undefined ? '' : ` --witness ${store}`;
+    const modes = `${isLiveness ? ' --liveness' : ''}${leases ? ' --leases' : ''}`;
     const faults = only ? ` --fault '${only.source}'` : '';
     const kind = isSupervised ? `--supervisor${pair}` : pair.trim() || `--nodes ${nodes}${versions}`;
-    console.error(`a similar run: npm run chaos -- --seed ${seed} --seconds ${seconds} ${kind}${faults}`);
+    console.error(`a similar run: npm run chaos -- --seed ${seed} --seconds ${seconds} ${kind}${modes}${faults}`);
   }
   process.exit(failure === undefined ? 0 : 1);
 }

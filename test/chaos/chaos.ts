@@ -9,18 +9,17 @@
  * has its databases in the page file.
  */
 
-import { appendFileSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { clusterStatus, type ClusterStatus } from '../../src/client/cluster/index.ts';
 import { surveyCluster } from '../../src/client/cluster/survey.ts';
 import type { Client } from '../../src/client/index.ts';
 import { nodejsHost } from '../../src/base/host/node.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
-import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.ts';
+import { checkReplica, Violation, type History } from '../simulation/history.ts';
 import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
 import { mainOf, releaseFolder, type Release } from '../support/builds/earlier-versions.ts';
 import { Failure } from '../support/client/connection.ts';
-import { AnyCluster } from '../support/cluster/cluster.ts';
 import { contentOf } from '../support/cluster/mixed-cluster.ts';
 import { compileCNode } from '../support/cluster/peers.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';
@@ -30,7 +29,8 @@ import { until } from '../support/wait.ts';
 import { Accidents } from './accidents.ts';
 import { ApplicationMachine } from './application-machine.ts';
 import { CMachine } from './c-machine.ts';
-import { Clients, withLeader, type ClientsOptions } from './clients.ts';
+import { CheckedCluster } from './checked-cluster.ts';
+import { Clients, type ClientsOptions } from './clients.ts';
 import { Faults } from './faults.ts';
 import { Lan } from './lan.ts';
 import { loseCluster } from './lost-cluster.ts';
@@ -84,9 +84,7 @@ const NODE_OPTIONS = {
 
 const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
 
-export class Chaos extends AnyCluster {
-  /** How often each event has occurred. */
-  readonly counts: Record<string, number> = {};
+export class Chaos extends CheckedCluster {
   /** How long the cluster took to recover after each round. */
   readonly wholeMs: number[] = [];
   readonly #options: ChaosOptions;
@@ -94,28 +92,16 @@ export class Chaos extends AnyCluster {
   readonly #machines: Machine[] = [];
   /** It is not among `members`, whose addresses the clients get. */
   #cMachine: CMachine | undefined = undefined;
-  readonly #histories: History[] = [];
-  readonly #startMs = performance.now();
-  /** Rejects on a violation. */
-  readonly #violation: Promise<never>;
-  #violated: (error: Error) => void = () => {};
   #identity: string | undefined = undefined;
 
   constructor(scope: Scope, options: ChaosOptions) {
-    super(scope);
+    super(scope, options.folder);
     this.#options = options;
     this.#random = new SeededRandom(options.seed);
-    this.#violation = new Promise((_resolve, reject) => (this.#violated = reject));
-    this.#violation.catch(() => {});
   }
 
   override get members(): readonly Machine[] {
     return this.#machines;
-  }
-
-  /** Rejects on a violation. */
-  async run(): Promise<void> {
-    await Promise.race([this.#live(), this.#violation]);
   }
 
   async #create(): Promise<Lan> {
@@ -144,7 +130,7 @@ export class Chaos extends AnyCluster {
     return this.#cMachine === undefined ? this.#machines : [...this.#machines, this.#cMachine];
   }
 
-  async #live(): Promise<void> {
+  protected override async play(): Promise<void> {
     const { seconds, seed, losesWrites, hasCMember } = this.#options;
     const lan = await this.#create();
     // The client is only ever given the initial addresses.
@@ -154,21 +140,21 @@ export class Chaos extends AnyCluster {
     await this.#countDeltas();
     const faults = new Faults({
       ...{ lan, machines: this.#allMachines, random: this.#random },
-      note: line => this.#note(line),
-      count: what => this.#count(what),
+      note: line => this.note(line),
+      count: what => this.count(what),
       written: () => writer.more(2, WRITTEN_MS),
     });
     const endMs = performance.now() + seconds * 1000;
     for (let isLast = false; !isLast;) {
-      const history = await this.#newHistory();
+      const history = await this.newHistory();
       const clients = new Clients({
-        ...{ history, count: CLIENTS, seed: seed + 100 * this.#histories.length },
+        ...{ history, count: CLIENTS, seed: seed + 100 * this.histories.length },
         addresses: () => this.servers,
         applications: hasCMember ? new Map() : this.#applications,
-        trace: line => this.#note(line),
-        counted: what => this.#count(what),
+        trace: line => this.note(line),
+        counted: what => this.count(what),
       });
-      clients.ended.catch(this.#violated);
+      clients.ended.catch(this.violated);
       const leftMs = endMs - performance.now();
       isLast = leftMs < ROUND_MS;
       if (losesWrites) await this.#loseWrites(history);
@@ -177,14 +163,14 @@ export class Chaos extends AnyCluster {
       faults.settled();
       await this.#read(db, writer);
       await clients.stop();
-      await this.#verify(history);
+      await this.verify(history);
       this.#report(history);
     }
     if (!losesWrites && !hasCMember) await this.#haveAccidents(writer);
-    this.#note('everything is read once more');
-    for (const history of this.#histories) await this.#verify(history);
+    this.note('everything is read once more');
+    for (const history of this.histories) await this.verify(history);
     await writer.stop();
-    this.#count('rows of the client', writer.acknowledged.length);
+    this.count('rows of the client', writer.acknowledged.length);
     await this.#loseAll();
     await this.#each(machine => machine.stop());
     this.#checkLogs();
@@ -193,7 +179,7 @@ export class Chaos extends AnyCluster {
   /** Counts the members that have received page deltas since they started. */
   async #countDeltas(): Promise<void> {
     for (const { report } of await surveyCluster(nodejsHost(), this.servers, undefined)) {
-      if ((report?.metrics.deltaSavedBytes ?? 0) > 0) this.#count(WITH_DELTAS);
+      if ((report?.metrics.deltaSavedBytes ?? 0) > 0) this.count(WITH_DELTAS);
     }
   }
 
@@ -205,7 +191,7 @@ export class Chaos extends AnyCluster {
     }
     const conversions = this.#machines.reduce((sum, { logFile }) => sum + checkPagedLog(logFile), 0);
     if (conversions === 0) throw new Violation('no node has used its page file');
-    this.#count('conversions to the page file', conversions);
+    this.count('conversions to the page file', conversions);
   }
 
   #machine(lan: Lan, name: string, runsApplication: boolean, main: string, isPaged: boolean): Machine {
@@ -226,7 +212,7 @@ export class Chaos extends AnyCluster {
     return {
       ...{ lan, name, folder: this.#options.folder, main, args },
       servers: () => this.servers,
-      died: error => this.#violated(error),
+      died: error => this.violated(error),
     };
   }
 
@@ -243,11 +229,11 @@ export class Chaos extends AnyCluster {
 
   /** After the faults end, the cluster must recover by itself, and writes must continue. */
   async #recover(writer: SteadyWriter): Promise<void> {
-    this.#note('the faults are over');
+    this.note('the faults are over');
     const startMs = performance.now();
     const { writes } = await this.#whole();
     this.wholeMs.push(performance.now() - startMs);
-    this.#note(`all is well: ${writes}`);
+    this.note(`all is well: ${writes}`);
     await writer.more(10);
     await this.#countDeltas();
   }
@@ -276,25 +262,15 @@ export class Chaos extends AnyCluster {
     return status!;
   }
 
-  /** Each round has a database of its own, so that reading all of it stays quick. */
-  async #newHistory(): Promise<History> {
-    const history = new History(`round-${this.#histories.length + 1}.db`);
-    this.#histories.push(history);
-    await withLeader(this.admin, history.name, client => client.exec(`BEGIN; ${SCHEMA} COMMIT`));
-    return history;
-  }
-
-  /** Checks a database against all responses that clients received, and checks that all members have the same data. */
-  async #verify(history: History): Promise<void> {
-    await withLeader(this.admin, history.name, client => history.verify(client));
-    await this.same(history.name);
+  protected override async verify(history: History): Promise<void> {
+    await super.verify(history);
     for (const { address } of this.#machines) {
       await until(
         () => checkReplica(nodejsHost().net, address, history.name),
         `integrity_check on ${address}`,
         VERIFIED_MS,
       );
-      this.#count('integrity checks');
+      this.count('integrity checks');
     }
     if (this.#cMachine !== undefined) await this.#compareRows(this.#cMachine, history.name);
   }
@@ -313,7 +289,7 @@ export class Chaos extends AnyCluster {
       }
     };
     await until(isSame, `${database} has the same rows on the C member`, VERIFIED_MS);
-    this.#count('comparisons with the C member');
+    this.count('comparisons with the C member');
   }
 
   /** Checks read-your-writes consistency with the product's client. */
@@ -332,8 +308,8 @@ export class Chaos extends AnyCluster {
       status: () => clusterStatus(nodejsHost(), this.servers),
       whole: () => this.#whole(),
       count: what => {
-        this.#note(what);
-        this.#count(what);
+        this.note(what);
+        this.count(what);
       },
     });
     await (seconds >= LONG_RUN_SECONDS ? accidents.haveAll() : accidents.haveOne());
@@ -354,7 +330,7 @@ export class Chaos extends AnyCluster {
   /** The final fault: the loss of all machines. */
   async #loseAll(): Promise<void> {
     const { folder, report } = this.#options;
-    this.#note('all machines are lost');
+    this.note('all machines are lost');
     await this.#cMachine?.kill();
     this.#cMachine = undefined;
     const result = await loseCluster({
@@ -367,7 +343,7 @@ export class Chaos extends AnyCluster {
     });
     report(result);
     // The writes of the earlier rounds were acknowledged long ago.
-    for (const history of this.#histories) await this.#verify(history);
+    for (const history of this.histories) await this.verify(history);
   }
 
   get #archive(): string {
@@ -376,22 +352,9 @@ export class Chaos extends AnyCluster {
 
   #report({ name, acknowledged, refused, found, reads }: History): void {
     const seconds = (this.wholeMs.at(-1)! / 1000).toFixed(1);
-    for (const [what, count] of Object.entries({ acknowledged, refused, found, reads })) this.#count(what, count);
+    for (const [what, count] of Object.entries({ acknowledged, refused, found, reads })) this.count(what, count);
     this.#options.report(
       `${name}: all is well ${seconds} s after the faults; ${acknowledged} writes acknowledged, ${refused} refused, ${reads} reads`,
-    );
-  }
-
-  #count(what: string, by = 1): void {
-    this.counts[what] = (this.counts[what] ?? 0) + by;
-  }
-
-  #note(line: string): void {
-    const seconds = ((performance.now() - this.#startMs) / 1000).toFixed(3);
-    appendFileSync(
-      path.join(this.#options.folder, 'events.log'),
-      `${seconds.padStart(8)} ${line}
-`,
     );
   }
 }

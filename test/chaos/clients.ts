@@ -29,6 +29,8 @@ export interface ClientsOptions {
   readonly addresses: () => readonly string[];
   /** Threads with the synchronous driver, by name. */
   readonly applications: ReadonlyMap<string, SyncApplication>;
+  /** Whether disks may be full or fail. */
+  readonly hasDiskFaults?: boolean;
   readonly trace: (line: string) => void;
   readonly counted: (what: string) => void;
 }
@@ -40,6 +42,8 @@ export class Clients {
 
   constructor(options: ClientsOptions) {
     const { count, seed, history, addresses, applications, trace, counted } = options;
+    // Nodes stop and leaders change, but no read is slow.
+    const causes = ['failover', 'closing', ...(options.hasDiskFaults === true ? ['full', 'error'] : [])];
     const sharedNet = new CuttableNet(nodejsHost().net);
     const sockets = new SharedSockets(sharedNet, nodejsHost().clock, () => counted('channels'));
     this.#workers = Array.from({ length: count }, (_, number) => {
@@ -61,8 +65,7 @@ export class Clients {
             clearTimeout(patience);
           }
         },
-        // Nodes stop and leaders change. Disks do not fail, and no read is slow.
-        explains: (what: string) => what === 'failover' || what === 'closing',
+        explains: (what: string) => causes.includes(what),
       };
       return new Worker(`client ${number}`, history, surroundings, new SeededRandom(seed + number));
     });

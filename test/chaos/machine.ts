@@ -72,7 +72,7 @@ export class Machine {
 
   /** Resolves when the node accepts connections. */
   async start(): Promise<void> {
-    const { lan, name, died } = this.#options;
+    const { lan, name } = this.#options;
     const log = openSync(this.logFile, 'a');
     const child = spawn('ip', [...lan.place(name), ...this.editCommand(this.command())], {
       stdio: ['pipe', 'pipe', log],
@@ -84,7 +84,8 @@ export class Machine {
       child.once('exit', (code, signal) => {
         resolve();
         this.checkForCrash();
-        if (this.#child === child) died(new Error(`the node of ${name} ended by itself with ${code ?? signal}`));
+        if (this.#child === child)
+          this.reportDeath(new Error(`the node of ${name} ended by itself with ${code ?? signal}`));
       });
     });
     const ready = new Promise(resolve => child.stdout!.once('data', resolve));
@@ -139,8 +140,16 @@ export class Machine {
 
   /** Reports a crash that no exit shows: a kill can come first, and an application outlives its node. */
   protected checkForCrash(): void {
-    const record = existsSync(this.logFile) ? crashRecordIn(readFileSync(this.logFile, 'utf8')) : undefined;
-    if (record !== undefined) this.#options.died(new Error(`the node of ${this.name} crashed: ${record}`));
+    const record = this.crashRecord;
+    if (record !== undefined) this.reportDeath(new Error(`the node of ${this.name} crashed: ${record}`));
+  }
+
+  protected get crashRecord(): string | undefined {
+    return existsSync(this.logFile) ? crashRecordIn(readFileSync(this.logFile, 'utf8')) : undefined;
+  }
+
+  protected reportDeath(error: Error): void {
+    this.#options.died(error);
   }
 
   #release(): ChildProcess {

@@ -4,18 +4,15 @@
  */
 
 import assert from 'node:assert/strict';
-import { appendFileSync } from 'node:fs';
-import path from 'node:path';
 import type { ClusterStatus } from '../../src/client/cluster/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
-import { History, SCHEMA } from '../simulation/history.ts';
-import { AnyCluster } from '../support/cluster/cluster.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { statusShowing } from '../support/cluster/witness.ts';
 import { median } from '../support/median.ts';
 import { MAIN } from '../support/paths.ts';
 import type { Scope } from '../support/temporary.ts';
-import { Clients, withLeader } from './clients.ts';
+import { CheckedCluster } from './checked-cluster.ts';
+import { Clients } from './clients.ts';
 import { Lan } from './lan.ts';
 import { Machine } from './machine.ts';
 import { pairFaults, type PairFault } from './pair-faults.ts';
@@ -49,29 +46,26 @@ export function* rounds<Fault extends { readonly name: string }>(
   }
 }
 
-export class PairChaos extends AnyCluster {
-  readonly counts: Record<string, number> = {};
+export class PairChaos extends CheckedCluster {
   override readonly members: Machine[] = [];
   readonly #options: PairOptions;
-  readonly #startMs = performance.now();
   /** The longest pause of the writes in each round, by fault. */
   readonly #pausesMs = new Map<string, number[]>();
-  #violated: (error: Error) => void = () => {};
 
   constructor(scope: Scope, options: PairOptions) {
-    super(scope);
+    super(scope, options.folder);
     this.#options = options;
   }
 
-  async run(): Promise<void> {
-    await Promise.race([new Promise((_resolve, reject) => (this.#violated = reject)), this.#play()]);
+  override async run(): Promise<void> {
+    await super.run();
     for (const [name, pausesMs] of this.#pausesMs) {
       const [typical, longest] = [median(pausesMs), Math.max(...pausesMs)].map(Math.round);
       this.#options.report(`${name}: writes paused for ${typical} ms (median), at most ${longest} ms`);
     }
   }
 
-  async #play(): Promise<void> {
+  protected override async play(): Promise<void> {
     const { folder, seed, leases, report } = this.#options;
     const lan = await Lan.create(NAMES);
     const store = await startStore(this.#options.store, this.scope, lan, folder);
@@ -85,7 +79,7 @@ export class PairChaos extends AnyCluster {
       '1000',
     ];
     if (leases) args.push('--leases');
-    const common = { lan, folder, main: MAIN, args, servers: () => this.servers, died: this.#violated };
+    const common = { lan, folder, main: MAIN, args, servers: () => this.servers, died: this.violated };
     this.members.push(...NAMES.map(name => new Machine({ ...common, name })));
     await Promise.all(this.members.map(machine => machine.start()));
     await this.admin.found();
@@ -96,50 +90,41 @@ export class PairChaos extends AnyCluster {
       ...{ scope: this.scope, lan, store, writer, random, report },
       shows: (what, isShown) => statusShowing(this.servers, what, isShown, RECOVERY_MS),
     });
-    const histories: History[] = [];
-    for (const fault of rounds(faults, this.#options))
-      histories.push(await this.#round(fault, histories.length, writer));
-    for (const history of histories) await this.#verify(history);
+    for (const fault of rounds(faults, this.#options)) await this.#round(fault, writer);
+    for (const history of this.histories) await this.verify(history);
     await writer.stop();
   }
 
-  async #round({ name, inject, isTimed }: PairFault, round: number, writer: SteadyWriter): Promise<History> {
-    const history = new History(`round-${round}.db`);
-    await withLeader(this.admin, history.name, client => client.exec(`BEGIN; ${SCHEMA} COMMIT`));
+  async #round({ name, inject, isTimed }: PairFault, writer: SteadyWriter): Promise<void> {
+    const history = await this.newHistory();
     const clients = new Clients({
-      ...{ history, count: 2, seed: this.#options.seed + 100 * round, applications: new Map() },
+      ...{ history, count: 2, seed: this.#options.seed + 100 * this.histories.length, applications: new Map() },
       addresses: () => this.servers,
-      trace: line => this.#note(line),
+      trace: line => this.note(line),
       counted: () => {},
     });
-    clients.ended.catch(this.#violated);
+    clients.ended.catch(this.violated);
     await writer.more(20);
     const { address } = (await this.#protected()).leader!;
     const [leader, follower] = this.members[0]!.address === address ? this.members : this.members.toReversed();
-    this.#note(`${name}; the leader is ${leader!.name}`);
-    this.#count(name);
+    this.note(`${name}; the leader is ${leader!.name}`);
+    this.count(name);
     writer.longestGapMs = 0;
     await inject(leader!, follower!);
     const { longestGapMs } = writer;
     if (isTimed) this.#pausesMs.set(name, [...(this.#pausesMs.get(name) ?? []), longestGapMs]);
     const overMs = performance.now();
-    this.#note('the fault is over');
+    this.note('the fault is over');
     await this.#protected();
     const recoverySeconds = ((performance.now() - overMs) / 1000).toFixed(1);
     await writer.more(10);
     await clients.stop();
-    await this.#verify(history);
-    this.#count('acknowledged writes', history.acknowledged);
-    this.#count('linearizable reads', history.reads);
+    await this.verify(history);
+    this.count('acknowledged writes', history.acknowledged);
+    this.count('linearizable reads', history.reads);
     this.#options.report(
       `${name}: longest pause ${Math.round(writer.longestGapMs)} ms, protected after ${recoverySeconds} s`,
     );
-    return history;
-  }
-
-  async #verify(history: History): Promise<void> {
-    await withLeader(this.admin, history.name, client => history.verify(client));
-    await this.same(history.name);
   }
 
   #protected(): Promise<ClusterStatus> {
@@ -149,14 +134,5 @@ export class PairChaos extends AnyCluster {
       ({ isHealthy, witness, members }) => isHealthy && witness?.state === 'protected' && members.length === 2,
       RECOVERY_MS,
     );
-  }
-
-  #count(what: string, by = 1): void {
-    this.counts[what] = (this.counts[what] ?? 0) + by;
-  }
-
-  #note(line: string): void {
-    const seconds = ((performance.now() - this.#startMs) / 1000).toFixed(3);
-    appendFileSync(path.join(this.#options.folder, 'events.log'), `${seconds.padStart(8)} ${line}\n`);
   }
 }

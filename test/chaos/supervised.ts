@@ -1,6 +1,6 @@
 /**
  * `dqlite-node run` on three machines of their own. The active machine's supervisor, application or both are killed,
- * paused and partitioned while the application writes rows and files. Operators make mistakes too.
+ * paused and partitioned while the application writes rows and files. Its disk hangs. Operators make mistakes too.
  */
 
 import assert from 'node:assert/strict';
@@ -12,6 +12,7 @@ import { clusterStatus } from '../../src/client/cluster/index.ts';
 import { createSecret, createClientHost, nodejsHost } from '../../src/base/host/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { Child } from '../support/child.ts';
+import { FaultyDisk } from '../support/faults/faulty-disk.ts';
 import { MAIN } from '../support/paths.ts';
 import type { Accounts } from '../support/supervision/accounts.ts';
 import { checkCounts, isAlive, SupervisedMachine, type Launch } from '../support/supervision/machine.ts';
@@ -23,6 +24,7 @@ import { Lan } from './lan.ts';
 const NAMES = ['m1', 'm2', 'm3'];
 const PORT = 9001;
 const RECOVERY_MS = 120_000;
+const MOVE_MS = 60_000;
 const ACCOUNTS = ['--replicate', 'accounts/*.db', '--allow-delete', '--file-age-seconds', '4'];
 const FILES = ['--replicate-files', 'files/**'];
 const OTHER_FILES = 'different --replicate-files';
@@ -76,6 +78,8 @@ export class SupervisedChaos {
   /** The files that other programs have written on the active machine. Each contains its name. */
   readonly #foreignFiles = new Set<string>();
   readonly #accounts: Accounts = {};
+  /** The disk of each machine's data directory, by name. */
+  readonly #disks = new Map<string, FaultyDisk>();
   #machines: readonly SupervisedMachine[] = [];
   #lan: Lan | undefined = undefined;
   #isOver = false;
@@ -91,13 +95,14 @@ export class SupervisedChaos {
     const { folder } = this.#options;
     writeFileSync(this.#secretFile, createSecret(), { mode: 0o600 });
     const lan = (this.#lan = await Lan.create(NAMES));
+    for (const name of NAMES) this.#disks.set(name, new FaultyDisk(path.join(folder, name, 'dqlite-data'), folder));
     this.#machines = NAMES.map(
       name =>
         new SupervisedMachine(this.#scope, {
           ...{ name, directory: path.join(folder, name), host: lan.address(name), port: PORT },
           ...{
             args: ['--secret-file', this.#secretFile, ...ACCOUNTS, ...FILES],
-            env: { WRITE_MS: '50', [DATABASE_VARIABLE]: 'app.db' },
+            env: { ...this.#disks.get(name)!.env, WRITE_MS: '50', [DATABASE_VARIABLE]: 'app.db' },
             prefix: ['ip', ...lan.place(name)],
           },
         }),
@@ -202,6 +207,9 @@ export class SupervisedChaos {
       };
     },
     'supervisor paused': async ({ supervisor }) => pause(supervisor),
+    'disk hangs': active => this.#breakDisk(active, disk => disk.hang()),
+    'disk hangs gradually': active => this.#breakDisk(active, disk => disk.hangGradually()),
+    'disk hangs on writes': active => this.#breakDisk(active, disk => disk.hangWrites()),
     'file written without the hook': async ({ machine, application }) => {
       const file = path.join(machine.directory, 'app.db');
       writeFileSync(file, 'a write that bypassed the cluster');
@@ -316,6 +324,21 @@ export class SupervisedChaos {
     const { machine, application, guard, supervisor } = await this.#settled();
     signal('SIGKILL', application, guard, supervisor);
     await machine.supervisor.end();
+  }
+
+  /** The application must write on another machine while the fault lasts. */
+  async #breakDisk({ machine }: Active, inject: (disk: FaultyDisk) => unknown): Promise<() => void> {
+    const disk = this.#disks.get(machine.name)!;
+    const standby = this.#machines.find(other => other !== machine)!;
+    await inject(disk);
+    const hasMoved = async (): Promise<boolean> => {
+      const answer = await standby.ask('/add', 2000).catch(() => undefined);
+      if (answer?.n === undefined) return false;
+      this.#acknowledged.push(answer.n);
+      return answer.machine !== machine.name;
+    };
+    await until(hasMoved, `the application moves away from the disk of ${machine.name}`, MOVE_MS);
+    return () => disk.heal();
   }
 
   async #partition({ name }: SupervisedMachine): Promise<() => Promise<void>> {

@@ -71,6 +71,24 @@ fullTest(
   },
 );
 
+fullTest('a supervised application moves away from a hung disk', { skip }, async t => {
+  const { code, stdout, stderr } = await chaos(t, '--seconds', '45', '--supervisor', '--fault', '^disk hangs');
+  t.diagnostic(stdout);
+  assert.equal(code, 0, `${stdout}${stderr}`);
+});
+
+for (const [cluster, args] of Object.entries({
+  'three voters': ['--nodes', '3'],
+  'five voters': ['--nodes', '5'],
+  'two voters and a witness': ['--witness', 'directory'],
+})) {
+  fullTest(`${cluster} resume writes while a minority stays faulty`, { skip }, async t => {
+    const { code, stdout, stderr } = await chaos(t, '--seconds', '60', '--liveness', ...args);
+    t.diagnostic(stdout);
+    assert.equal(code, 0, `${stdout}${stderr}`);
+  });
+}
+
 fullTest('the chaos test detects lost writes', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--nodes', '3', '--lose-writes');
   assert.equal(code, 1, `${stdout}${stderr}`);
