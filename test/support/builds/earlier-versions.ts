@@ -16,6 +16,7 @@ export const RELEASES = [
   { version: '0.7.0', commit: 'f01433e9' },
   { version: '0.8.0', commit: 'bca6b291' },
   { version: '0.9.1', commit: 'ffe4da09' },
+  { version: '0.9.2', commit: 'acede9bc' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
