@@ -17,6 +17,7 @@ export class NodeProcess {
   readonly address: string;
   /** Differs from `address` if the other members connect through a relay. */
   readonly bindAddress: string;
+  readonly directory: string;
   readonly #args: readonly string[];
   child: ChildProcess | undefined = undefined;
   /** The HTTP address, if HTTP is enabled. */
@@ -33,6 +34,7 @@ export class NodeProcess {
     this.id = id;
     this.address = address;
     this.bindAddress = bindAddress;
+    this.directory = folder;
     const identity = ['--id', String(id), '--address', address, '--dir', folder];
     if (bindAddress !== address) identity.push('--bind', bindAddress);
     this.#args = [
@@ -47,8 +49,11 @@ export class NodeProcess {
   }
 
   /** Resolves when it accepts connections. */
-  async start(): Promise<void> {
-    const child = spawn(process.execPath, this.#args, { stdio: ['ignore', 'pipe', 'inherit'] });
+  async start(env: NodeJS.ProcessEnv = {}): Promise<void> {
+    const child = spawn(process.execPath, this.#args, {
+      stdio: ['ignore', 'pipe', 'inherit'],
+      env: { ...process.env, ...env },
+    });
     this.child = child;
     await new Promise<void>((resolve, reject) => {
       let printed = '';
