@@ -61,6 +61,10 @@ const MUTANTS: Readonly<Record<string, readonly [violation: RegExp, ...patches: 
     /writes resume|after a minute/,
     { file: 'core/replica/witness/peer-monitor', find: 'node.disk.canWrite()', replace: 'Promise.resolve(true)' },
   ],
+  'a planned stop during a slow store request strands the survivor': [
+    NO_WRITES,
+    { file: 'core/raft/witness', find: '(!this.isBound || this.isClosed)', replace: '!this.isBound' },
+  ],
   'a stopping node claims the witness': [
     NO_WRITES,
     { file: 'core/replica/witness/driver', find: 'if (this.isStopping)', replace: 'if (false)' },
