@@ -52,7 +52,7 @@ function asJoiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): J
     },
     get history() {
       return {
-        id: formerIdentity(idFile)?.id ?? self.id,
+        ...(formerIdentity(idFile) ?? self),
         cluster: replica.identity.id,
         recovery: readRecovery(idFile),
         hasData: raft.log.lastIndex > 0,
@@ -139,7 +139,7 @@ function asLeaderNode(replica: Replica, followers: FollowerMonitor): LeaderNode 
       return configuration.servers.map(server => {
         const member = progress.get(server.id);
         const isSilent = member && followers.stateOf(member, clock.monotonicMs()) === 'gone';
-        return { ...server, isSilent };
+        return { ...server, isSilent, isUnwritable: member?.disk.state === 'unwritable' };
       });
     },
     changeRole(id: ServerId, role: ServerRole | undefined): Promise<string | undefined> {

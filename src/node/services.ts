@@ -11,7 +11,7 @@ import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
 import { toJson } from '../base/lib/json.ts';
 import { Peers } from '../core/peers/index.ts';
-import { ClusterIdentity, FollowerMonitor, isExcludedPeer, Replica } from '../core/replica/index.ts';
+import { ClusterIdentity, ExcludedPeers, FollowerMonitor, Replica } from '../core/replica/index.ts';
 import type { ReplicaEvent, ReplicaOptions } from '../core/replica/index.ts';
 import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '../core/server/index.ts';
 import { makeJoiner } from './membership.ts';
@@ -239,6 +239,11 @@ function createPeers(
   maxSilenceMs: number,
   handler: Replica,
 ): Peers {
+  const excluded = new ExcludedPeers(idFile, raft, address =>
+    import('../client/cluster/index.ts')
+      .then(async ({ fetchReport }) => (await fetchReport(host, address))?.recovery)
+      .catch(() => undefined),
+  );
   return new Peers(
     {
       net: host.net,
@@ -255,7 +260,7 @@ function createPeers(
       snapshot: (from, message, size) => handler.snapshotOffered(from, message, size),
       unreachable: peer => handler.unreachable(peer),
       isMember: peer => handler.isMember(peer),
-      isRefused: (peer, cluster) => identity.isRefused(peer, cluster, isExcludedPeer(idFile, raft, peer.id)),
+      isRefused: (peer, cluster) => identity.isRefused(peer, cluster, excluded.shouldReject(peer)),
     },
   );
 }

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { diskSpace, diskSpaceSync } from './disk-space.ts';
+import { nodejsHost } from './index.ts';
 
 const FUSE = 0x65735546;
 const ZFS = 0x2fc12fc1;
@@ -47,4 +48,13 @@ test('without the stat command, corrects the reported block size only for virtio
 test('reports the disk space of the real file system', async () => {
   const { freeBytes, totalBytes } = await diskSpace(tmpdir());
   assert.ok(freeBytes > 0 && freeBytes <= totalBytes);
+});
+
+test('a file system that reports no size does not count as full', async t => {
+  const statfs = { bsize: 4096, bavail: 0, blocks: 0 };
+  t.mock.method(fs.promises, 'statfs', async () => statfs);
+  const { files } = nodejsHost();
+  assert.equal(await files.freeBytes!(tmpdir()), Infinity);
+  statfs.blocks = 1;
+  assert.equal(await files.freeBytes!(tmpdir()), 0);
 });

@@ -269,7 +269,9 @@ export class NodejsFiles implements Files {
 
   async freeBytes(directory: string): Promise<number> {
     try {
-      return (await diskSpace(directory)).freeBytes;
+      const { freeBytes, totalBytes } = await diskSpace(directory);
+      // ramfs and some FUSE file systems report 0 for both.
+      return totalBytes === 0 ? Infinity : freeBytes;
     } catch (error) {
       throw fileError(error as Error, directory);
     }

@@ -122,7 +122,7 @@ export interface Files {
   /** Makes earlier file creations, renames and removals in a directory durable. */
   syncDirectory(path: string): Promise<void>;
   join(...parts: string[]): string;
-  /** Returns the free space on the file system of this directory. Hosts that cannot report it omit this method. */
+  /** Returns the free space on this directory's file system, or Infinity if it has no size. Hosts that cannot report it omit this method. */
   freeBytes?(path: string): Promise<number>;
   /** Returns the total size of the files directly in a directory. Hosts that cannot report it omit this method. */
   usedBytes?(path: string): Promise<number>;

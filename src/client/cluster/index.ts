@@ -23,6 +23,7 @@ export type {
   RoleOptions,
 } from '../../protocol/report.ts';
 export { parseNodeReport } from '../../protocol/report.ts';
+export { fetchReport } from './recovery-check.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
 export { REPLACE_AFTER_MS, RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
 export { removeMember, type DamagedNode } from './removal.ts';

@@ -1,5 +1,6 @@
 /** Keeps a node with data from before a recovery out of the recovered cluster (design rules, "Excluded members"). */
 
+import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { parseNodeReport, type NodeReport, type Recovery } from '../../protocol/report.ts';
 import { requestReport } from '../admin/requests.ts';
@@ -8,8 +9,9 @@ import { withConnection } from './dial.ts';
 
 /** What a node knows about the history of its data. */
 export interface NodeHistory {
-  /** The id under which the node received its data. */
+  /** The id and address under which the node received its data. */
   readonly id: bigint;
+  readonly address: string;
   readonly cluster: string | undefined;
   readonly recovery: Recovery | undefined;
   readonly hasData: boolean;
@@ -24,12 +26,13 @@ export async function fetchReport(host: ClientHost, address: string): Promise<No
 
 /** Returns whether the report shows that a later recovery has removed the node. */
 export function showsExclusion(
-  { id, cluster, recovery, hasData }: NodeHistory,
+  { id, address, cluster, recovery, hasData }: NodeHistory,
   report: NodeReport | undefined,
 ): boolean {
   if (!hasData || report?.recovery === undefined || report.cluster !== cluster) return false;
   const isLater = report.recovery.version > (recovery?.version ?? 0);
-  return isLater && report.recovery.excluded.includes(String(id)) && !report.members.some(member => member.id === id);
+  const isMember = report.members.some(member => member.id === id && isSameAddress(member.address, address));
+  return isLater && report.recovery.excluded.includes(String(id)) && !isMember;
 }
 
 /** Throws DqliteError CONFIGURATION if the node must not add itself to the cluster of this leader, because their logs may have diverged. */

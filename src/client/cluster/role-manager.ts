@@ -27,6 +27,8 @@ export interface FollowerState extends Server {
    * the leader itself, and for spares, which do not receive the log and so send no responses.
    */
   readonly isSilent: boolean | undefined;
+  /** Whether the member reports that it cannot write. The leader would reject its promotion. */
+  readonly isUnwritable: boolean;
 }
 
 export interface RoleManagerOptions {
@@ -131,7 +133,7 @@ export class RoleManager {
       members.map(async member => {
         const { id, address, isSilent } = member;
         const described = await describeMember(host, member);
-        const isUp = described.isUp && isSilent !== true;
+        const isUp = described.isUp && isSilent !== true && !member.isUnwritable;
         const silentMs = (isSilent ?? !isUp) ? (this.#silentMs.get(id) ?? 0) + elapsedMs : 0;
         this.#silentMs.set(id, silentMs);
         return {

@@ -72,6 +72,11 @@ export class DiskMonitor {
     return this.#hungOperation !== undefined;
   }
 
+  /** How long the oldest entry that is not durable has waited, beyond the time that the queued bytes need. */
+  get stallMs(): number {
+    return Math.max(0, Math.round((this.#logWaits[0]?.ms ?? 0) - this.#queuedBytes / QUEUED_BYTES_PER_MS));
+  }
+
   get findings(): Finding[] {
     if (this.fault !== undefined) return [this.fault];
     if (this.#lastTickMs - this.#lastFastMs < SLOW_PERIOD_MS) return [];
@@ -105,10 +110,15 @@ export class DiskMonitor {
 
   /** Tests the disk now. Resolves with whether the node can write, and stays pending while the disk hangs. */
   async canWrite(): Promise<boolean> {
+    return (await this.testWrite()) && this.#state !== 'unwritable';
+  }
+
+  /** Like `canWrite`, but a disk that is only short of space passes. */
+  async testWrite(): Promise<boolean> {
     await this.#probing;
     if (this.#loop.isStopped) return false;
     await this.#probe();
-    return this.#probeFailure === undefined && this.#state !== 'unwritable';
+    return this.#probeFailure === undefined;
   }
 
   async stop(): Promise<void> {

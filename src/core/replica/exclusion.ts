@@ -3,6 +3,7 @@
  * sides have the same cluster id, but their logs have diverged, so terms and indexes cannot tell which one is right.
  */
 
+import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Recovery } from '../../protocol/report.ts';
 import { findServer, type Configuration, type Raft, type RaftPeer, type ServerId } from '../raft/index.ts';
@@ -47,13 +48,44 @@ export function writeRecovery(
   });
 }
 
-/** Returns whether `recover` has excluded the node with this id, and no new member has taken the id since. */
-export function isExcludedPeer(file: KeyValueFile, raft: Raft, id: ServerId): boolean {
-  const recovery = readRecovery(file);
-  if (recovery?.excluded.includes(String(id)) !== true) return false;
-  // A new member that is still catching up does not know the current members.
-  const isCurrent = raft.configurationIndex >= recovery.index && findServer(raft.configuration, raft.id) !== undefined;
-  return isCurrent && findServer(raft.configuration, id) === undefined;
+/** Resolves with the recovery that the node at `address` reports, or with undefined if it has none or does not answer. */
+type FetchRecovery = (address: string) => Promise<Recovery | undefined>;
+
+/** Distinguishes excluded nodes from new members that have taken their ids. */
+export class ExcludedPeers {
+  readonly #file: KeyValueFile;
+  readonly #raft: Raft;
+  readonly #fetchRecovery: FetchRecovery;
+  /** For each excluded id, the address of a node that has reported this node's recovery, and so has joined after it. */
+  readonly #successors = new Map<ServerId, string>();
+  readonly #pendingLookups = new Set<ServerId>();
+
+  constructor(file: KeyValueFile, raft: Raft, fetchRecovery: FetchRecovery) {
+    this.#file = file;
+    this.#raft = raft;
+    this.#fetchRecovery = fetchRecovery;
+  }
+
+  /** Returns whether to reject a connection. A member that this node's log does not list yet is accepted when it reconnects. */
+  shouldReject(peer: RaftPeer): boolean {
+    const { id, configuration, configurationIndex } = this.#raft;
+    const recovery = readRecovery(this.#file);
+    if (recovery?.excluded.includes(String(peer.id)) !== true) return false;
+    // A new member that is still catching up does not know the current members.
+    if (configurationIndex < recovery.index || findServer(configuration, id) === undefined) return false;
+    const addresses = [findServer(configuration, peer.id)?.address, this.#successors.get(peer.id)];
+    if (addresses.some(address => address !== undefined && isSameAddress(address, peer.address))) return false;
+    void this.#lookUp(peer, recovery);
+    return true;
+  }
+
+  async #lookUp({ id, address }: RaftPeer, { version }: Recovery): Promise<void> {
+    if (this.#pendingLookups.has(id)) return;
+    this.#pendingLookups.add(id);
+    // A later version would be a separate recovery of an excluded node.
+    if ((await this.#fetchRecovery(address))?.version === version) this.#successors.set(id, address);
+    this.#pendingLookups.delete(id);
+  }
 }
 
 /** Bars this directory from starting again. Resolves with the error that must stop the node. */

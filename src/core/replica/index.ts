@@ -1,5 +1,5 @@
 export { ClusterIdentity, newClusterId } from './cluster-identity.ts';
-export { checkNotExcluded, clearExcluded, isExcludedPeer, markExcluded } from './exclusion.ts';
+export { checkNotExcluded, clearExcluded, ExcludedPeers, markExcluded } from './exclusion.ts';
 export { nextRecovery, readRecovery, writeRecovery } from './exclusion.ts';
 export { FollowerMonitor } from './followers.ts';
 export { readBinding } from './witness/notes.ts';

@@ -102,7 +102,6 @@ export class StepDownPolicy {
 
   #handOverIfWorse(working: readonly PeerProgress[], intervalMs: number, nowMs: number): void {
     const { disk, engine, pageDamage, raft } = this.#node;
-    const { latencyMs = 0 } = raft.disk;
     const candidates = working
       .filter(({ state }) => state === 'pipeline')
       .toSorted((a, b) => leadershipRank(a) - leadershipRank(b) || b.match - a.match);
@@ -110,6 +109,9 @@ export class StepDownPolicy {
     const better = candidates.find(follower => leadershipRank(follower) < leadershipRank(raft));
     if (fault !== undefined && better !== undefined) return this.#handOver(better, fault, nowMs);
 
+    // The latency samples can all fall between the stalls of a disk. A stall counts if a follower does not share it.
+    const isFollowerAhead = candidates.some(({ match }) => match > raft.storedIndex);
+    const latencyMs = Math.max(raft.disk.latencyMs ?? 0, isFollowerAhead ? disk.stallMs : 0);
     const faster = candidates.find(
       follower => leadershipRank(follower) === 0 && SLOW_FACTOR * (follower.disk.latencyMs ?? Infinity) <= latencyMs,
     );

@@ -30,9 +30,10 @@ export class StorageMonitor {
     this.#collectCacheStats();
     try {
       const pageFileBytes = this.#pageFileBytes;
+      const freeBytes = await files.freeBytes(directory);
       this.#diskUsage = {
         diskBytes: await files.usedBytes(directory),
-        diskFreeBytes: await files.freeBytes(directory),
+        diskFreeBytes: Number.isFinite(freeBytes) ? freeBytes : 0,
       };
       this.#measuredPageFileBytes = pageFileBytes;
     } catch {

@@ -12,7 +12,7 @@ type ServerEntry = Extract<WireResponse, { kind: 'servers' }>['servers'][number]
 
 const self = {
   ...{ id: 3n, address: 's3:9001', clusterId: undefined, formerMembership: undefined, isVoterWithLeader: false },
-  history: { id: 2n, cluster: undefined, recovery: undefined, hasData: false, isOnlyVoter: false },
+  history: { id: 2n, address: 's3:9001', cluster: undefined, recovery: undefined, hasData: false, isOnlyVoter: false },
   adoptRecovery: async () => {},
   exclude: async () => {},
   onAdmitted: (): Promise<void> => assert.fail(),

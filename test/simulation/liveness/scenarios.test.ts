@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MIB } from '../../../src/base/lib/bytes.ts';
-import type { Machine } from '../witness/world.ts';
+import { Machine } from '../witness/world.ts';
 import { WRITES } from './faults.ts';
 import { LivenessWorld, PAGED, RESUME_MS, type LivenessWorldOptions } from './world.ts';
 
@@ -171,3 +171,56 @@ scenario(
     await world.writes(RESUME_MS);
   },
 );
+
+const KEY_CLOSING_CHANGES: Record<string, (leader: Machine) => void> = {
+  'a member joins': ({ replica }) =>
+    replica!.changeMembership({ kind: 'add', id: 9n, address: 'n9.example:9001' }, () => {}),
+  'the witness moves': ({ replica }) => void replica!.witness.set('/other').catch(() => {}),
+};
+
+for (const [name, change] of Object.entries(KEY_CLOSING_CHANGES)) {
+  scenario(`a pair fails over if ${name} while the leader's disk hangs`, { size: 2 }, async (world, leader) => {
+    leader.host.files.delay({ kinds: WRITES, file: /open-|probe/, ms: Infinity });
+    change(leader);
+    await world.writes(RESUME_MS);
+  });
+}
+
+scenario('a pair with slow disks fails over in time if a log hangs', { size: 2 }, async (world, leader) => {
+  for (const { host } of world.members) host.files.delay({ kinds: WRITES, ms: 300 });
+  await world.keepsWriting(3000);
+  world.inject('hung log', leader);
+  await world.writes(RESUME_MS);
+});
+
+/** For a minute, the disks work for only 100 ms between stalls of 4 s. */
+async function stallRepeatedly(world: LivenessWorld, machines: readonly Machine[]): Promise<void> {
+  for (let round = 0; round < 14; round++) {
+    for (const { host } of machines) host.files.delay({ kinds: WRITES, ms: Infinity });
+    await world.sleep(4000);
+    for (const { host } of machines) host.files.heal();
+    await world.sleep(100);
+  }
+}
+
+scenario('a leader whose disk keeps stalling hands over, unless all disks do', { size: 3 }, async (world, leader) => {
+  const { term } = world;
+  await stallRepeatedly(world, world.members);
+  assert.equal(world.term, term);
+  await stallRepeatedly(world, [leader]);
+  await replaced(world, leader, 2000);
+});
+
+scenario('a hung standby does not keep another from replacing a voter', { size: 3 }, async (world, leader, [lost]) => {
+  world.stopClients();
+  const [hung, healthy] = [new Machine(world, 'n4'), new Machine(world, 'n5')];
+  for (const standby of [hung, healthy]) {
+    await standby.start();
+    await world.sleep(2000);
+  }
+  world.inject('hung disk', hung);
+  lost!.end('kill');
+  const isPromoted = (): boolean =>
+    leader.replica!.raft.configuration.servers.some(({ id, role }) => id === healthy.node!.id && role === 'voter');
+  await world.until(isPromoted, 'the promotion', 90_000);
+});

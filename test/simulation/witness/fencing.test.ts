@@ -6,7 +6,7 @@ import { WitnessStore } from '../../../src/core/replica/witness/store.ts';
 import { restoredIdFileFields } from '../../../src/recovery/directory/restored-identity.ts';
 import { DIRECTORY } from '../node-world.ts';
 import { MINUTE_MS, scenario, type Pair } from './scenario.ts';
-import { LOCATION, type Machine, type WitnessWorld } from './world.ts';
+import { LOCATION, Machine, type WitnessWorld } from './world.ts';
 
 async function disarmed(world: WitnessWorld, problem: RegExp, limitMs: number): Promise<void> {
   const isDisarmed = ({ replica, state }: Machine): boolean =>
@@ -186,6 +186,54 @@ scenario(
     await follower.start();
     assert.equal(await world.reaches(() => follower.replica!.raft.leader !== undefined, 15_000), false);
   },
+);
+
+/** Starts an empty machine, and waits until it has joined. */
+async function addMachine(world: WitnessWorld, name: string, id?: bigint): Promise<Machine> {
+  const machine = new Machine(world, name);
+  machine.id = id;
+  await machine.start();
+  await world.sleep(3000);
+  return machine;
+}
+
+scenario(
+  'an excluded node is rejected and stops although a member at another address has taken its id',
+  async pair => {
+    const { world, leader, follower, count } = pair;
+    const { id } = leader.node!;
+    await loseSurvivor(pair);
+    await follower.recover();
+    await follower.start();
+    await addMachine(world, 'n4', id);
+    leader.joins = false;
+    await leader.start();
+    await world.until(() => count('a peer was refused') > 0, 'the rejection', 5000);
+    leader.end('kill');
+    leader.joins = true;
+    await leader.start();
+    await world.until(() => !leader.isRunning, 'the excluded node stops', 5000);
+  },
+  false,
+);
+
+scenario(
+  'a member follows a leader that took an excluded id while the member was down',
+  async pair => {
+    const { world, leader, follower } = pair;
+    const { id } = leader.node!;
+    await loseSurvivor(pair);
+    await follower.recover();
+    await follower.start();
+    const absent = await addMachine(world, 'n4');
+    absent.end('kill');
+    await addMachine(world, 'n5', id);
+    await addMachine(world, 'n6');
+    assert.equal(await new Promise(resolve => follower.replica!.transferLeadership(id, resolve)), undefined);
+    await absent.start();
+    await world.until(() => absent.replica!.raft.leader?.id === id, 'the member follows', 5000);
+  },
+  false,
 );
 
 /** Starts a new cluster on `machine`, whose directory says that it was restored from `origin`. */

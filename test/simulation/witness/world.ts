@@ -65,6 +65,8 @@ export class Machine {
   hasOption: boolean;
   /** Whether the next process has the `join` option. */
   joins = true;
+  /** The `id` option of the next process. */
+  id: bigint | undefined = undefined;
   /** Whether a recovery or restore has left this directory out, so that its node may stop. */
   isExcluded = false;
   /** The lines that such a version keeps, but does not understand. */
@@ -95,6 +97,7 @@ export class Machine {
     await this.#hideWitness(isOldVersion);
     const node = await Node.start({
       ...{ address: this.address, directory: DIRECTORY, host, insecure: true, leases, snapshotThreshold },
+      id: this.id,
       snapshotTrailing: snapshotThreshold,
       engine,
       roles: size > 3 ? { voters: size } : undefined,

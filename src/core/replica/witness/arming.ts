@@ -155,15 +155,15 @@ export class WitnessArming {
       if (!(await this.#context.confirmLeadership()) || !node.raft.witness.mayArm || this.key !== key)
         throw concurrentChangeError();
     };
+    const isKeyUsable = (): boolean =>
+      key !== undefined && key.problem === undefined && !this.#isKeyUnsafe && node.raft.witness.decision === undefined;
+    // The peer needs the old key to take over from a leader whose disk has failed.
+    if (isKeyUsable() && !(await node.disk.testWrite()))
+      throw new DqliteError('IO', 'the witness was not updated, because the leader cannot write to its disk');
     await confirm();
-    if (
-      key !== undefined &&
-      key.problem === undefined &&
-      !this.#isKeyUnsafe &&
-      node.raft.witness.decision === undefined
-    ) {
+    if (isKeyUsable()) {
       node.step({ kind: 'willClose' });
-      await key.decide('closed').catch(describeFailure);
+      await key!.decide('closed').catch(describeFailure);
       await confirm();
     }
     const error = await new Promise(resolve => node.renewConfiguration(resolve));

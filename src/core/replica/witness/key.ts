@@ -185,8 +185,9 @@ export class WitnessKey {
     const { node } = this.#context;
     const { term } = node.raft;
     await this.arming;
-    // Closing disables failover, so first confirm that the peer is up. If it is down, this waits until a claim is decided.
-    const leads = await this.#context.confirmLeadership();
+    // Closing disables failover, so first confirm that this node can write and that the peer is up. If the peer is down, this
+    // waits until a claim is decided.
+    const leads = (await node.disk.testWrite()) && (await this.#context.confirmLeadership());
     const isWaiting = (): boolean =>
       node.raft.term === term && node.raft.witness.isBound && node.raft.witness.index === this.binding.index;
     if (leads && isWaiting()) await this.decide('closed').catch(describeFailure);

@@ -5,7 +5,6 @@
 
 import type { Timer } from '../../../base/host/types.ts';
 import type { LogIndex, RaftPeer } from '../../raft/index.ts';
-import { SLOW_WRITE_MS } from '../disk-monitor.ts';
 import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-monitor.ts';
 import type { WitnessContext } from './context.ts';
 
@@ -79,13 +78,13 @@ export class PeerMonitor {
     return this.#context.node.raft.role === 'leader';
   }
 
-  /** Whether the follower holds up commits and reports that it cannot write, while this node's disk is fast. */
+  /** Whether the follower holds up commits and reports that it cannot write, while this node's disk keeps up. */
   get #hasDiskFailed(): boolean {
     const { node, options, nowMs } = this.#context;
     const { disk, progress } = node.raft;
-    if (progress?.get(this.peer.id)?.disk.state !== 'unwritable' || (disk.latencyMs ?? 0) >= SLOW_WRITE_MS)
-      return false;
-    return nowMs - (this.#stall?.sinceMs ?? nowMs) >= options.electionTimeoutMs / 3;
+    const limitMs = options.electionTimeoutMs / 3;
+    if (progress?.get(this.peer.id)?.disk.state !== 'unwritable' || (disk.latencyMs ?? 0) >= limitMs) return false;
+    return nowMs - (this.#stall?.sinceMs ?? nowMs) >= limitMs;
   }
 
   #updateHeardTime(): void {
