@@ -153,6 +153,11 @@ export class FileReplication {
     return (this.#running?.supervised.awaitsFirstImport ?? true) || this.#service?.awaitsFirstImport === true;
   }
 
+  /** The directories that receive copies of the databases. Without copies, they may be read-only. */
+  get copyDirectories(): string[] {
+    return this.#maxAgeMs === undefined ? [] : this.#files.directories;
+  }
+
   /** See `MachineStatus.files`. */
   get digest(): string | undefined {
     return this.#service?.digest;

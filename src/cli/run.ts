@@ -19,7 +19,7 @@ import { optionsHelp, parseArguments, type OptionValues } from './options.ts';
 import { prepareWithoutFiles, FileReplication } from './run-files.ts';
 import { parseApplicationOptions, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
 import { startNode, type StartedNode } from './serve.ts';
-import { commandTask, Machine, watchCommand } from './supervisor/index.ts';
+import { commandTask, Machine } from './supervisor/index.ts';
 import { UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node run --address <host:port> --join <host:port,...> [options] -- <command...>
@@ -72,7 +72,7 @@ export async function run(args: string[]): Promise<number> {
   const machine = new Machine({
     ...{ ...application, host, logger, command, env, times },
     files: files?.digest,
-    setup: () => files?.setup.report ?? NO_SETUP,
+    setup: () => ({ ...(files?.setup.report ?? NO_SETUP), port: application.to?.port }),
     review: (machines, isRunning) => files?.setup.concerns(machines, isRunning) ?? [],
     instancesDirectory: path.join(options.directory, 'instances'),
     isWaiting: () => files?.awaitsFirstImport === true,
@@ -88,7 +88,7 @@ export async function run(args: string[]): Promise<number> {
     started = await startNode(values, options, logger);
     void started.failed.then(fail);
     const { node } = started;
-    runningNodeOf(node).repeat(commandTask(application.application), watchCommand(command, process.cwd(), env));
+    runningNodeOf(node).repeat(commandTask(application.application), machine.watchStart(files?.copyDirectories ?? []));
     // Enable `exec` only after the first import. A tool that opened a database earlier would create it empty.
     const onReady = (): void => writeExecSettings(options.directory, env, logger);
     writeExecSettings(options.directory, undefined, logger);

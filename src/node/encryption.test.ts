@@ -141,8 +141,11 @@ test('a running node and client pick up a new secret when their secret files cha
     connection.destroy();
   };
   await meet();
+  const { archiveSecrets } = encryption;
   replaceSecret();
+  assert.deepEqual(encryption.archiveSecrets, archiveSecrets, 'a status request does not read the file');
   await encryption.reloadSecret();
+  assert.notDeepEqual(encryption.archiveSecrets, archiveSecrets);
   await meet();
   assert.deepEqual(kinds, ['client', 'client']);
   assert.deepEqual(lines, ['the secret has changed: new connections use it']);

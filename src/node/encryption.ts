@@ -4,7 +4,6 @@ import {
   archiveWrappingKeys,
   ChannelNet,
   credentialsOf,
-  readCredentialFile,
   hostOf,
   isLoopback,
   parseAddress,
@@ -55,6 +54,7 @@ export class ConnectionSecurity {
   readonly #address: string;
   #expiryTimer: Timer | undefined = undefined;
   #secretFile: SecretFile | undefined;
+  #isClosed = false;
 
   /** Loads the credentials. Throws DqliteError CONFIGURATION for an invalid secret or certificate. */
   constructor(options: NodeOptions, host: Host, logger: Logger) {
@@ -114,8 +114,8 @@ export class ConnectionSecurity {
 
   /** The keys that encrypt the archive's key, one per cluster secret. Empty if the node has no secret. */
   get archiveSecrets(): readonly Uint8Array[] {
-    const { secret, secretFile } = this.#protection;
-    if (secretFile !== undefined) return archiveWrappingKeys(readCredentialFile(secretFile), secretFile);
+    if (this.#secretFile !== undefined) return this.#secretFile.archiveSecrets;
+    const { secret } = this.#protection;
     return secret === undefined ? [] : archiveWrappingKeys(secret, 'the secret');
   }
 
@@ -145,7 +145,7 @@ export class ConnectionSecurity {
   close(): void {
     this.#plaintextNet?.close();
     this.#expiryTimer?.cancel();
-    this.#secretFile = undefined;
+    this.#isClosed = true;
   }
 
   /** Replaces the secret or the certificates for new connections. Throws DqliteError USAGE or CONFIGURATION. */
@@ -171,7 +171,7 @@ export class ConnectionSecurity {
     const file = this.#secretFile;
     await file?.reload(credentials => {
       // `renew` or `close` may have been called during the read.
-      if (file !== this.#secretFile) return;
+      if (file !== this.#secretFile || this.#isClosed) return;
       this.#net!.renew(credentials);
       this.#credentials = credentials;
       this.#logger.info({}, 'the secret has changed: new connections use it');

@@ -7,6 +7,8 @@ import type { HttpOptions } from './http/options.ts';
 import type { ProtocolHandler } from '../core/server/index.ts';
 
 export class HttpEndpoint {
+  /** The certificate in use, in PEM format. Undefined without HTTPS. */
+  certificate: string | undefined;
   readonly #node: HttpNode;
   readonly #options: HttpOptions | undefined;
   #service: Promise<HttpService> | undefined = undefined;
@@ -16,6 +18,7 @@ export class HttpEndpoint {
   constructor(node: HttpNode, options: HttpOptions | undefined) {
     this.#node = node;
     this.#options = options;
+    this.certificate = options?.cert;
   }
 
   /** Listens for clients if the option `http` is set. Resolves with the bound address. Rejects with DqliteError. */
@@ -63,6 +66,7 @@ export class HttpEndpoint {
   renew(options: HttpOptions): void {
     try {
       this.#listener?.renew(options);
+      this.certificate = options.cert ?? this.certificate;
     } catch (error) {
       throw certificateError(error);
     }

@@ -22,6 +22,7 @@ import { asGatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpEndpoint } from './http-endpoint.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
+import { rehearseCertificate } from './rehearsal/certificates.ts';
 import { LeadershipRehearsal } from './rehearsal/leadership.ts';
 import { rehearseStart } from './rehearsal/start.ts';
 import type { LoggedFailures } from './report/logged-failures.ts';
@@ -130,6 +131,8 @@ export async function createServices(
   const gateway = Object.assign(asGatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = createAcceptor(parts, gateway);
   rehearseStart(tasks, parts);
+  rehearseCertificate(tasks, host.clock, 'its certificate', () => parts.encryption.protection.tls?.cert);
+  rehearseCertificate(tasks, host.clock, 'its HTTP certificate', () => http.certificate);
   leadership.start(archiver);
   const services = { replica, httpReadWaiters, feeds, acceptor, events, followers, joiner, reporter, storage, http };
   return { ...services, tasks, archiver, history, historyThread };

@@ -108,6 +108,18 @@ describe('status reports what would prevent a start', { concurrency: true }, () 
     await node.expect('cannot-start', /does not match the certificate/, /dqlite-lock/);
   });
 
+  fullTest('an expired or client-only HTTP certificate until it is replaced', async t => {
+    const node = new Installation(t);
+    const install = (name: string): string => node.write('cert', readCredentialFile(certificate(name)));
+    const file = install('expired');
+    await node.start('serve', ['--http', '127.0.0.1:0', '--http-cert', file, '--http-key', file]);
+    await node.expect('certificate-unusable', /its HTTP certificate.*expired at 2021/);
+    install('client');
+    await node.expect('certificate-unusable', /serverAuth/);
+    install('node');
+    await node.expect('certificate-unusable');
+  });
+
   fullTest("a supervised application's missing script and program, but not its replaced directory", async t => {
     const node = new Installation(t);
     const source = 'console.log("ready"); setInterval(() => {}, 1000);';

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { FileError } from '../../src/base/host/index.ts';
 import { surveyCluster } from '../../src/client/cluster/survey.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
 import { WitnessWorld, type Machine } from './witness/world.ts';
@@ -57,6 +58,35 @@ test('reports a data directory whose check hangs', t =>
     t.mock.method(leader.host.files, 'stamps', () => new Promise(() => {}));
     await world.sleep(11_000);
     assert.match(await findingsOf(world, leader), /^problem files-unchecked: .*the disk does not respond/);
+  }));
+
+test('reports a hung disk without the file check that it blocks', t =>
+  withPair(async (world, leader) => {
+    for (const method of ['stamps', 'open'] as const)
+      t.mock.method(leader.host.files, method, () => new Promise(() => {}));
+    await world.sleep(17_000);
+    const findings = await findingsOf(world, leader);
+    assert.match(findings, /disk-unresponsive/);
+    assert.doesNotMatch(findings, /files-unchecked/);
+  }));
+
+test('reports a failing disk without the logged errors that it causes', t =>
+  withPair(async (world, leader) => {
+    const { files } = leader.host;
+    const fail = (path: string): Promise<never> => Promise.reject(new FileError('EIO', path, `${path}: bad disk`));
+    // The file check logs only the first failure in a row.
+    for (let round = 0; round < 4; round++) {
+      const { mock } = t.mock.method(files, 'stamps', fail);
+      await world.sleep(2000);
+      mock.restore();
+      await world.sleep(round < 3 ? 10_000 : 0);
+    }
+    assert.match(await findingsOf(world, leader), /task-failing/);
+    t.mock.method(files, 'open', fail);
+    await world.sleep(13_000);
+    const findings = await findingsOf(world, leader);
+    assert.match(findings, /disk-failing/);
+    assert.doesNotMatch(findings, /task-failing/);
   }));
 
 test('reports a witness until it is set up', () => {

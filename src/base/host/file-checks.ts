@@ -1,8 +1,9 @@
 /** File access for periodic checks, which must not block the event loop if a mount hangs. */
 
 import fs from 'node:fs/promises';
+import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
-import { systemErrorText } from './system-text.ts';
+import { errorCodeOf, systemErrorText } from './system-text.ts';
 
 let lastCall: Promise<unknown> = Promise.resolve();
 
@@ -36,6 +37,17 @@ export function watchReadable(files: readonly string[]): () => Promise<void> {
       if (status === 'fulfilled') await checkReadable(files[position]!);
     }
   };
+}
+
+/** Rejects with DqliteError CONFIGURATION unless a directory is writable, or is missing and could be created. */
+export async function checkWritableDirectory(directory: string): Promise<void> {
+  try {
+    await queueFileCheck(() => fs.access(directory, fs.constants.W_OK | fs.constants.X_OK));
+  } catch (cause) {
+    const parent = path.dirname(directory);
+    if (errorCodeOf(cause) === 'ENOENT' && parent !== directory) return checkWritableDirectory(parent);
+    throw new DqliteError('CONFIGURATION', `${directory} cannot be written: ${systemErrorText(cause)}`, { cause });
+  }
 }
 
 /** Rejects with DqliteError CONFIGURATION if the working directory was deleted, even if another one has its path now. */

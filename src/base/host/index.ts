@@ -14,7 +14,13 @@ export { systemErrorText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
 export { repeatEvery, sleep, waitAtMost } from './timers.ts';
 export { BackgroundTasks, type MonitoredTask } from './background-tasks.ts';
-export { checkReadable, checkWorkingDirectory, queueFileCheck, watchReadable } from './file-checks.ts';
+export {
+  checkReadable,
+  checkWorkingDirectory,
+  checkWritableDirectory,
+  queueFileCheck,
+  watchReadable,
+} from './file-checks.ts';
 export { retryWhileBusySync } from './busy-files.ts';
 export { absolutePath } from './nodejs-files.ts';
 export { readExactly, readSmallFile, removeIfExists, writeAndClose, type ReadableFile } from './file-operations.ts';
@@ -34,6 +40,7 @@ export { C_LOCK_NAME, LOCK_NAME, removeExitedThreadLock } from './nodejs-lock.ts
 export { flushCompileCache } from './compile-cache.ts';
 export { checkRuntime } from './runtime.ts';
 export { CLIENT_CERTIFICATE_OPTIONS } from './tls/client-certificates.ts';
+export { checkServerCertificate } from './tls/server-certificate.ts';
 export { credentialsOf, createClientHost, secretFileOf, withNet } from './tls/protection.ts';
 export { readCredentialFile, reloadCredentials, type CredentialReader, type SecretFile } from './tls/secret-file.ts';
 export {

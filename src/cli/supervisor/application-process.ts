@@ -7,7 +7,7 @@ import { constants } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Logger } from '../../base/host/index.ts';
-import { addressText, probeEndpoint, type Endpoint, type ResolvedEndpoint } from './endpoint.ts';
+import { addressText, checkPortFree, probeEndpoint, type Endpoint, type ResolvedEndpoint } from './endpoint.ts';
 import type { ProcessGuard } from './guard.ts';
 import type { ProcessExit, ApplicationInstance } from './supervisor.ts';
 import { killInstance, processesOf, sendSignal } from './survivors.ts';
@@ -125,8 +125,7 @@ export class ApplicationProcess implements ApplicationInstance {
     // Kill leftover instances. An instance survives if its supervisor and the guard process are both killed.
     for (const name of readdirSync(instancesDirectory))
       await cleanUpInstance(path.join(instancesDirectory, name), undefined);
-    // If the port is taken, the supervisor would forward connections to an unrelated process.
-    if (to !== undefined && (await probeEndpoint(to))) throw new Error(`another process listens on ${addressText(to)}`);
+    if (to !== undefined) await checkPortFree(to);
     mkdirSync(directory);
     // The application may run as another user, so its directory is world-writable. The random name keeps other users out.
     chmodSync(instancesDirectory, 0o711);

@@ -43,6 +43,11 @@ export function probeEndpoint(endpoint: Endpoint): Promise<ResolvedEndpoint | un
   }).finally(() => socket.destroy());
 }
 
+/** Rejects if the application's port is taken. The supervisor would then forward connections to an unrelated process. */
+export async function checkPortFree(to: Endpoint): Promise<void> {
+  if (await probeEndpoint(to)) throw new Error(`another process listens on ${addressText(to)}`);
+}
+
 /** Starts listening. `option` names the flag in the error message. Rejects with DqliteError CONFIGURATION. */
 export function listenOn(server: net.Server, endpoint: Endpoint, option: string): Promise<void> {
   return new Promise((resolve, reject) => {

@@ -2,4 +2,4 @@ export { spawnFailure, type InstanceMonitor, type StartingInstance } from './app
 export { addressText, parseEndpoint, probeEndpoint, type Endpoint } from './endpoint.ts';
 export { requestLease } from './lease-client.ts';
 export { Machine, type MachineOptions } from './machine.ts';
-export { commandTask, watchCommand } from './command-check.ts';
+export { commandTask } from './command-check.ts';

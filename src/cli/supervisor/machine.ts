@@ -3,6 +3,7 @@
 import { waitAtMost, type Host, type Logger } from '../../base/host/index.ts';
 import type { Concern, MachineStatus } from '../../protocol/lease/index.ts';
 import { ApplicationProcess, type ProcessOptions } from './application-process.ts';
+import { checkStandbyPort, watchCommand } from './command-check.ts';
 import { addressText, type Endpoint } from './endpoint.ts';
 import { Forwarder } from './forwarder.ts';
 import { ProcessGuard } from './guard.ts';
@@ -117,6 +118,21 @@ export class Machine {
       if (severity === 'obstacle') logger.error({ reason }, 'the application cannot run on this machine');
       else logger.warn({ reason }, "the application's data needs attention");
     }
+  }
+
+  /** Returns a check that rejects if the application could not start. `dataDirectories` must be writable. */
+  watchStart(dataDirectories: readonly string[]): () => Promise<void> {
+    const { command, env, instancesDirectory } = this.#options;
+    const checkCommand = watchCommand(command, this.#cwd, env, [instancesDirectory, ...dataDirectories]);
+    return () => checkCommand().then(() => this.#checkPort());
+  }
+
+  /** Rejects if this machine is a standby whose application could not listen at `--to`. */
+  async #checkPort(): Promise<void> {
+    const { to, address } = this.#options;
+    const { state, lease } = this.#supervisor ?? {};
+    if (to !== undefined && lease !== undefined && (state === 'standby' || state === 'backoff'))
+      await checkStandbyPort(to, address, lease.machines);
   }
 
   /** Makes `run` stop the application and hand it over to another machine. */

@@ -140,6 +140,14 @@ export class ReplicatedFiles {
     return this.#patterns.toSorted((a, b) => (a.entry < b.entry ? -1 : 1)).map(({ text }) => text);
   }
 
+  /** The directories that directly contain replicated files. Omits globs that match directory names. */
+  get directories(): string[] {
+    return this.#patterns.flatMap(({ root, glob, depth }) => {
+      if (glob === undefined) return path.dirname(canonicalPath(root));
+      return depth === 1 ? root : [];
+    });
+  }
+
   /** The entries of `local` that can override a glob, in a form that is the same on every machine. */
   get exceptions(): string[] {
     const overlaps = (glob: Pattern, local: Pattern): boolean =>

@@ -135,7 +135,7 @@ function dataLimitsOf({ options }: NodeParts['engine']): NodeReport['limits'] {
 /** Returns the node's findings. It runs for every status request, so it reads only cached state. */
 function findingsOf(node: ReportedNode): Finding[] {
   const { heldSpace } = node.engine;
-  return [
+  const findings = [
     ...node.replica.storageFindings,
     ...(node.archiver?.findings ?? []),
     ...witnessFindings(node.replica.witness, configuredWitness(node.options)),
@@ -144,6 +144,14 @@ function findingsOf(node: ReportedNode): Finding[] {
     ...freezeFindings(node),
     ...(heldSpace === undefined ? [] : [heldSpaceFinding(heldSpace)]),
   ];
+  if (node.replica.disk.fault?.severity !== 'unsafe-restart') return findings;
+  // All work in the data directory fails while its disk does, so report only the cause.
+  const isSymptom = ({ kind, severity, message }: Finding): boolean =>
+    kind === 'files-unchecked' ||
+    (kind === 'task-failing' &&
+      severity === 'warning' &&
+      message.includes(node.host.files.join(node.options.directory)));
+  return findings.filter(finding => !isSymptom(finding));
 }
 
 /** Reports background work that is not retried until the next start. */

@@ -41,6 +41,8 @@ export interface MachineSetup {
   readonly isVerified: boolean;
   /** The environment variables that point to replicated data, as `NAME=target`. Missing before version 0.9.0. */
   readonly variables?: readonly string[] | undefined;
+  /** The port of `--to`. Missing before version 0.10.0. */
+  readonly port?: number | undefined;
 }
 
 export interface Concern {
@@ -127,6 +129,7 @@ const isSetup = (value: Partial<MachineSetup> | null): boolean =>
   isTextList(value?.paths) &&
   isTextList(value?.command) &&
   isBoolean(value?.isVerified) &&
+  Number.isInteger(value?.port ?? 0) &&
   isTextList(value?.variables ?? [], MAX_VARIABLES);
 const isOptionalText = (value: unknown): boolean => value === undefined || isText(value);
 

@@ -8,7 +8,7 @@ import { queueFileCheck, unreadableFileError } from '../file-checks.ts';
 import type { Credentials } from '../types.ts';
 import { SecretCredentials } from './credentials.ts';
 import { normalizePem } from './pem.ts';
-import { parseSecretFile } from './secret.ts';
+import { archiveWrappingKeys, parseSecretFile } from './secret.ts';
 
 export class SecretFile {
   readonly #path: string;
@@ -28,6 +28,11 @@ export class SecretFile {
     if (text === this.#text) return undefined;
     this.#text = text;
     return new SecretCredentials(parseSecretFile(text, this.#path));
+  }
+
+  /** The archive's wrapping keys for the secrets that were loaded last. Does not read the file. */
+  get archiveSecrets(): Uint8Array[] {
+    return archiveWrappingKeys(this.#text!, this.#path);
   }
 
   /** Reads the file without blocking, and calls `apply` if it has changed. Keeps rejecting while the file is unusable. */

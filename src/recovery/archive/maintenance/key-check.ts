@@ -46,14 +46,7 @@ export class KeyCheck {
   }
 
   get findings(): Finding[] {
-    let names: string[];
-    try {
-      // The secret file may have become invalid since the node last reloaded it.
-      names = this.#options.secrets().map(wrappingKeyId);
-    } catch (error) {
-      const message = `the archive cannot be encrypted, because the secret is unusable: ${messageOf(error)}`;
-      return [{ kind: 'archive-key-pending', severity: 'problem', message }];
-    }
+    const names = this.#options.secrets().map(wrappingKeyId);
     if (this.#unreadableKeys.length > 0) {
       const message =
         `no secret of this node decrypts ${this.#unreadableKeys.join(', ')} in ${this.#options.objects.name}, so some restore points are unreadable: ` +
