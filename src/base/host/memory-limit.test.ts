@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
 import { memoryLimit } from './memory-limit.ts';
+import { nodejsHost } from './node.ts';
 
 function limitWith(files: Readonly<Record<string, string>>): number {
   const root = mkdtempSync(path.join(tmpdir(), 'dqlite-limit-'));
@@ -74,4 +75,13 @@ test('uses the soft rlimits for data and address space, minus address space that
   assert.equal(limitWith(limits('unlimited', 'unlimited')), Infinity);
   assert.equal(limitWith(limits('5000', 'unlimited')), 5000);
   assert.equal(limitWith(limits('unlimited', '1000000')), 1_000_000 - 200 * 1024);
+});
+
+test('returns the last resident size while the process has no free descriptor', t => {
+  const memory = nodejsHost().memory!;
+  const bytes = memory.residentBytes();
+  t.mock.method(process.memoryUsage, 'rss', () => {
+    throw new Error('EMFILE: too many open files, uv_resident_set_memory');
+  });
+  assert.equal(memory.residentBytes(), bytes);
 });

@@ -43,9 +43,20 @@ export function nodejsHost(): Host {
     blockingFile: handle => new NodejsBlockingFile(handle),
     net: new NodejsNet(),
     threads: new NodejsThreads(directory => objectsAt(own.clock, directory)),
-    memory: { residentBytes: () => process.memoryUsage.rss(), usableBytes: usableMemory },
+    memory: { residentBytes, usableBytes: usableMemory },
     computedMs: () => cpuTimeMs(currentOsThreadId()),
   };
+}
+
+let lastResidentBytes = 0;
+
+function residentBytes(): number {
+  try {
+    lastResidentBytes = process.memoryUsage.rss();
+  } catch {
+    // On Linux, the call opens a file, so it fails while the process has no free descriptor.
+  }
+  return lastResidentBytes;
 }
 
 /** The lower bound for `usableMemory`. A smaller value would mean that the process is already at its limit. */
