@@ -22,6 +22,9 @@ import type { RaftPeer, ServerId, Term } from './types.ts';
 const VOTE_GRACE_MS = 100;
 /** After a refusal, a candidate waits only this fraction of its timeout for the other votes. */
 const SPLIT_VOTE_TIMEOUT_FRACTION = 1 / 3;
+/** A voter whose writes take at least this long grants no pre-vote in the first election timeouts without a leader. */
+const MIN_SLOW_VOTE_MS = 1000;
+const ABSTENTION_TIMEOUTS = 3;
 
 /**
  * A sole voter skips a random number of terms below this limit in each election (design rules, "Terms of an only voter"). The
@@ -54,8 +57,8 @@ export class Election {
   #pendingTimeoutNow: { readonly from: RaftPeer; readonly message: TimeoutNow } | undefined = undefined;
   /** Whether a received snapshot is currently replacing the log. */
   isInstalling = false;
-  /** Whether this node has resigned, and has neither followed a leader nor started a term since. */
-  hasResigned = false;
+  /** Whether this node has stepped down by itself, as for lack of a quorum, and has neither followed a leader nor started a term since. */
+  hasGivenUp = false;
 
   constructor(core: RaftState, transitions: RoleTransitions) {
     this.#core = core;
@@ -97,7 +100,7 @@ export class Election {
   /** Records a message from the leader of the current term, and restarts the election timer. */
   heardFromLeader(leader: RaftPeer): void {
     this.#lastLeader = { leader, term: this.#core.term, atMs: this.#core.nowMs };
-    this.hasResigned = false;
+    this.hasGivenUp = false;
     this.restartTimer();
   }
 
@@ -163,7 +166,7 @@ export class Election {
   get #campaignDelayMs(): number {
     const core = this.#core;
     if (core.role === 'candidate' || core.configurations.isOnlyVoter) return 0;
-    return Math.max(leadershipRank(core), Number(this.hasResigned)) * core.settings.electionTimeoutMs;
+    return Math.max(leadershipRank(core), Number(this.hasGivenUp)) * core.settings.electionTimeoutMs;
   }
 
   get #mayCampaign(): boolean {
@@ -209,7 +212,7 @@ export class Election {
 
   #startTerm(skipped: number): void {
     const core = this.#core;
-    this.hasResigned = false;
+    this.hasGivenUp = false;
     core.setTerm(core.term + 1 + skipped, core.id);
     core.setRole('candidate');
     core.setLeader(undefined);
@@ -271,6 +274,7 @@ export class Election {
   #decideVote(message: RequestVote): boolean {
     const core = this.#core;
     if (!message.disruptLeader && this.#mayHaveLiveLeader(message)) return false;
+    if (message.preVote && this.#leavesVoteToOthers) return false;
     if (!message.preVote && message.term > core.term) this.#transitions.becomeFollower(message.term, undefined);
     // Do not check whether the candidate or this node is a voter. This node may be missing the entry that made them voters,
     // and without its vote there might never be a leader (dissertation, section 4.1). C dqlite differs: non-voters never
@@ -279,6 +283,13 @@ export class Election {
     if (!message.preVote && core.votedFor !== undefined && core.votedFor !== message.candidate) return false;
     const { lastTerm, lastIndex } = core.log;
     return message.lastTerm > lastTerm || (message.lastTerm === lastTerm && message.lastIndex >= lastIndex);
+  }
+
+  /** A candidate that needs a very slow voter would hold up the voters that can elect a leader without it. */
+  get #leavesVoteToOthers(): boolean {
+    const { disk, nowMs, settings } = this.#core;
+    const isVerySlow = (disk.latencyMs ?? 0) >= Math.max(MIN_SLOW_VOTE_MS, settings.electionTimeoutMs / 3);
+    return isVerySlow && nowMs - this.leaderHeardMs < ABSTENTION_TIMEOUTS * settings.electionTimeoutMs;
   }
 
   /** Returns whether there may be a live leader that the candidate would replace. */

@@ -271,9 +271,7 @@ export class Raft {
         else this.#leader.transferLeadership(input.request, input.target);
         break;
       case 'resign':
-        if (this.#leader === undefined || core.configurations.isOnlyVoter) break;
-        this.#leader.resign();
-        this.#election.hasResigned = true;
+        if (!core.configurations.isOnlyVoter) this.#leader?.resign();
         break;
       case 'read':
         if (this.#leader === undefined) {
@@ -511,8 +509,9 @@ export class Raft {
 
   #becomeFollower(term: Term, leader: RaftPeer | undefined): void {
     const core = this.#core;
-    if (term > core.term) core.setTerm(term, undefined);
     const ended = this.#leader;
+    if (ended !== undefined && term === core.term) this.#election.hasGivenUp = true;
+    if (term > core.term) core.setTerm(term, undefined);
     this.#leader = undefined;
     this.#follower.reset();
     this.#election.randomizeTimer();

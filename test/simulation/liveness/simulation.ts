@@ -82,6 +82,17 @@ class LivenessSimulation {
       await world.sleep(random.float() * random.pick([100, 3000, 10_000]));
     }
     let healthy = [...world.members];
+    // The hardest case: one machine reaches a majority only by counting another whose disk is faulty.
+    if (healthy.length === 5 && random.chance(0.5)) {
+      const partitioned = this.#pickVictim(healthy);
+      const [faulty, ...rest] = world.othersThan(partitioned);
+      this.#inject(faulty!, FAULTS[random.pick(['slow disk', 'slow disk', 'hung log', 'hung disk', 'full disk'])]);
+      // The first slow write can block the node's thread.
+      faulty!.host.processor.pause(random.pick([0, 6000]));
+      for (const { name } of rest.slice(1)) world.network.block(partitioned.name, name);
+      this.#count('majorities that need a faulty disk');
+      healthy = rest;
+    }
     while (healthy.length > majorityOf(world.members.length)) {
       const victim = this.#pickVictim(healthy);
       healthy = healthy.filter(machine => machine !== victim);
@@ -96,14 +107,16 @@ class LivenessSimulation {
     const [world, random] = [this.#world, this.#random];
     const victim = this.#pickVictim(world.members);
     const healthy = world.othersThan(victim);
-    const { scope } = random.chance(0.15) ? this.#inject(victim, FAULTS['planned stop']) : this.#inject(victim);
+    const isPlannedStop = random.chance(0.25);
+    const { scope } = this.#inject(victim, isPlannedStop ? FAULTS['planned stop'] : undefined);
     // Without its peer, a node cannot learn that only some of its files are faulty. It may then win the witness.
     if (scope === 'file') return healthy;
     if (random.chance(0.4)) this.#inject(victim, FAULTS['partial partition']);
-    if (random.chance(0.4)) {
-      for (const { name } of world.members) world.store.faults.set(name, random.pick(['slow', 'late'] as const));
+    if (random.chance(isPlannedStop ? 0.8 : 0.4)) {
+      const fault = random.pick(['slow', 'late', 'late'] as const);
+      for (const { name } of world.members) world.store.faults.set(name, fault);
       this.#count('slow store');
-      await world.sleep(random.below(15_000));
+      await world.sleep(random.below(30_000));
     }
     await world.heal(healthy);
     return healthy;

@@ -1,0 +1,54 @@
+/** Which nodes hold back in an election, and when a candidate tries again. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { append, ELECTION_TIMEOUT_MS, sent, Single } from './raft.test.helpers.ts';
+
+/** Returns the whole election timeouts that pass until the node asks for votes. */
+function timeoutsUntilCampaign(single: Single): number {
+  const startMs = single.nowMs;
+  while (!sent(single.tick()).some(({ message }) => message.kind === 'requestVote'));
+  return Math.floor((single.nowMs - startMs - 1) / ELECTION_TIMEOUT_MS);
+}
+
+test('a follower campaigns later the worse its disk is', () => {
+  const timeouts = (['healthy', 'impaired', 'unwritable'] as const).map(state => {
+    const single = new Single();
+    single.step({ kind: 'diskChanged', disk: { state, latencyMs: 1 } });
+    single.receive(2, append(1, 1, 1));
+    return timeoutsUntilCampaign(single);
+  });
+  assert.deepEqual(timeouts, [1, 2, 3]);
+});
+
+test('a leader that has lost its quorum campaigns after its followers, but only once', () => {
+  const single = new Single();
+  single.lead();
+  single.step({ kind: 'stored', index: 2 });
+  while (single.raft.role === 'leader') single.tick();
+  assert.equal(timeoutsUntilCampaign(single), 2);
+  assert.equal(timeoutsUntilCampaign(single), 1);
+});
+
+test('a very slow voter grants a pre-vote only after three election timeouts', () => {
+  const single = new Single();
+  single.step({ kind: 'diskChanged', disk: { state: 'healthy', latencyMs: 2000 } });
+  single.receive(2, append(1, 1, 1));
+  const startMs = single.nowMs;
+  const request = { term: 2, candidate: 3n, lastIndex: 1, lastTerm: 1, disruptLeader: false, preVote: true };
+  const isGranted = (): boolean =>
+    sent(single.receive(3, { kind: 'requestVote', ...request })).some(
+      ({ message }) => 'granted' in message && message.granted,
+    );
+  while (!isGranted()) single.tick();
+  assert.equal(single.nowMs - startMs, 3 * ELECTION_TIMEOUT_MS);
+});
+
+test('a candidate retries within an election timeout after a split vote', () => {
+  const single = new Single();
+  single.tickUntilOutput();
+  single.receive(2, { kind: 'requestVoteResult', term: 2, granted: true, preVote: true });
+  single.step({ kind: 'termStored' });
+  single.receive(2, { kind: 'requestVoteResult', term: 2, granted: false, preVote: false });
+  assert.equal(timeoutsUntilCampaign(single), 0);
+});
