@@ -36,7 +36,7 @@ const MAX_PENDING_BYTES = 64 * 1024 * 1024;
 const MAX_QUEUED = 64;
 const BACKOFF = { firstMs: 20, maxMs: 1000 };
 /** The silence timeout is extended by the time needed to transfer the unanswered bytes at this rate (1 MB/s). */
-const SLOWEST_BYTES_PER_MS = 1000;
+export const SLOWEST_BYTES_PER_MS = 1000;
 /** If the peer never responds, the timeout doubles with each reconnection, up to this multiple of `maxSilenceMs`. */
 const MAX_SILENCE_FACTOR = 16;
 

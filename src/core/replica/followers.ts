@@ -64,7 +64,7 @@ export class FollowerMonitor {
   }
 
   /** Returns the age of the oldest entry that a member is missing. */
-  lagMs({ match }: FollowerProgress, nowMs: number): number {
+  lagMs({ match }: Pick<FollowerProgress, 'match'>, nowMs: number): number {
     const sample = this.#samples.find(({ lastIndex }) => lastIndex > match);
     return sample === undefined ? 0 : nowMs - sample.ms;
   }

@@ -184,7 +184,7 @@ export class Replica implements Replicator, RaftLoop {
       log: () => this.#writeRecovery.error,
       snapshots: () => this.#snapshots.persistentError,
     });
-    this.#stepDown = new StepDownPolicy(this, options.electionTimeoutMs);
+    this.#stepDown = new StepDownPolicy(this, options.followers, options.electionTimeoutMs);
     this.#fileMonitor = new FileMonitor(this);
     this.#incomingSnapshots = new IncomingSnapshots(this, this.#warnings);
     this.#memberLookups = new MemberLookups(this, options.readMembers);
@@ -413,10 +413,10 @@ export class Replica implements Replicator, RaftLoop {
     const tick = (): void => {
       if (this.#isStopped) return;
       this.guard(() => this.disk.tick());
-      this.guard(() => this.#stepDown.tick());
       this.guardedStep({ kind: 'tick' });
       const nowMs = clock.monotonicMs();
       this.#options.followers.sample(this.raft, nowMs);
+      this.guard(() => this.#stepDown.tick());
       // Exclude time spent in long statements, which would delay any other leader just as much.
       const lateMs = nowMs - dueMs - this.engine.pause.takeLongStepsMs();
       if (this.#starvation.recordTick(nowMs, lateMs)) this.#yieldLeadership();

@@ -4,14 +4,18 @@
  */
 
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
+import { SLOWEST_BYTES_PER_MS } from '../peers/index.ts';
 import { leadershipRank, majorityOf, voters } from '../raft/index.ts';
 import type { LogIndex, PeerProgress, ServerId } from '../raft/index.ts';
 import { SLOW_PERIOD_MS, SLOW_WRITE_MS, type DiskMonitor } from './disk-monitor.ts';
+import type { FollowerMonitor } from './followers.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { FinishCallback } from './raft-requests.ts';
 
 /** A slow leader hands over to a voter whose disk is this many times as fast. */
 const SLOW_FACTOR = 10;
+/** Overdue commits must last this much longer, so that followers can report a hang that has just begun. */
+const BLOCKING_MS = 1500;
 /** The pause between handovers, which abort open transactions. It grows in case leading is what makes a disk slow. */
 const HANDOVER_BACKOFF = { firstMs: 10_000, maxMs: 600_000 };
 
@@ -24,19 +28,23 @@ interface LeadingNode extends RaftLoop {
 
 export class StepDownPolicy {
   readonly #node: LeadingNode;
+  readonly #followers: FollowerMonitor;
   readonly #electionTimeoutMs: number;
   #lastTickMs = 0;
   /** The entry with which a leader whose disk hangs tests the disks of its followers. */
   #testEntry: { readonly index: LogIndex; readonly atMs: number } | undefined = undefined;
-  /** The commit index, and the time since which later entries have waited for it to advance. */
-  #commitWait = { index: 0, sinceMs: 0 };
+  /** The largest number of bytes that a follower has been missing since commits became slow. */
+  #peakLagBytes = 0;
+  /** For how long `#blocksOtherMajority` has been true. */
+  #blockingForMs = 0;
   /** Grows while a follower's disk is far faster than this node's, and shrinks otherwise. */
   #slowerForMs = 0;
   #recentHandovers = 0;
   #nextHandoverMs = -Infinity;
 
-  constructor(node: LeadingNode, electionTimeoutMs: number) {
+  constructor(node: LeadingNode, followers: FollowerMonitor, electionTimeoutMs: number) {
     this.#node = node;
+    this.#followers = followers;
     this.#electionTimeoutMs = electionTimeoutMs;
   }
 
@@ -45,14 +53,12 @@ export class StepDownPolicy {
     const nowMs = clock.monotonicMs();
     const intervalMs = Math.min(nowMs - this.#lastTickMs, this.#electionTimeoutMs);
     this.#lastTickMs = nowMs;
-    const { commitIndex, progress } = raft;
+    const { progress } = raft;
     // A second voter cannot take over before its promotion is committed.
     const hasFollowers = progress !== undefined && !raft.isOnlyVoter && voters(raft.committedConfiguration).length > 1;
-    if (!hasFollowers || commitIndex !== this.#commitWait.index || commitIndex === raft.log.lastIndex)
-      this.#commitWait = { index: commitIndex, sinceMs: nowMs };
     if (!hasFollowers || !disk.isHung) this.#testEntry = undefined;
     if (!hasFollowers) {
-      this.#slowerForMs = 0;
+      this.#slowerForMs = this.#blockingForMs = 0;
       return;
     }
     const followers = voters(raft.configuration).flatMap(({ id }) => progress.get(id) ?? []);
@@ -60,9 +66,11 @@ export class StepDownPolicy {
       ({ isVersionKnown, lastReplyMs }) => isVersionKnown && nowMs - lastReplyMs < this.#electionTimeoutMs,
     );
     const working = responsive.filter(follower => this.#canWrite(follower));
+    const isBlocking = this.#blocksOtherMajority(working, followers.length - responsive.length, nowMs);
+    this.#blockingForMs = isBlocking ? this.#blockingForMs + Math.min(intervalMs, BLOCKING_MS / 3) : 0;
     if (disk.isHung) this.#resignIfFollowerWrites(working, nowMs);
-    else if (this.#blocksOtherMajority(working.length, followers.length - responsive.length, nowMs))
-      this.#resign('too few of the voters that it reaches can write');
+    else if (this.#blockingForMs >= BLOCKING_MS)
+      this.#resign('too few of the voters that it reaches store its entries in time');
     else this.#handOverIfWorse(working, intervalMs, nowMs);
   }
 
@@ -91,13 +99,25 @@ export class StepDownPolicy {
   }
 
   /**
-   * Whether this node keeps its quorum only through voters that cannot write, while its other followers might form a majority
-   * with the voters that it does not reach. They vote for nobody else while they hear from this node.
+   * Whether commits are overdue because the quorum includes voters that cannot write or have a slow link to this node, while the
+   * other voters might form a majority. Its followers vote for nobody else while they hear from this node.
    */
-  #blocksOtherMajority(working: number, silent: number, nowMs: number): boolean {
-    const { disk, raft } = this.#node;
-    const majority = majorityOf(voters(raft.configuration).length);
-    return nowMs - this.#commitWait.sinceMs >= disk.hangMs && working + 1 < majority && working + silent >= majority;
+  #blocksOtherMajority(working: readonly PeerProgress[], silent: number, nowMs: number): boolean {
+    const { disk, log, raft } = this.#node;
+    const commitWaitMs = this.#followers.lagMs({ match: raft.commitIndex }, nowMs);
+    if (commitWaitMs < BLOCKING_MS) {
+      this.#peakLagBytes = 0;
+      return false;
+    }
+    const lagging = working.filter(({ state, match }) => state === 'pipeline' && match <= raft.commitIndex);
+    const distant = lagging.filter(follower => (follower.disk.latencyMs ?? Infinity) < SLOW_WRITE_MS);
+    this.#peakLagBytes = Math.max(this.#peakLagBytes, ...distant.map(({ match }) => log.bytesAfter(match)));
+    const transferMs = distant.length === 0 ? 0 : this.#peakLagBytes / SLOWEST_BYTES_PER_MS;
+    const count = voters(raft.configuration).length;
+    const majority = majorityOf(count);
+    // Silent voters alone are left to the core's quorum check, which allows for a pause of this process.
+    if (count - silent < majority || commitWaitMs < disk.hangMs + transferMs) return false;
+    return 1 + working.length - distant.length < majority && working.length + silent >= majority;
   }
 
   #handOverIfWorse(working: readonly PeerProgress[], intervalMs: number, nowMs: number): void {

@@ -90,6 +90,19 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     scope: 'network',
     inject: (machine, world) => somePeers(machine, world).forEach(peer => world.network.block(peer, machine.name)),
   },
+  'congested network': {
+    scope: 'network',
+    inject: (machine, world) => {
+      const faults = world.faultsOf(machine);
+      // The latency grows too slowly for any timeout to see silence. The one link of a pair has no alternative.
+      const grow = (delayMs: number): void => {
+        if (world.faultsOf(machine) !== faults || delayMs > (world.options.size === 2 ? 2500 : 20_000)) return;
+        world.linkDelaysMs.set(machine.name, delayMs);
+        world.scheduler.schedule(250, () => grow(delayMs + 100));
+      };
+      grow(0);
+    },
+  },
   'slow network': {
     scope: 'network',
     inject: ({ name }, world) => void world.linkDelaysMs.set(name, world.random.pick([200, 1000, 2500])),

@@ -224,3 +224,17 @@ scenario('a hung standby does not keep another from replacing a voter', { size: 
     leader.replica!.raft.configuration.servers.some(({ id, role }) => id === healthy.node!.id && role === 'voter');
   await world.until(isPromoted, 'the promotion', 90_000);
 });
+
+scenario('a leader whose links become ever slower resigns', { size: 3 }, async (world, leader) => {
+  world.inject('congested network', leader);
+  await world.keepsWriting(40_000);
+  assert.notEqual(world.leader, leader);
+});
+
+scenario('a pause of all machines during a write causes no election', { size: 3 }, async (world, leader, followers) => {
+  const { raft } = leader.replica!;
+  for (const { host } of followers) host.files.delay({ kinds: WRITES, ms: 80 });
+  await world.until(() => raft.commitIndex < raft.log.lastIndex, 'a write');
+  for (const machine of world.members) machine.host.processor.pause(machine === leader ? 8000 : 8100);
+  assert.equal(await world.reaches(() => world.leader !== leader, 15_000), false);
+});
