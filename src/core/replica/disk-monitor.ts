@@ -28,6 +28,8 @@ export const SLOW_WRITE_MS = 100;
 export const SLOW_PERIOD_MS = 20_000;
 /** A node that gave up leadership avoids it until its disk has worked well for this long. */
 const PROBATION_MS = 30_000;
+/** Bounds the list of waiting entries while the disk hangs. */
+const MAX_LOG_WAITS = 1000;
 
 interface DiskFault extends Finding {
   readonly kind: 'disk-unresponsive' | 'disk-failing' | 'disk-full' | 'snapshots-failing';
@@ -142,7 +144,7 @@ export class DiskMonitor {
       ({ index }) => index > storedIndex && index <= log.lastIndex,
     ));
     for (const wait of waits) wait.ms += diskBusyMs;
-    if (!this.isHung && log.lastIndex > (waits.at(-1)?.index ?? storedIndex))
+    if (waits.length < MAX_LOG_WAITS && log.lastIndex > (waits.at(-1)?.index ?? storedIndex))
       waits.push({ index: log.lastIndex, ms: 0 });
     return waits[0]?.ms ?? 0;
   }

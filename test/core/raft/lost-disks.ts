@@ -63,13 +63,12 @@ export function losingDisks({ seed, durationMs = 8000, mutation, hasIdentity }: 
 function disturb(cluster: Cluster, node: SimulatedNode): void {
   const dice = cluster.random.below(200);
   if (dice < 3) cluster.crash(node);
-  else if (dice < 20)
-    for (const other of cluster.nodes)
-      if (other.process === undefined) cluster.start(other);
-      else if (dice < 24) cluster.isolate(node);
-      else if (dice < 26) cluster.partition();
-      else if (dice < 40) cluster.heal();
-      else if (dice < 46) cluster.snapshot(node);
+  else if (dice < 20) {
+    for (const other of cluster.nodes) if (other.process === undefined) cluster.start(other);
+  } else if (dice < 24) cluster.isolate(node);
+  else if (dice < 26) cluster.partition();
+  else if (dice < 40) cluster.heal();
+  else if (dice < 46) cluster.snapshot(node);
 }
 
 /** Also requires that the leader has no change in progress. */
@@ -125,7 +124,8 @@ class Victim {
       else
         this.#adding = { request: cluster.change(leader, { kind: 'add', ...node.peer }), untilMs: nowMs + ANSWER_MS };
     } else if (server?.role === 'voter') {
-      return hasOnlyVoters(cluster) && (node.process?.raft.storedIndex ?? 0) >= leader.process!.raft.commitIndex;
+      // A new leader's commit index is too low until it has committed an entry.
+      return hasOnlyVoters(cluster) && (node.process?.raft.storedIndex ?? 0) >= cluster.checker.committed;
     } else if (server !== undefined) {
       cluster.setRole(leader, node.id, 'voter');
     }

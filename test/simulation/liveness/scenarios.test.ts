@@ -95,6 +95,11 @@ for (const ms of [500, 7000, Infinity]) {
   });
 }
 
+scenario('the leader stays if only its own disk is fast', { size: 3 }, async (world, leader, followers) => {
+  for (const { host } of followers) host.files.delay({ kinds: WRITES, ms: 7000 });
+  assert.equal(await world.reaches(() => world.leader !== leader, 60_000), false);
+});
+
 scenario('a busy leader does not blame its disk', { size: 3 }, async (world, leader) => {
   const isBlamed = (): boolean => world.leader !== leader || findingsOf(leader).length > 0;
   // Each write ends during a long callback.

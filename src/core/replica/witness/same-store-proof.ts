@@ -84,10 +84,12 @@ export class SameStoreProof {
   }
 
   async #replaceProbe(): Promise<void> {
-    void this.removeProbe();
     try {
       await this.#checkStoreId();
-      this.#probe = await this.#context.storeAt(this.#binding.location).createProbe(this.#context.options.random);
+      // Create first: on a full volume, the removal would free just enough space.
+      const probe = await this.#context.storeAt(this.#binding.location).createProbe(this.#context.options.random);
+      void this.removeProbe();
+      this.#probe = probe;
       this.#createdMs = this.#context.nowMs;
     } catch (error) {
       this.#onStoreFailed();
