@@ -4,7 +4,7 @@ import { BackgroundTasks } from '../base/host/index.ts';
 import { MIB } from '../base/lib/bytes.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
-import { findServer, leadershipRank, type Raft, type RaftServer } from '../core/raft/index.ts';
+import { findServer, leadershipRank, voters, type Raft, type RaftServer } from '../core/raft/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { ChangeFeeds } from '../core/feed/index.ts';
@@ -277,6 +277,11 @@ function createLeases(
   const { clock } = host;
   const memberAt = (address: string): RaftServer | undefined =>
     raft.configuration.servers.find(server => server.address === address);
+  const isFit = ({ id }: RaftServer): boolean => {
+    const progress = raft.progress?.get(id);
+    if (progress === undefined || progress.match === 0 || leadershipRank(progress) > 0) return false;
+    return followers.stateOf(progress, clock.monotonicMs()) === 'upToDate';
+  };
   return new Leases({
     ...{ address: raft.address, engine, clock, logger },
     times: leaseTimeouts(timingOf(options).electionTimeoutMs),
@@ -297,10 +302,11 @@ function createLeases(
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
     transferTo(address) {
       const member = memberAt(address);
-      const progress = member?.role === 'voter' ? raft.progress?.get(member.id) : undefined;
-      if (progress === undefined || followers.stateOf(progress, clock.monotonicMs()) !== 'upToDate') return false;
-      if (leadershipRank(progress) > 0) return false;
-      replica.transferLeadership(member!.id, () => {});
+      if (member?.role !== 'voter') return false;
+      // Among more than three voters, the successor may reach a majority only through a faulty one.
+      const others = voters(raft.configuration).filter(({ id }) => id !== raft.id);
+      if (!(others.length > 2 ? others : [member]).every(isFit)) return false;
+      replica.transferLeadership(member.id, () => {});
       return true;
     },
   });

@@ -486,7 +486,8 @@ export class Leader {
     const core = this.#core;
     const successor = this.#chooseSuccessor();
     for (const progress of this.#progress.values()) this.#replicator.heartbeat(progress);
-    if (successor !== undefined && successor.match === core.log.lastIndex) this.#sendTimeoutNow(successor);
+    // Entries that are still in flight arrive before TimeoutNow.
+    if (successor !== undefined && successor.next > core.log.lastIndex) this.#sendTimeoutNow(successor);
     this.#transitions.becomeFollower(core.term, undefined);
   }
 

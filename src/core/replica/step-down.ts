@@ -68,9 +68,9 @@ export class StepDownPolicy {
     const working = responsive.filter(follower => this.#canWrite(follower));
     const isBlocking = this.#blocksOtherMajority(working, followers.length - responsive.length, nowMs);
     this.#blockingForMs = isBlocking ? this.#blockingForMs + Math.min(intervalMs, BLOCKING_MS / 3) : 0;
-    if (disk.isHung) this.#resignIfFollowerWrites(working, nowMs);
-    else if (this.#blockingForMs >= BLOCKING_MS)
+    if (this.#blockingForMs >= BLOCKING_MS)
       this.#resign('too few of the voters that it reaches store its entries in time');
+    else if (disk.isHung) this.#resignIfFollowerWrites(working, nowMs);
     else this.#handOverIfWorse(working, intervalMs, nowMs);
   }
 
@@ -93,7 +93,9 @@ export class StepDownPolicy {
     const { index, atMs } = this.#testEntry;
     // A follower that is behind may need entries from the hung disk. By this time it would have reported a hang of its own.
     const isOverdue = nowMs - atMs > disk.hangMs + this.#electionTimeoutMs;
-    if (!isOverdue && !working.some(({ match }) => match >= index)) return;
+    const hungMs = disk.hangMs + nowMs - atMs;
+    const faster = working.filter(follower => SLOW_FACTOR * (follower.disk.latencyMs ?? 0) <= hungMs);
+    if (!faster.some(({ match }) => isOverdue || match >= index)) return;
     disk.startProbation();
     this.#resign(disk.fault!.message);
   }

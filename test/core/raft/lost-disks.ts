@@ -124,8 +124,9 @@ class Victim {
       else
         this.#adding = { request: cluster.change(leader, { kind: 'add', ...node.peer }), untilMs: nowMs + ANSWER_MS };
     } else if (server?.role === 'voter') {
-      // A new leader's commit index is too low until it has committed an entry.
-      return hasOnlyVoters(cluster) && (node.process?.raft.storedIndex ?? 0) >= cluster.checker.committed;
+      const [raft, { term, commitIndex }] = [node.process?.raft, leader.process!.raft];
+      // A copy can have a long log of entries that were never committed.
+      return hasOnlyVoters(cluster) && raft?.log.lastTerm === term && raft.storedIndex >= commitIndex;
     } else if (server !== undefined) {
       cluster.setRole(leader, node.id, 'voter');
     }
