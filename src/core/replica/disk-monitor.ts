@@ -92,7 +92,8 @@ export class DiskMonitor {
     // A paused process completes no operation either, so one late tick must not reach the limit.
     const intervalMs = Math.min(nowMs - this.#lastTickMs, this.hangMs / 3);
     this.#lastTickMs = nowMs;
-    this.#findHungOperation(log.timedFiles.tick(intervalMs), intervalMs);
+    const pending = log.timedFiles.tick(intervalMs);
+    this.#findHungOperation(pending, intervalMs);
     log.timedFiles.sampleNextWrite((ms, bytes) => {
       this.#latencyMs = Math.max(1, Math.round(ms - Math.max(bytes, this.#queuedBytes) / QUEUED_BYTES_PER_MS));
     });
@@ -100,7 +101,10 @@ export class DiskMonitor {
     if (!isSlow) this.#lastFastMs = nowMs;
     const isSuspect = isSlow || this.fault !== undefined || this.#probeFailure !== undefined;
     if (isSuspect && nowMs < this.#probationEndMs) this.#probationEndMs = nowMs + PROBATION_MS;
-    if (nowMs - this.#lastProbeMs >= (isSuspect ? RECHECK_INTERVAL_MS : PROBE_INTERVAL_MS)) void this.#probe();
+    // The probe distinguishes a long bulk operation from a disk that hangs.
+    const isWaiting = pending.some(({ waitedMs = 0 }) => waitedMs >= RECHECK_INTERVAL_MS);
+    const pauseMs = isSuspect || isWaiting ? RECHECK_INTERVAL_MS : PROBE_INTERVAL_MS;
+    if (nowMs - this.#lastProbeMs >= pauseMs) void this.#probe();
     this.#update();
   }
 

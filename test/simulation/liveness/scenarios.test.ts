@@ -243,3 +243,14 @@ scenario('a pause of all machines during a write causes no election', { size: 3 
   for (const machine of world.members) machine.host.processor.pause(machine === leader ? 8000 : 8100);
   assert.equal(await world.reaches(() => world.leader !== leader, 15_000), false);
 });
+
+scenario(
+  'a pair continues with one copy if a disk needs seconds per write',
+  { size: 2 },
+  async (world, leader, [peer]) => {
+    leader.host.files.delay({ kinds: WRITES, ms: 1500 });
+    await world.keepsWriting(50_000);
+    assert.equal(peer!.state!.protection, 'one-copy');
+    await world.settle();
+  },
+);

@@ -129,12 +129,12 @@ class LivenessSimulation {
     const isMisplaced = (): boolean =>
       isUnfit(world.leader) || (world.options.isSupervised === true && isUnfit(world.activeMachine));
     try {
-      await world.writes(RESUME_MS);
+      await world.writesResume();
       this.#count(`writes resumed within ${5 * Math.ceil((world.scheduler.nowMs - startMs) / 5000)} s`);
       while (isMisplaced()) {
         if (world.scheduler.nowMs - startMs > HANDOVER_MS)
           throw new Violation(`after a minute, ${world.leader?.name} leads and ${world.activeMachine?.name} is active`);
-        await world.writes(RESUME_MS);
+        await world.writesResume();
       }
       await world.keepsWriting(WATCH_MS);
       if (healthy.length > 1 && healthy.includes(world.leader!)) await this.#restartLeader();

@@ -12,6 +12,8 @@ import { FAULTS, type Fault } from './faults.ts';
 
 /** The guarantee: writes resume within this time. */
 export const RESUME_MS = 15_000;
+/** The guarantee adds the latency of a congested leader's links. It has grown to at most this when the leader steps down. */
+const CONGESTED_LATENCY_MS = 6000;
 /** With these limits, even a small database is read from the page file. */
 export const PAGED: WitnessWorldOptions['engine'] = {
   flushBytes: 4 * PAGE_SIZE,
@@ -137,7 +139,12 @@ export class LivenessWorld extends WitnessWorld {
   /** Requires that writes never pause for longer than guaranteed during the next `durationMs`. */
   async keepsWriting(durationMs: number): Promise<void> {
     const endMs = this.scheduler.nowMs + durationMs;
-    while (this.scheduler.nowMs < endMs) await this.writes(RESUME_MS);
+    while (this.scheduler.nowMs < endMs) await this.writesResume();
+  }
+
+  writesResume(): Promise<void> {
+    const isCongested = this.members.some(machine => this.faultsOf(machine).includes(FAULTS['congested network']!));
+    return this.writes(RESUME_MS + (isCongested ? CONGESTED_LATENCY_MS : 0));
   }
 
   #supervise(machine: Machine): void {

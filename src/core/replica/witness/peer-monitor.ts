@@ -4,7 +4,7 @@
  */
 
 import type { Timer } from '../../../base/host/types.ts';
-import type { LogIndex, RaftPeer } from '../../raft/index.ts';
+import type { DiskReport, LogIndex, RaftPeer } from '../../raft/index.ts';
 import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-monitor.ts';
 import type { WitnessContext } from './context.ts';
 
@@ -16,6 +16,12 @@ const LEADER_SILENCE_TIMEOUTS = 2 / 3;
 const FOLLOWER_SILENCE_TIMEOUTS = 1.5;
 /** A follower that responds but stores no entries for this many election timeouts is lost too. Its disk may be full. */
 const STALL_TIMEOUTS = 2;
+
+/** The time per write from which one copy is better than two. It is lower for a node that has given up leadership. */
+const MAX_LATENCY_MS = { healthy: 3000, impaired: 1000, unwritable: 0 };
+
+/** Returns whether a member's disk is too slow for a pair, in which every commit waits for it. */
+export const isUnfitForPair = ({ state, latencyMs = 0 }: DiskReport): boolean => latencyMs >= MAX_LATENCY_MS[state];
 
 export class PeerMonitor {
   readonly peer: RaftPeer;
@@ -78,12 +84,13 @@ export class PeerMonitor {
     return this.#context.node.raft.role === 'leader';
   }
 
-  /** Whether the follower holds up commits and reports that it cannot write, while this node's disk keeps up. */
+  /** Whether the follower holds up commits and reports a faulty disk, while this node's disk keeps up. */
   get #hasDiskFailed(): boolean {
     const { node, options, nowMs } = this.#context;
     const { disk, progress } = node.raft;
     const limitMs = options.electionTimeoutMs / 3;
-    if (progress?.get(this.peer.id)?.disk.state !== 'unwritable' || (disk.latencyMs ?? 0) >= limitMs) return false;
+    const peer = progress?.get(this.peer.id);
+    if (peer === undefined || !isUnfitForPair(peer.disk) || (disk.latencyMs ?? 0) >= limitMs) return false;
     return nowMs - (this.#stall?.sinceMs ?? nowMs) >= limitMs;
   }
 

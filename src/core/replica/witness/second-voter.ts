@@ -6,6 +6,7 @@
 import type { RaftServer, ServerId } from '../../raft/index.ts';
 import { STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
+import { isUnfitForPair } from './peer-monitor.ts';
 
 /** The minimum and maximum time that a standby must keep up before its promotion, in election timeouts. */
 const MIN_STEADY_TIMEOUTS = 1 / 3;
@@ -80,8 +81,7 @@ export class SecondVoterPromoter {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(id);
     if (progress?.state !== 'pipeline' || !progress.countsForQuorum || progress.isDamaged) return false;
-    if (progress.disk.state === 'unwritable' || (progress.disk.latencyMs ?? 0) >= options.electionTimeoutMs)
-      return false;
+    if (isUnfitForPair(progress.disk)) return false;
     return progress.match >= this.#lastCommitIndex && nowMs - progress.lastReplyMs < 3 * options.heartbeatMs;
   }
 
