@@ -75,7 +75,7 @@ test('a node is healthy again without a repair when a missing file is put back',
   PagedWorld.run(1, async (world, node) => {
     await fill(world, node);
     const [name, content] = [node.newestSnapshot, node.file(node.newestSnapshot)];
-    node.host.files.inject({ code: 'ENOSPC', at: 1, repeat: true, kinds: ['create'] });
+    node.host.files.inject({ code: 'ENOSPC', at: 1, repeat: true, kinds: ['create'], file: /snapshot-/ });
     node.put(name, undefined);
     await world.sleep(NOTICED_MS);
     assert.notEqual(await problems(world, node), '');

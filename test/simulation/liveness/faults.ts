@@ -94,9 +94,9 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     scope: 'network',
     inject: (machine, world) => {
       const faults = world.faultsOf(machine);
-      // The latency grows too slowly for any timeout to see silence. The one link of a pair has no alternative.
+      // The latency grows too slowly for any timeout to see silence.
       const grow = (delayMs: number): void => {
-        if (world.faultsOf(machine) !== faults || delayMs > (world.options.size === 2 ? 2500 : 20_000)) return;
+        if (world.faultsOf(machine) !== faults || delayMs > 20_000) return;
         world.linkDelaysMs.set(machine.name, delayMs);
         world.scheduler.schedule(250, () => grow(delayMs + 100));
       };

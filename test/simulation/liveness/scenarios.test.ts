@@ -254,3 +254,9 @@ scenario(
     await world.settle();
   },
 );
+
+scenario('a pair continues with one copy if its link becomes ever slower', { size: 2 }, async (world, leader) => {
+  world.inject('congested network', leader);
+  await world.keepsWriting(30_000);
+  assert.equal(leader.state!.protection, 'one-copy');
+});
