@@ -108,9 +108,11 @@ class LivenessSimulation {
     const victim = this.#pickVictim(world.members);
     const healthy = world.othersThan(victim);
     const isPlannedStop = random.chance(0.25);
-    const { scope } = this.#inject(victim, isPlannedStop ? FAULTS['planned stop'] : undefined);
+    const injected = this.#inject(victim, isPlannedStop ? FAULTS['planned stop'] : undefined);
     // Without its peer, a node cannot learn that only some of its files are faulty. It may then win the witness.
-    if (scope === 'file') return healthy;
+    if (injected.scope === 'file') return healthy;
+    // Only the leader notices a congested link, so the guarantee needs it to reach the witness.
+    if (injected === FAULTS['congested network']) return healthy;
     if (random.chance(0.4)) this.#inject(victim, FAULTS['partial partition']);
     if (random.chance(isPlannedStop ? 0.8 : 0.4)) {
       const fault = random.pick(['slow', 'late', 'late'] as const);

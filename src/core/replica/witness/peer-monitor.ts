@@ -4,7 +4,6 @@
  */
 
 import type { Timer } from '../../../base/host/types.ts';
-import { SLOWEST_BYTES_PER_MS } from '../../peers/index.ts';
 import type { DiskReport, LogIndex, RaftPeer } from '../../raft/index.ts';
 import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-monitor.ts';
 import type { WitnessContext } from './context.ts';
@@ -38,8 +37,6 @@ export class PeerMonitor {
   #pausedMs = 0;
   /** While the follower is behind: its match index, and the time since which that index has not advanced. */
   #stall: { readonly match: LogIndex; readonly sinceMs: number } | undefined = undefined;
-  /** An entry that the follower must store by a deadline. Behind a congested link it advances steadily, but ever later. */
-  #awaited: { readonly index: LogIndex; readonly dueMs: number } | undefined = undefined;
   /** Whether the peer's address has ever accepted a connection. Behind some proxies and firewalls it never does. */
   #hasAcceptedConnection = false;
   #isChecking = false;
@@ -103,13 +100,7 @@ export class PeerMonitor {
     let heardMs = node.raft.leaderHeardMs;
     if (progress === undefined || progress.match >= node.raft.storedIndex) this.#stall = undefined;
     else if (this.#stall?.match !== progress.match) this.#stall = { match: progress.match, sinceMs: nowMs };
-    const limitMs = STALL_TIMEOUTS * options.electionTimeoutMs;
-    if (this.#stall === undefined) this.#awaited = undefined;
-    else if (this.#stall.match >= (this.#awaited?.index ?? 0)) {
-      const transferMs = node.log.bytesAfter(this.#stall.match) / SLOWEST_BYTES_PER_MS;
-      this.#awaited = { index: node.raft.storedIndex, dueMs: nowMs + limitMs + transferMs };
-    }
-    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= limitMs || nowMs >= (this.#awaited?.dueMs ?? Infinity);
+    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
     if (progress?.countsForQuorum === true && !isStalled && !this.#hasDiskFailed) heardMs = progress.lastReplyMs;
     if (heardMs <= this.#lastHeardMs) return;
     // Test the address again, because the peer may have been down when monitoring began.
