@@ -6,14 +6,10 @@ import type { SqlError } from '../sqlite/index.ts';
 import { statementTailError } from './failure.ts';
 import type { RequestFormat } from './rows/form.ts';
 import type { DoneCallback } from './interfaces.ts';
-import type { ReadJob } from './runners/read-messages.ts';
+import type { ExecutionMode, ReadJob } from './runners/read-messages.ts';
 import { hasStatement, type SqlSource } from './text/sql-text.ts';
 
-/**
- * `prepare`: compile the first statement. `exec`: run one statement, no rows. `script`: run all statements of an SQL
- * string, no rows. `query`: run one statement, with rows.
- */
-export type ExecutionMode = 'prepare' | 'exec' | 'script' | 'query';
+export type { ExecutionMode };
 
 export interface ExecutionRequest extends SqlSource {
   readonly mode: ExecutionMode;
@@ -79,7 +75,7 @@ export function checkNoTail(
 
 /** Builds a runner job from a request. Copies the SQL and parameters, because they are views of a larger message. */
 export function readJobOf(
-  { sql, key, strictNames, parameters, form }: ExecutionRequest,
+  { sql, key, strictNames, parameters, form, mode }: ExecutionRequest,
   storedValues: boolean,
   wallMs: number,
 ): ReadJob {
@@ -88,5 +84,5 @@ export function readJobOf(
       ? undefined
       : { bytes: parameters.bytes.slice(parameters.start), schema: parameters.schema };
   const json = form === undefined ? undefined : { parameters: form.parameters, style: form.style };
-  return { sql: sql.slice(), key, strictNames, parameters: tuple, form: json, storedValues, wallMs };
+  return { sql: sql.slice(), key, strictNames, parameters: tuple, form: json, mode, storedValues, wallMs };
 }

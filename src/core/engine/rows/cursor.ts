@@ -7,6 +7,8 @@ import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { beginMessage, endMessage, responseType, writeColumns, writeRowsEnd } from '../../../protocol/wire/index.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
+import { rowsFromExecError } from '../failure.ts';
+import type { ExecutionMode } from '../runners/read-messages.ts';
 import { MAX_MAIN_THREAD_BYTES, SLICE_MS } from '../options.ts';
 import { RowEncoder, type RowWriter } from './row-encoder.ts';
 import type { JsonFormat } from './form.ts';
@@ -154,4 +156,29 @@ export function rowWriter(statement: SqlStatement, maxRowBytes: number, form: Js
   let encoder = encoders.get(statement);
   if (encoder?.maxRowBytes !== maxRowBytes) encoders.set(statement, (encoder = new RowEncoder(statement, maxRowBytes)));
   return encoder;
+}
+
+const DISCARDED_ROWS: RowWriter = {
+  columnCount: 1,
+  refreshColumns: () => {},
+  begin: ({ offset }) => offset,
+  writeRow: () => {},
+  end: () => {},
+};
+
+const REJECTED_ROWS: RowWriter = {
+  ...DISCARDED_ROWS,
+  writeRow: () => {
+    throw rowsFromExecError();
+  },
+};
+
+/** Like `rowWriter`, for a read in any mode. Outside a query, HTTP discards its rows, and dqlite's protocol fails at the first. */
+export function readWriter(
+  statement: SqlStatement,
+  maxRowBytes: number,
+  { form, mode }: { readonly form: JsonFormat | undefined; readonly mode: ExecutionMode },
+): RowWriter {
+  if (mode === 'query') return rowWriter(statement, maxRowBytes, form);
+  return form === undefined ? REJECTED_ROWS : DISCARDED_ROWS;
 }

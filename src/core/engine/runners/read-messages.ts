@@ -1,12 +1,18 @@
 /** The messages between a node's main thread and its read runners (worker threads). */
 
-import type { ReadDependencies, SqliteLimits, StatementCost } from '../../sqlite/index.ts';
+import type { ClientCounters, ReadDependencies, SqliteLimits, StatementCost } from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonFormat } from '../rows/form.ts';
 import type { ScanEvidence } from '../statistics/index-advice.ts';
 
 /** About how many bytes of rows a runner sends at a time. */
 export const CHUNK_SIZE: number = 64 * 1024;
+
+/**
+ * `prepare`: compile the first statement. `exec`: run one statement, no rows. `script`: run all statements of an SQL
+ * string, no rows. `query`: run one statement, with rows.
+ */
+export type ExecutionMode = 'prepare' | 'exec' | 'script' | 'query';
 
 /** A read that runs on a runner, from its first row to its last. */
 export interface ReadJob {
@@ -23,6 +29,12 @@ export interface ReadJob {
   readonly wallMs: number;
   /** The settings of the client's connection (`SqlConnection.flags`), if it has one. */
   readonly flags?: number;
+  /** The values of `changes()` and its relatives, if the statement may read them. */
+  readonly counters?: ClientCounters;
+  /** The mode of the client's request. The default is `query`. */
+  readonly mode?: ExecutionMode;
+  /** The number of parameters that earlier statements of a script consumed. */
+  readonly usedParameters?: number;
   /** Whether the runner records what the query reads, and sends it as `dependencies` with the last chunk. */
   readonly recordsReads?: boolean;
   /** Whether the statement checks an uploaded file. A compile error is then reported as SQLITE_NOTADB or SQLITE_CORRUPT. */

@@ -20,10 +20,10 @@ import {
   withStubFunctions,
   type SqlStatement,
 } from '../../sqlite/index.ts';
-import { bindParameters } from '../rows/bind.ts';
+import { bindParameters, parametersAfter } from '../rows/bind.ts';
 import { explain, EXPLAIN_TIMEOUT_MS } from '../statistics/index-advice.ts';
 import { compile } from '../text/compile.ts';
-import { RowCursor, rowWriter } from '../rows/cursor.ts';
+import { readWriter, RowCursor } from '../rows/cursor.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { TIME_LIMIT_ADVICE } from './time-limit.ts';
 import { CHUNK_SIZE } from './read-messages.ts';
@@ -116,12 +116,13 @@ class ReadProgram {
 
   /** Compiles the statement on a new connection to its version. Throws SqlError. */
   #startJob(number: number, start: ReadStart, maxMs: number): void {
-    const { version, parameters, form, storedValues, skippedRows, ...job } = start;
+    const { version, parameters, form, storedValues, skippedRows, mode = 'query', usedParameters = 0, ...job } = start;
     const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
     // Record from the start, because a virtual table reads its configuration when the statement is compiled.
     const readSet = (this.#sqlite.vfs.readSet = job.recordsReads === true ? new ReadSet() : undefined);
     const connection = new SqlConnection(this.#sqlite, store, 'session');
     if (job.flags !== undefined) connection.flags = job.flags;
+    if (job.counters !== undefined) connection.loadCounters(job.counters);
     try {
       const { statement } =
         job.checksFile === true ? compileFileCheck(connection, job.sql) : compile(connection, job, 0, false);
@@ -130,8 +131,13 @@ class ReadProgram {
         parameters === undefined
           ? undefined
           : ParameterTuple.decode(new ByteReader(parameters.bytes), parameters.schema);
-      bindParameters(statement, { parameters: tuple, form, mode: 'query' });
-      const cursor = new RowCursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
+      bindParameters(statement, { parameters: tuple, form, mode }, parametersAfter(tuple, usedParameters));
+      const cursor = new RowCursor(
+        statement,
+        readWriter(statement, this.#maxRowBytes, { form, mode }),
+        maxMs,
+        storedValues,
+      );
       const isRepeatable = (statement.sqlFlags & STMT_RANDOM) === 0;
       this.#jobs.set(number, { job: start, cursor, connection, isRepeatable, readSet });
       this.#sqlite.withTimeLimits({ maxStepMs: maxMs, timeoutScope: timeoutScopeOf(statement) }, () =>
