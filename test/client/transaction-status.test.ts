@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { Transaction } from '../../src/client/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { within } from '../support/wait.ts';
 
@@ -46,4 +47,22 @@ test('results, rows, errors and interrupts report the transaction status', async
   assert.equal(connection.transactionStatus, 'aborted');
   await own.exec('ROLLBACK');
   assert.equal(connection.transactionStatus, 'idle');
+});
+
+test('no statement runs after a rollback that a failed nested transaction has left in flight', async t => {
+  const db = await (await TestCluster.start(t, 1)).client('app');
+  await db.exec('CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1)');
+  const nested = (inner: Transaction): Promise<unknown> =>
+    Promise.all([inner.exec('INSERT INTO t VALUES (1)'), inner.exec('INSERT OR ROLLBACK INTO t VALUES (1)')]);
+  for (const mode of ['immediate', 'lazy', 'concurrent', 'deferred'] as const) {
+    for (const work of [nested, (inner: Transaction) => inner.transaction(nested).catch(() => {})]) {
+      const transfer = async (outer: Transaction): Promise<void> => {
+        await outer.exec('INSERT INTO t VALUES (2)');
+        await outer.transaction(work).catch(() => {});
+        await outer.exec('INSERT INTO t VALUES (3)');
+      };
+      await assert.rejects(db.transaction(transfer, { mode }), { committed: false });
+      assert.deepEqual(await db.query('SELECT a FROM t'), [{ a: 1 }], mode);
+    }
+  }
 });

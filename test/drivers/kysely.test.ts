@@ -177,6 +177,16 @@ test('the settings of a Kysely connection apply inside its transactions, even wi
       await sql`DELETE FROM pet`.execute(tx);
     });
     await assert.rejects(ended, /the transaction was rolled back: UNIQUE/);
+    const together = one
+      .transaction()
+      .execute(tx =>
+        Promise.allSettled([
+          sql`INSERT OR ROLLBACK INTO owner (id) VALUES (1)`.execute(tx),
+          sql`DELETE FROM pet`.execute(tx),
+        ]),
+      );
+    await assert.rejects(together, /the transaction was rolled back: UNIQUE/);
+    assert.equal((await one.selectFrom('pet').selectAll().execute()).length, 1);
     const streamed = await one.startTransaction().execute();
     const insert = streamed
       .insertInto('pet')
@@ -184,7 +194,7 @@ test('the settings of a Kysely connection apply inside its transactions, even wi
       .values({ rowid: 1, name: 'Tom' } as never);
     await assert.rejects(insert.returningAll().stream().next(), /UNIQUE/);
     await assert.rejects(streamed.deleteFrom('pet').execute(), /the transaction was rolled back: UNIQUE/);
-    await streamed.savepoint('later').execute();
+    await assert.rejects(streamed.savepoint('later').execute(), /the transaction was rolled back: UNIQUE/);
     await assert.rejects(streamed.commit().execute(), /the transaction was rolled back: UNIQUE/);
     await streamed.rollback().execute();
     await one.transaction().execute(tx => sql`SELECT 1`.execute(tx));

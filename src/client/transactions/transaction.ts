@@ -3,8 +3,7 @@
  * even through an automatic rollback by SQLite, it rejects further statements, which would otherwise autocommit.
  */
 
-import { DqliteError } from '../../base/lib/errors.ts';
-import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { isTransactionControl } from '../../base/sql/statements.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
@@ -95,16 +94,20 @@ interface CallbackEnded {
   readonly cause: unknown;
 }
 
-function closeReasonError(closed: DqliteError | CallbackEnded | undefined): DqliteError | undefined {
-  if (closed === undefined || closed instanceof DqliteError) return closed;
-  return new DqliteError('CLOSED', 'the transaction has ended', { cause: closed.cause });
+/** The state of the transaction on the server. Its savepoints share it, because a rollback ends them all. */
+interface ServerTransaction {
+  /** False on a reserved connection whose caller manages transactions. */
+  mustBeOpen: boolean;
+  abortCause: DqliteError | undefined;
 }
 
-function rolledBackError(error: DqliteError): DqliteError {
-  return new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
-    cause: error,
+function abortError(cause: unknown, isDisconnected: boolean): DqliteError {
+  const { code = 'ABORTED', sqliteCode } = cause instanceof DqliteError ? cause : {};
+  const what = isDisconnected ? 'ended because its connection closed' : 'was rolled back';
+  return new DqliteError(code, `the transaction ${what}: ${messageOf(cause)}`, {
+    cause,
     committed: false,
-    sqliteCode: error.sqliteCode,
+    sqliteCode: isDisconnected ? undefined : sqliteCode,
   });
 }
 
@@ -117,8 +120,9 @@ export class Transaction extends Executor {
   readonly #depth: number;
   readonly #outer: Transaction | undefined;
   readonly #cancellation: Cancellation | undefined;
-  /** Why the transaction rejects statements, or undefined while it is open. */
-  #closeReason: DqliteError | CallbackEnded | undefined = undefined;
+  /** @internal */
+  protected readonly onServer: ServerTransaction;
+  #callbackEnded: CallbackEnded | undefined = undefined;
   #runningStatements = new Set<Promise<unknown>>();
   /** The open savepoint. Until it ends, statements must run on its transaction object. */
   #openSavepoint: Promise<unknown> | undefined = undefined;
@@ -137,6 +141,7 @@ export class Transaction extends Executor {
     this.#cancellation = cancellation;
     this.#outer = outer;
     this.#queue = outer === undefined ? new StatementQueue() : outer.#queue;
+    this.onServer = outer?.onServer ?? { mustBeOpen: true, abortCause: undefined };
     this.#depth = outer === undefined ? 0 : outer.#depth + 1;
   }
 
@@ -186,7 +191,7 @@ export class Transaction extends Executor {
       return collected;
     } catch (error) {
       onStatementEnd(this.session, bound.plan, startMs, 0, error);
-      await this.detectRollback(error);
+      await this.#detectRollback(error);
       throw error;
     }
   }
@@ -196,22 +201,15 @@ export class Transaction extends Executor {
     return this.#queue.run(() => this.session.transactionStatus(this.#cancellation));
   }
 
-  /** After a failure, closes this transaction if SQLite has rolled it back, because the next statement would autocommit. */
-  protected async detectRollback(error: unknown): Promise<void> {
+  /** Asks for the server's status after any failure. Must finish before the next queued statement, which could autocommit. */
+  async #detectRollback(error: unknown): Promise<void> {
+    const { onServer, session } = this;
     const state = this.#lazyBegin?.state;
-    if (state === 'failed')
-      this.#closeReason ??= error instanceof DqliteError ? rolledBackError(error) : { cause: error };
-    if (state === 'failed' || state === 'pending') return;
-    if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
-    if (this.session.isBroken) {
-      this.#closeReason ??= new DqliteError(
-        error.code,
-        `the transaction ended because its connection closed: ${error.message}`,
-        { cause: error, committed: false },
-      );
-    } else if ((await this.session.transactionStatus(this.#cancellation)) !== 'open') {
-      this.#closeReason ??= rolledBackError(error);
-    }
+    if (state === 'pending' || (!onServer.mustBeOpen && this.#outer === undefined)) return;
+    // After a failed lazy BEGIN, the session is back in the pool.
+    if (state === 'failed') onServer.abortCause ??= abortError(error, false);
+    else if ((await session.transactionStatus(this.#cancellation)) !== 'open')
+      onServer.abortCause ??= abortError(error, session.isBroken);
   }
 
   #checkNoOpenSavepoint(): void {
@@ -221,9 +219,10 @@ export class Transaction extends Executor {
 
   /** The error for new statements if this transaction or an enclosing one has ended or was canceled. */
   get #closedError(): DqliteError | undefined {
-    const outer = this.#outer;
+    const [outer, ended] = [this.#outer, this.#callbackEnded];
     return (
-      closeReasonError(this.#closeReason) ??
+      this.abortCause ??
+      (ended && new DqliteError('CLOSED', 'the transaction has ended', { cause: ended.cause })) ??
       this.#cancellation?.error ??
       (outer === undefined ? undefined : outer.#closedError)
     );
@@ -290,7 +289,7 @@ export class Transaction extends Executor {
           if (ended.kind !== 'done') {
             const wasDropped = ended.kind === 'stopped' && cancellation?.error === undefined;
             if (!wasDropped) error ??= session.errorOf(bound.plan, ended, cancellation);
-            await this.detectRollback(wasDropped ? ABANDONED_STREAM_ERROR : error);
+            await this.#detectRollback(wasDropped ? ABANDONED_STREAM_ERROR : error);
           }
           onStatementEnd(session, bound.plan, startMs, stream.rowCount, error);
         } finally {
@@ -308,7 +307,7 @@ export class Transaction extends Executor {
     try {
       await lazy.run(session => session.begin('immediate', cancellation), cancellation);
     } catch (error) {
-      await this.detectRollback(error);
+      await this.#detectRollback(error);
       throw error;
     }
   }
@@ -367,7 +366,6 @@ export class Transaction extends Executor {
       inner.close(error);
       if (inner.#queue.stopStream()) await inner.#waitForDrain(inner.idle());
       else await inner.idle();
-      this.#closeReason ??= inner.abortCause;
       if (this.#closedError === undefined) {
         await run(`ROLLBACK TO ${name}`);
         await run(`RELEASE ${name}`);
@@ -381,7 +379,7 @@ export class Transaction extends Executor {
 
   /** The error that ended the transaction, if the server or the connection caused it. @internal */
   get abortCause(): DqliteError | undefined {
-    return this.#closeReason instanceof DqliteError ? this.#closeReason : undefined;
+    return this.onServer.abortCause;
   }
 
   /** Stops an open stream and waits for unawaited statements. Rejects if one fails, or the transaction ended or was canceled. @internal */
@@ -396,7 +394,7 @@ export class Transaction extends Executor {
 
   /** Rejects all further statements. @internal */
   close(cause: unknown): void {
-    this.#closeReason ??= { cause };
+    this.#callbackEnded ??= { cause };
   }
 
   /**
@@ -441,7 +439,7 @@ export class Transaction extends Executor {
   }
 }
 
-/** The error for `detectRollback` after the caller breaks out of a row loop, whose INTERRUPT may cause a rollback. */
+/** The error for `#detectRollback` after the caller breaks out of a row loop, whose INTERRUPT may cause a rollback. */
 const ABANDONED_STREAM_ERROR = new DqliteError('ABORTED', 'a row stream was not read to the end');
 
 export class Reserved extends Transaction implements AsyncDisposable {
@@ -451,14 +449,31 @@ export class Reserved extends Transaction implements AsyncDisposable {
   /** @internal */
   constructor(client: TransactionServices, session: PooledSession, release: () => Promise<void>) {
     super(client, session, undefined);
+    this.onServer.mustBeOpen = false;
     this.#release = release;
   }
 
   /** Allows all statements. @internal */
   protected override checkAllowed(): void {}
 
-  /** Does nothing, because the caller tracks whether a transaction is open. */
-  protected override async detectRollback(): Promise<void> {}
+  /** Begins a transaction that, like any other, rejects statements after a rollback. `endTransaction` must follow. @internal */
+  async beginTransaction(mode: string): Promise<void> {
+    await this.exec(`BEGIN ${mode}`);
+    this.onServer.mustBeOpen = true;
+  }
+
+  /** Waits for queued statements, and commits or rolls back. Rejects only if a commit fails. Leaves no transaction open. @internal */
+  async endTransaction(verb: 'COMMIT' | 'ROLLBACK'): Promise<void> {
+    try {
+      await this.exec(verb);
+    } catch (error) {
+      Object.assign(this.onServer, { mustBeOpen: false, abortCause: undefined });
+      // Ignore errors, because SQLite may have rolled back already.
+      await this.exec('ROLLBACK').catch(() => {});
+      if (verb === 'COMMIT') throw error;
+    }
+    this.onServer.mustBeOpen = false;
+  }
 
   /** Waits for running statements, rolls back an open transaction, and returns the connection or closes it. */
   async release(): Promise<void> {

@@ -128,8 +128,6 @@ class KyselyConnection implements DatabaseConnection {
   #isReadOnly = false;
   /** Whether the latest transaction is optimistic. */
   #isOptimistic = false;
-  /** Set if an error has ended the latest transaction on the reserved connection. */
-  #rollbackError: DqliteError | undefined = undefined;
   #hasRunStatement = false;
   /** The connection's only statement so far, if it ran outside Kysely's transactions. Undefined in all other cases. */
   #soleStatement: ParsedSql | undefined = undefined;
@@ -160,7 +158,6 @@ class KyselyConnection implements DatabaseConnection {
         },
       };
     } catch (error) {
-      if (error instanceof DqliteError) await this.#detectRollback(error);
       const isStopped = error instanceof DqliteError && error.code === 'ABORTED' && error.committed !== 'unknown';
       throw isStopped ? (signal?.reason ?? error) : error;
     }
@@ -169,25 +166,12 @@ class KyselyConnection implements DatabaseConnection {
   async *streamQuery<R>({ sql, parameters }: CompiledQuery, chunkSize = 1): AsyncIterableIterator<QueryResult<R>> {
     const executor = await this.#executorFor(sql);
     let rows: R[] = [];
-    try {
-      for await (const row of executor.query<R>(sql, parameters as Parameter[], { signal: this.lock?.signal })) {
-        if (rows.push(row) < chunkSize) continue;
-        yield { rows };
-        rows = [];
-      }
-    } catch (error) {
-      if (error instanceof DqliteError) await this.#detectRollback(error);
-      throw error;
+    for await (const row of executor.query<R>(sql, parameters as Parameter[], { signal: this.lock?.signal })) {
+      if (rows.push(row) < chunkSize) continue;
+      yield { rows };
+      rows = [];
     }
     if (rows.length > 0) yield { rows };
-  }
-
-  /** Records whether an error made SQLite roll back the transaction, so that later statements fail instead of autocommitting. */
-  async #detectRollback(cause: DqliteError): Promise<void> {
-    if (this.#reserved === undefined || this.scopes.current === undefined) return;
-    if ((await this.#reserved.transactionStatus()) !== 'idle') return;
-    const message = `the transaction was rolled back: ${cause.message}`;
-    this.#rollbackError ??= new DqliteError('SQLITE', message, { cause, committed: false });
   }
 
   async #executorFor(sql: string): Promise<Client | Transaction> {
@@ -196,7 +180,6 @@ class KyselyConnection implements DatabaseConnection {
     this.#soleStatement = this.#hasRunStatement || transaction !== undefined ? undefined : this.#sqlCache.of(sql);
     this.#hasRunStatement = true;
     if (transaction !== undefined) {
-      if (this.#rollbackError !== undefined) throw this.#rollbackError;
       if (this.#isReadOnly) checkReadOnly(this.#sqlCache.of(sql));
       return transaction;
     }
@@ -209,26 +192,18 @@ class KyselyConnection implements DatabaseConnection {
   async begin(isReadOnly: boolean, preferred: TransactionMode): Promise<void> {
     const reserved = this.#reserved;
     this.#isReadOnly = isReadOnly;
-    this.#rollbackError = undefined;
     // Ignore `preferred` in migrations, which Kysely never retries, and on a reserved connection, which needs a real BEGIN.
     const isPlain = reserved === undefined && this.lock === undefined;
     const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';
     this.#isOptimistic = mode === 'concurrent';
     if (reserved !== undefined) {
       // Run the transaction on the reserved connection, to keep its settings: migrations turn foreign keys off before BEGIN.
-      await reserved.exec(`BEGIN ${mode}`);
-      const end = async (verb: string): Promise<void> => void (await reserved.exec(verb));
-      // Ignore errors, because SQLite may have rolled back already.
-      const rollBack = (): Promise<void> => end('ROLLBACK').catch(() => {});
-      const commit = async (): Promise<void> => {
-        try {
-          await end('COMMIT');
-        } catch (error) {
-          await rollBack(); // a COMMIT that fails leaves the transaction open
-          throw error;
-        }
-      };
-      this.scopes.adoptTransaction(reserved, commit, rollBack);
+      await reserved.beginTransaction(mode);
+      this.scopes.adoptTransaction(
+        reserved,
+        () => reserved.endTransaction('COMMIT'),
+        () => reserved.endTransaction('ROLLBACK'),
+      );
       return;
     }
     await this.scopes.begin(work => this.#client.transaction(work, { mode }));
@@ -236,8 +211,6 @@ class KyselyConnection implements DatabaseConnection {
 
   async commit(): Promise<void> {
     this.lock?.signal.throwIfAborted();
-    // Fail if SQLite has rolled back. A later savepoint may have begun a new transaction, whose COMMIT would succeed.
-    if (this.#rollbackError !== undefined) throw this.#rollbackError;
     await this.scopes.commit();
   }
 
