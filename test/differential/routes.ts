@@ -52,20 +52,20 @@ const NO_TIME: Patch = {
   replace: `if (ms === 1 || ms === ${TRANSACTION_MOVE_FACTOR}) ms = 1e-6; this.#currentLimitMs = ms;`,
 };
 
-/** Transactions move to a runner at every third statement that could be slow, and return at every eighth there. */
+/** Transactions move to a runner at every third statement that could be slow, and return at every eighth there. Their records have many batches. */
 const MOVES: readonly Patch[] = [
   {
-    file: 'core/engine/session/recorded-step',
-    find: 'return Math.min(TRANSACTION_MOVE_FACTOR',
-    replace:
-      'if ((moveAfterMs.calls = (moveAfterMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(TRANSACTION_MOVE_FACTOR',
+    file: 'core/engine/session/moved-write',
+    find: 'return Math.min(isLarge',
+    replace: 'if ((MovedWrite.calls = (MovedWrite.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(isLarge',
   },
   {
     file: 'core/engine/runners/hosted-transaction',
     find: 'if (reply.isRefused)',
     replace:
-      'if (reply.isRefused ||= action.mayMoveBack && (HostedTransaction.calls = (HostedTransaction.calls ?? 0) + 1) % 8 === 0)',
+      'if (reply.isRefused ||= this.#recorded !== undefined && (HostedTransaction.calls = (HostedTransaction.calls ?? 0) + 1) % 8 === 0)',
   },
+  { file: 'core/engine/session/transaction-record', find: 'BATCH_BYTES = 256 * 1024', replace: 'BATCH_BYTES = 1500' },
 ];
 
 export interface Route {

@@ -3,6 +3,7 @@
 import { notLeader } from '../../src/core/engine/failure.ts';
 import { Engine } from '../../src/core/engine/index.ts';
 import { HostedTransaction } from '../../src/core/engine/runners/hosted-transaction.ts';
+import { decodeBatch } from '../../src/core/engine/runners/record-codec.ts';
 import { LongTransaction } from '../../src/core/engine/session/long-transaction.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 
@@ -27,7 +28,7 @@ export function watchMovedTransactions(count: (what: string) => void, random: Se
   };
   HostedTransaction.prototype.step = function (action, maxMs) {
     const result = step.call(this, action, maxMs);
-    if (action.kind === 'replay' && action.statements.length > 0) count(REPLAYED);
+    if (action.kind === 'replay' && decodeBatch(action.batch, undefined).length > 0) count(REPLAYED);
     if (result.changed !== undefined) count(COMMITTED);
     return result;
   };

@@ -63,15 +63,15 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   },
   'a transaction loses its savepoints when it moves to a runner': {
     route: 'moved-transactions',
-    file: 'core/engine/session/transaction-record',
+    file: 'core/engine/runners/replay',
     find: 'return isSavepoint || ',
     replace: 'return ',
   },
   'a transaction loses its writes when it returns from a runner': {
     route: 'moved-transactions',
     file: 'core/engine/session/moved-transaction',
-    find: 'isOpen && hasEffect(',
-    replace: 'false && hasEffect(',
+    find: 'client.record.add(statement);',
+    replace: ';',
   },
   'a lazy transaction takes no lock for a read': {
     route: 'lazy',

@@ -91,9 +91,9 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     what: 'a moved transaction that loses leadership rolls back a closed connection',
     edits: [
       {
-        file: 'core/engine/session/moved-write',
-        find: 'client.rejectUntilRollback(error.message);',
-        replace: 'if (!client.isClosed) client.rollBack(error.message);',
+        file: 'core/engine/session/moved-transaction',
+        find: 'this.#fail(reply);',
+        replace: '{ if (!client.isClosed) client.rollBack(reply.message); this.#fail(reply); }',
       },
     ],
     seed: 25,

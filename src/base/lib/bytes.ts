@@ -267,3 +267,9 @@ export class ByteWriter {
 }
 
 export const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+
+export function concatParts(parts: readonly Uint8Array[]): Uint8Array {
+  const writer = new ByteWriter(parts.reduce((sum, { length }) => sum + length, 0));
+  for (const part of parts) writer.raw(part);
+  return writer.bytes;
+}

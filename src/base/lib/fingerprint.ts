@@ -19,6 +19,13 @@ export class Fingerprint {
     return this;
   }
 
+  /** Adds a 32-bit integer, such as a type or a length. */
+  addInteger(value: number): void {
+    this.#a = Math.imul(this.#a ^ value, 0x01000193);
+    const b = Math.imul(this.#b ^ value, 0x85ebca6b);
+    this.#b = b ^ (b >>> 13);
+  }
+
   get text(): string {
     return `${this.#length} ${this.#a >>> 0} ${this.#b >>> 0}`;
   }

@@ -14,7 +14,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
-import { SqliteCrashError, Sqlite, SqlError, type SqliteEnvironment } from '../sqlite/index.ts';
+import { MemoryBudget, SqliteCrashError, Sqlite, SqlError, type SqliteEnvironment } from '../sqlite/index.ts';
 import { decodeCommand, isForkCommand, type FramesCommand } from '../disk-format/index.ts';
 import { ReplicatedDatabase } from './database/database.ts';
 import { ChangedDatabases } from './database/changed-databases.ts';
@@ -39,7 +39,12 @@ import type {
 } from './interfaces.ts';
 import { LiveQueries } from './live/live-queries.ts';
 import { EngineMaintenance } from './maintenance.ts';
-import { largeBufferBytes, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
+import {
+  largeBufferBytes,
+  MAX_RECORD_MEMORY_BYTES,
+  RESIDENT_TRANSACTION_BYTES,
+  type EngineOptions,
+} from './options.ts';
 import { DedicatedConnections } from './dedicated-connections.ts';
 import type { RetainedDiskSpace } from './old-reads.ts';
 import { LongStepPause } from './database/pause.ts';
@@ -67,7 +72,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly statistics: StatisticsStore;
   preparedSqlBytes = 0;
   optimisticBytes = 0;
-  recordedBytes = 0;
+  readonly recordBudget: MemoryBudget = new MemoryBudget(MAX_RECORD_MEMORY_BYTES);
   readonly options: EngineOptions;
   readonly pool: PagePool = new PagePool();
   readonly catalog: DatabaseCatalog = new DatabaseCatalog(this.pool, key => this.#newDatabase(key), isSystemDatabase);

@@ -7,7 +7,7 @@ import type { Clock } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
-import type { SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
+import type { MemoryBudget, SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
 import type { ChangeHub } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
 import type { SlowWrites } from './text/statement-cache.ts';
@@ -207,8 +207,8 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   preparedSqlBytes: number;
   /** The memory used by optimistic transactions, in bytes. */
   optimisticBytes: number;
-  /** The memory used by the recorded statements of transactions that hold a write lock, in bytes. */
-  recordedBytes: number;
+  /** The memory for the temporary files of `TransactionRecord`. */
+  readonly recordBudget: MemoryBudget;
   readonly connections: ConnectionSource;
   readonly heapLimiter: { reclaimIfNeeded(): void };
   readonly proposer: { responseSent(session: object): void };

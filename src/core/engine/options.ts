@@ -20,7 +20,7 @@ export interface EngineOptions {
    */
   readonly maxFastWriteMs: number;
   /**
-   * How long a statement or single-request transaction may run on another thread; 0: no limit. If this option is not
+   * How long a statement may run on another thread; 0: no limit. If this option is not
    * set, `maxStepMs` is used instead when it is 0 or exceeds this option's default.
    */
   readonly maxStatementMs: number;
@@ -138,9 +138,8 @@ export const SMALL_APPEND_BYTES: number = 64 * 1024;
  * take the write lock.
  */
 export const MAX_OPTIMISTIC_BYTES: number = 64 * MIB;
-/** Memory limits for recorded statements, per transaction and in total. Beyond them, a transaction cannot move to a runner. */
-export const MAX_TRANSACTION_RECORD_BYTES: number = 16 * MIB;
-export const MAX_TOTAL_RECORD_BYTES: number = 64 * MIB;
+/** The memory for the recorded statements of all transactions. The rest goes to temporary files. */
+export const MAX_RECORD_MEMORY_BYTES: number = 64 * MIB;
 /**
  * In an interactive transaction, a statement may run this many times `maxFastWriteMs` before it moves to a runner, because
  * the move replays all earlier statements and slows down all later ones.

@@ -76,6 +76,9 @@ export const STMT_EDITS_SCHEMA = 8192;
 /** The statement reads `sqlite_stmt` or a pragma table, whose rows can differ between connections. */
 export const STMT_INTROSPECTS = 16_384;
 
+/** The statement reads one of `THREAD_LOCAL_TABLES`. */
+export const STMT_THREAD_LOCAL = 32_768;
+
 /** The pragma that allows schema edits on a connection. SQLite itself ignores it, like every unknown pragma. */
 const SCHEMA_EDITS_PRAGMA = 'dqlite_writable_schema';
 
@@ -127,7 +130,7 @@ const READ_ONLY_PRAGMAS: ReadonlySet<string> = new Set([
   'default_cache_size',
 ]);
 
-/** Pragmas that read the database, or change it for all clients. They leave no state on the connection. */
+/** Pragmas that read the database, or change it for all clients. They leave no state on the connection, except `autoVacuumSetting`. */
 const STATELESS_PRAGMAS: ReadonlySet<string> = new Set([
   'application_id',
   'auto_vacuum',
@@ -158,13 +161,30 @@ const CHECK_PRAGMAS: ReadonlySet<string> = new Set(['foreign_key_check', 'integr
 
 /** Settings that can be copied to another connection: those in `SqlConnection.flags`, and the page cache size. */
 const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
+  'automatic_index',
   'cache_size',
+  'cell_size_check',
   'defer_foreign_keys',
   SCHEMA_EDITS_PRAGMA,
   'foreign_keys',
   'ignore_check_constraints',
   'legacy_alter_table',
+  'query_only',
   'recursive_triggers',
+  'reverse_unordered_selects',
+  'trusted_schema',
+]);
+
+/** Pragmas that set a field of a database's header, which is connection state in any database other than `main`. */
+const HEADER_PRAGMAS: ReadonlySet<string> = new Set(['application_id', 'auto_vacuum', 'user_version']);
+
+/** Tables that have other rows on a runner, even if the client has changed only portable settings. */
+const THREAD_LOCAL_TABLES: ReadonlySet<string> = new Set([
+  'pragma_cache_size',
+  'pragma_cache_spill',
+  'pragma_data_version',
+  'pragma_journal_mode',
+  'sqlite_stmt',
 ]);
 
 /** Functions whose value depends on the connection. */
@@ -180,6 +200,10 @@ const ALLOWED: Authorization = { decision: SQLITE_OK, sqlFlags: 0 };
 const DENIED: Authorization = { decision: AUTHORIZER_DENY, sqlFlags: 0 };
 const ALLOW_DEDICATED: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED };
 const ALLOW_INTROSPECTION: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_INTROSPECTS };
+const ALLOW_THREAD_LOCAL: Authorization = {
+  decision: SQLITE_OK,
+  sqlFlags: ALLOW_INTROSPECTION.sqlFlags | STMT_THREAD_LOCAL,
+};
 const ALLOW_PRAGMA: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_PRAGMA };
 const ALLOW_WRITE_PRAGMA: Authorization = {
   decision: SQLITE_OK,
@@ -214,6 +238,8 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_FUNCTION:
       return authorizeFunction(readLowercase(heap, second));
     case ACTION_PRAGMA:
+      if (second !== 0 && isTempSchema(heap, schema) && HEADER_PRAGMAS.has(readLowercase(heap, first)))
+        return ALLOW_STATEFUL;
       return authorizePragma(readLowercase(heap, first), second === 0 ? undefined : readLowercase(heap, second));
     case ACTION_TRANSACTION:
     case ACTION_SAVEPOINT:
@@ -243,6 +269,12 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
 export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, value: Pointer): boolean | undefined {
   if (action !== ACTION_PRAGMA || value === 0 || readLowercase(heap, name) !== SCHEMA_EDITS_PRAGMA) return undefined;
   return parsePragmaBoolean(readLowercase(heap, value));
+}
+
+/** Returns the new mode if the action sets `auto_vacuum`. SQLite keeps it on the connection for every later VACUUM. */
+export function autoVacuumSetting(heap: Heap, action: number, name: Pointer, value: Pointer): string | undefined {
+  const isSet = action === ACTION_PRAGMA && value !== 0 && readLowercase(heap, name) === 'auto_vacuum';
+  return isSet ? readLowercase(heap, value) : undefined;
 }
 
 /** Replaces `authorize` for row changes while the schema is writable. Allows only updates of `sqlite_master.sql`. */
@@ -299,7 +331,8 @@ function authorizeTable(heap: Heap, name: Pointer, schema: Pointer, temporary: A
     if (text === 'sqlite_dbpage') return DENIED;
     if (text === 'pragma_optimize') return ALLOW_WRITE_PRAGMA;
     if (text.startsWith('pragma_') && CHECK_PRAGMAS.has(text.slice('pragma_'.length))) return ALLOW_CHECK;
-    if (text === 'sqlite_stmt' || text.startsWith('pragma_')) return ALLOW_INTROSPECTION;
+    if (THREAD_LOCAL_TABLES.has(text)) return ALLOW_THREAD_LOCAL;
+    if (text.startsWith('pragma_')) return ALLOW_INTROSPECTION;
     // ALTER TABLE ... RENAME reads this table to find temporary views and triggers that it must change.
     if (text === 'sqlite_temp_master') return ALLOW_DEDICATED;
   }

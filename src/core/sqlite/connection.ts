@@ -20,8 +20,7 @@ import {
   SQLITE_ROW,
   SQLITE_TOOBIG,
 } from '../../base/lib/sqlite-codes.ts';
-import { fingerprint } from '../../base/lib/fingerprint.ts';
-import { foldCase } from '../../base/sql/quote.ts';
+import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import type { SqlitePages } from '../pages/index.ts';
 import {
   authorize,
@@ -33,9 +32,11 @@ import {
   schemaEditsSetting,
 } from './authorizer.ts';
 import {
+  ACTION_DELETE,
   ACTION_PRAGMA,
   ACTION_READ,
   AUTHORIZER_DENY,
+  AUTHORIZER_IGNORE,
   DBCONFIG_DEFENSIVE,
   DBCONFIG_DQS_DDL,
   DBCONFIG_DQS_DML,
@@ -59,6 +60,7 @@ import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts
 import { SqlError, catchSqlError } from './error.ts';
 import { StatementAnalysis, VIRTUAL_TABLES_SQL, VirtualTables } from './statement-analysis.ts';
 import { MainFile, type VersionSelector } from './main-file.ts';
+import { PlannerStatistics } from './planner-statistics.ts';
 import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
 import { CompiledStatement, type StatementOwner } from './statement.ts';
 import { findValueLayout } from './internals/value-layout.ts';
@@ -105,7 +107,8 @@ const SAVEPOINT_SQL = {
   release: 'RELEASE dqlite_statement',
 } as const;
 
-const STATISTICS_SQL = "SELECT group_concat(printf('%s %s %s', tbl, idx, stat)) FROM main.sqlite_stat1";
+const TEMPORARY_OBJECTS_SQL =
+  'SELECT 1 FROM sqlite_temp_master UNION ALL SELECT 1 FROM pragma_database_list() WHERE seq > 1';
 
 export type SqlStatement = CompiledStatement<SqlConnection>;
 
@@ -126,8 +129,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
   #schemaCookie = -1;
   #schemaGeneration: number | undefined = undefined;
-  /** A digest of the ANALYZE statistics that SQLite has loaded. `invalidateSchema` clears it. */
-  #statisticsDigest: string | undefined = undefined;
+  readonly statistics: PlannerStatistics = new PlannerStatistics(this);
   #schemaProbe: SqlStatement | undefined = undefined;
   readonly #virtualTables = new VirtualTables();
   #virtualTablesProbe: SqlStatement | undefined = undefined;
@@ -452,6 +454,12 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   /** Returns the authorizer's decision. `trigger` is the name of the trigger that is being compiled, or 0. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
+    const decision = this.#decide(action, first, second, schema, trigger);
+    // Whether SQLite visits the rows of a table that a trigger empties must not depend on when it compiles (`ChangesDigest`).
+    return decision === SQLITE_OK && action === ACTION_DELETE && trigger !== 0 ? AUTHORIZER_IGNORE : decision;
+  }
+
+  #decide(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
     const { heap } = this.sqlite;
     const setting = this.role === 'session' ? schemaEditsSetting(heap, action, first, second) : undefined;
     if (setting !== undefined && (this.#bypassesAuthorizer || this.#compiling)) this.mayEditSchema = setting;
@@ -466,7 +474,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     // connection setting, so deny any attempt to do so.
     if (!this.#compiling) return changesSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.decision;
     if (this.#virtualTables.fullTextNames.size > 0 && action === ACTION_READ) this.#flagIfFullText(first);
-    return this.#analysis.add(verdict, action, first, schema, trigger);
+    return this.#analysis.add(verdict, action, first, second, schema, trigger);
   }
 
   #flagIfFullText(table: Pointer): void {
@@ -533,31 +541,41 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
     this.#schemaCookie = schemaCookie;
     this.#findVirtualTables();
-    if (this.role === 'session') this.#statisticsDigest ??= this.#readStatisticsDigest();
     this.flags |= deferred;
   }
 
-  /** Whether the ANALYZE statistics have changed since they were loaded. SQLite does not notice ANALYZE on other connections. */
-  get mayHaveOldStatistics(): boolean {
-    return this.#statisticsDigest !== this.#readStatisticsDigest();
+  /**
+   * Makes SQLite load the ANALYZE statistics of the selected version, and returns true if it had others. No statement may be
+   * running, and the transaction must not have written. Throws SqlError.
+   */
+  refreshStatistics(): boolean {
+    if (this.statistics.isUnchanged()) return false;
+    const { flags } = this;
+    this.readSchema();
+    const hasChanged = this.statistics.hasChanged();
+    if (hasChanged) this.invalidateSchema();
+    this.flags = flags;
+    return hasChanged;
   }
 
-  /** Returns a digest of the ANALYZE statistics. Like SQLite, treats unreadable statistics as missing. */
-  #readStatisticsDigest(): string {
-    try {
-      const probe = this.prepareInternal(STATISTICS_SQL);
-      const text = probe.step() === SQLITE_ROW ? probe.text(0) : '';
-      probe.finalize();
-      return text && fingerprint(encodeUtf8(text));
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      return '';
-    }
+  /** Whether the connection has temporary objects or attached databases. Also true if SQLite cannot tell. */
+  get hasTemporaryObjects(): boolean {
+    const { flags } = this;
+    const probe = catchSqlError(() => this.prepareInternal(TEMPORARY_OBJECTS_SQL));
+    if (probe instanceof SqlError) return true;
+    const code = probe.step();
+    probe.finalize();
+    this.flags = flags;
+    return code !== SQLITE_DONE;
+  }
+
+  /** Sets the `auto_vacuum` mode that VACUUM converts to. Compiling the pragma does that, and running it could write. Throws SqlError. */
+  setAutoVacuumMode(mode: string | undefined): void {
+    if (mode !== undefined) this.prepareInternal(`PRAGMA auto_vacuum = ${quoteName(mode)}`).finalize();
   }
 
   /** Makes SQLite parse the schema again, although its cookie may be the same. Compiled statements stay valid. */
   invalidateSchema(): void {
-    this.#statisticsDigest = undefined;
     this.#schemaCookie = -1;
     const { flags } = this;
     this.execute('PRAGMA writable_schema=RESET');

@@ -40,6 +40,7 @@ export const DBCONFIG_DQS_DDL = 1014;
 export const FLAG_WRITABLE_SCHEMA = 0x1;
 /** `PRAGMA defer_foreign_keys`. SQLite switches it off when a transaction ends. */
 export const FLAG_DEFER_FOREIGN_KEYS = 0x8_0000;
+export const FLAG_QUERY_ONLY = 0x10_0000;
 export const FLAG_DEFENSIVE = 0x1000_0000;
 
 /** For `sqlite3_status64`: returns the bytes that SQLite has allocated. */
@@ -69,10 +70,13 @@ export const STMTSTATUS_REPREPARE = 5;
 /** Bytes of memory that a statement uses. */
 export const STMTSTATUS_MEMUSED = 99;
 
+/** For a DELETE, this return value of the authorizer makes SQLite visit each row. */
+export const AUTHORIZER_IGNORE = 2;
 /** The authorizer callback's return value that rejects a statement. The action codes follow. */
 export const AUTHORIZER_DENY = 1;
 /** CREATE INDEX, TABLE, TRIGGER and VIEW, and ALTER TABLE. */
 export const DEFINITION_ACTIONS: readonly number[] = [1, 2, 7, 8, 26];
+export const ACTION_CREATE_TABLE = 2;
 export const ACTION_CREATE_TEMP_INDEX = 3;
 export const ACTION_CREATE_TEMP_VIEW = 6;
 export const ACTION_DELETE = 9;

@@ -1,5 +1,6 @@
 export * from './constants.ts';
 export * from './authorizer.ts';
+export { ChangesDigest } from './changes-digest.ts';
 export { SqlConnection, type ClientCounters, type ConnectionRole, type SqlStatement } from './connection.ts';
 export { catchSqlError, SqliteCrashError, SqlError } from './error.ts';
 export type { PageSource } from './page-source.ts';
@@ -11,7 +12,7 @@ export { databasesFullMessage, LEGACY_MEMBER_TEXT, pageFileError, transactionSiz
 export * from './internals/value-layout.ts';
 export type { StatementCost } from './statement.ts';
 export { withStubFunctions } from './stub-functions.ts';
-export { SharedMemoryBudget } from './temp-file.ts';
+export { isFileError, MemoryBudget, SharedMemoryBudget, TempFile } from './temp-file.ts';
 export { IO_COUNTER_SLOT, type SqliteEnvironment, type TimeAndSeed } from './vfs.ts';
 export { WasmInstance } from './internals/instance.ts';
 export type { Exports, Pointer } from './internals/wasm.ts';

@@ -40,6 +40,10 @@ export interface OpenConnection {
   close(): void;
 }
 
+interface ChangeListener {
+  rowChanged(action: number, table: Pointer, oldRowid: bigint, newRowid: bigint): void;
+}
+
 export interface SqliteLimits {
   /** The maximum size of a value or a row, in bytes. */
   readonly maxValueBytes: number;
@@ -107,6 +111,9 @@ export class Sqlite {
   readonly progressCallback: Pointer;
   readonly authorizerCallback: Pointer;
   readonly commitCallback: Pointer;
+  /** A pre-update hook that calls `changeListener`. */
+  readonly changeCallback: Pointer;
+  changeListener: ChangeListener | undefined = undefined;
   /** The offsets of the counters in SQLite's connection struct. The first connection finds them by probing. */
   counterOffsets: CounterOffsets | undefined = undefined;
   quoteFlags: QuoteFlags | undefined = undefined;
@@ -133,6 +140,8 @@ export class Sqlite {
   #currentLimitMs = 0;
   /** This thread's CPU time when the running statement first passed its deadline. */
   #cpuTimeAtDeadlineMs: number | undefined = undefined;
+  /** Whether time limits exclude the time spent waiting for a core or a disk. */
+  countsCpuTime: boolean = false;
   /** Whether a client statement is compiling or running. Only then can allocations fail after the deadline. */
   isTimeLimited: boolean = false;
   /** Whether the current `TimeoutScope` makes allocations fail after the deadline. */
@@ -178,6 +187,11 @@ export class Sqlite {
     this.progressCallback = instance.installCallback((_context: Pointer) => this.#checkProgress(), 'i(p)');
     // Veto the commit after a timeout, because SQLite may have ignored the failure that the time limit caused.
     this.commitCallback = instance.installCallback((_context: Pointer) => (this.timedOut ? 1 : 0), 'i(p)');
+    this.changeCallback = instance.installCallback(
+      (_context: Pointer, _db: Pointer, action: number, _schema: Pointer, table: Pointer, from: bigint, to: bigint) =>
+        this.changeListener?.rowChanged(action, table, from, to),
+      'v(ppippjj)',
+    );
     const onInternalError = (error: unknown): void => {
       this.vfs.internalError = error;
     };
@@ -390,12 +404,13 @@ export class Sqlite {
   /**
    * Extends the deadline and returns true if the statement is late only because this thread was not scheduled. A read with a
    * shortened limit (`grantedMs`) is extended if the machine was busy, and other statements only if the process or machine was
-   * suspended. Disk waits never extend the deadline. `pauseMs` is the time since the last clock check.
+   * suspended. Disk waits extend it only with `countsCpuTime`. `pauseMs` is the time since the last clock check.
    */
   #extendIfDescheduled(pauseMs: number): boolean {
     const isQuick = this.#currentLimitMs !== this.#maxStepMs;
     const mayHaveWaited = isQuick || this.#cpuTimeAtDeadlineMs !== undefined || pauseMs >= SUSPENSION_THRESHOLD_MS;
-    if (!mayHaveWaited || this.vfs.hasWaitedForDisk || this.environment.computedMs === undefined) return false;
+    const mayExtend = this.countsCpuTime || (mayHaveWaited && !this.vfs.hasWaitedForDisk);
+    if (!mayExtend || this.environment.computedMs === undefined) return false;
     const computedMs = this.environment.computedMs();
     // Reading the CPU time at the start of every statement would cost more than most reads do. Start counting at the first
     // missed deadline instead, although this grants the full time limit a second time.

@@ -2,6 +2,7 @@
 
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import {
+  autoVacuumSetting,
   isRowChange,
   STMT_FOREIGN_KEY_ACTION,
   STMT_ONLY_TEMPORARY,
@@ -9,7 +10,14 @@ import {
   writesDatabase,
   type Authorization,
 } from './authorizer.ts';
-import { ACTION_DELETE, ACTION_INSERT, ACTION_SELECT, ACTION_UPDATE, AUTHORIZER_DENY } from './constants.ts';
+import {
+  ACTION_CREATE_TABLE,
+  ACTION_DELETE,
+  ACTION_INSERT,
+  ACTION_SELECT,
+  ACTION_UPDATE,
+  AUTHORIZER_DENY,
+} from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
@@ -37,6 +45,8 @@ export class StatementAnalysis {
   #changedTable: Pointer = 0;
   /** One bit for each action (ACTION_*) that the statement has outside of triggers and views. */
   #actions = 0;
+  #createdTable: string | undefined = undefined;
+  autoVacuumMode: string | undefined = undefined;
   /** The error message if the statement has too many triggers. */
   limitError: string | undefined = undefined;
 
@@ -54,6 +64,14 @@ export class StatementAnalysis {
     return (this.#actions & DATA_ACTIONS) === 1 << ACTION_INSERT;
   }
 
+  get emptiesTable(): boolean {
+    return this.#actions === 1 << ACTION_DELETE && this.#changeCount === 1;
+  }
+
+  get filledTable(): string | undefined {
+    return (this.#actions & (1 << ACTION_SELECT)) === 0 ? undefined : this.#createdTable;
+  }
+
   /** Resets the findings for the next statement. */
   clear(): void {
     this.#sqlFlags = 0;
@@ -61,13 +79,22 @@ export class StatementAnalysis {
     this.#actions = 0;
     this.#changeCount = 0;
     this.#changedTable = 0;
-    this.limitError = undefined;
+    this.#createdTable = this.autoVacuumMode = this.limitError = undefined;
   }
 
   /** Records the statement's next action. Returns the authorizer's decision. */
-  add(verdict: Authorization, action: number, first: Pointer, schema: Pointer, trigger: Pointer): number {
+  add(
+    verdict: Authorization,
+    action: number,
+    first: Pointer,
+    second: Pointer,
+    schema: Pointer,
+    trigger: Pointer,
+  ): number {
     this.#sqlFlags |= verdict.sqlFlags;
     if (trigger === 0 && action < 32) this.#actions |= 1 << action;
+    if (action === ACTION_CREATE_TABLE) this.#createdTable ??= this.#sqlite.heap.string(first);
+    this.autoVacuumMode ??= autoVacuumSetting(this.#sqlite.heap, action, first, second);
     if (isRowChange(action)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
       if (trigger === 0) this.#recordChangedTable(first);

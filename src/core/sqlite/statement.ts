@@ -50,6 +50,12 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly parameterCount: number;
   /** Whether the statement is an INSERT of one row whose values cannot come from a table. Its triggers are not considered. */
   readonly insertsOneRow: boolean;
+  /** Whether the statement is a DELETE whose condition reads nothing, and that changes no other table. */
+  readonly emptiesTable: boolean;
+  /** The table that a CREATE TABLE ... AS creates. */
+  readonly filledTable: string | undefined;
+  /** The value that a `PRAGMA auto_vacuum` sets. */
+  readonly autoVacuumMode: string | undefined;
   /** The time spent compiling and running since the last `takeCost`. `Sqlite.withTimeLimits` adds to it. */
   computedMs = 0;
   /** The statistics entry that counts this statement's executions. The engine caches it here. */
@@ -65,13 +71,16 @@ export class CompiledStatement<Owner extends StatementOwner> {
   constructor(
     connection: Owner,
     pointer: Pointer,
-    { sqlFlags, insertsOneRow }: Pick<StatementAnalysis, 'sqlFlags' | 'insertsOneRow'>,
+    { sqlFlags, insertsOneRow, emptiesTable, filledTable, autoVacuumMode }: StatementAnalysis,
   ) {
     const { exports } = connection.sqlite;
     this.connection = connection;
     this.pointer = pointer;
     this.sqlFlags = sqlFlags;
     this.insertsOneRow = insertsOneRow;
+    this.emptiesTable = emptiesTable;
+    this.filledTable = filledTable;
+    this.autoVacuumMode = autoVacuumMode;
     this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
     const isOnlyTemporary = (sqlFlags & STMT_ONLY_TEMPORARY) !== 0;
     this.needsLock = (!this.isReadOnly && !isOnlyTemporary) || (sqlFlags & STMT_MAY_WRITE) !== 0;

@@ -101,6 +101,10 @@ export class ParameterCursor extends ValueCursor {
     this.#typesEnd = tuple.typesOffset + tuple.count;
   }
 
+  get remaining(): number {
+    return this.#typesEnd - this.#typeOffset;
+  }
+
   /**
    * Moves to the next value. Returns false after the last one. Throws `DecodeError` if the value is incomplete or its
    * type is not allowed for parameters.

@@ -4,12 +4,12 @@
  */
 
 import { freeBuffers, findLargeBuffers, pack, unpack } from '../../base/host/index.ts';
-import { DecodeError } from '../../base/lib/bytes.ts';
+import { DecodeError, concatParts } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { RaftEntry, LogIndex, Term } from '../../core/raft/index.ts';
 import { commitTimeLookup, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
-import { concatParts, MergedObjectBuilder, type BuiltMergedObject } from './format/merged-builder.ts';
+import { MergedObjectBuilder, type BuiltMergedObject } from './format/merged-builder.ts';
 import { MergedContent } from './format/merged-content.ts';
 import { termIn, type TermRanges } from './format/merged-index.ts';
 import type { ChunkName, MergedObjectName } from './format/names.ts';

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EngineOptions, Session } from '../../../src/core/engine/index.ts';
-import { defaultEngineOptions, MAX_TRANSACTION_RECORD_BYTES } from '../../../src/core/engine/options.ts';
+import { defaultEngineOptions, MAX_RECORD_MEMORY_BYTES } from '../../../src/core/engine/options.ts';
 import { SqlError } from '../../../src/core/sqlite/index.ts';
 import { requests, type Bound, type Plain } from '../../support/client/connection.ts';
 import { EngineWorld, type EngineClient, type Outcome } from '../../support/engine/engine-world.ts';
@@ -13,6 +13,7 @@ const series = (count: number): string =>
 /** SQLite reads the clock several hundred times. */
 const SLOW_WRITE = `${series(20_000)} INSERT INTO log SELECT max(i) FROM s`;
 const SLOW_READ = `${series(20_000)} SELECT max(i) + (SELECT count(*) FROM t) FROM s`;
+const LARGE_BYTES = 16 * 1024 * 1024;
 const SCHEMA = `CREATE TABLE t (id INTEGER PRIMARY KEY, value); CREATE TABLE log (n);
   CREATE TABLE child (parent REFERENCES t)`;
 
@@ -91,7 +92,7 @@ class Caller {
     clock.pass(100_000);
     this.world.settle();
     clock.pass(100_000);
-    assert.equal(engine.recordedBytes, 0);
+    assert.equal(engine.recordBudget.used, 0);
     assert.equal(this.world.threads.stoppedCount, this.world.threads.startedCount, 'all threads are idle');
     for (const { lock } of engine.databases.values()) assert.equal(lock.owner, undefined);
     this.world.close();
@@ -194,37 +195,85 @@ test('a transaction that has read an old version is not restarted on the newest 
   db.close();
 });
 
-for (const change of ['', 'CREATE TABLE IF NOT EXISTS more (x)']) {
-  test(`a transaction returns to the main thread if stale statistics make its replay diverge, ${change ? 'with' : 'without'} a schema change`, async () => {
-    const db = await Caller.create();
-    const other = new Caller(db.world);
-    const FIRST = 'SELECT id FROM pairs WHERE a = 0 AND b = 0 LIMIT 1';
-    const prefer = (index: string): string =>
-      `UPDATE sqlite_stat1 SET stat = iif(idx = '${index}', '1000 1 1', '1000 1000 1')`;
-    db.run(`CREATE TABLE pairs (id INTEGER PRIMARY KEY, a, b, rank); INSERT INTO pairs VALUES (1, 0, 0, 1), (2, 0, 0, 2);
+test('every connection plans with the statistics of its version, so a move repeats the same DELETE', async () => {
+  const db = await Caller.create();
+  const other = new Caller(db.world);
+  const FIRST = 'SELECT id FROM pairs WHERE a = 0 AND b = 0 LIMIT 1';
+  const prefer = (index: string): string =>
+    `UPDATE sqlite_stat1 SET stat = iif(idx = '${index}', '1000 1 1', '1000 1000 1')`;
+  db.run(`CREATE TABLE pairs (id INTEGER PRIMARY KEY, a, b, rank); INSERT INTO pairs VALUES (1, 0, 0, 1), (2, 0, 0, 2);
     CREATE INDEX up ON pairs (a, rank); CREATE INDEX down ON pairs (b, rank DESC); ANALYZE`);
-    db.run(`BEGIN; ${prefer('up')}; ANALYZE sqlite_schema; COMMIT`);
-    // An open connection keeps the statistics that it has read.
-    other.run(prefer('down'));
-    const attempt = (): Outcome => {
-      db.run('BEGIN IMMEDIATE');
-      db.run('INSERT INTO log VALUES (1)');
-      db.rows(FIRST);
-      if (change) return db.exec(change);
-      db.sendSlowly(SLOW_WRITE);
-      return db.answer();
-    };
-    assert.equal(attempt().kind, 'result');
-    assert.ok(!db.isMoved);
-    db.run(SLOW_WRITE);
+  for (const [change, id] of [
+    [() => other.run(prefer('up')), 1],
+    [() => other.run(prefer('down')), 2],
+    [() => db.run(`BEGIN; ${prefer('up')}; ANALYZE sqlite_schema; ROLLBACK`), 2],
+  ] as const) {
+    db.run('BEGIN; DELETE FROM t; COMMIT');
+    change();
+    db.run(`INSERT INTO t (id) ${FIRST}`);
+    assert.deepEqual([db.rows(FIRST), db.rows('SELECT id FROM t')], [[[id]], [[id]]]);
+    db.run('BEGIN');
+    assert.deepEqual(db.rows(FIRST), [[id]]);
+    db.run(`DELETE FROM pairs WHERE id IN (${FIRST})`);
+    db.move();
+    assert.deepEqual(db.rows('SELECT id FROM pairs'), [[3 - id]]);
+    db.run('ROLLBACK');
+  }
+  db.close();
+});
+
+/** 1 on the client's connection, and 0 on a runner. */
+const IS_MAIN = '(SELECT cache_size = -1024 FROM pragma_cache_size)';
+
+for (const [setup, write] of [
+  ['CREATE TABLE u (v)', `INSERT INTO u VALUES (${IS_MAIN})`],
+  ["CREATE TABLE u (v); INSERT INTO u VALUES ('')", `UPDATE u SET v = v || ${IS_MAIN}`],
+  ['CREATE TABLE u (v); INSERT INTO u VALUES (0), (1)', `DELETE FROM u WHERE v <> ${IS_MAIN}`],
+  [
+    'CREATE TABLE u (v PRIMARY KEY) WITHOUT ROWID; INSERT INTO u VALUES (0), (1)',
+    `DELETE FROM u WHERE v <> ${IS_MAIN}`,
+  ],
+  ['CREATE TABLE u (a AS (0), b AS (0), v)', `INSERT INTO u VALUES (${IS_MAIN})`],
+  ['CREATE VIRTUAL TABLE u USING fts5 (v)', `INSERT INTO u VALUES (${IS_MAIN})`],
+  ['CREATE TABLE other (v)', `CREATE TABLE u AS SELECT ${IS_MAIN} AS v`],
+] as const) {
+  test(`a transaction stays on the main thread if its replay makes as many changes, but others: ${setup}`, async () => {
+    const db = await Caller.create();
+    db.run(setup);
+    db.run('BEGIN');
+    db.run(write);
+    db.sendSlowly(SLOW_WRITE);
+    assert.equal(db.answer().kind, 'result');
     db.run('COMMIT');
-    assert.equal(attempt().kind, 'result');
-    assert.equal(db.isMoved, !change, 'with current statistics, only a slow statement moves a transaction');
-    if (change) db.move();
-    db.run('COMMIT');
+    assert.deepEqual(db.rows('SELECT v + 0 FROM u'), [[1]]);
     db.close();
   });
 }
+
+test('a replay empties tables like the first run, even if SQLite recompiled the statement during that run', async () => {
+  const db = await Caller.create();
+  db.run('CREATE TRIGGER empties AFTER INSERT ON child BEGIN DELETE FROM log; END; BEGIN');
+  for (const setting of ['ON', 'OFF']) {
+    db.run(`PRAGMA recursive_triggers = ${setting}`);
+    for (const sql of ['DELETE FROM log', 'INSERT INTO child VALUES (NULL)']) {
+      db.run('INSERT INTO log VALUES (1)');
+      db.run(sql);
+    }
+  }
+  db.move();
+  db.close();
+});
+
+test('a connection can move again after it has dropped its temporary objects', async () => {
+  const db = await Caller.create({ maxStepMs: 200 });
+  db.run("CREATE TEMP TABLE scratch (x); ATTACH '' AS more; DROP TABLE scratch");
+  db.sendSlowly(SLOW_READ, 'query');
+  assertFails(db.answer(), 9, /maxStepMs/);
+  db.run('DETACH more');
+  db.sendSlowly(SLOW_READ, 'query');
+  assert.deepEqual(rowsOf(db.answer()), [[20_000]]);
+  db.close();
+});
 
 test('a connection setting persists after its transaction moves to a runner', async () => {
   const db = await Caller.create();
@@ -277,7 +326,11 @@ test('a transaction too slow to move back to the main thread can use temporary t
 
 for (const [obstacle, sql, ...values] of [
   ['a temporary table', 'CREATE TEMP TABLE scratch (x)'],
-  ['an oversized replay record', 'INSERT INTO t VALUES (1, length(?))', new Uint8Array(MAX_TRANSACTION_RECORD_BYTES)],
+  [
+    'a record that fits neither on disk nor in memory',
+    'INSERT INTO t VALUES (1, length(?))',
+    new Uint8Array(MAX_RECORD_MEMORY_BYTES),
+  ],
 ] as const) {
   test(`maxStepMs limits each statement if ${obstacle} keeps the transaction on the main thread`, async () => {
     const db = await Caller.create({ maxStepMs: 200 });
@@ -337,6 +390,23 @@ test('interrupting a read leaves a transaction on a runner open', async () => {
   db.close();
 });
 
+test('interrupting a read stops it before the runner has replayed its transaction or compiled the read', async () => {
+  const db = await Caller.create({ maxStepMs: 60_000 });
+  db.run('BEGIN');
+  db.run('INSERT INTO t VALUES (1, 1)');
+  db.sendSlowly(SLOW_READ, 'query');
+  db.client.send(requests.interrupt);
+  assert.equal(db.answer().kind, 'other');
+  db.run('INSERT INTO t VALUES (2, 2)');
+  db.world.threads.clockReadMs = () => 1;
+  db.client.query(SLOW_READ);
+  db.client.send(requests.interrupt);
+  assertFails(db.answers(2)[0]!, 9, /interrupted/);
+  db.run('COMMIT');
+  assert.deepEqual(db.rows('SELECT count(*) FROM t'), [[2]]);
+  db.close();
+});
+
 test('an interrupted write on a runner finishes, as it would on the main thread, unless it exceeds maxStepMs', async () => {
   const db = await Caller.create({ maxStepMs: 200 });
   for (const isSlow of [false, true]) {
@@ -371,13 +441,12 @@ test('a transaction returns to the main thread if the runner has too little memo
   db.close();
 });
 
-test('a transaction returns to the main thread before the statements recorded for its replay exceed the size limit', async () => {
+test('a transaction returns to the main thread after a large load on a runner', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.move();
-  for (let part = 0; part < 4; part++)
-    db.run('INSERT INTO log VALUES (length(?))', new Uint8Array(MAX_TRANSACTION_RECORD_BYTES / 4));
-  assert.ok(!db.isMoved);
+  for (let part = 0; part < 4; part++) db.run('INSERT INTO log VALUES (length(?))', new Uint8Array(LARGE_BYTES / 4));
+  assert.ok(db.isMoved);
   db.run('CREATE TEMP TABLE kept (x); COMMIT');
   assert.deepEqual(db.rows('SELECT count(*) FROM log'), [[5]]);
   db.close();
@@ -432,37 +501,37 @@ test('a transaction moves to a runner with the same random values after an overs
   db.close();
 });
 
-test('a transaction does not return to the main thread if its replay differs from a large result that the client read', async () => {
+test('a transaction does not return to the main thread if its replay makes other changes', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.move();
-  // The two threads have different cache sizes.
-  db.run('INSERT INTO t SELECT 1, cache_size FROM pragma_cache_size');
-  db.rows(`${series(2000)} SELECT zeroblob(1000), iif(i = 2000, value, 0) FROM s, t`);
+  // The authorizer does not see columns in USING, so this runs on the runner, whose cache size differs.
+  db.run(
+    'INSERT INTO t SELECT 1, count(*) FROM (SELECT -1024 AS cache_size) JOIN pragma_cache_size USING (cache_size)',
+  );
   assertFails(db.exec('CREATE TEMP TABLE kept (x)'), 517);
   db.run('ROLLBACK');
   db.close();
 });
 
-test('a transaction that moved to a runner for a statement too large to record can still return to the main thread', async () => {
+test('a transaction that moved to a runner for a very long statement can still return to the main thread', async () => {
   const db = await Caller.create();
   db.run('BEGIN IMMEDIATE');
-  db.run(`INSERT INTO log VALUES (length('${'x'.repeat(MAX_TRANSACTION_RECORD_BYTES)}'))`);
+  db.run(`INSERT INTO log VALUES (length('${'x'.repeat(LARGE_BYTES)}'))`);
   db.run('INSERT INTO log VALUES (1)');
   assert.ok(db.isMoved);
   db.run('CREATE TEMP TABLE kept (x); COMMIT');
-  assert.deepEqual(db.rows('SELECT sum(n) FROM log'), [[MAX_TRANSACTION_RECORD_BYTES + 1]]);
+  assert.deepEqual(db.rows('SELECT sum(n) FROM log'), [[LARGE_BYTES + 1]]);
   db.close();
 });
 
-test("large results and random column names neither cause nor prevent a transaction's move to a runner", async () => {
+test('a large result after a write moves its transaction to a runner', async () => {
   const db = await Caller.create();
   db.run('PRAGMA cache_size = -3000; BEGIN');
   db.run('INSERT INTO t VALUES (1, 1)');
   db.rows('SELECT * FROM (SELECT id, id, id, id, id, id, id FROM t)');
   assert.equal(db.rows(`${series(2000)} SELECT zeroblob(1000) FROM s`).length, 2000);
-  assert.ok(!db.isMoved);
-  db.move();
+  assert.ok(db.isMoved);
   assert.deepEqual(db.rows('PRAGMA cache_size'), [[-3000]]);
   db.client.exec('COMMIT');
   db.client.end();

@@ -2,8 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { Session } from '../../../src/core/engine/session/session.ts';
 import { setImmediate } from 'node:timers/promises';
-import { LongWrite, type EngineOptions } from '../../../src/core/engine/index.ts';
+import { type EngineOptions } from '../../../src/core/engine/index.ts';
 import { decodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SqlConnection, SqlError } from '../../../src/core/sqlite/index.ts';
 import { requests } from '../../support/client/connection.ts';
@@ -364,14 +365,19 @@ test('PRAGMA defer_foreign_keys lasts for one transaction, even on a runner thre
   world.close();
 });
 
+/** Runs the main thread until the lock holder's transaction has moved to a runner or has ended. */
+function untilMoved(world: EngineWorld): void {
+  const { lock } = world.database('x');
+  while ((lock.owner as Session | undefined)?.isInLongWrite === false) world.clock.turn();
+}
+
 test('a slow first write in a transaction moves to a runner as quickly as a slow autocommit write', async () => {
   const { world, other } = await worldWithRows();
   Object.assign(world.engine.options, { maxFastWriteMs: 20 });
   world.clock.tickMs = 10;
   const startMs = world.clock.monotonicMs();
   other.exec('BEGIN IMMEDIATE; UPDATE t SET text = (SELECT max(a.id + b.id) FROM t AS a, t AS b); COMMIT');
-  const { lock } = world.database('x');
-  while (lock.owner !== undefined && !(lock.owner instanceof LongWrite)) world.clock.turn();
+  untilMoved(world);
   const tookMs = world.clock.monotonicMs() - startMs;
   world.clock.tickMs = 0;
   assert.ok(tookMs < 500, `${tookMs} ms`);
@@ -423,8 +429,7 @@ test('a long statement is compiled on a runner thread, alone or in a script', as
   // This also applies in a transaction that the same SQL string began.
   const compiled = t.mock.method(SqlConnection.prototype, 'prepare').mock;
   client.exec(`BEGIN IMMEDIATE; DELETE FROM t WHERE id >= ?; ${MANY}; COMMIT`, 1000);
-  const { lock } = world.database('x');
-  while (lock.owner !== undefined && !(lock.owner instanceof LongWrite)) world.clock.turn();
+  untilMoved(world);
   for (const {
     arguments: [sql, offset = 0],
   } of compiled.calls) {
@@ -460,15 +465,15 @@ test('a statement that is slow to compile still completes if threads are unavail
   world.close();
 });
 
-test('a transaction sent as one script restarts from BEGIN on a runner if a statement is slow', async () => {
-  const { world, client, other } = await worldWithRows();
+test('a transaction sent as one script moves to a runner if a statement is slow', async () => {
+  const { world, client, other } = await worldWithRows({ transactionIdleTimeoutMs: 0 });
   const text = `DELETE FROM t WHERE id = ?; BEGIN; CREATE TABLE u (id UNIQUE); INSERT INTO u SELECT id FROM t WHERE id < ?;
     DROP TABLE t; ALTER TABLE u RENAME TO t; COMMIT; INSERT INTO t VALUES (?)`;
   client.exec(text, 1, 5, 9);
   assert.deepEqual(await answerOf(world, client), { kind: 'result', lastInsertId: 4n, changes: 1 });
   assert.deepEqual(world.query(other, 'SELECT * FROM t'), [[2], [3], [4], [9]]);
 
-  // After an error SQLite leaves the transaction open. If it has taken too long for that, it is rolled back.
+  // After an error SQLite leaves the transaction open, however long it has taken.
   const failing = 'BEGIN; INSERT INTO t VALUES (10); INSERT INTO t VALUES (2); COMMIT';
   const violation = { kind: 'failure', code: 2067, message: 'UNIQUE constraint failed: t.id' } as const;
   assert.deepEqual(await run(world, client, failing), violation);
@@ -479,10 +484,8 @@ test('a transaction sent as one script restarts from BEGIN on a runner if a stat
   await passTime(world);
   assert.deepEqual(client.take(), violation);
   world.threads.clockReadMs = () => 0;
-  const answer = world.exec(client, 'COMMIT');
-  assert.match(answer.kind === 'failure' ? answer.message : '', /UNIQUE constraint failed: t.id; send ROLLBACK/);
-  assert.equal(world.exec(client, 'ROLLBACK').kind, 'result');
-  assert.deepEqual(world.query(other, 'SELECT count(*) FROM t'), [[4]]);
+  assert.equal(world.exec(client, 'COMMIT').kind, 'result');
+  assert.deepEqual(world.query(other, 'SELECT count(*) FROM t'), [[5]]);
   world.close();
 });
 

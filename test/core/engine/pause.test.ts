@@ -39,6 +39,23 @@ for (const [what, sql] of [
   });
 }
 
+test("another client's whole transaction runs between two slow statements that cannot move", async () => {
+  const world = await EngineWorld.create();
+  const [writer, ...clients] = world.connectMany('x', 4);
+  world.exec(writer!, 'CREATE TABLE t (x)');
+  for (const client of clients) world.exec(client, 'CREATE TEMP TABLE own (a)');
+  const answered = (): number => clients.filter(({ answers }) => answers.length > 0).length;
+  world.clock.tickMs = 1;
+  for (const client of clients) client.query(ENDLESS);
+  for (const sql of ['BEGIN', 'INSERT INTO t VALUES (1)', 'INSERT INTO t VALUES (2)', 'COMMIT']) writer!.exec(sql);
+  for (const slowCount of [1, 2]) {
+    world.clock.pass(250);
+    world.settle();
+    assert.deepEqual([writer!.answers.length, answered()], [4, slowCount]);
+  }
+  world.close();
+});
+
 for (const place of ['shared connections', 'transactions']) {
   test(`other clients are served between statements that take long to plan: ${place}`, async () => {
     const world = await EngineWorld.create();

@@ -135,3 +135,18 @@ test('a transaction commits although temporary tables have used up the memory fo
   });
   assert.deepEqual(await db.query("SELECT count(*) AS n FROM t WHERE key LIKE 'y%'"), [{ n: 10 }]);
 });
+
+test('one transaction loads more than the memory for its record, and then runs a slow statement or uses a temporary table', async t => {
+  const { db, directory } = await start(t, { maxFastWriteMs: 20, maxStepMs: 500, sqlite: {} });
+  await db.exec('CREATE TABLE t (n)');
+  const value = new Uint8Array(MIB);
+  await db.transaction(async tx => {
+    for (let row = 0; row < 100; row++) await tx.exec('INSERT INTO t VALUES (length(?))', [value]);
+    if (process.platform === 'linux') assert.equal(unnamedFiles(directory), 1);
+    const endless = 'WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i FROM n) SELECT max(i) FROM n';
+    await assert.rejects(tx.query(`/*+ MAX_EXECUTION_TIME(600) */ ${endless}`), /maxStatementMs/);
+    await tx.exec('CREATE INDEX by_n ON t (n); CREATE TEMP TABLE kept AS SELECT sum(n) AS n FROM t');
+  });
+  assert.deepEqual([...(await db.query('SELECT sum(n) AS n FROM t'))], [{ n: 100 * MIB }]);
+  if (process.platform === 'linux') await until(() => unnamedFiles(directory) === 0, 'the record is closed');
+});

@@ -17,6 +17,7 @@ import type { ExecutionRequest } from '../request.ts';
 import { runRequest, needsNoCleanup, type RequestClient } from '../rows/run-statement.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
+import type { SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
 /** The result of one member of a write group: the client's counters afterwards, and the error, if any. */
@@ -90,7 +91,7 @@ export class GroupStatements {
   }
 
   /** Compiles the statement at `offset` for an optimistic transaction. Returns undefined if no statement remains. Throws SqlError. */
-  compile(request: ExecutionRequest, offset: number): CompiledSql | undefined {
+  compile(request: SqlSource, offset: number): CompiledSql | undefined {
     const { key } = request;
     const isCached = offset === 0 && this.#transactionCache.isCacheable(key);
     const cached = isCached ? this.#transactionCache.get(key, this.#schemaCookie) : undefined;

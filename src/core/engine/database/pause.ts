@@ -1,9 +1,11 @@
 /**
  * Pauses statements on dedicated connections after each long SQLite step on the main thread (design rules, "Pauses"). During the
- * pause, the node sends heartbeats and serves all other requests.
+ * pause, the node sends heartbeats and serves all other requests. Statements that can move to a runner then get a turn, before
+ * those that are bound to the main thread may block it again.
  */
 
 import type { Clock, Timer } from '../../../base/host/types.ts';
+import { Queue } from '../../../base/lib/queue.ts';
 
 const LONG_STEP_MS = 100;
 /** The maximum length of a pause: long enough for a commit to finish. */
@@ -12,7 +14,12 @@ const PAUSE_MS = 250;
 export class LongStepPause {
   readonly #clock: Clock;
   #timer: Timer | undefined = undefined;
-  #callbacks: (() => void)[] = [];
+  /** Runs during the turn of the statements that can move. */
+  #turnTimer: Timer | undefined = undefined;
+  /** Whether those have had a turn since the last statement that is bound to the main thread resumed. */
+  #hadTurn = false;
+  readonly #movable = new Queue<() => void>();
+  readonly #threadBound = new Queue<() => void>();
   #longStepsMs = 0;
 
   constructor(clock: Clock) {
@@ -21,6 +28,11 @@ export class LongStepPause {
 
   get isActive(): boolean {
     return this.#timer !== undefined;
+  }
+
+  /** Whether a statement must wait for `whenResumed`. */
+  delays(isThreadBound: boolean): boolean {
+    return this.isActive || (isThreadBound && this.#turnTimer !== undefined);
   }
 
   /** Records the end of a step that began at `startMs` on the monotonic clock. Begins a pause if it was long. */
@@ -41,9 +53,11 @@ export class LongStepPause {
   }
 
   /** Calls back in a later turn of the event loop, when no pause is active. */
-  whenResumed(callback: () => void): void {
-    if (this.isActive) this.#callbacks.push(callback);
-    else this.#clock.defer(callback);
+  whenResumed(callback: () => void, isThreadBound = false): void {
+    const waiting = isThreadBound ? this.#threadBound : this.#movable;
+    if (this.delays(isThreadBound)) return waiting.push(callback);
+    // Check again, because an earlier callback of that turn may begin a pause.
+    this.#clock.defer(() => (this.delays(isThreadBound) ? waiting.push(callback) : callback()));
   }
 
   /** Returns the total duration of the long steps since the last call, and resets it. */
@@ -57,10 +71,23 @@ export class LongStepPause {
     // Another long step may have begun a new pause.
     if (timer !== this.#timer) return;
     this.#timer = undefined;
-    const waiting = this.#callbacks;
-    this.#callbacks = [];
-    // A slow callback starts the next pause, and the remaining ones then wait for its end.
-    while (waiting.length > 0 && !this.isActive) waiting.shift()!();
-    this.#callbacks.unshift(...waiting);
+    if (!this.#hadTurn && this.#movable.length > 0 && this.#threadBound.length > 0) {
+      this.#hadTurn = true;
+      const endTurn = (): void => {
+        this.#turnTimer = undefined;
+        this.#resume();
+      };
+      this.#turnTimer = this.#clock.setTimer(PAUSE_MS, endTurn, true);
+    }
+    this.#resume();
+  }
+
+  /** A slow callback starts the next pause, and the remaining ones then wait for its end. */
+  #resume(): void {
+    while (this.#threadBound.length > 0 && !this.delays(true)) {
+      this.#hadTurn = false;
+      this.#threadBound.shift()!();
+    }
+    while (this.#movable.length > 0 && !this.isActive) this.#movable.shift()!();
   }
 }

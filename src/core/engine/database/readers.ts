@@ -84,6 +84,7 @@ export class ReadConnection {
     const { store } = this.connection.file;
     if (this.version === store.committed) return;
     this.release();
+    this.connection.refreshStatistics();
     const code = this.#keepOpenStatement.step();
     if (code !== SQLITE_ROW) {
       this.#keepOpenStatement.reset();

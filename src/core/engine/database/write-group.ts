@@ -130,6 +130,8 @@ export class WriteGroup implements LockOwner {
 
   #open(): boolean {
     const { lock, store } = this.#database;
+    if (lock.owner !== undefined) return false;
+    this.#connection.refreshStatistics();
     if (!lock.tryAcquire(this)) return false;
     this.#baseVersion = store.newest;
     this.#statements.onGroupBegin();

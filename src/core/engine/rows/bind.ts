@@ -28,11 +28,19 @@ export function bindParameters(
   if (mode === 'query') rejectExtraParameters(rest);
 }
 
-/** Returns a cursor positioned after the first `count` parameters, which earlier statements consumed. */
-export function parametersAfter(tuple: ParameterTuple | undefined, count: number): ParameterCursor | undefined {
+/**
+ * Returns a cursor positioned after the first `count` parameters, which earlier statements consumed. Advances `earlier` if it can,
+ * so that a script does not take quadratic time.
+ */
+export function parametersAfter(
+  tuple: ParameterTuple | undefined,
+  count: number,
+  earlier?: ParameterCursor,
+): ParameterCursor | undefined {
   if (tuple === undefined) return undefined;
-  const cursor = new ParameterCursor(tuple);
-  for (let skipped = 0; skipped < count; skipped++) cursor.next();
+  const cursor =
+    earlier !== undefined && tuple.count - earlier.remaining <= count ? earlier : new ParameterCursor(tuple);
+  for (let skipped = tuple.count - cursor.remaining; skipped < count; skipped++) cursor.next();
   return cursor;
 }
 

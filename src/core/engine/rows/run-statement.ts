@@ -24,13 +24,19 @@ import {
 } from '../../../base/lib/sqlite-codes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import type { ParameterCursor } from '../../../protocol/wire/index.ts';
-import { SqlError, STMT_EDITS_SCHEMA, STMT_FOREIGN_KEY_ACTION } from '../../sqlite/index.ts';
+import {
+  SqlError,
+  STMT_EDITS_SCHEMA,
+  STMT_FOREIGN_KEY_ACTION,
+  STMT_INTEGRITY_CHECK,
+  STMT_MAY_WRITE,
+} from '../../sqlite/index.ts';
 import type { ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
 import { foreignKeyActionError, rowsFromExecError } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../unread.ts';
 import { bindParameters } from './bind.ts';
-import { RowCursor, rowWriter } from './cursor.ts';
+import { readWriter, RowCursor, rowWriter } from './cursor.ts';
 
 export interface StatementRules extends TimeLimits {
   /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
@@ -56,6 +62,16 @@ export type StepOutcome<T> =
 /** The client's row format, and its counters as they were before the statement. */
 export interface RequestClient extends ClientCounters {
   readonly storedValues: boolean;
+}
+
+/** What the choice of a statement's execution path depends on. */
+export type CompiledTraits = Pick<SqlStatement, 'sqlFlags' | 'isReadOnly' | 'columnCount'>;
+
+/** Whether a statement only returns rows, so that it can be stopped or repeated without effect. Of the pragmas, only the checks do. */
+export function isRead(statement: CompiledTraits, kind: StatementKind): boolean {
+  const { sqlFlags, isReadOnly } = statement;
+  if (!isReadOnly || (sqlFlags & STMT_MAY_WRITE) !== 0 || statement.columnCount === 0) return false;
+  return kind !== 'pragma' || (sqlFlags & STMT_INTEGRITY_CHECK) !== 0;
 }
 
 /** Runs a statement. `bind` binds its parameters, and `step` steps it to completion. `isAtomic` forces a savepoint. */
@@ -101,7 +117,7 @@ export function runRequest(
   const hasColumns = statement.columnCount > 0;
   const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
-  const step = hasRows ? (): ByteWriter => bufferRows(statement, form, client, rules, unread) : stepWithoutRows;
+  const step = hasRows ? (): ByteWriter => bufferRows(statement, request, client, rules, unread) : stepWithoutRows;
   // A write with RETURNING needs a savepoint: it makes all its changes before its first row, so resetting it after its rows
   // are rejected would commit the changes. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
@@ -120,16 +136,19 @@ function stepWithoutRows(statement: SqlStatement): undefined {
 
 function bufferRows(
   statement: SqlStatement,
-  form: ExecutionRequest['form'],
+  request: Pick<ExecutionRequest, 'mode' | 'form'>,
   { storedValues }: RequestClient,
   { maxSpoolBytes, maxStepMs, grantedMs }: RequestRules,
   unread: UnreadResponses | undefined,
 ): ByteWriter {
   const { sqlite } = statement.connection;
-  const cursor = new RowCursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
+  const encoder = statement.isReadOnly
+    ? readWriter(statement, maxSpoolBytes, request)
+    : rowWriter(statement, maxSpoolBytes, request.form);
+  const cursor = new RowCursor(statement, encoder, maxStepMs, storedValues);
   // Keep message boundaries independent of timing, because a replay compares these bytes.
   cursor.splitsByTime = false;
-  const endMs = maxStepMs === 0 ? Infinity : sqlite.clockCheckedMs + maxStepMs;
+  const endMs = maxStepMs === 0 || sqlite.countsCpuTime ? Infinity : sqlite.clockCheckedMs + maxStepMs;
   const rows = new ByteWriter(512);
   while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {
     if (rows.offset > maxSpoolBytes) {

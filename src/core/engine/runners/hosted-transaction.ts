@@ -1,9 +1,9 @@
 /**
- * An interactive transaction on a write runner (design rules, "Long transactions"). Its connection stays open between
+ * A transaction on a write runner (design rules, "Long transactions"). Its connection stays open between
  * steps, while the runner serves other writes.
  */
 
-import { ByteWriter } from '../../../base/lib/bytes.ts';
+import { ByteWriter, concatParts } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
@@ -11,28 +11,31 @@ import {
   STMT_DEFINES_SCHEMA,
   STMT_DELETE_DATABASE,
   STMT_JOURNAL_MODE,
-  STMT_MAY_WRITE,
-  STMT_RANDOM,
+  ChangesDigest,
   SqlError,
   type SqlConnection,
   type Sqlite,
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { SchemaSizeLimiter } from '../database/schema-size.ts';
+import { SLICE_MS } from '../options.ts';
 import { checkNoTail } from '../request.ts';
-import { bindParameters } from '../rows/bind.ts';
+import { bindParameters, parametersAfter } from '../rows/bind.ts';
+import { readWriter, RowCursor } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
-import { countersOf } from '../rows/run-statement.ts';
+import { countersOf, isRead } from '../rows/run-statement.ts';
+import { ScriptRecorder } from '../statistics/meter.ts';
 import { compile } from '../text/compile.ts';
 import { permissionError } from '../text/rejections.ts';
 import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
 import { CHUNK_SIZE, type ReadJob } from './read-messages.ts';
-import { isReproducible, replay, requestOf, runInTransaction, settleFailedWrite, VerifiableQuery } from './replay.ts';
+import { decodeBatch, encodeBatch } from './record-codec.ts';
+import { checkToRecord, hasEffect, replayExactly, requestOf, runInTransaction } from './replay.ts';
 import type { ReplayLimits } from './replay.ts';
 import { failureOf, type RunnerClock } from './runner-clock.ts';
 import { needsDedicatedConnection, type RunnerStore } from './runner-store.ts';
 import { isMaintenance, timeLimitOf } from './time-limit.ts';
-import type { RunAction, StepResult, TransactionAction, WriteSettings } from './write-messages.ts';
+import type { RecordedStatement, RunAction, StepResult, TransactionAction, WriteSettings } from './write-messages.ts';
 import { reportStatementOffset, setQuerying } from './write-meter.ts';
 
 /** SQLite's default cache size. Only a thread's first open transaction gets a larger cache, so that all fit in its heap. */
@@ -50,11 +53,9 @@ interface TransactionHost {
 
 /** A query whose rows the client is reading. */
 interface OpenQuery {
-  readonly rows: VerifiableQuery;
+  readonly cursor: RowCursor;
   readonly maxMs: number;
   readonly wallMs: number;
-  /** The CPU time of its chunks so far. */
-  computedMs: number;
 }
 
 type StepReply = { -readonly [Key in keyof StepResult]?: StepResult[Key] };
@@ -69,6 +70,8 @@ export class HostedTransaction {
   /** The request of the latest statement. */
   #job: ReadJob | undefined = undefined;
   #query: OpenQuery | undefined = undefined;
+  /** The current step's statements for the record. Undefined if the transaction cannot move back. */
+  #recorded: RecordedStatement[] | undefined = undefined;
   /** The time limit of each statement in the current step; 0 means none. */
   #maxMs = 0;
   /** Whether a maintenance statement has removed the time limit. */
@@ -101,6 +104,7 @@ export class HostedTransaction {
       this.#mustRollBack ||= action.kind === 'replay';
     }
     if (reply.hasMore !== true) this.#endQuery();
+    if (action.kind === 'run') reply.recorded = this.#recorded && concatParts(encodeBatch(this.#recorded, this.#job));
     const connection = this.#connection;
     const counters = connection === undefined ? ZERO_COUNTERS : countersOf(connection);
     const isOpen = !this.#mustRollBack && connection?.autocommit === false;
@@ -113,7 +117,7 @@ export class HostedTransaction {
     // The runner's clock returns Infinity after a step is canceled.
     const ms = clock.monotonicMs() - startMs;
     if (Number.isFinite(ms)) this.#cpuTimeMs += ms;
-    const defaults = { failure: undefined, isRefused: false, tail: 0, parameterCount: 0, rows: undefined };
+    const defaults = { failure: undefined, tail: 0, parameterCount: 0, rows: undefined };
     return { ...defaults, ...reply, counters, flags, isOpen, changed, computedMs: this.#cpuTimeMs };
   }
 
@@ -121,16 +125,18 @@ export class HostedTransaction {
     switch (action.kind) {
       case 'replay':
         if (action.opens !== undefined) this.#open(action.opens.needsBegin);
-        for (const recorded of action.statements) {
-          this.#liftLimitIfMaintenance(recorded.job.sql, recorded.offset);
-          replay(this.#connection!, recorded, this.#limits);
+        for (const recorded of decodeBatch(action.batch, this.#job)) {
+          const { job, offset } = recorded.input;
+          this.#job = job;
+          this.#liftLimitIfMaintenance(job.sql, offset);
+          replayExactly(this.#connection!, recorded, this.#limits);
         }
         return;
       case 'run':
-        return this.#compileAndRun(action, (this.#job = action.job ?? this.#job!), reply);
+        this.#recorded = action.mayMoveBack ? [] : undefined;
+        return this.#runStatements(action, (this.#job = action.job ?? this.#job!), reply);
       case 'more':
-        // A query that uses random() is repeatable only in its first chunk, because other connections share the generator.
-        return this.#readChunk(reply, (this.#query!.rows.cursor.statement.sqlFlags & STMT_RANDOM) === 0);
+        return this.#readChunk(reply);
       case 'close':
         this.#mustRollBack = true;
     }
@@ -158,7 +164,29 @@ export class HostedTransaction {
     this.#host.clock.liftTimeLimit();
   }
 
-  /** Compiles and runs the client's next statement. Throws SqlError. */
+  /** Runs the client's next statement. In a script, also runs the row changes that follow, to save round trips. Throws SqlError. */
+  #runStatements(first: RunAction, job: ReadJob, reply: StepReply): void {
+    const { clock } = this.#host;
+    const endMs = clock.monotonicMs() + SLICE_MS;
+    const script = new ScriptRecorder();
+    const isChange = (offset: number): boolean => statementKind(job.sql, offset) === 'change';
+    clock.wallMs = first.wallMs;
+    for (let action = first, count = 1; ; count++) {
+      this.#compileAndRun(action, job, reply);
+      if (action.mode !== 'script' || reply.hasRun !== true || clock.monotonicMs() >= endMs) return;
+      const offset = reply.tail!;
+      if (!isChange(action.offset) || !isChange(offset)) return;
+      const usedParameters = action.usedParameters + reply.parameterCount!;
+      const counters = countersOf(this.#connection!);
+      script.add(job, action.offset, offset, counters.totalChanges, reply.work!);
+      reply.completed = { count, cost: script.work, offset, usedParameters };
+      reply.hasRun = false;
+      reply.traits = reply.rows = reply.work = undefined;
+      action = { ...action, offset, usedParameters, counters };
+    }
+  }
+
+  /** Compiles and runs one statement. Throws SqlError. */
   #compileAndRun(action: RunAction, job: ReadJob, reply: StepReply): void {
     const connection = this.#connection!;
     const { mode, offset, mayHaveTail } = action;
@@ -170,10 +198,11 @@ export class HostedTransaction {
     let { statement } = compiled;
     if (statement === undefined) return;
     try {
-      const { sqlFlags, isReadOnly, parameterCount, columnCount } = statement;
-      const isRead = isReadOnly && (sqlFlags & STMT_MAY_WRITE) === 0 && kind !== 'pragma';
-      const isQuery = isRead && mode === 'query' && columnCount > 0;
-      Object.assign(reply, { traits: { sqlFlags, isReadOnly, isQuery }, tail: compiled.tail, parameterCount });
+      const { sqlFlags, isReadOnly, autoVacuumMode } = statement;
+      const isQuery = isRead(statement, kind);
+      reply.traits = { sqlFlags, isReadOnly, isQuery, autoVacuumMode };
+      reply.tail = compiled.tail;
+      reply.parameterCount = statement.parameterCount;
       reply.isRefused = needsDedicatedConnection(statement) && !this.#mayRunOnRunner(statement, action, job);
       if (reply.isRefused) return;
       if ((sqlFlags & STMT_JOURNAL_MODE) !== 0) {
@@ -194,8 +223,8 @@ export class HostedTransaction {
    * Decides where to run a statement that leaves state on its connection: this one closes when the transaction ends. Returns
    * true to run it here, or false to move back to the client's dedicated connection. Throws SqlError if neither is possible.
    */
-  #mayRunOnRunner({ sqlFlags }: SqlStatement, { mayMoveBack, offset }: RunAction, { sql }: ReadJob): boolean {
-    if (mayMoveBack) return false;
+  #mayRunOnRunner({ sqlFlags }: SqlStatement, { offset }: RunAction, { sql }: ReadJob): boolean {
+    if (this.#recorded !== undefined) return false;
     const name = statementName(sql, offset);
     if ((sqlFlags & STMT_DELETE_DATABASE) !== 0 || mayActWhenCompiled(sql, offset) || /^(?:AT|DE)TACH/.test(name)) {
       // A pragma may already have taken effect during compilation, so the transaction cannot continue.
@@ -211,25 +240,48 @@ export class HostedTransaction {
 
   #execute(statement: SqlStatement, action: RunAction, job: ReadJob, kind: StatementKind, reply: StepReply): void {
     const { connection, needsLock, sqlFlags } = statement;
+    const { sqlite, clock, settings } = this.#host;
     const { offset, rejection } = action;
     if (rejection !== undefined && (needsLock || kind === 'commit' || kind === 'release')) {
       throw new SqlError(rejection.code, rejection.message);
     }
     let denial = needsLock ? permissionError(action, statement, kind) : undefined;
     if ((sqlFlags & STMT_DEFINES_SCHEMA) !== 0) {
-      denial ??= this.#schemaSize.limitError(connection, reply.tail! - offset, this.#host.settings.maxSchemaBytes);
+      denial ??= this.#schemaSize.limitError(connection, reply.tail! - offset, settings.maxSchemaBytes);
     }
     if (denial !== undefined) throw denial;
     if (needsLock) this.#liftLimitIfMaintenance(job.sql, offset);
     // Only in a write may a timeout fail allocations and page reads, because that rolls back the transaction.
     const limits = { ...this.#limits, timeoutScope: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
-    const { result, error } = runInTransaction(statement, { ...action, job }, limits);
+    const { mode, usedParameters, counters, flags, guardsForeignKeys } = action;
+    const input = {
+      job,
+      mode,
+      offset,
+      usedParameters,
+      timeAndSeed: sqlite.timeAndSeed(),
+      counters,
+      flags,
+      guardsForeignKeys,
+    };
+    // The main thread could not replay a statement that ends later than this.
+    const replayableUntilMs = clock.monotonicMs() + (settings.maxStepMs || Infinity);
+    const checked = runInTransaction(
+      statement,
+      input,
+      limits,
+      this.#recorded && new ChangesDigest(statement, replayableUntilMs),
+    );
+    const { result, error } = checked.outcome;
     reply.hasRun = true;
+    reply.hasChanged ||= hasEffect(statement, kind, undefined);
     reply.rows = result?.copy();
     // SQLite may have continued after the time limit made an allocation or a page read fail.
-    this.#mustRollBack = connection.sqlite.timedOut && (limits.timeoutScope === 'pages' || kind !== 'pragma');
+    this.#mustRollBack = sqlite.timedOut && (limits.timeoutScope === 'pages' || kind !== 'pragma');
     if (this.#mustRollBack) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
-    reply.hasNoEffect = settleFailedWrite(statement, error);
+    const check = this.#recorded === undefined ? 'nothing' : checkToRecord(statement, kind, checked);
+    if (typeof check === 'object' && clock.monotonicMs() < replayableUntilMs) this.#recorded!.push({ input, check });
+    else if (check !== 'nothing') this.#recorded = undefined;
     if (error !== undefined) throw error;
     if (connection.autocommit && this.#usesTemporaryObjects) this.#rejectTemporaryObjects(connection);
   }
@@ -248,21 +300,29 @@ export class HostedTransaction {
     this.#mustRollBack = false;
   }
 
-  #beginQuery(statement: SqlStatement, { timeAndSeed, mode }: RunAction, job: ReadJob, reply: StepReply): void {
+  #beginQuery(
+    statement: SqlStatement,
+    { wallMs, mode, usedParameters }: RunAction,
+    job: ReadJob,
+    reply: StepReply,
+  ): void {
     const maxMs = this.#maxMs === 0 ? 0 : timeLimitOf(job.sql, this.#maxMs);
-    const rows = new VerifiableQuery(statement, job, { ...this.#limits, maxStepMs: maxMs });
-    this.#query = { rows, maxMs, wallMs: timeAndSeed.wallMs, computedMs: 0 };
-    setQuerying(this.#progressCounters, true);
-    bindParameters(statement, requestOf(job, mode));
-    this.#host.sqlite.withTimeAndSeed(timeAndSeed, () => this.#readChunk(reply, true));
+    const request = requestOf(job, mode);
+    const encoder = readWriter(statement, this.#host.settings.maxRowBytes, request);
+    const cursor = new RowCursor(statement, encoder, maxMs, job.storedValues);
+    // A read that sends no rows runs in one step.
+    cursor.splitsByTime = mode === 'query';
+    this.#query = { cursor, maxMs, wallMs };
+    setQuerying(this.#progressCounters, reply.hasChanged !== true);
+    bindParameters(statement, request, parametersAfter(request.parameters, usedParameters));
+    this.#readChunk(reply);
   }
 
-  #readChunk(reply: StepReply, isRepeatable: boolean): void {
-    const { sqlite, clock, settings } = this.#host;
+  #readChunk(reply: StepReply): void {
+    const { sqlite, clock } = this.#host;
     const query = this.#query!;
-    const { cursor } = query.rows;
+    const { cursor } = query;
     const chunk = new ByteWriter(512);
-    const startMs = clock.monotonicMs();
     clock.wallMs = query.wallMs;
     try {
       // On timeout, stop only by interrupt: a failed allocation or page read would roll back the transaction.
@@ -272,15 +332,10 @@ export class HostedTransaction {
       reply.rows = chunk.copy();
       reply.work = cursor.statement.takeCost();
     }
-    query.computedMs += clock.monotonicMs() - startMs;
-    // Record a digest only if the rows took under half the main thread's time limit, since it may replay them.
-    const isFast = query.computedMs < (settings.maxStepMs || Infinity) / 2;
-    if (isRepeatable && isFast && isReproducible(cursor.statement))
-      reply.read = query.rows.resultDigest(!reply.hasMore);
   }
 
   #endQuery(): void {
-    this.#query?.rows.cursor.statement.finalize();
+    this.#query?.cursor.statement.finalize();
     this.#query = undefined;
   }
 }

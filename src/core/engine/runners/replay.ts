@@ -1,118 +1,113 @@
-/** Runs the recorded statements of a transaction again, on any thread (design rules, "Long transactions"). */
+/**
+ * Runs the statements of a transaction so that they can be verified, and replays them on any thread. Moved and optimistic
+ * transactions share this code (design rules, "Long transactions" and "Optimistic transactions").
+ */
 
 import { ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
-import { fingerprint, Fingerprint } from '../../../base/lib/fingerprint.ts';
+import { fingerprint } from '../../../base/lib/fingerprint.ts';
 import {
   SQLITE_BUSY_SNAPSHOT,
   SQLITE_CONSTRAINT,
-  SQLITE_DONE,
   SQLITE_ERROR,
   SQLITE_INTERRUPT,
   SQLITE_MISMATCH,
   SQLITE_RANGE,
-  SQLITE_ROW,
+  SQLITE_READONLY,
 } from '../../../base/lib/sqlite-codes.ts';
-import { ParameterTuple } from '../../../protocol/wire/index.ts';
-import { SqlError, STMT_INTROSPECTS } from '../../sqlite/index.ts';
-import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { ParameterTuple, type ParameterCursor } from '../../../protocol/wire/index.ts';
+import { catchSqlError, ChangesDigest, SqlError, STMT_LEAVES_STATE, STMT_MAY_WRITE } from '../../sqlite/index.ts';
+import type { ClientCounters, SqlConnection, SqlStatement, TimeAndSeed, TimeLimits } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionMode, ExecutionRequest } from '../request.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
-import { countersOf, runRequest, runStatement, type StepOutcome } from '../rows/run-statement.ts';
-import { compile } from '../text/compile.ts';
-import { statementKind } from '../text/sql-text.ts';
-import type { RowWriter } from '../rows/row-encoder.ts';
+import { countersOf, isRead, runRequest, runStatement, type StepOutcome } from '../rows/run-statement.ts';
+import { compile, type CompiledSql } from '../text/compile.ts';
+import { statementKind, type SqlSource } from '../text/sql-text.ts';
 import type { ReadJob } from './read-messages.ts';
-import type { ReadDigest, RecordedStatement, TransactionStatement } from './write-messages.ts';
+import type { RecordedStatement, ReplayCheck, TransactionStatement } from './write-messages.ts';
 
-export type ReplayLimits = Pick<EngineOptions, 'maxStepMs' | 'maxSpoolBytes' | 'maxRowBytes'>;
+export type ReplayLimits = TimeLimits & Pick<EngineOptions, 'maxSpoolBytes' | 'maxRowBytes'>;
 export type EncodedRowsOutcome = StepOutcome<ByteWriter | undefined>;
 
-/** The digest recorded for a failed write that a replay skips (`settleFailedWrite`). */
-export const NO_EFFECT = 'no effect';
+export interface CheckedOutcome {
+  readonly outcome: EncodedRowsOutcome;
+  readonly check: ReplayCheck;
+}
 
-const REPEATABLE_CODES: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
+export interface StatementCompiler {
+  compile(text: SqlSource, offset: number): CompiledSql | undefined;
+  finish(key: string, compiled: CompiledSql): void;
+}
+
+/** Recorded for a failed write that a replay skips. */
+const NO_EFFECT: ReplayCheck = { resultDigest: 'no effect', changesDigest: undefined, rowid: undefined };
+
+const REPEATABLE_CODES: ReadonlySet<number> = new Set([
+  SQLITE_ERROR,
+  SQLITE_CONSTRAINT,
+  SQLITE_MISMATCH,
+  SQLITE_RANGE,
+  SQLITE_READONLY,
+]);
 
 /** Whether an error depends only on the statement and on the database contents. */
 export const isRepeatableError = ({ code }: { readonly code: number }): boolean => REPEATABLE_CODES.has(code & 0xff);
 
-/** Returns a digest of the client-visible result (error, change count and rows), without the last insert rowid. */
-export function digestOf({ result: rows, error }: EncodedRowsOutcome, { changes }: ClientCounters): string {
-  if (error !== undefined) return `${error.code} ${error.message}`;
-  return rows === undefined ? `${changes}` : `${changes} ${fingerprint(rows.written())}`;
+export function checkOf(outcome: EncodedRowsOutcome, after: ClientCounters, changesDigest?: string): ReplayCheck {
+  const { result: rows, error } = outcome;
+  if (error !== undefined) return { resultDigest: `${error.code} ${error.message}`, changesDigest, rowid: undefined };
+  const resultDigest = rows === undefined ? `${after.changes}` : `${after.changes} ${fingerprint(rows.written())}`;
+  return { resultDigest, changesDigest, rowid: after.lastInsertId };
 }
 
-/** Whether a query returns the same rows on every connection. */
-export const isReproducible = ({ isExplain, sqlFlags }: SqlStatement): boolean =>
-  !isExplain && (sqlFlags & STMT_INTROSPECTS) === 0;
-
-/** A query whose rows a replay can verify. */
-export class VerifiableQuery {
-  readonly cursor: RowCursor;
-  readonly #digest: RowDigest;
-  readonly #storedValues: boolean;
-
-  constructor(
-    statement: SqlStatement,
-    { form, storedValues }: Pick<ReadJob, 'form' | 'storedValues'>,
-    { maxStepMs, maxRowBytes }: Omit<ReplayLimits, 'maxSpoolBytes'>,
-  ) {
-    this.#digest = new RowDigest(rowWriter(statement, maxRowBytes, form));
-    this.#storedValues = storedValues;
-    this.cursor = new RowCursor(statement, this.#digest, maxStepMs, storedValues);
-  }
-
-  /** Returns the digest of the rows so far. For a complete result, a replay must also verify that no further row exists. */
-  resultDigest(isComplete: boolean): ReadDigest {
-    const { fingerprint: digest, rows } = this.#digest;
-    return { resultDigest: digest.text, maxRows: isComplete ? rows + 1 : rows };
-  }
-
-  /** Reads up to `maxRows` rows without keeping them, and returns their digest. Throws SqlError. */
-  repeat(maxRows: number): string {
-    const { statement } = this.cursor;
-    const { connection } = statement;
-    const digest = this.#digest;
-    const row = new ByteWriter(512);
-    while (digest.rows < maxRows) {
-      const code = statement.step();
-      if (code === SQLITE_DONE) break;
-      if (code !== SQLITE_ROW) throw connection.error(code);
-      if (digest.rows === 0) digest.refreshColumns(this.#storedValues, 0);
-      row.offset = 0;
-      digest.writeRow(row);
-      // Restart the time limit after each row, because it does not cover the total time of a streamed result either.
-      connection.sqlite.resetDeadline();
-    }
-    return digest.fingerprint.text;
-  }
+/** Executes a statement through `run`, with the given time and random numbers. Adds its changed rows to `changes`, if set. */
+export function runChecked(
+  { connection }: SqlStatement,
+  kind: StatementKind,
+  timeAndSeed: TimeAndSeed,
+  changes: ChangesDigest | undefined,
+  run: () => EncodedRowsOutcome,
+): CheckedOutcome {
+  const { sqlite } = connection;
+  const isWatched = changes !== undefined && kind === 'change';
+  const outcome = sqlite.withTimeAndSeed(timeAndSeed, isWatched ? () => changes.watch(run) : run);
+  if (outcome.error === undefined && !sqlite.timedOut) changes?.addCreatedRows();
+  return { outcome, check: checkOf(outcome, connection, changes?.text) };
 }
 
-/** Whether a write has failed for a reason that may not recur in a replay, such as a full disk. Such a write changes no rows. */
-export function isUnrepeatableFailure(
-  { isReadOnly }: Pick<SqlStatement, 'isReadOnly'>,
-  error: Pick<SqlError, 'code'> | undefined,
+/** Whether a statement can change its transaction without ending it. Under OR FAIL, even a failed write can. */
+export function hasEffect(
+  { sqlFlags, isReadOnly }: SqlStatement,
+  kind: StatementKind,
+  error: SqlError | undefined,
 ): boolean {
-  return !isReadOnly && error !== undefined && !isRepeatableError(error);
+  if (kind === 'begin') return false;
+  if (error !== undefined) return !isReadOnly;
+  const isSavepoint = kind === 'savepoint' || kind === 'release' || kind === 'rollbackTo' || kind === 'rollback';
+  return isSavepoint || !isReadOnly || (sqlFlags & (STMT_MAY_WRITE | STMT_LEAVES_STATE)) !== 0;
 }
 
 /**
- * After an unrepeatable failure of a write, puts the transaction into a state that a replay can reach without that write. If
- * this returns true, the caller must record the write as `NO_EFFECT`.
+ * Returns what the record of a locked transaction needs for a statement that has run within its time limit. After `unrepeatable`,
+ * no replay can reach the transaction's state.
  */
-export function settleFailedWrite(statement: SqlStatement, error: SqlError | undefined): boolean {
-  const { connection } = statement;
-  if (!isUnrepeatableFailure(statement, error) || connection.autocommit || !connection.isWriting) return false;
+export function checkToRecord(
+  statement: SqlStatement,
+  kind: StatementKind,
+  { outcome: { error }, check }: CheckedOutcome,
+): ReplayCheck | 'nothing' | 'unrepeatable' {
+  const { connection, needsLock } = statement;
+  // A write that has failed without getting the lock has done nothing.
+  if (connection.autocommit || (needsLock && !connection.isWriting) || !hasEffect(statement, kind, error))
+    return 'nothing';
+  if (error === undefined || isRepeatableError(error))
+    return check.changesDigest === undefined ? 'unrepeatable' : check;
+  // The write has changed no rows, and its error, such as a full disk, may not recur.
   statement.reset();
-  try {
-    openJournal(connection);
-    return true;
-  } catch (failure) {
-    if (!(failure instanceof SqlError)) throw failure;
-    return false;
-  }
+  return catchSqlError(() => openJournal(connection)) instanceof SqlError ? 'unrepeatable' : NO_EFFECT;
 }
 
 /**
@@ -141,103 +136,94 @@ export function requestOf(
   };
 }
 
-/** Runs a compiled statement of an open transaction to completion. */
+/** Where the previous statement of each script left its parameters. */
+const parameterCursors = new WeakMap<ReadJob, ParameterCursor | undefined>();
+
+/**
+ * Runs a compiled statement of an open transaction to completion. A query's result is undefined if it is too slow or too large to
+ * buffer. Without `isAtomic`, the caller must roll the transaction back if a write fails.
+ */
 export function runInTransaction(
   statement: SqlStatement,
-  from: TransactionStatement,
-  limits: ReplayLimits,
-): EncodedRowsOutcome {
-  const { job, mode, offset, usedParameters, timeAndSeed, guardsForeignKeys } = from;
-  const { connection } = statement;
+  { job, mode, offset, usedParameters, timeAndSeed, counters, guardsForeignKeys }: TransactionStatement,
+  { maxStepMs, grantedMs = maxStepMs, timeoutScope, maxSpoolBytes, maxRowBytes }: ReplayLimits,
+  changes: ChangesDigest | undefined,
+  isAtomic = true,
+): CheckedOutcome {
+  const { sql, form, storedValues } = job;
+  const { lastInsertId, totalChanges } = counters;
+  const kind = statementKind(sql, offset);
   const request = requestOf(job, mode);
-  const parameters = parametersAfter(request.parameters, usedParameters);
-  const client = { ...countersOf(from.counters ?? connection), storedValues: job.storedValues };
-  const rules = { ...limits, kind: statementKind(job.sql, offset), inTransaction: true, guardsForeignKeys };
-  return connection.sqlite.withTimeAndSeed(timeAndSeed, () =>
-    runRequest(statement, request, parameters, client, rules),
-  );
+  const parameters = parametersAfter(request.parameters, usedParameters, parameterCursors.get(job));
+  if (usedParameters > 0) parameterCursors.set(job, parameters);
+  const client = { lastInsertId, changes: counters.changes, totalChanges, storedValues };
+  const rules = { kind, inTransaction: isAtomic, guardsForeignKeys, maxSpoolBytes, maxStepMs, grantedMs, timeoutScope };
+  return runChecked(statement, kind, timeAndSeed, changes, () => {
+    if (mode !== 'query' || !isRead(statement, kind)) return runRequest(statement, request, parameters, client, rules);
+    const cursor = new RowCursor(statement, rowWriter(statement, maxRowBytes, form), maxStepMs, storedValues);
+    const rows = new ByteWriter(512);
+    const bind = (): void => bindParameters(statement, request, parameters);
+    const read = (): ByteWriter | undefined => (cursor.tryFillAll(rows, grantedMs, true) ? rows : undefined);
+    return runStatement(statement, client, rules, bind, read);
+  });
 }
 
-/** Runs a recorded statement again. Throws SqlError if it is too slow, or if its result differs from the recorded result. */
-export function replay(connection: SqlConnection, recorded: RecordedStatement, limits: ReplayLimits): void {
+/**
+ * Compiles and runs a recorded statement again, from the connection's current counters and settings. Unless `isExact` is set, no
+ * digest of the changes is computed, and the caller must roll back if the result differs.
+ */
+export function replay(
+  connection: SqlConnection,
+  compiler: StatementCompiler,
+  { input, check }: RecordedStatement,
+  limits: ReplayLimits,
+  isExact: boolean,
+): CheckedOutcome {
   const { sqlite } = connection;
-  const { job, offset, rowid, maxRows } = recorded;
-  connection.flags = recorded.flags;
-  // Later statements may inherit these counters, even if this one does not compile.
-  if (recorded.counters !== undefined) connection.loadCounters(recorded.counters);
-  if (recorded.resultDigest === NO_EFFECT) return sqlite.withTimeLimits(limits, () => openJournal(connection));
-  let statement: SqlStatement | undefined;
-  let resultDigest: string;
-  let error: SqlError | undefined;
+  // The statement has already met its time limit once, so a busy machine or a slow disk must not fail it now.
+  sqlite.countsCpuTime = true;
   try {
-    statement = sqlite.withTimeLimits(limits, () => compile(connection, job, offset, false)).statement!;
-    if (maxRows === undefined) {
-      const outcome = runInTransaction(statement, recorded, limits);
-      error = outcome.error;
-      resultDigest = digestOf(outcome, connection);
-    } else resultDigest = replayQuery(statement, recorded, maxRows, limits);
-  } catch (thrown) {
-    if (!(thrown instanceof SqlError)) throw thrown;
-    error = thrown;
-    resultDigest = digestOf({ result: undefined, error }, connection);
+    const compiled = catchSqlError(() =>
+      sqlite.withTimeLimits(limits, () => compiler.compile(input.job, input.offset)!),
+    );
+    if (compiled instanceof SqlError) {
+      const outcome = { result: undefined, error: compiled };
+      return { outcome, check: checkOf(outcome, connection) };
+    }
+    const { statement } = compiled;
+    const changes = isExact ? new ChangesDigest(statement) : undefined;
+    const isAtomic = isExact || check.rowid === undefined;
+    const replayed = runInTransaction(statement, { ...input, counters: connection }, limits, changes, isAtomic);
+    compiler.finish(input.job.key, compiled);
+    return replayed;
+  } finally {
+    sqlite.countsCpuTime = false;
   }
-  statement?.finalize();
+}
+
+/** Replays a statement on the version of its first run. Throws SqlError if it is too slow, or if its result or its changes differ. */
+export function replayExactly(connection: SqlConnection, recorded: RecordedStatement, limits: ReplayLimits): void {
+  const { sqlite } = connection;
+  const { resultDigest, changesDigest, rowid } = recorded.check;
+  connection.flags = recorded.input.flags;
+  connection.loadCounters(recorded.input.counters);
+  if (resultDigest === NO_EFFECT.resultDigest) return sqlite.withTimeLimits(limits, () => openJournal(connection));
+  const { outcome, check } = replay(connection, uncachedCompiler(connection), recorded, limits, true);
   if (sqlite.timedOut) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
-  if (resultDigest === recorded.resultDigest && (rowid ?? connection.lastInsertId) === connection.lastInsertId) return;
-  if (error !== undefined && !isRepeatableError(error)) throw error;
+  if (check.resultDigest === resultDigest && check.changesDigest === changesDigest && check.rowid === rowid) return;
+  if (outcome.error !== undefined && !isRepeatableError(outcome.error)) throw outcome.error;
   throw new SqlError(
     SQLITE_BUSY_SNAPSHOT,
     'this transaction was rolled back because one of its statements returned a different result on another thread. Retry it',
   );
 }
 
-function replayQuery(
-  statement: SqlStatement,
-  from: TransactionStatement,
-  maxRows: number,
-  limits: ReplayLimits,
-): string {
-  const { job, mode, timeAndSeed, counters = countersOf(statement.connection) } = from;
-  const bind = (): void => bindParameters(statement, requestOf(job, mode));
-  const repeat = (): string => new VerifiableQuery(statement, job, limits).repeat(maxRows);
-  const { sqlite } = statement.connection;
-  const { result, error } = sqlite.withTimeAndSeed(timeAndSeed, () =>
-    runStatement(statement, counters, limits, bind, repeat),
-  );
-  if (error !== undefined) throw error;
-  return result;
-}
-
-/** A digest of the rows that a cursor has produced. It does not depend on how they were divided into messages. */
-class RowDigest implements RowWriter {
-  readonly #encoder: RowWriter;
-  readonly fingerprint: Fingerprint = new Fingerprint();
-  rows = 0;
-
-  constructor(encoder: RowWriter) {
-    this.#encoder = encoder;
-  }
-
-  get columnCount(): number {
-    return this.#encoder.columnCount;
-  }
-
-  refreshColumns(storedValues: boolean, rows: number): void {
-    this.#encoder.refreshColumns(storedValues, rows);
-  }
-
-  begin(writer: ByteWriter): number {
-    return this.#encoder.begin(writer);
-  }
-
-  writeRow(writer: ByteWriter): void {
-    const start = writer.offset;
-    this.#encoder.writeRow(writer);
-    this.fingerprint.add(writer.bytes, start, writer.offset);
-    this.rows++;
-  }
-
-  end(writer: ByteWriter, start: number, isLast: boolean): void {
-    this.#encoder.end(writer, start, isLast);
-  }
+function uncachedCompiler(connection: SqlConnection): StatementCompiler {
+  return {
+    compile: (text, offset) => {
+      const { statement, tail } = compile(connection, text, offset, false);
+      return statement && { statement, tail, schemaCookie: connection.file.schemaCookie };
+    },
+    finish: (_key, { statement }) => statement.finalize(),
+  };
 }

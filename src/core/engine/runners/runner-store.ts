@@ -2,7 +2,13 @@
 
 import type { ThreadHost } from '../../../base/host/types.ts';
 import { attachPool, PageStore } from '../../pages/index.ts';
-import { SqlConnection, STMT_DELETE_DATABASE, STMT_SETTING, STMT_LEAVES_STATE } from '../../sqlite/index.ts';
+import {
+  SqlConnection,
+  STMT_DELETE_DATABASE,
+  STMT_SETTING,
+  STMT_LEAVES_STATE,
+  STMT_THREAD_LOCAL,
+} from '../../sqlite/index.ts';
 import type { Sqlite, SqlStatement } from '../../sqlite/index.ts';
 import type { WriteBase, WriteResult } from './write-messages.ts';
 
@@ -39,9 +45,10 @@ export class RunnerStore {
   }
 }
 
-/** Whether a statement leaves state on its connection that is not in `SqlConnection.flags`, or deletes the database. */
+/** Whether a statement leaves state on its connection that is not in `SqlConnection.flags`, describes that connection, or deletes the database. */
 export function needsDedicatedConnection({ sqlFlags }: SqlStatement): boolean {
   return (
-    (sqlFlags & STMT_DELETE_DATABASE) !== 0 || (sqlFlags & (STMT_LEAVES_STATE | STMT_SETTING)) === STMT_LEAVES_STATE
+    (sqlFlags & (STMT_DELETE_DATABASE | STMT_THREAD_LOCAL)) !== 0 ||
+    (sqlFlags & (STMT_LEAVES_STATE | STMT_SETTING)) === STMT_LEAVES_STATE
   );
 }

@@ -4,24 +4,21 @@ import type { SharedSlotState, PageLimits, StoredChange, PackedPages } from '../
 import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementCost } from '../../sqlite/index.ts';
 import type { StatementDescription } from '../rows/form.ts';
 import type { ScriptCost } from '../statistics/meter.ts';
-import type { RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
+import type { ExecutionMode, RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
 
-/** One autocommit write of a client, or a whole transaction in one SQL string. */
+/** One autocommit write of a client. */
 export interface WriteJob extends ReadJob {
   /** The byte offset of the statement in the SQL string. */
   readonly offset: number;
-  /** Whether the statement is a BEGIN. The job then runs up to and including the COMMIT. */
-  readonly isTransaction: boolean;
-  /** The number of parameters that earlier statements consumed. */
-  readonly skippedParameters: number;
-  /** `ExecutionMode` of the request. */
-  readonly mode: 'prepare' | 'exec' | 'script' | 'query';
+  readonly usedParameters: number;
+  readonly mode: ExecutionMode;
   readonly counters: ClientCounters;
   /** The client's `PERMISSION_LEVEL`, which the runner checks for each statement that it compiles (`rejections.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
   /** The settings of the client's connection (`SqlConnection.flags`). */
   readonly flags: number;
+  readonly autoVacuumMode: string | undefined;
 }
 
 /** The version that a write starts from, and its limits. */
@@ -43,13 +40,9 @@ export interface WriteResult {
   /** The settings of the client's connection after the write. */
   readonly flags: number;
   readonly failure: RunnerFailure | undefined;
-  /** Whether the transaction was still open after the failure. */
-  readonly isOpen: boolean;
-  /** Whether the runner declined the transaction, without changes, because it needs the client's dedicated connection. */
-  readonly isRefused: boolean;
   /** The offset in the SQL at which the last executed statement ends. */
   readonly tail: number;
-  /** The number of parameters that the statements consumed. */
+  /** The number of parameters that it consumed. */
   readonly parameterCount: number;
   /** Undefined if the client gets no rows. */
   readonly rows: Uint8Array | undefined;
@@ -58,47 +51,45 @@ export interface WriteResult {
   readonly computedMs: number;
   /** The work counters of the last statement. Undefined if it did not compile. */
   readonly work?: StatementCost | undefined;
-  /** The work counters of the transaction's earlier statements. */
-  readonly script?: ScriptCost;
 }
 
 /** A statement of a transaction, with every input to its result other than the database contents. */
 export interface TransactionStatement {
   readonly job: ReadJob;
-  readonly mode: WriteJob['mode'];
+  readonly mode: ExecutionMode;
   /** The byte offset of the statement in the SQL string. */
   readonly offset: number;
   /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;
   readonly timeAndSeed: TimeAndSeed;
-  /** The client's counters before the statement. If undefined, the counters continue from the previous statement. */
-  readonly counters: ClientCounters | undefined;
+  /** The client's counters before the statement. */
+  readonly counters: ClientCounters;
   /** The settings of the client's connection (`SqlConnection.flags`). */
   readonly flags: number;
   /** See `StatementRules.guardsForeignKeys`. */
   readonly guardsForeignKeys: boolean;
 }
 
-export interface RecordedStatement extends TransactionStatement {
-  /** A digest of the result that the client has received (`digestOf`). */
+/** What a replay of a statement must reproduce. */
+export interface ReplayCheck {
+  /** A digest of the result that the client has received. */
   readonly resultDigest: string;
+  /** See `ChangesDigest`. Undefined if it was not computed. */
+  readonly changesDigest: string | undefined;
   /** `last_insert_rowid()` after the statement. Undefined if it failed. */
   readonly rowid: bigint | undefined;
-  /** Set for a query: the maximum number of rows that `resultDigest` covers. */
-  readonly maxRows?: number | undefined;
 }
 
-/** The digest that a replay of a query must reproduce from its first `maxRows` rows. */
-export interface ReadDigest {
-  readonly resultDigest: string;
-  readonly maxRows: number;
+export interface RecordedStatement {
+  readonly input: TransactionStatement;
+  readonly check: ReplayCheck;
 }
 
-export interface RunAction extends Omit<TransactionStatement, 'job'> {
+export interface RunAction extends Omit<TransactionStatement, 'job' | 'timeAndSeed'> {
   readonly kind: 'run';
   /** Undefined if the previous statement came from the same request, so that a long script is sent only once. */
   readonly job: ReadJob | undefined;
-  readonly counters: ClientCounters;
+  readonly wallMs: number;
   readonly mayHaveTail: boolean;
   /** The client's `PERMISSION_LEVEL`, which the runner checks (`rejections.ts`). */
   readonly level: number;
@@ -112,7 +103,8 @@ export interface RunAction extends Omit<TransactionStatement, 'job'> {
 export type TransactionAction =
   | {
       readonly kind: 'replay';
-      readonly statements: readonly RecordedStatement[];
+      /** The next statements of the record (`record-codec.ts`). */
+      readonly batch: Uint8Array;
       /** Set in the first step, which opens the transaction. `needsBegin` is false if the first statement is a SAVEPOINT. */
       readonly opens?: { readonly pages: WriteBase; readonly needsBegin: boolean };
     }
@@ -132,21 +124,30 @@ export interface RunnerStatementFlags {
   readonly isReadOnly: boolean;
   /** Whether the statement only returns rows, so that it can be stopped without any effect on its transaction. */
   readonly isQuery: boolean;
+  readonly autoVacuumMode: string | undefined;
 }
 
-/**
- * The reply to a step. If `isOpen` is false, the runner has closed the transaction. If `isRefused` is true, the statement has not
- * run. `computedMs` is the total of all steps so far.
- */
+/** The reply to a step. A step can run several statements of a script. Unless noted, the reply describes the last one. */
 export interface StepResult extends WriteResult {
+  /** False if the runner has closed the transaction. */
+  readonly isOpen: boolean;
+  /** Whether the statement has not run, because it needs the client's dedicated connection. */
+  readonly isRefused?: boolean;
   /** Undefined if no statement was compiled. */
   readonly traits?: RunnerStatementFlags | undefined;
   /** Whether a statement other than a query was executed. */
   readonly hasRun?: boolean;
-  /** The digest of a query's rows so far. Undefined if a replay cannot verify them. */
-  readonly read?: ReadDigest | undefined;
-  /** Whether the statement is a failed write that a replay can skip (`settleFailedWrite`). */
-  readonly hasNoEffect?: boolean;
+  /** Whether any statement of the step may have changed the transaction. */
+  readonly hasChanged?: boolean;
+  /** The step's statements for the record (`record-codec.ts`). Undefined if the main thread could not replay them. */
+  readonly recorded?: Uint8Array | undefined;
+  /** The step's earlier statements, which have all succeeded, and the position after them. */
+  readonly completed?: {
+    readonly count: number;
+    readonly cost: ScriptCost;
+    readonly offset: number;
+    readonly usedParameters: number;
+  };
   /** Set for `prepare` over HTTP. */
   readonly description?: StatementDescription | undefined;
   /** Whether more chunks follow the one in `rows`. */

@@ -5,48 +5,39 @@
  */
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../../base/host/types.ts';
-import type { ByteWriter } from '../../../base/lib/bytes.ts';
-import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
+import { assert } from '../../../base/lib/assert.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
-import type { ParameterCursor } from '../../../protocol/wire/index.ts';
 import {
   STMT_DEFINES_SCHEMA,
-  STMT_JOURNAL_MODE,
-  FLAG_DEFER_FOREIGN_KEYS,
+  catchSqlError,
   SqliteCrashError,
   SharedMemoryBudget,
   Sqlite,
   SqlError,
   type SqlConnection,
   type SqlStatement,
-  type StatementCost,
 } from '../../sqlite/index.ts';
 import { parametersAfter } from '../rows/bind.ts';
-import { ScriptRecorder } from '../statistics/meter.ts';
 import { compile } from '../text/compile.ts';
 import { permissionError } from '../text/rejections.ts';
-import { checkNoTail, type ExecutionRequest } from '../request.ts';
+import { checkNoTail } from '../request.ts';
 import { countersOf, runRequest } from '../rows/run-statement.ts';
 import { SchemaSizeLimiter } from '../database/schema-size.ts';
 import { isMaintenance } from './time-limit.ts';
 import { statementKind } from '../text/sql-text.ts';
-import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
-import type { SqliteCrashMessage, RunnerFailure } from './read-messages.ts';
+import type { SqliteCrashMessage } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { HostedTransaction } from './hosted-transaction.ts';
 import { requestOf } from './replay.ts';
-import { needsDedicatedConnection, RunnerStore } from './runner-store.ts';
+import { RunnerStore } from './runner-store.ts';
 import type {
   FromWriteRunner,
   StepResult,
   ToWriteRunner,
   TransactionStep,
-  WriteJob,
   WriteResult,
   WriteStart,
 } from './write-messages.ts';
-import { reportStatementOffset } from './write-meter.ts';
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -65,8 +56,6 @@ class WriteProgram {
   readonly #spareBuffers: Uint8Array[] = [];
   /** The open interactive transactions, by number. */
   readonly #transactions = new Map<number, HostedTransaction>();
-  /** The deadline of the running write, in CPU time. */
-  #deadlineMs = Infinity;
   readonly #settings: ToWriteRunner & { kind: 'begin' };
   readonly #clock: RunnerClock;
   readonly #sqlite: Sqlite;
@@ -89,7 +78,7 @@ class WriteProgram {
         const done = this.#sqlite.withTimeLimits({ maxStepMs: maxMs, timeoutScope: 'pages' }, () =>
           this.#runWrite(start, maxMs),
         );
-        return { ...done, computedMs: this.#clock.monotonicMs() - startMs };
+        return { ...done, isOpen: false, computedMs: this.#clock.monotonicMs() - startMs };
       });
       const transferred = result.changed === undefined ? [] : [result.changed.pages.buffer as ArrayBuffer];
       this.#send({ kind: 'done', ...result }, transferred);
@@ -116,96 +105,48 @@ class WriteProgram {
     this.#clock.wallMs = start.wallMs;
     this.#sqlite.vfs.ioCounters = start.meter;
     const store = new RunnerStore(start, this.#host, this.#spareBuffers);
-    const progress = new WriteProgress(start);
-    let connection: SqlConnection | undefined;
-    let failure: RunnerFailure | undefined;
-    let isRefused = false;
-    this.#deadlineMs = maxMs === 0 ? Infinity : this.#clock.monotonicMs() + maxMs;
-    try {
-      connection = store.connect(this.#sqlite);
-      connection.flags = start.flags;
-      do {
-        isRefused = !this.#runNextStatement(connection, start, progress);
-      } while (!isRefused && !connection.autocommit);
-      // Decline a transaction that changed settings, except `defer_foreign_keys`, which SQLite resets itself.
-      const changed = (connection.flags ^ start.flags) & ~FLAG_DEFER_FOREIGN_KEYS;
-      if (start.isTransaction && changed !== 0) isRefused = true;
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      failure = failureOf(error);
-    }
-    const { counters, tail, parameterCount, rows, work, script } = progress;
-    const isOpen = connection?.autocommit === false;
-    if (isOpen) connection?.rollBack();
-    const flags = connection?.flags ?? start.flags;
-    const changed = store.close(!isRefused);
-    return {
-      counters,
-      flags,
-      failure,
-      isOpen,
-      isRefused,
-      tail,
-      parameterCount,
-      rows: rows?.copy(),
-      changed,
-      work,
-      script: script.work,
-    };
+    const result = catchSqlError(() => this.#runStatement(store.connect(this.#sqlite), start, maxMs));
+    const changed = store.close(true);
+    if (!(result instanceof SqlError)) return { ...result, changed };
+    const { counters, flags, offset } = start;
+    return { counters, flags, failure: failureOf(result), tail: offset, parameterCount: 0, rows: undefined, changed };
   }
 
-  /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqlError. */
-  #runNextStatement(connection: SqlConnection, start: WriteStart, progress: WriteProgress): boolean {
-    const { sql, mode, isTransaction } = start;
-    // All statements share one time limit.
-    const restMs = (): number =>
-      this.#deadlineMs === Infinity ? 0 : Math.max(1, this.#deadlineMs - this.#clock.monotonicMs());
-    const offset = progress.tail;
-    reportStatementOffset(start.meter, offset);
+  /** Throws SqlError if the statement does not start. */
+  #runStatement(
+    connection: SqlConnection,
+    start: WriteStart,
+    maxMs: number,
+  ): Omit<WriteResult, 'computedMs' | 'changed'> {
+    const { sql, offset, mode, counters, storedValues } = start;
+    const { exemptsMaintenance, maxSpoolBytes } = this.#settings;
     const kind = statementKind(sql, offset);
-    const compiled = this.#sqlite.withTimeLimits({ maxStepMs: restMs() }, () =>
-      compile(connection, start, offset, false),
-    );
-    const { statement, tail } = compiled;
-    if (statement === undefined || (isTransaction && needsMainThread(statement))) return false;
-    if (mode !== 'script') checkNoTail(start, tail);
+    connection.flags = start.flags;
+    const { statement, tail } = compile(connection, start, offset, false);
+    assert(statement !== undefined, 'a write has a statement');
+    checkNoTail(start, tail);
     const rejection = this.#writeRejection(start, statement, kind, tail - offset);
     if (rejection !== undefined) throw rejection;
-    if (this.#settings.exemptsMaintenance && isMaintenance(sql, offset)) {
-      this.#deadlineMs = Infinity;
-      this.#clock.liftTimeLimit();
+    const isExempt = exemptsMaintenance && isMaintenance(sql, offset);
+    if (isExempt) this.#clock.liftTimeLimit();
+    if (kind === 'vacuum') {
+      connection.setAutoVacuumMode(start.autoVacuumMode);
+      // VACUUM needs no journal, which would be another full copy: if it fails, nothing is published and the connection closes.
+      connection.disableJournal();
     }
-    // VACUUM needs no journal, which would be another full copy: if it fails, nothing is published and the connection closes.
-    if (kind === 'vacuum' && connection.autocommit) connection.disableJournal();
-    const { result, error } = runRequest(
-      statement,
-      progress.request,
-      progress.parameters,
-      { ...progress.counters, storedValues: start.storedValues },
-      {
-        kind,
-        inTransaction: !connection.autocommit,
-        guardsForeignKeys: progress.wantsForeignKeysOff,
-        maxSpoolBytes: this.#settings.maxSpoolBytes,
-        maxStepMs: restMs(),
-      },
-    );
-    progress.counters = countersOf(connection);
-    progress.parameterCount += statement.parameterCount;
-    progress.rows = result;
-    progress.work = statement.takeCost();
-    if (error !== undefined) throw error;
-    // In autocommit mode, a timeout has already failed the commit. In a transaction, stop before the next statement.
-    if (this.#sqlite.timedOut && !connection.autocommit) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
-    if (isTransaction && kind === 'pragma' && start.storedValues) {
-      progress.wantsForeignKeysOff = wantsForeignKeysOff(sql, offset, tail, progress.wantsForeignKeysOff);
-    }
-    statement.finalize();
-    progress.tail = tail;
-    if (connection.autocommit) return true;
-    progress.script.add(start, offset, tail, progress.counters.totalChanges, progress.work);
-    progress.work = undefined;
-    return true;
+    const request = requestOf(start, mode);
+    const parameters = parametersAfter(request.parameters, start.usedParameters);
+    const rules = { kind, inTransaction: false, maxSpoolBytes, maxStepMs: isExempt ? 0 : maxMs };
+    const { result, error } = runRequest(statement, request, parameters, { ...counters, storedValues }, rules);
+    return {
+      counters: countersOf(connection),
+      flags: connection.flags,
+      failure: error && failureOf(error),
+      tail,
+      parameterCount: statement.parameterCount,
+      rows: result?.copy(),
+      work: statement.takeCost(),
+    };
   }
 
   #writeRejection(
@@ -223,31 +164,4 @@ class WriteProgram {
   #send(message: FromWriteRunner | SqliteCrashMessage, transferred?: readonly ArrayBuffer[]): void {
     this.#port.post(message, transferred);
   }
-}
-
-/** What the statements of a job have done so far. */
-class WriteProgress {
-  counters: WriteResult['counters'];
-  tail: number;
-  parameterCount = 0;
-  wantsForeignKeysOff = false;
-  /** The rows of the last statement. */
-  rows: ByteWriter | undefined = undefined;
-  work: StatementCost | undefined = undefined;
-  readonly script = new ScriptRecorder();
-  readonly request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>;
-  /** The parameters that are left for the next statements. */
-  readonly parameters: ParameterCursor | undefined;
-
-  constructor(job: WriteJob) {
-    this.counters = job.counters;
-    this.tail = job.offset;
-    this.request = requestOf(job, job.mode);
-    this.parameters = parametersAfter(this.request.parameters, job.skippedParameters);
-  }
-}
-
-/** Whether a statement leaves state on its connection, or is `PRAGMA journal_mode`, which the node answers. */
-function needsMainThread(statement: SqlStatement): boolean {
-  return (statement.sqlFlags & STMT_JOURNAL_MODE) !== 0 || needsDedicatedConnection(statement);
 }

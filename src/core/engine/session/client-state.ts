@@ -28,7 +28,7 @@ import type { RequestTag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import type { ConnectionHolder, DoneCallback, SessionEngine } from '../interfaces.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
-import type { SqlSource } from '../text/sql-text.ts';
+import { mayActWhenCompiled, type SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 import { OptimisticTransaction } from './optimistic-transaction.ts';
 import { EarlyResponses } from './early-responses.ts';
@@ -79,8 +79,12 @@ export class ClientState implements ClientCounters {
   #schemaChanged = false;
   /** Whether the connection has client state, such as settings or temporary tables, that reopening it would lose. */
   #hasConnectionState = false;
-  /** Whether the connection has state that cannot move to a runner: temporary objects, or settings outside its `flags`. */
-  #isThreadBound = false;
+  /** Whether the connection has a setting that is not known to be portable to a runner. */
+  #hasUnusualSetting = false;
+  /** Whether the connection may have temporary objects or attached databases. Never cleared during a transaction. */
+  #hasTemporaryObjects = false;
+  /** The latest value of `PRAGMA auto_vacuum`, which VACUUM applies on whichever connection it runs. */
+  autoVacuumMode: string | undefined = undefined;
   /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
   /** Every RESULT contains this and `changes`, even after statements that do not set them (wire spec section 5.10). */
@@ -216,7 +220,7 @@ export class ClientState implements ClientCounters {
 
   /** Whether the client's statements can run only on its dedicated connection, and never on a runner. */
   get isThreadBound(): boolean {
-    return this.#isThreadBound;
+    return this.#hasUnusualSetting || this.#hasTemporaryObjects;
   }
 
   /** Whether even reads must run on the client's dedicated connection. */
@@ -244,7 +248,10 @@ export class ClientState implements ClientCounters {
 
   /** Returns the client's dedicated connection, and opens it if necessary. Throws SqlError. */
   connection(): SqlConnection {
-    this.#connection ??= this.engine.connections.open(this.holder, this.database.store);
+    if (this.#connection === undefined) {
+      this.#connection = this.engine.connections.open(this.holder, this.database.store);
+      this.#connection.setAutoVacuumMode(this.autoVacuumMode);
+    }
     return this.#connection;
   }
 
@@ -260,8 +267,10 @@ export class ClientState implements ClientCounters {
     if (statement === undefined) return undefined;
     if ((statement.sqlFlags & STMT_LEAVES_STATE) !== 0) {
       this.#hasConnectionState = true;
-      if ((statement.sqlFlags & STMT_SETTING) === 0) this.#isThreadBound = true;
+      if (!mayActWhenCompiled(text.sql, offset)) this.#hasTemporaryObjects = true;
+      else if ((statement.sqlFlags & STMT_SETTING) === 0) this.#hasUnusualSetting = true;
     }
+    this.autoVacuumMode = statement.autoVacuumMode ?? this.autoVacuumMode;
     const compiled = { statement, tail, schemaCookie };
     // Do not cache a statement with a flag outside `CACHEABLE_FLAGS`: it acts during compilation, or may compile differently
     // next time.
@@ -289,10 +298,16 @@ export class ClientState implements ClientCounters {
   statementEnded(kind: StatementKind, error: SqlError | undefined, changesSchema = false): void {
     const connection = this.#connection;
     assert(connection !== undefined, 'a statement ended without a connection');
-    if (changesSchema) this.#schemaChanged = true;
+    if (changesSchema) {
+      this.#schemaChanged = true;
+      connection.statistics.invalidate();
+    }
     // Empty the cache here: until the transaction commits, the schema cookie in the page store does not show the change.
     if (changesSchema || (this.#schemaChanged && (kind === 'rollbackTo' || connection.autocommit))) this.#cache.clear();
-    if (connection.autocommit) this.#schemaChanged = false;
+    if (connection.autocommit && this.#schemaChanged) {
+      this.#schemaChanged = false;
+      this.#hasTemporaryObjects &&= connection.hasTemporaryObjects;
+    }
     if (!connection.autocommit) {
       this.#transactionSinceMs ??= this.engine.clock.monotonicMs();
     } else if (this.inTransaction) {

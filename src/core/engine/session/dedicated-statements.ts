@@ -9,7 +9,7 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { isTransactionControl, type StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
-import { STMT_DELETE_DATABASE, STMT_JOURNAL_MODE, LOCK_SHARED, SqlError } from '../../sqlite/index.ts';
+import { catchSqlError, STMT_DELETE_DATABASE, STMT_JOURNAL_MODE, LOCK_SHARED, SqlError } from '../../sqlite/index.ts';
 import type { SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementTailError, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
@@ -28,10 +28,11 @@ import {
 } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { LockWait, type LockContinuation, type QueuedWrite } from './lock-wait.ts';
-import { MovedWrite } from './moved-write.ts';
+import { mayCompileOnRunner, MovedWrite } from './moved-write.ts';
 import { OptimisticStatements } from './optimistic-statements.ts';
 import type { PendingResponse } from './response.ts';
-import { stepStatement, type NextAction, type RunningRequest } from './statement-step.ts';
+import type { NextAction, RunningRequest } from './running-request.ts';
+import { stepStatement } from './statement-step.ts';
 import { SqlPosition } from './sql-position.ts';
 
 export class DedicatedStatements implements LockContinuation {
@@ -104,6 +105,11 @@ export class DedicatedStatements implements LockContinuation {
     this.#lockWait.stop();
   }
 
+  /** Whether `stop` could abort a transaction that the client continues after this request. */
+  get isInInteractiveMove(): boolean {
+    return this.#client.longTransaction !== undefined && !this.#movedWrite.movedTransaction.isSelfContained;
+  }
+
   /** Handles an INTERRUPT. Returns true if the caller may call `stop` now. */
   interrupt(): boolean {
     return this.#movedWrite.interrupt();
@@ -124,8 +130,8 @@ export class DedicatedStatements implements LockContinuation {
       this.#movedWrite.movedTransaction.run(kind);
       return 'stop';
     }
-    if (this.#movedWrite.mayCompileOnRunner) return this.#compileOnRunner(kind);
-    if (client.engine.pause.isActive && !isTransactionControl({ kind })) {
+    if (mayCompileOnRunner(client, this.#request, this.#position)) return this.#compileOnRunner(kind);
+    if (client.engine.pause.delays(client.isThreadBound) && !isTransactionControl({ kind })) {
       // Wait for the pause to end, then resume on this connection. Restarting on a shared connection would compile the long
       // SQL string and block the thread again.
       response.retryAfterPause(() => response.guard(() => this.run()));
@@ -149,6 +155,9 @@ export class DedicatedStatements implements LockContinuation {
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
     const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || waitsForBarrier;
     if (!inTransaction) connection.selectVersion(onNewest ? 'newest' : 'committed');
+    // In a deferred transaction, do not pin a version before a write that may have to wait for the lock.
+    const mayRead = !inTransaction || kind === 'other' || client.optimistic !== undefined;
+    if (mayRead && !connection.isWriting) connection.refreshStatistics();
     const compiled = this.#compile(kind, onNewest);
     if (compiled === 'retry') return 'stop';
     if (compiled === undefined) {
@@ -175,8 +184,6 @@ export class DedicatedStatements implements LockContinuation {
       pause.recordStep(startMs);
     }
     if (compiled === undefined) return compiled;
-    if (this.#movedWrite.staysOnMainThread && kind === 'begin')
-      return this.#replaceStatement(compiled, 'BEGIN IMMEDIATE');
     // Return "wal" for `PRAGMA journal_mode`, to match C dqlite, which runs in WAL mode.
     return (compiled.statement.sqlFlags & STMT_JOURNAL_MODE) === 0
       ? compiled
@@ -282,7 +289,7 @@ export class DedicatedStatements implements LockContinuation {
   #runAfterGrant({ compiled, kind, isConversion = false }: QueuedWrite): NextAction {
     if (isConversion) return this.#optimistic.convertToLocked(kind);
     if (compiled === undefined) {
-      this.#movedWrite.begin(kind);
+      this.#movedWrite.begin(kind, this.#client.connection().flags);
       return 'stop';
     }
     const client = this.#client;
@@ -302,18 +309,21 @@ export class DedicatedStatements implements LockContinuation {
     connection.file.hasWritePermit = true;
     // The previous lock owner may have created newer versions while this write waited.
     this.#response.dependOnNewest();
-    const isCurrent = compiled.schemaCookie === connection.file.schemaCookie;
-    return stepStatement(this.#running, isCurrent ? compiled : this.#recompile(compiled, kind), kind);
+    return stepStatement(this.#running, this.#recompileIfStale(compiled, kind), kind);
   }
 
   /**
-   * Recompiles a write after a schema change. SQLite would do so itself, but it would treat a dropped column in double
-   * quotes as a string, even for clients that have disabled double-quoted strings. Throws SqlError.
+   * Recompiles a write after a change of the schema or the statistics. SQLite would notice a new schema itself, but it would treat a
+   * dropped column in double quotes as a string, even for clients that have disabled double-quoted strings. Throws SqlError.
    */
-  #recompile(compiled: CompiledSql, kind: StatementKind): CompiledSql {
+  #recompileIfStale(compiled: CompiledSql, kind: StatementKind): CompiledSql {
     const client = this.#client;
+    const { connection } = compiled.statement;
+    const hasNewStatistics = !connection.isWriting && catchSqlError(() => connection.refreshStatistics());
+    if (hasNewStatistics === false && compiled.schemaCookie === connection.file.schemaCookie) return compiled;
     this.#finish(compiled);
     try {
+      if (hasNewStatistics instanceof SqlError) throw hasNewStatistics;
       const recompiled = client.compile(this.#request, this.#position.offset);
       assert(recompiled !== undefined, 'the statement is still there');
       return recompiled;
@@ -330,7 +340,7 @@ export class DedicatedStatements implements LockContinuation {
     const rejection = deletionRejection(this.#client, connection.isWriting);
     if (rejection !== undefined) throw rejection;
     this.#client.transaction.deleteOnCommit = true;
-    if (this.#position.advance(tail)) return 'next';
+    if (this.#position.advance(tail, 0)) return 'next';
     this.#succeedWithoutRows(false);
     return 'stop';
   }
@@ -344,7 +354,7 @@ export class DedicatedStatements implements LockContinuation {
     this.#finish(compiled);
     if (this.#request.mode === 'query') checkNoTail(this.#request, compiled.tail);
     client.acknowledgeAbort();
-    if (this.#position.advance(compiled.tail)) return 'next';
+    if (this.#position.advance(compiled.tail, 0)) return 'next';
     this.#succeedWithoutRows(true);
     return 'stop';
   }

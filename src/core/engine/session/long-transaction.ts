@@ -5,7 +5,7 @@
 
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_BUSY_SNAPSHOT, SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
-import { SqlError } from '../../sqlite/index.ts';
+import { catchSqlError, SqlError } from '../../sqlite/index.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import { notLeader, statementCanceled, transactionAborted } from '../failure.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
@@ -18,16 +18,12 @@ import type {
   TransactionAction,
 } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
-import { statementKind } from '../text/sql-text.ts';
 import { RunnerPages, type RunnerClient } from './runner-pages.ts';
-import { hasEffect, type TransactionRecord } from './transaction-record.ts';
-
-/** The number of recorded statements per message. Copying one message blocks the main thread for a few ms. */
-const REPLAY_BATCH_STATEMENTS = 500;
+import type { TransactionRecord } from './transaction-record.ts';
 
 /**
- * Receives the runner's reply. An SqlError means that the transaction was aborted. `return` means that the statement has not run,
- * and that the transaction must move back to the client's connection.
+ * Receives the runner's reply. An SqlError means that the transaction was aborted. `return` means that the runner cannot continue,
+ * and that the step must run again after the transaction has moved back to the client's connection.
  */
 export type StepCallback = (reply: StepResult | SqlError | 'return') => void;
 
@@ -35,6 +31,8 @@ export interface RunnerStep {
   readonly action: TransactionAction;
   /** Undefined for the replay, and if the client no longer waits for the reply. */
   callback: StepCallback | undefined;
+  /** Whether a runner has received the step. */
+  hasStarted?: boolean;
 }
 
 export class LongTransaction implements RunnerTransaction {
@@ -43,6 +41,8 @@ export class LongTransaction implements RunnerTransaction {
   readonly #runners: LongWriteExecutor;
   readonly #record: TransactionRecord;
   readonly #transactionNumber: number;
+  /** The batches that the runner has yet to replay, before any of `#steps`. */
+  readonly #batches: Iterator<Uint8Array, undefined>;
   readonly #steps = new Queue<RunnerStep>();
   #currentStep: { readonly step: RunnerStep; readonly write: RunnerWrite } | undefined = undefined;
   /** Whether all earlier versions are committed, so that the runner may read them. */
@@ -51,14 +51,9 @@ export class LongTransaction implements RunnerTransaction {
   #isOpenOnRunner = false;
   /** The last request sent to the runner. The runner keeps it, so later statements of that request need not resend it. */
   #lastSentJob: ReadJob | undefined = undefined;
-  #cpuTimeMs = 0;
-  /** Whether a statement has run longer than the main thread's time limit. */
-  #hasSlowStatement = false;
   /** The error for steps that fail because the transaction was lost or closed. */
   #error: SqlError | undefined = undefined;
   #isClosed = false;
-  /** Whether the replay on the runner has returned a different result than the original run. */
-  hasDiverged = false;
 
   constructor(client: RunnerClient & { readonly holder: LockOwner }, record: TransactionRecord) {
     this.#client = client;
@@ -66,11 +61,7 @@ export class LongTransaction implements RunnerTransaction {
     this.#record = record;
     this.#transactionNumber = this.#runners.nextJobNumber();
     this.pages = new RunnerPages(client);
-    const statements = record.statements!;
-    for (let start = 0; start === 0 || start < statements.length; start += REPLAY_BATCH_STATEMENTS) {
-      const action = { kind: 'replay', statements: statements.slice(start, start + REPLAY_BATCH_STATEMENTS) } as const;
-      this.#steps.push({ action, callback: undefined });
-    }
+    this.#batches = record.batches();
   }
 
   /** Starts the replay once all earlier versions are committed, so that no undo can remove pages that the runner reads. */
@@ -81,11 +72,6 @@ export class LongTransaction implements RunnerTransaction {
       this.#mayStart = true;
       this.#sendNext();
     });
-  }
-
-  /** Whether the main thread could replay the transaction within its time limit. */
-  get mayMoveBack(): boolean {
-    return this.#record.statements !== undefined && !this.#hasSlowStatement;
   }
 
   report(): WriteReport | undefined {
@@ -136,7 +122,7 @@ export class LongTransaction implements RunnerTransaction {
 
   /** If possible, replies `return`, so that the step's callback moves the transaction to the main thread and closes this object. */
   #tryMoveBack(step: RunnerStep | undefined = this.#steps.peekLast()): void {
-    if (step?.action.kind === 'run' && this.mayMoveBack) this.#reply(step, 'return');
+    if (step?.action.kind === 'run' && this.#record.isComplete) this.#reply(step, 'return');
   }
 
   #abort(error: SqlError): void {
@@ -172,7 +158,7 @@ export class LongTransaction implements RunnerTransaction {
     if (!this.#mayStart) return;
     const step: RunnerStep | undefined = this.#isClosed
       ? { action: { kind: 'close' }, callback: undefined }
-      : this.#steps.shift();
+      : this.#nextStep();
     if (step === undefined) return;
     const { maxStatementMs, maxStepMs } = this.#client.engine.options;
     const write: RunnerWrite = {
@@ -180,13 +166,22 @@ export class LongTransaction implements RunnerTransaction {
       transaction: this,
       // Moving to a runner must not shorten the time limit.
       maxMs: maxStatementMs === 0 || maxStepMs === 0 ? 0 : Math.max(maxStatementMs, maxStepMs),
-      start: () => ({ transaction: this.#transactionNumber, action: this.#actionToSend(step.action) }),
+      start: () => {
+        step.hasStarted = true;
+        return { transaction: this.#transactionNumber, action: this.#actionToSend(step.action) };
+      },
       done: result => this.#onStepDone(step, result),
       failed: error => this.threadLost(error),
     };
     this.#currentStep = { step, write };
     this.pages.onStepStart();
     this.#runners.start(write);
+  }
+
+  #nextStep(): RunnerStep | undefined {
+    const batch = catchSqlError(() => this.#batches.next().value);
+    if (batch instanceof SqlError) return void this.#abort(batch);
+    return batch === undefined ? this.#steps.shift() : { action: { kind: 'replay', batch }, callback: undefined };
   }
 
   #actionToSend(action: TransactionAction): TransactionAction {
@@ -201,25 +196,17 @@ export class LongTransaction implements RunnerTransaction {
   }
 
   #onStepDone(step: RunnerStep, result: StepResult): void {
-    const { isOpen, failure, traits, computedMs } = result;
+    const { isOpen, failure, hasChanged = false } = result;
     const { kind } = step.action;
-    const { maxStepMs } = this.#client.engine.options;
-    const { action } = step;
-    const hasChanged =
-      action.kind === 'run' &&
-      traits !== undefined &&
-      (result.isRefused ||
-        (result.hasRun === true && hasEffect(traits, statementKind(action.job!.sql, action.offset), undefined)));
-    if (hasChanged && computedMs - this.#cpuTimeMs >= (maxStepMs || Infinity)) this.#hasSlowStatement = true;
-    this.#cpuTimeMs = computedMs;
     this.#isOpenOnRunner = isOpen;
     this.#currentStep = undefined;
     if (this.#isClosed) return this.#sendNext();
-    if (kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT) this.hasDiverged = true;
-    // Retry on the main thread, which has a larger heap and the ANALYZE statistics that the statements were first planned with.
-    if (failure?.code === SQLITE_NOMEM || this.hasDiverged) this.#tryMoveBack(kind === 'replay' ? undefined : step);
+    if (kind === 'run' && result.recorded === undefined) this.#record.drop();
+    const hasDiverged = kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT;
+    // Retry on the main thread, which has a larger heap and the connection that the statements first ran on.
+    if (failure?.code === SQLITE_NOMEM || hasDiverged) this.#tryMoveBack(kind === 'replay' ? undefined : step);
     const isAnswered = step.callback !== undefined && (isOpen || kind === 'run');
-    if (isAnswered) this.#reply(step, result.isRefused ? 'return' : result);
+    if (isAnswered) this.#reply(step, result);
     // If the reply ended the transaction normally, this object is already closed and `#abort` does nothing.
     if (!isOpen || (hasChanged && !isAnswered)) {
       this.#abort(

@@ -1,11 +1,10 @@
 /**
- * A slow autocommit write, or a whole transaction in one SQL string. It runs on a runner and holds the write lock until
+ * A slow autocommit write. It runs on a runner and holds the write lock until
  * its changed pages are published here (design rules, "Long writes"). Until then it has no effect, so it can be
  * canceled at any time.
  */
 
-import type { StatementKind } from '../../../base/sql/statements.ts';
-import { STMT_DEFINES_SCHEMA, SqlError, type SqlStatement } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { notLeader } from '../failure.ts';
 import type { LockOwner } from '../database/write-lock.ts';
@@ -14,11 +13,7 @@ import { readJobOf, type ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { RunnerWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
-import { isLongDml, statementName } from '../text/sql-text.ts';
-
-/** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_DATABASE_PAGES` pages. */
-const FULL_SCAN_STATEMENTS: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
-const LARGE_DATABASE_PAGES = 4096;
+import { statementName } from '../text/sql-text.ts';
 
 export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {
   readonly error: SqlError | undefined;
@@ -26,59 +21,24 @@ export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed
   readonly version: number;
 }
 
-/** Whether an autocommit write can move to a runner. Temporary tables and some settings exist only on the client's connection. */
-export function mayMoveToRunner(
-  { engine: { writeRunners }, isThreadBound }: Pick<ClientState, 'engine' | 'isThreadBound'>,
-  { isReadOnly }: SqlStatement,
-  kind: StatementKind,
-): boolean {
-  if (writeRunners?.isAvailable !== true || isThreadBound || isReadOnly) return false;
-  return kind === 'change' || kind === 'vacuum' || kind === 'other';
-}
-
-/** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
-export function mayCompileOnRunner(
-  { engine: { writeRunners }, isThreadBound, isLocal, inTransaction }: ClientState,
-  { mode, sql }: Pick<WriteJob, 'mode' | 'sql'>,
-  offset: number,
-): boolean {
-  if (isThreadBound || isLocal || inTransaction || mode === 'prepare') return false;
-  return writeRunners?.isAvailable === true && isLongDml(sql, offset);
-}
-
-/** Whether the write at `offset` is known to be slow, so that it need not be tried on this thread. */
-export function isKnownToBeSlow(
-  { database, engine }: ClientState,
-  { sqlFlags }: SqlStatement,
-  { sql, key }: ExecutionRequest,
-  offset: number,
-): boolean {
-  if (engine.options.maxFastWriteMs === 0 || (offset === 0 && database.slowWrites.has(key))) return true;
-  if (database.store.size <= LARGE_DATABASE_PAGES) return false;
-  const name = statementName(sql, offset);
-  // CREATE INDEX IF NOT EXISTS is fast if the index exists, in which case the statement does not define anything.
-  return FULL_SCAN_STATEMENTS.has(name) && (name !== 'CREATE INDEX' || (sqlFlags & STMT_DEFINES_SCHEMA) !== 0);
-}
-
-/** Builds the runner job for the write or transaction at `offset`. */
+/** Builds the runner job for the write at `offset`. */
 export function writeJobOf(
   client: ClientState,
   request: ExecutionRequest,
-  offset: number,
-  skippedParameters: number,
-  isTransaction: boolean,
+  { offset, usedParameters }: Pick<WriteJob, 'offset' | 'usedParameters'>,
+  flags: number,
 ): WriteJob {
   const { engine, database, storedValues, level } = client;
   return {
     ...readJobOf(request, storedValues, engine.clock.wallMs()),
     offset,
-    isTransaction,
-    skippedParameters,
+    usedParameters,
     mode: request.mode,
     counters: countersOf(client),
     level,
     database: { key: database.key },
-    flags: client.connection().flags,
+    flags,
+    autoVacuumMode: client.autoVacuumMode,
   };
 }
 
@@ -113,8 +73,8 @@ export class LongWrite implements RunnerWrite, LockOwner {
   }
 
   describe(): string {
-    const { sql, offset, isTransaction } = this.#job;
-    return `${isTransaction ? 'a transaction' : statementName(sql, offset)} has been running`;
+    const { sql, offset } = this.#job;
+    return `${statementName(sql, offset)} has been running`;
   }
 
   /** Returns undefined until a runner has taken the write. */
@@ -135,9 +95,9 @@ export class LongWrite implements RunnerWrite, LockOwner {
   abort(error: SqlError): void {
     if (this.#hasEnded) return;
     this.cancel();
-    const { counters, flags, isTransaction, offset } = this.#job;
-    const emptyOutcome = { isRefused: false, tail: offset, parameterCount: 0, rows: undefined, version: 0 };
-    this.#onEnded({ ...emptyOutcome, counters, flags, error, isOpen: isTransaction, computedMs: Infinity });
+    const { counters, flags, offset } = this.#job;
+    const emptyOutcome = { tail: offset, parameterCount: 0, rows: undefined, version: 0 };
+    this.#onEnded({ ...emptyOutcome, counters, flags, error, computedMs: Infinity });
   }
 
   // --- From the thread ------------------------------------------------------------------------------------------

@@ -7,25 +7,30 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
-import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
+import { SQLITE_FULL, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
+import { FLAG_QUERY_ONLY, STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled, transactionAborted } from '../failure.ts';
 import { defaultEngineOptions, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
-import type { RunnerFailure } from '../runners/read-messages.ts';
+import type { ReadJob, RunnerFailure } from '../runners/read-messages.ts';
 import { RunnerRead } from '../runners/runner-read.ts';
-import { digestOf, isUnrepeatableFailure, NO_EFFECT, replay } from '../runners/replay.ts';
-import type { StepResult, TransactionStatement } from '../runners/write-messages.ts';
+import { decodeBatch } from '../runners/record-codec.ts';
+import { replayExactly } from '../runners/replay.ts';
+import type { StepResult } from '../runners/write-messages.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
+import { findCommitOrEnd } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { unreadLimitError } from './runner-pages.ts';
 import { LongTransaction, type RunnerStep } from './long-transaction.ts';
 import { RunnerRows } from './moving-rows.ts';
 import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
-import { hasEffect, TransactionRecord } from './transaction-record.ts';
+import { TransactionRecord } from './transaction-record.ts';
 import type { Timer } from '../../../base/host/types.ts';
+
+const NO_RECORD_MESSAGE =
+  'this transaction was rolled back because the disk had no room for the record of its statements';
 
 const errorOf = ({ code, message, offset }: RunnerFailure): SqlError => new SqlError(code, message, offset);
 
@@ -40,6 +45,8 @@ export class MovedTransaction {
   #cancel: (() => void) | undefined = undefined;
   /** The step that the request is waiting for. */
   #step: RunnerStep | undefined = undefined;
+  /** Whether the main thread has compiled that step's statement, and found a write. */
+  #isKnownWrite = false;
   /** Whether the client has sent an INTERRUPT that could not stop the request immediately. */
   #isInterrupted = false;
   #interruptTimer: Timer | undefined = undefined;
@@ -59,18 +66,16 @@ export class MovedTransaction {
   }
 
   /** Moves the transaction to a runner, and runs the current statement there. Throws SqlError. */
-  begin(kind: StatementKind): void {
+  begin(kind: StatementKind, flags: number, isRead: boolean): void {
     const client = this.#client;
     const connection = client.connection();
     const record = (client.record ??= new TransactionRecord(client, true));
-    // Use the recorded flags if an interrupt has rolled back the transaction, which resets `defer_foreign_keys`.
-    const flags = connection.autocommit ? record.flags : connection.flags;
     this.#resetTransaction(connection, kind, true);
     connection.flags = flags;
     client.transaction.mayHaveWritten = true;
-    record.exemptFromLimit(record.jobOf(this.#request));
     const long = (client.longTransaction = new LongTransaction(client, record));
-    this.#send(long, kind);
+    this.run(kind);
+    this.#isKnownWrite = !isRead;
     long.begin();
   }
 
@@ -86,6 +91,7 @@ export class MovedTransaction {
         connection.rollBack();
         if (reloadsStatistics) connection.invalidateSchema();
         connection.selectVersion('newest');
+        connection.flags &= ~FLAG_QUERY_ONLY;
         if (needsBegin) connection.execute('BEGIN IMMEDIATE');
       });
     } catch (error) {
@@ -96,28 +102,18 @@ export class MovedTransaction {
 
   /** Runs the current statement of a transaction that has moved. Throws SqlError. */
   run(kind: StatementKind): void {
-    const { longTransaction: long, record } = this.#client;
-    if (!long!.mayMoveBack) record!.drop();
-    // Move back before the record overflows, unless a statement was too slow for the main thread. Once the record is
-    // dropped, the transaction cannot move back.
-    const isEnding = kind === 'commit' || kind === 'rollback';
-    if (!isEnding && long!.mayMoveBack && !record!.hasRoomFor(record!.jobOf(this.#request)))
-      this.#moveBack(long!, kind);
-    else this.#send(long!, kind);
-  }
-
-  #send(long: LongTransaction, kind: StatementKind): void {
     const client = this.#client;
     const { engine, database, level } = client;
     const { mode, mayHaveTail } = this.#request;
     const { offset, usedParameters } = this.#position;
-    const { wallMs, seed } = engine.sqlite.timeAndSeed();
+    const [long, record] = [client.longTransaction!, client.record!];
+    const job = record.jobOf(this.#request);
     const statement = {
-      job: client.record!.jobOf(this.#request),
+      job,
       mode,
       offset,
       usedParameters,
-      timeAndSeed: { wallMs, seed: seed.slice() },
+      wallMs: engine.sqlite.environment.wallMs(),
       counters: countersOf(client),
       flags: client.connection().flags,
       guardsForeignKeys: client.transaction.wantsForeignKeysOff,
@@ -128,12 +124,12 @@ export class MovedTransaction {
     this.#response.transitionTo('inLongWrite');
     this.#response.meter.runnerStarted();
     const step = long.send(
-      { kind: 'run', ...statement, ...permissions, mayHaveTail, mayMoveBack: long.mayMoveBack },
+      { kind: 'run', ...statement, ...permissions, mayHaveTail, mayMoveBack: record.isComplete },
       reply => {
-        if (reply !== 'return' && !(reply instanceof SqlError)) this.#response.meter.runnerReplied(reply.work);
+        if (reply !== 'return' && !(reply instanceof SqlError)) this.#countWork(reply);
         this.#continueRequest(() => {
-          if (reply === 'return') this.#moveBack(long, kind);
-          else if (!(reply instanceof SqlError)) this.#handleReply(long, statement, kind, reply);
+          if (reply === 'return') this.#moveBack(long, kind, false);
+          else if (!(reply instanceof SqlError)) this.#handleReply(long, job, kind, reply);
           // A ROLLBACK must succeed even if the transaction was aborted while it waited.
           else if (kind === 'rollback') this.#resume();
           else this.#fail(reply);
@@ -145,35 +141,60 @@ export class MovedTransaction {
     if (this.#isInterrupted) this.#cancelAfterGracePeriod();
   }
 
+  // --- Cancellation ---------------------------------------------------------------------------------------------
+
+  /** Whether the SQL string seems to hold the whole transaction. Like a single write, that can be canceled at any time. */
+  get isSelfContained(): boolean {
+    const { sql } = this.#request;
+    return this.#position.isAfterBegin && findCommitOrEnd(sql, this.#position.offset) < sql.length;
+  }
+
   /**
    * Handles an INTERRUPT. Returns true if the caller may cancel the request now. Canceling a write aborts its transaction,
    * so a write first gets `maxStepMs` to finish, as it would on the main thread.
    */
   interrupt(): boolean {
-    if (this.#cancel === undefined) return true;
-    if (this.#step !== undefined && this.#client.longTransaction?.isQuerying(this.#step) === true) return true;
+    if (this.#cancel === undefined || this.isSelfContained || this.#mayCancelStep) return true;
     this.#isInterrupted = true;
     if (this.#step !== undefined) this.#cancelAfterGracePeriod();
     return false;
   }
 
+  get #mayCancelStep(): boolean {
+    const step = this.#step;
+    if (step === undefined || this.#isKnownWrite) return false;
+    return step.hasStarted !== true || this.#client.longTransaction?.isQuerying(step) === true;
+  }
+
+  /** Polls during the grace period, because the statement may turn out to be a query once the runner has compiled it. */
   #cancelAfterGracePeriod(): void {
     const { clock, options } = this.#client.engine;
-    this.#interruptTimer ??= clock.setTimer(options.maxStepMs || defaultEngineOptions.maxStepMs, () => {
+    const endMs = clock.monotonicMs() + (options.maxStepMs || defaultEngineOptions.maxStepMs);
+    const check = (): void => {
+      if (clock.monotonicMs() < endMs && !this.#mayCancelStep) {
+        this.#interruptTimer = clock.setTimer(SLICE_MS, check);
+        return;
+      }
       this.cancel();
       if (this.#response.state !== 'ended') this.#response.failNow(new SqlError(SQLITE_INTERRUPT, 'interrupted'));
-    });
+    };
+    this.#interruptTimer ??= clock.setTimer(SLICE_MS, check);
   }
 
   /** Cancels the pending step. The caller must then end or fail the request. */
   cancel(): void {
+    const client = this.#client;
     const cancel = this.#cancel;
     this.#stopWaiting();
     cancel?.();
+    if (cancel === undefined || client.isClosed || !this.isSelfContained) return;
+    client.holder.abort(statementCanceled());
+    client.acknowledgeAbort();
   }
 
   #stopWaiting(): void {
     this.#interruptTimer?.cancel();
+    this.#isKnownWrite = false;
     this.#cancel = this.#step = this.#interruptTimer = undefined;
   }
 
@@ -192,16 +213,33 @@ export class MovedTransaction {
 
   // --- Replies --------------------------------------------------------------------------------------------------
 
-  #handleReply(long: LongTransaction, statement: TransactionStatement, kind: StatementKind, result: StepResult): void {
+  #countWork({ completed, work }: StepResult): void {
+    if (completed !== undefined) this.#response.meter.recordScript(completed.cost);
+    this.#response.meter.runnerReplied(work);
+  }
+
+  /** Records the statements of a step, and advances to the last one. */
+  #recordStep(job: ReadJob, { recorded, completed, counters, hasRun }: StepResult): void {
+    const client = this.#client;
+    if (recorded !== undefined) for (const statement of decodeBatch(recorded, job)) client.record!.add(statement);
+    if (hasRun === true || completed !== undefined) client.copyCounters(counters);
+    if (completed === undefined) return;
+    client.transaction.writes += completed.count;
+    this.#position.offset = completed.offset;
+    this.#position.usedParameters = completed.usedParameters;
+  }
+
+  #handleReply(long: LongTransaction, job: ReadJob, kind: StatementKind, result: StepResult): void {
     const client = this.#client;
     const response = this.#response;
     const position = this.#position;
     const { mode, form } = this.#request;
-    const { traits, tail, parameterCount, description, isOpen } = result;
-    const rows = result.rows && writerOf(result.rows);
-    const error = this.#applyEffects(long, statement, kind, result, rows);
+    const { traits, tail, parameterCount, description, isOpen, rows } = result;
+    this.#recordStep(job, result);
+    if (result.isRefused === true) return this.#moveBack(long, kind, true);
+    const error = this.#applyEffects(long, kind, result);
     if (isOpen && traits?.isQuery === true && mode === 'query' && (result.hasMore === true || error !== undefined)) {
-      return response.stream(new RunnerRows(client.engine, this.#remainingRows(long, statement, result)), () => {});
+      return response.stream(new RunnerRows(client.engine, this.#remainingRows(long, job, result)), () => {});
     }
     if (error !== undefined) return this.#fail(error);
     if (traits === undefined) {
@@ -212,51 +250,29 @@ export class MovedTransaction {
       if (description !== undefined) form?.compiled?.(description);
       return response.prepared(parameterCount, tail);
     }
-    position.goTo(position.offset, position.usedParameters + parameterCount);
-    if (position.advance(tail)) this.#resume();
+    if (position.advance(tail, parameterCount)) this.#resume();
     else if (rows === undefined || mode !== 'query') response.succeed(false);
-    else response.deliverRows(rows, false, traits.isQuery);
+    else response.deliverRows(writerOf(rows), false, traits.isQuery);
   }
 
   /** Applies a runner's reply to the client and the database, like `applyEffects`. Returns the statement's error. */
-  #applyEffects(
-    long: LongTransaction,
-    statement: TransactionStatement,
-    kind: StatementKind,
-    result: StepResult,
-    rows: ByteWriter | undefined,
-  ): SqlError | undefined {
+  #applyEffects(long: LongTransaction, kind: StatementKind, result: StepResult): SqlError | undefined {
     const client = this.#client;
     const connection = client.connection();
     const { sql, key } = this.#request;
-    const { traits, tail, counters, changed, isOpen, hasRun } = result;
+    const { traits, tail, changed, isOpen, hasRun } = result;
+    const { offset } = this.#position;
     let error = result.failure && errorOf(result.failure);
-    if (traits !== undefined && (traits.sqlFlags & STMT_SETTING) !== 0) {
+    if (traits !== undefined && ((traits.sqlFlags & STMT_SETTING) !== 0 || traits.autoVacuumMode !== undefined)) {
       // Compile the PRAGMA on the client's connection too. That applies the setting and keeps the connection from being closed.
-      client.finish(key, client.compile(this.#request, statement.offset)!);
+      client.finish(key, client.compile(this.#request, offset)!);
     }
-    const record = client.record!;
-    if (result.read !== undefined) record.addUnchecked({ ...statement, ...result.read, rowid: undefined });
     if (hasRun === true && traits !== undefined) {
-      client.copyCounters(counters);
-      if (result.hasNoEffect === true) record.addUnchecked({ ...statement, resultDigest: NO_EFFECT, rowid: undefined });
-      else if (isUnrepeatableFailure(traits, error)) record.drop();
-      if (isOpen && hasEffect(traits, kind, error)) {
-        const resultDigest = digestOf(
-          error === undefined ? { result: rows, error } : { result: undefined, error },
-          counters,
-        );
-        record.addUnchecked({
-          ...statement,
-          resultDigest,
-          rowid: error === undefined ? counters.lastInsertId : undefined,
-        });
-      }
       if (error === undefined && !traits.isReadOnly) client.transaction.writes++;
       if (kind === 'pragma' && client.storedValues) {
         client.transaction.wantsForeignKeysOff = wantsForeignKeysOff(
           sql,
-          statement.offset,
+          offset,
           tail,
           client.transaction.wantsForeignKeysOff,
         );
@@ -277,16 +293,14 @@ export class MovedTransaction {
   }
 
   /** Returns the result of a query whose first chunk has arrived. */
-  #remainingRows(long: LongTransaction, { job }: TransactionStatement, first: StepResult): RunnerRead<undefined> {
-    const { engine, record } = this.#client;
-    const { clock, unread } = engine;
+  #remainingRows(long: LongTransaction, job: ReadJob, first: StepResult): RunnerRead<undefined> {
+    const { clock, unread } = this.#client.engine;
     let step: RunnerStep | undefined;
     const receive = (reply: StepResult | SqlError | 'return'): void => {
       step = undefined;
       assert(reply !== 'return', 'a query needs nothing from the main thread');
       if (reply instanceof SqlError) return read.failed(reply);
       const { rows, hasMore, failure } = reply;
-      if (reply !== first && reply.read !== undefined) record!.extendLastDigest(reply.read);
       if (reply !== first) this.#response.meter.runnerReplied(reply.work);
       if (failure === undefined) read.received(rows!, hasMore !== true);
       else read.failAfterChunk(rows, errorOf(failure));
@@ -304,24 +318,22 @@ export class MovedTransaction {
   // --- Moving back to the main thread ---------------------------------------------------------------------------
 
   /** Replays the transaction on the client's connection, and then runs the current statement there. */
-  #moveBack(long: LongTransaction, kind: StatementKind): void {
+  #moveBack(long: LongTransaction, kind: StatementKind, mayMoveAgain: boolean): void {
     const client = this.#client;
     const { engine, holder, record } = client;
     const connection = client.connection();
     const { flags } = connection;
-    const statements = record!.statements!.values();
+    const statements = record!.statements();
     client.longTransaction = undefined;
     long.close();
-    record!.drop();
-    // Replay with the ANALYZE statistics that produced the recorded results. Outdated statistics are reloaded after the transaction.
-    client.transaction.hasNewSchema ||= long.hasDiverged;
-    this.#resetTransaction(connection, kind, record!.needsBegin, !long.hasDiverged);
+    this.#resetTransaction(connection, kind, record!.needsBegin, true);
     const replaySlice = (): void => {
       if (client.record !== record) throw transactionAborted(client.abortCause ?? 'it has ended');
       const startMs = engine.clock.monotonicMs();
       try {
-        for (const recorded of statements) {
-          replay(connection, recorded, engine.options);
+        if (!record!.isComplete) throw new SqlError(SQLITE_FULL, NO_RECORD_MESSAGE);
+        for (let next = statements.next(); next.done !== true; next = statements.next()) {
+          replayExactly(connection, next.value, engine.options);
           if (engine.clock.monotonicMs() - startMs >= SLICE_MS) return this.#yieldToClients(startMs, replaySlice);
         }
         // Start a read, so that the transaction keeps this version even if it has not written and the lock is released.
@@ -330,6 +342,7 @@ export class MovedTransaction {
         if (error instanceof SqlError) holder.abort(error);
         throw error;
       }
+      if (!mayMoveAgain) record!.drop();
       connection.flags = flags;
       client.statementEnded(kind, undefined, true);
       this.#resume();

@@ -1,21 +1,37 @@
-/** Restarts a slow write on a runner (`long-write.ts`), with its whole transaction if that began in the same SQL string. */
+/** Decides when a slow statement restarts on a write runner, and restarts it: alone (`long-write.ts`) or with its transaction. */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
-import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
+import { STMT_DEFINES_SCHEMA, type SqlStatement } from '../../sqlite/index.ts';
 import { clientClosed } from '../failure.ts';
+import { TRANSACTION_MOVE_FACTOR } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { findCommitOrEnd, isLongDml } from '../text/sql-text.ts';
-import { countersOf } from '../rows/run-statement.ts';
+import { isLongDml, statementName } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
-import { LongWrite, mayCompileOnRunner, mayMoveToRunner, writeJobOf, type LongWriteOutcome } from './long-write.ts';
+import { LongWrite, writeJobOf, type LongWriteOutcome } from './long-write.ts';
 import { MovedTransaction, writerOf } from './moved-transaction.ts';
-import { mayMoveTransaction } from './recorded-step.ts';
 import type { PendingResponse } from './response.ts';
+import { slowPathOf, UNCOMPILED_WRITE } from './slow-path.ts';
 import type { SqlPosition } from './sql-position.ts';
 
 /** DML longer than this can take a second to compile, which justifies moving its transaction to a runner. */
 const SLOW_COMPILE_BYTES = 4 * 1024 * 1024;
+/** A statement with larger parameters is slow because of their size, and a move would copy them twice. */
+const LARGE_PARAMETER_BYTES = 8 * 1024 * 1024;
+/** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_DATABASE_PAGES` pages. */
+const FULL_SCAN_STATEMENTS: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
+const LARGE_DATABASE_PAGES = 4096;
+
+/** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
+export function mayCompileOnRunner(
+  client: ClientState,
+  { mode, sql }: ExecutionRequest,
+  position?: SqlPosition,
+): boolean {
+  const isInteractive = client.inTransaction && position?.isAfterBegin !== true;
+  if (!isLongDml(sql, position?.offset ?? 0, isInteractive ? SLOW_COMPILE_BYTES : undefined)) return false;
+  return !client.isLocal && mode !== 'prepare' && slowPathOf(client, UNCOMPILED_WRITE, 'change') !== 'none';
+}
 
 export class MovedWrite {
   readonly #client: ClientState;
@@ -26,11 +42,7 @@ export class MovedWrite {
   readonly #resume: () => void;
   /** The write, while it runs on another thread. */
   #longWrite: LongWrite | undefined = undefined;
-  /** The open transaction, if this request began it. */
-  #scriptTransaction: ScriptTransaction | undefined = undefined;
   #movedTransaction: MovedTransaction | undefined = undefined;
-  /** Whether the runner handed the transaction back to the dedicated connection. The client still holds the lock. */
-  staysOnMainThread = false;
 
   constructor(
     client: ClientState,
@@ -46,7 +58,7 @@ export class MovedWrite {
     this.#resume = resume;
   }
 
-  /** Runs this request's statements on a runner if their transaction spans several requests. Created at first use. */
+  /** Runs this request's statements while their transaction is on a runner. Created at first use. */
   get movedTransaction(): MovedTransaction {
     this.#movedTransaction ??= new MovedTransaction(
       this.#client,
@@ -58,51 +70,43 @@ export class MovedWrite {
     return this.#movedTransaction;
   }
 
-  /** Whether the current statement may move to a runner if it is slow. */
-  mayMoveToRunner(statement: SqlStatement, kind: StatementKind): boolean {
-    if (!this.#client.inTransaction) return mayMoveToRunner(this.#client, statement, kind);
-    return this.#scriptTransaction?.mayMoveToRunner(kind, this.#position.offset) === true;
+  /** Returns how long the current statement may run on the main thread before it moves. With 0, it is not tried there. */
+  mainThreadMs(statement: SqlStatement): number {
+    const { engine, inTransaction } = this.#client;
+    const { maxFastWriteMs, maxStepMs } = engine.options;
+    if (!inTransaction || this.#position.isAfterBegin) return this.#isKnownToBeSlow(statement) ? 0 : maxFastWriteMs;
+    const isLarge = (this.#request.parameters?.bytes.length ?? 0) > LARGE_PARAMETER_BYTES;
+    return Math.min(isLarge ? Infinity : TRANSACTION_MOVE_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
   }
 
-  /** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
-  get mayCompileOnRunner(): boolean {
+  #isKnownToBeSlow({ sqlFlags }: SqlStatement): boolean {
+    const { slowWrites, store } = this.#client.database;
     const { offset } = this.#position;
-    if (!this.#client.inTransaction) return mayCompileOnRunner(this.#client, this.#request, offset);
-    const { sql, mode } = this.#request;
-    if (this.#scriptTransaction?.mayMoveToRunner('change', offset) === true) return isLongDml(sql, offset);
-    if (sql.length - offset <= SLOW_COMPILE_BYTES || mode === 'prepare') return false;
-    return mayMoveTransaction(this.#client) && isLongDml(sql, offset, SLOW_COMPILE_BYTES);
+    if (offset === 0 && slowWrites.has(this.#request.key)) return true;
+    if (store.size <= LARGE_DATABASE_PAGES) return false;
+    const name = statementName(this.#request.sql, offset);
+    // CREATE INDEX IF NOT EXISTS is fast if the index exists, in which case the statement does not define anything.
+    return FULL_SCAN_STATEMENTS.has(name) && (name !== 'CREATE INDEX' || (sqlFlags & STMT_DEFINES_SCHEMA) !== 0);
   }
 
-  /** Must be called after each autocommit statement, and each BEGIN. */
-  autocommitEnded(kind: StatementKind): void {
-    const { mode, sql } = this.#request;
-    const { offset, usedParameters } = this.#position;
-    const isBegun = kind === 'begin' && mode === 'script' && !this.staysOnMainThread;
-    this.#scriptTransaction = isBegun ? new ScriptTransaction(this.#client, sql, offset, usedParameters) : undefined;
-  }
-
-  /** Restarts the current write on a runner. The write must have changed nothing on the main thread. Throws SqlError. */
-  begin(kind: StatementKind): void {
+  /**
+   * Restarts the current statement on a runner. `flags` are the settings from before its attempt on the main thread, whose rollback
+   * resets `defer_foreign_keys`. Throws SqlError.
+   */
+  begin(kind: StatementKind, flags: number, isRead = false): void {
     const client = this.#client;
-    const position = this.#position;
+    if (client.inTransaction) return this.movedTransaction.begin(kind, flags, isRead);
     const connection = client.connection();
-    const transaction = client.inTransaction ? this.#scriptTransaction : undefined;
-    if (client.inTransaction && transaction?.mayMoveToRunner(kind, position.offset) !== true)
-      return this.movedTransaction.begin(kind);
-    transaction?.rollBack(connection);
-    const { offset, usedParameters } = transaction ?? position;
-    position.goTo(offset, usedParameters);
-    const isTransaction = transaction !== undefined;
-    const ended = (): void => client.statementEnded(isTransaction ? 'rollback' : kind, undefined);
+    // A stopped ANALYZE may have loaded its statistics.
+    const ended = (): void => client.statementEnded(kind, undefined, kind === 'other');
     connection.endLeftoverRead();
     if (client.isHalfClosed) {
       ended();
       throw clientClosed();
     }
     this.#response.transitionTo('inLongWrite');
-    const job = writeJobOf(client, this.#request, offset, usedParameters, isTransaction);
-    const long = new LongWrite(client, job, outcome => this.#onWriteEnded(outcome, isTransaction));
+    const job = writeJobOf(client, this.#request, this.#position, flags);
+    const long = new LongWrite(client, job, outcome => this.#onWriteEnded(outcome));
     this.#longWrite = long;
     client.transferLock(long);
     // End the statement on this thread first, because the write may fail before `begin` returns.
@@ -122,35 +126,19 @@ export class MovedWrite {
     this.#longWrite = undefined;
   }
 
-  #onWriteEnded(outcome: LongWriteOutcome, isTransaction: boolean): void {
+  #onWriteEnded(outcome: LongWriteOutcome): void {
     const { error, version, computedMs } = outcome;
     const client = this.#client;
-    const { database, engine, holder } = client;
+    const { database, engine } = client;
     const response = this.#response;
-    const long = this.#longWrite!;
     this.#longWrite = undefined;
-    const { maxStepMs, maxFastWriteMs } = engine.options;
-    // After most errors, SQLite leaves the transaction open and the client continues. To reproduce that, keep the lock and
-    // rerun the transaction on this thread, where it fails again, provided that it was fast enough.
-    const runsAgain = outcome.isRefused || (outcome.isOpen && computedMs < (maxStepMs || Infinity));
-    if (outcome.script !== undefined) {
-      if (!runsAgain) response.meter.recordScript(outcome.script);
-      response.meter.runnerReplied(outcome.work);
-    }
+    if (outcome.work !== undefined) response.meter.runnerReplied(outcome.work);
     response.transitionTo('running');
-    if (runsAgain) {
-      this.staysOnMainThread = true;
-      database.lock.transfer(long, holder);
-      response.whenReady(() => response.guard(this.#resume));
-      return;
-    }
     client.copyCounters(outcome.counters);
     if (client.openConnection !== undefined) client.openConnection.flags = outcome.flags;
     if (version > 0) response.published(version, outcome.tail);
-    if (!isTransaction && computedMs < maxFastWriteMs / 2) database.slowWrites.delete(this.#request.key);
+    if (computedMs < engine.options.maxFastWriteMs / 2) database.slowWrites.delete(this.#request.key);
     if (error === undefined) return this.#continueAfterWrite(outcome);
-    // The client thinks that its transaction is open, so require a ROLLBACK, although this thread rolled it back before the move.
-    if (outcome.isOpen) client.rejectUntilRollback(error.message);
     // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
     if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);
     else response.fail(error);
@@ -158,59 +146,12 @@ export class MovedWrite {
 
   #continueAfterWrite({ rows, tail, parameterCount }: LongWriteOutcome): void {
     const response = this.#response;
-    const position = this.#position;
-    position.goTo(position.offset, position.usedParameters + parameterCount);
-    if (position.advance(tail)) {
+    if (this.#position.advance(tail, parameterCount)) {
       this.#client.engine.clock.defer(() => response.whenReady(() => response.guard(this.#resume)));
     } else if (rows === undefined || this.#request.mode !== 'query') {
       response.succeed(false);
     } else {
       response.deliverRows(writerOf(rows), false);
     }
-  }
-}
-
-/**
- * A transaction whose BEGIN and COMMIT are in the same SQL string. The client sees none of it before the COMMIT, so the
- * whole transaction can restart on a runner if one statement is slow.
- */
-class ScriptTransaction {
-  readonly #client: ClientState;
-  readonly #sql: Uint8Array;
-  /** The byte offset of the BEGIN in the SQL string. */
-  readonly offset: number;
-  /** The number of parameters that earlier statements consumed. */
-  readonly usedParameters: number;
-  /** The client's counters at BEGIN. */
-  readonly #countersAtBegin: ClientCounters;
-  /** The settings of the client's connection at BEGIN. */
-  readonly #flagsAtBegin: number;
-  /** The offset of the next keyword that could end the transaction. */
-  #endOffset: number;
-
-  constructor(client: ClientState, sql: Uint8Array, offset: number, usedParameters: number) {
-    this.#client = client;
-    this.#sql = sql;
-    this.offset = offset;
-    this.usedParameters = usedParameters;
-    this.#countersAtBegin = countersOf(client);
-    this.#flagsAtBegin = client.connection().flags;
-    this.#endOffset = offset;
-  }
-
-  /** Whether the transaction may move to a runner if the statement at `offset` is slow. */
-  mayMoveToRunner(kind: StatementKind, offset: number): boolean {
-    const { isThreadBound, ownsWriteLock, engine } = this.#client;
-    if (isThreadBound || !ownsWriteLock || engine.writeRunners?.isAvailable !== true) return false;
-    if (kind !== 'change' && kind !== 'other') return false;
-    if (this.#endOffset <= offset) this.#endOffset = findCommitOrEnd(this.#sql, offset);
-    return this.#endOffset < this.#sql.length;
-  }
-
-  /** Rolls the transaction back on the client's connection. The client keeps the write lock. */
-  rollBack(connection: SqlConnection): void {
-    connection.rollBack();
-    connection.flags = this.#flagsAtBegin;
-    this.#client.copyCounters(this.#countersAtBegin);
   }
 }

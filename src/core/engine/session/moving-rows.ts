@@ -48,7 +48,7 @@ export class DedicatedRows {
   }
 
   whenMore(callback: () => void): void {
-    this.#engine.pause.whenResumed(callback);
+    this.#engine.pause.whenResumed(callback, true);
   }
 
   /** Returns true, because the statement is still open on the main thread and the caller must reset it. */

@@ -9,8 +9,7 @@ import { commitRejection, permissionError } from '../text/rejections.ts';
 import { hasStatement } from '../text/sql-text.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { OptimisticTransaction, RequestStatement } from './optimistic-transaction.ts';
-import type { NextAction, RunningRequest } from './statement-step.ts';
-import { TransactionRecord } from './transaction-record.ts';
+import type { NextAction, RunningRequest } from './running-request.ts';
 import type { ClientState } from './client-state.ts';
 import { GroupRequest } from './group-request.ts';
 import type { PendingResponse } from './response.ts';
@@ -64,7 +63,7 @@ export class OptimisticStatements {
     try {
       const rejection = commitRejection(client);
       if (rejection !== undefined) throw rejection;
-      if (!optimistic.convertToLocked(client.connection())) {
+      if (!optimistic.convertToLocked(client.connection(), kind !== 'commit')) {
         const proceed = (): void => {
           if (this.convertToLocked(kind) === 'next') this.#runningRequest.resume();
         };
@@ -79,10 +78,8 @@ export class OptimisticStatements {
       throw error;
     }
     response.newRowids = optimistic.newRowids;
-    client.record = new TransactionRecord(client, true);
-    // Drop the record at COMMIT. It would be needed only if the COMMIT failed and the transaction continued, which is rare.
-    if (kind === 'commit') client.record.drop();
-    else optimistic.copyTo(client.record);
+    // Keep no record at COMMIT. It would be needed only if the COMMIT failed and the transaction continued, which is rare.
+    client.record = optimistic.lockedRecord(kind !== 'commit');
     client.endOptimistic();
     return 'next';
   }
@@ -107,10 +104,9 @@ export class OptimisticStatements {
       client.transaction.mayHaveWritten = true;
       if (outcome.error === undefined) client.transaction.writes++;
     }
-    position.goTo(position.offset, position.usedParameters + statement.parameterCount);
     client.statementEnded(kind, outcome.error);
     if (outcome.error !== undefined) throw outcome.error;
-    if (position.advance(tail)) return 'next';
+    if (position.advance(tail, statement.parameterCount)) return 'next';
     if (outcome.result === undefined || request.mode !== 'query') {
       transaction.resultSent();
       response.succeed(false);

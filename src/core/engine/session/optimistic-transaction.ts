@@ -9,7 +9,6 @@
  * it had begun with BEGIN IMMEDIATE.
  */
 
-import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
@@ -18,27 +17,23 @@ import {
   STMT_RANDOM,
   STMT_INTROSPECTS,
   STMT_DEDICATED,
+  STMT_THREAD_LOCAL,
+  ChangesDigest,
   SqlError,
   type ClientCounters,
   type SqlConnection,
-  type TimeAndSeed,
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
-import { bindParameters, leadingIntegersOf, parametersAfter } from '../rows/bind.ts';
-import { RowCursor, rowWriter } from '../rows/cursor.ts';
-import { countersOf, runRequest, runStatement, type RequestClient } from '../rows/run-statement.ts';
+import { leadingIntegersOf } from '../rows/bind.ts';
+import { countersOf, isRead } from '../rows/run-statement.ts';
 import { MAX_OPTIMISTIC_BYTES, SLICE_MS } from '../options.ts';
-import { executionRequest, type ExecutionRequest } from '../request.ts';
-import { digestOf, isRepeatableError, type EncodedRowsOutcome } from '../runners/replay.ts';
-import type { CompiledSql } from '../text/compile.ts';
-import type { TransactionRecord } from './transaction-record.ts';
-
-interface StatementCompiler {
-  compile(request: ExecutionRequest, offset: number): CompiledSql | undefined;
-  finish(key: string, compiled: CompiledSql): void;
-}
+import type { ExecutionRequest } from '../request.ts';
+import { checkOf, hasEffect, isRepeatableError, replay, runInTransaction } from '../runners/replay.ts';
+import type { EncodedRowsOutcome, StatementCompiler } from '../runners/replay.ts';
+import type { RecordedStatement, ReplayCheck, TransactionStatement } from '../runners/write-messages.ts';
+import { recordedBytesOf, TransactionRecord } from './transaction-record.ts';
 
 /** The members of `ClientState` that an optimistic transaction uses. */
 interface OptimisticClient extends ClientCounters, StatementCompiler {
@@ -58,25 +53,19 @@ export interface RequestStatement {
   readonly kind: StatementKind;
 }
 
-interface RecordEntry {
-  /** The statement, with a copy of its request that outlives the received message. */
-  readonly statement: RequestStatement;
-  /** The time and the random numbers that the statement saw. */
-  readonly timeAndSeed: TimeAndSeed;
-  /** A digest of the result, without the rowid. */
-  readonly resultDigest: string;
-  readonly hasFailed: boolean;
+interface RecordEntry extends RecordedStatement {
+  /** Whether the statement may have changed the transaction. */
+  readonly hasEffect: boolean;
+  /** The run that has produced the current pages, if it was a replay. */
+  replayed: RecordedStatement | undefined;
   /** `last_insert_rowid()` after the first run, and after the latest replay. */
   readonly rowid: bigint;
   replayedRowid: bigint;
 }
 
 /** Statements with any flag other than these are not recorded. */
-const RECORDABLE_FLAGS = STMT_DEDICATED | STMT_INTROSPECTS | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
+const RECORDABLE_FLAGS = STMT_DEDICATED | STMT_INTROSPECTS | STMT_THREAD_LOCAL | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
-
-/** The memory for one recorded statement, in addition to its text and parameters. */
-const STATEMENT_OVERHEAD_BYTES = 300;
 
 const conflictError = (): SqlError =>
   new SqlError(
@@ -97,9 +86,8 @@ export class OptimisticTransaction {
   /** The memory for the record and the private pages. */
   #bytes = 0;
   #pageBytes = 0;
-  /** The request that was recorded last, and the copy of it that outlives its message. */
-  #lastRequest: ExecutionRequest | undefined = undefined;
-  #lastRequestCopy: ExecutionRequest | undefined = undefined;
+  /** Copies the requests, and receives the statements if the transaction continues with the lock. */
+  readonly #lockedRecord: TransactionRecord;
   /** The total run time of the statements. */
   #executionMs = 0;
   /** Whether a statement uses connection state, such as `changes()` or a savepoint. */
@@ -117,6 +105,7 @@ export class OptimisticTransaction {
 
   constructor(client: OptimisticClient, connection: SqlConnection) {
     this.#client = client;
+    this.#lockedRecord = new TransactionRecord(client, true);
     this.#countersAtBegin = countersOf(client);
     this.#flagsAtBegin = connection.flags;
   }
@@ -128,27 +117,24 @@ export class OptimisticTransaction {
     if (this.#replayFromVersion !== undefined || !RECORDABLE_KINDS.has(part.kind)) return undefined;
     if ((sqlFlags & ~RECORDABLE_FLAGS) !== 0) return undefined;
     const { engine } = this.#client;
-    const { maxFastMs, maxFastWriteMs } = engine.options;
+    const { maxFastMs, maxFastWriteMs, maxStepMs, maxSpoolBytes, maxRowBytes } = engine.options;
     if (engine.optimisticBytes >= MAX_OPTIMISTIC_BYTES) return undefined;
-    const timeAndSeed = engine.sqlite.timeAndSeed();
+    const input = this.#inputOf(part);
     const { version } = connection.file;
     const startMs = engine.clock.monotonicMs();
-    const outcome = this.#execute(
-      statement,
-      part,
-      this.#client,
-      timeAndSeed,
-      isReadOnly ? maxFastMs : maxFastWriteMs,
-      true,
-    );
+    const limits = { maxStepMs, grantedMs: isReadOnly ? maxFastMs : maxFastWriteMs, maxSpoolBytes, maxRowBytes };
+    const { outcome, check } = runInTransaction(statement, input, limits, new ChangesDigest(statement));
     this.#executionMs += engine.clock.monotonicMs() - startMs;
-    if (outcome === undefined) {
+    const { result, error } = outcome;
+    const isQuery = input.mode === 'query' && isRead(statement, part.kind);
+    const isRecordable = error === undefined ? !isQuery || result !== undefined : isRepeatableError(error);
+    if (engine.sqlite.timedOut || !isRecordable) {
       if (!isReadOnly || connection.autocommit) this.#requireReplay(connection, version);
       return undefined;
     }
     this.hasWritten ||= !isReadOnly;
     this.#client.copyCounters(connection);
-    this.#record(part, timeAndSeed, outcome);
+    this.#record(input, check, hasEffect(statement, part.kind, error));
     const pageBytes = (connection.file.writeSet?.pageCount ?? 0) * PAGE_SIZE;
     this.#addBytes(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
@@ -164,7 +150,7 @@ export class OptimisticTransaction {
 
   /** Records that a statement could not be compiled. */
   recordCompileError(part: RequestStatement, error: SqlError): void {
-    this.#record(part, this.#client.engine.sqlite.timeAndSeed(), { result: undefined, error });
+    this.#record(this.#inputOf(part), checkOf({ result: undefined, error }, this.#client), false);
   }
 
   /** Records that the last recorded statement ends a request whose response is RESULT. */
@@ -197,8 +183,9 @@ export class OptimisticTransaction {
   /**
    * Converts this to a locked transaction on the newest version. The client must hold the write lock. Returns false if
    * it yielded to other clients and must be called again. Throws SqlError if a replayed statement returns a different result.
+   * With `mayMove`, the transaction can later move to a runner.
    */
-  convertToLocked(connection: SqlConnection): boolean {
+  convertToLocked(connection: SqlConnection, mayMove: boolean): boolean {
     const { engine, database } = this.#client;
     const { file } = connection;
     if (this.#replayPosition === undefined) {
@@ -214,6 +201,7 @@ export class OptimisticTransaction {
         return true;
       }
       connection.selectVersion('newest');
+      connection.refreshStatistics();
       connection.execute('BEGIN IMMEDIATE');
       // Restore the settings, because the rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flagsAtBegin;
@@ -222,7 +210,7 @@ export class OptimisticTransaction {
     }
     const endMs = engine.clock.monotonicMs() + SLICE_MS;
     while (this.#replayPosition < this.#entries.length) {
-      if (!this.#replay(connection, this.#replayPosition)) throw conflictError();
+      if (!this.#replay(connection, this.#replayPosition, this.#client, mayMove)) throw conflictError();
       this.#replayPosition++;
       if (engine.clock.monotonicMs() >= endMs) return false;
     }
@@ -230,25 +218,12 @@ export class OptimisticTransaction {
     return true;
   }
 
-  /** Copies the record after `convertToLocked`, so that the locked transaction can still move to a runner. */
-  copyTo(record: TransactionRecord): void {
-    for (const [
-      position,
-      { statement: part, timeAndSeed, resultDigest, hasFailed, replayedRowid },
-    ] of this.#entries.entries()) {
-      const { request, offset, usedParameters } = part;
-      const counters = position === 0 ? this.#countersAtBegin : undefined;
-      const rowid = hasFailed ? undefined : replayedRowid;
-      const statement = {
-        job: record.jobOf(request),
-        mode: request.mode,
-        offset,
-        usedParameters,
-        timeAndSeed,
-        counters,
-      };
-      record.add({ ...statement, flags: this.#flagsAtBegin, guardsForeignKeys: false, resultDigest, rowid });
-    }
+  /** Returns the record of the locked transaction. `mayMove` must be the same as for `convertToLocked`. */
+  lockedRecord(mayMove: boolean): TransactionRecord {
+    const record = this.#lockedRecord;
+    if (!mayMove) record.drop();
+    for (const entry of this.#entries) if (entry.hasEffect) record.add(entry.replayed ?? entry);
+    return record;
   }
 
   /**
@@ -266,7 +241,7 @@ export class OptimisticTransaction {
     const { connection } = statements;
     connection.savepoint('begin');
     connection.loadCounters(this.#countersAtBegin);
-    const isSame = this.#entries.every((_, position) => this.#replay(connection, position, statements));
+    const isSame = this.#entries.every((_, position) => this.#replay(connection, position, statements, false));
     const counters = countersOf(connection);
     // SQLite rolls back the whole group if it runs out of memory or space.
     if (connection.autocommit) return outcomeOf(counters, conflictError(), true);
@@ -276,34 +251,15 @@ export class OptimisticTransaction {
   }
 
   /** Runs a recorded statement again. Returns whether its result is the same. */
-  #replay(connection: SqlConnection, position: number, compiler: StatementCompiler = this.#client): boolean {
+  #replay(connection: SqlConnection, position: number, compiler: StatementCompiler, isExact: boolean): boolean {
     const recorded = this.#entries[position]!;
-    const { statement, timeAndSeed, resultDigest, hasFailed } = recorded;
-    const { request, offset } = statement;
-    let compiled: CompiledSql | undefined;
-    try {
-      compiled = compiler.compile(request, offset);
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      return digestOf({ result: undefined, error }, connection) === resultDigest;
-    }
-    if (compiled === undefined) return false;
-    const { engine, storedValues } = this.#client;
-    const { lastInsertId, changes, totalChanges } = connection;
-    const client = { lastInsertId, changes, totalChanges, storedValues };
-    // A statement that succeeded needs no savepoint: if it fails now, the whole replay is rolled back.
-    const outcome = this.#execute(
-      compiled.statement,
-      statement,
-      client,
-      timeAndSeed,
-      engine.options.maxStepMs,
-      hasFailed,
-    );
-    const isSame = outcome !== undefined && digestOf(outcome, connection) === resultDigest;
+    const { sqlite, options } = this.#client.engine;
+    const counters = isExact ? countersOf(connection) : undefined;
+    const { check } = replay(connection, compiler, recorded, options, isExact);
+    if (counters !== undefined) recorded.replayed = { input: { ...recorded.input, counters }, check };
     recorded.replayedRowid = connection.lastInsertId;
-    compiler.finish(request.key, compiled);
-    return isSame && (hasFailed || recorded.replayedRowid === recorded.rowid || position >= this.#seenStatementCount);
+    const isSame = !sqlite.timedOut && check.resultDigest === recorded.check.resultDigest;
+    return isSame && (check.rowid === recorded.check.rowid || position >= this.#seenStatementCount);
   }
 
   /** The number of leading recorded statements whose rowids must not change in a replay. */
@@ -311,61 +267,24 @@ export class OptimisticTransaction {
     return this.#seenResultCount === 0 ? 0 : (this.#resultPositions[this.#seenResultCount - 1] ?? Infinity);
   }
 
-  /**
-   * Runs a statement. Returns undefined if it took longer than `grantedMs`, or failed for a reason unrelated to the data. With
-   * `isAtomic`, a failed write leaves no changes, as in a locked transaction.
-   */
-  #execute(
-    statement: SqlStatement,
-    part: RequestStatement,
-    client: RequestClient,
-    timeAndSeed: TimeAndSeed,
-    grantedMs: number,
-    isAtomic: boolean,
-  ): EncodedRowsOutcome | undefined {
-    const { request, usedParameters, kind } = part;
-    const { sqlite, options } = this.#client.engine;
-    const { maxStepMs, maxRowBytes, maxSpoolBytes } = options;
-    const parameters = parametersAfter(request.parameters, usedParameters);
-    const rules = { kind, inTransaction: isAtomic, maxSpoolBytes, maxStepMs, grantedMs };
-    const isRead = request.mode === 'query' && statement.isReadOnly && statement.columnCount > 0;
-    const outcome = sqlite.withTimeAndSeed(timeAndSeed, () => {
-      if (!isRead) return runRequest(statement, request, parameters, client, rules);
-      const encoder = rowWriter(statement, maxRowBytes, request.form);
-      const cursor = new RowCursor(statement, encoder, maxStepMs, client.storedValues);
-      const rows = new ByteWriter(512);
-      const bind = (): void => bindParameters(statement, request, parameters);
-      const read = (): ByteWriter | undefined => (cursor.tryFillAll(rows, grantedMs, true) ? rows : undefined);
-      return runStatement(statement, client, rules, bind, read);
-    });
-    if (sqlite.timedOut) return undefined;
-    const { result, error } = outcome;
-    const isRecordable = error === undefined ? !isRead || result !== undefined : isRepeatableError(error);
-    return isRecordable ? outcome : undefined;
+  #inputOf({ request, offset, usedParameters }: RequestStatement): TransactionStatement {
+    return {
+      job: this.#lockedRecord.jobOf(request),
+      mode: request.mode,
+      offset,
+      usedParameters,
+      timeAndSeed: this.#client.engine.sqlite.timeAndSeed(),
+      counters: countersOf(this.#client),
+      flags: this.#flagsAtBegin,
+      guardsForeignKeys: false,
+    };
   }
 
-  #record(part: RequestStatement, timeAndSeed: TimeAndSeed, outcome: EncodedRowsOutcome): void {
-    const { offset, usedParameters, kind } = part;
+  #record(input: TransactionStatement, check: ReplayCheck, isEffective: boolean): void {
     const rowid = this.#client.lastInsertId;
-    this.#addBytes(STATEMENT_OVERHEAD_BYTES);
-    this.#entries.push({
-      statement: { request: this.#copyOf(part.request), offset, usedParameters, kind },
-      timeAndSeed,
-      resultDigest: digestOf(outcome, this.#client),
-      hasFailed: outcome.error !== undefined,
-      rowid,
-      replayedRowid: rowid,
-    });
-  }
-
-  #copyOf(request: ExecutionRequest): ExecutionRequest {
-    if (this.#lastRequest === request) return this.#lastRequestCopy!;
-    const { sql, key, strictNames, mode, parameters } = request;
-    this.#addBytes(sql.length + (parameters?.bytes.length ?? 0));
-    this.#lastRequest = request;
-    const text = { sql: sql.slice(), key, strictNames };
-    this.#lastRequestCopy = executionRequest(text, mode, parameters?.copy(), request);
-    return this.#lastRequestCopy;
+    const entry = { input, check, hasEffect: isEffective, replayed: undefined, rowid, replayedRowid: rowid };
+    this.#addBytes(recordedBytesOf(entry, this.#entries.at(-1)?.input.job));
+    this.#entries.push(entry);
   }
 
   #addBytes(bytes: number): void {

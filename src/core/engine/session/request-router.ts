@@ -10,14 +10,21 @@
 
 import { SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
-import { clientClosed, databaseLocked, emptyStatement, needsLeaderError, statementTailError } from '../failure.ts';
+import {
+  clientClosed,
+  databaseLocked,
+  emptyStatement,
+  needsLeaderError,
+  statementCanceled,
+  statementTailError,
+} from '../failure.ts';
 import { GroupWrite } from './group-request.ts';
-import { mayCompileOnRunner } from './long-write.ts';
+import { mayCompileOnRunner } from './moved-write.ts';
 import { DedicatedStatements } from './dedicated-statements.ts';
 import type { ReadStatement } from '../database/readers.ts';
 import { expectsRows, checkNoTail, type ResponseSink, type ExecutionRequest } from '../request.ts';
 import { PendingResponse } from './response.ts';
-import { readBeforeBarrier, runReadAsExec, streamRead } from './shared-read.ts';
+import { readBeforeBarrier, streamRead } from './shared-read.ts';
 import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
 
 /** Longer SQL strings wait until a pause (`pause.ts`) ends. Shorter ones compile fast enough to run during it. */
@@ -70,7 +77,7 @@ export class RequestRouter {
     const { mode } = request;
     const response = this.response;
     const isLongText = request.sql.length > LONG_SQL_BYTES;
-    if (isLongText && mayCompileOnRunner(this.#client, request, 0)) return this.#runDedicated();
+    if (isLongText && mayCompileOnRunner(this.#client, request)) return this.#runDedicated();
     if (isLongText && engine.pause.isActive) return response.retryAfterPause(() => this.start());
     const startMs = isLongText ? engine.clock.monotonicMs() : undefined;
     const compiled = database.readerPool(engine.sqlite).compile(request);
@@ -121,12 +128,10 @@ export class RequestRouter {
       response.prepared(parameterCount, read.tail);
     } else if (response.mustWaitForBarrier) {
       if (!readBeforeBarrier(read, request, this.#client, response)) response.retryAfterBarrier(() => this.start());
-    } else if (mode === 'query') {
+    } else {
       const run = (): void => streamRead(read, request, this.#client, response);
       if (this.#client.isLocal || read.isLong) run();
       else this.#client.engine.readCommitted(run);
-    } else {
-      runReadAsExec(read, request, this.#client, response);
     }
   }
 
@@ -140,6 +145,7 @@ export class RequestRouter {
   interrupt(): 'stopped' | 'executed' {
     if (!this.mayCancelNow()) return 'executed';
     if (this.#isStoppable) this.#dedicated!.stop();
+    else if (this.response.state === 'draining') this.response.endStream(statementCanceled());
     else if (this.response.state !== 'waitingToRetry') return 'executed';
     this.response.meter.fail();
     this.response.end();
@@ -157,7 +163,7 @@ export class RequestRouter {
    */
   failPendingWrite(): void {
     // Let a moved transaction's statement finish, since most are short. `Session.cancelResult` stops the long ones.
-    if (!this.#isStoppable || (this.#client.longTransaction !== undefined && !this.#client.isDisconnected)) return;
+    if (!this.#isStoppable || (this.#dedicated!.isInInteractiveMove && !this.#client.isDisconnected)) return;
     const isWaiting = this.response.state === 'waitingForLock';
     this.#dedicated!.stop();
     if (isWaiting) this.response.fail(databaseLocked());
@@ -195,6 +201,7 @@ export class RequestRouter {
   failIfRunning(error: SqlError): void {
     const { state } = this.response;
     if (this.#isStoppable) this.#dedicated!.stop();
+    else if (state === 'draining') this.response.endStream(error);
     else if (state !== 'running' && state !== 'waitingToRetry') return;
     this.response.failNow(error);
   }

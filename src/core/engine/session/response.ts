@@ -8,7 +8,7 @@
  * (`LockConfirmation`), and may respond early (`early-responses.ts`).
  */
 
-import type { ByteWriter } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { AssertionError } from '../../../base/lib/assert.ts';
 import {
   SQLITE_ERROR,
@@ -16,13 +16,13 @@ import {
   SQLITE_IOERR_NOT_LEADER,
   SQLITE_READONLY,
 } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteCrashError, SqlError } from '../../sqlite/index.ts';
+import { catchSqlError, SqliteCrashError, SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { PendingReceipt } from '../database/receipts.ts';
 import type { RowCursor } from '../rows/cursor.ts';
 import { leadershipLost, resultCanceled } from '../failure.ts';
 import type { DoneCallback, StreamResponse } from '../interfaces.ts';
-import type { ResponseSink, ExecutionRequest } from '../request.ts';
+import type { ResponseSink, ExecutionMode, ExecutionRequest } from '../request.ts';
 import type { RunnerFallback } from '../rows/fast-read.ts';
 import { StatementMeter } from '../statistics/meter.ts';
 import type { RunnerRows } from './moving-rows.ts';
@@ -36,6 +36,7 @@ export type RequestState =
   | 'inLongWrite'
   | 'waitingForCommit'
   | 'streaming'
+  | 'draining'
   | 'ended';
 
 /** The allowed state transitions. In addition, `running` may go to any state, and any state may go to `ended`. */
@@ -51,6 +52,8 @@ const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly Re
   waitingForCommit: [],
   /** The client reads rows while they are produced. */
   streaming: [],
+  /** A read runs that was not sent as a query, so the client gets no rows. */
+  draining: ['running'],
   /** The request is over, with or without a response. */
   ended: [],
 };
@@ -59,7 +62,7 @@ export class PendingResponse implements StreamResponse {
   readonly #client: ClientState;
   readonly #sink: ResponseSink;
   readonly meter: StatementMeter;
-  readonly #isPrepareOnly: boolean;
+  readonly #mode: ExecutionMode;
   #state: RequestState = 'running';
   /** Whether the request has ever been in the queue for the write lock. */
   hasWaitedForLock = false;
@@ -86,7 +89,7 @@ export class PendingResponse implements StreamResponse {
     this.#client = client;
     this.#sink = sink;
     this.meter = client.meter = new StatementMeter(client.engine.statistics, client.database.key, request, client);
-    this.#isPrepareOnly = request.mode === 'prepare';
+    this.#mode = request.mode;
     this.#version = client.isLocal ? 0 : client.database.store.newest;
     this.#undoCount = client.database.undoCount;
   }
@@ -111,7 +114,7 @@ export class PendingResponse implements StreamResponse {
   end(): void {
     if (this.#state === 'ended') return;
     this.#state = 'ended';
-    this.meter.end(this.#isPrepareOnly);
+    this.meter.end(this.#mode === 'prepare');
     this.#client.meter = undefined;
     this.#client.holder.requestEnded();
   }
@@ -214,9 +217,10 @@ export class PendingResponse implements StreamResponse {
 
   /**
    * Sends buffered rows. Pass `atOnce` only if they reveal nothing about the database, and `isInterruptible` only if their
-   * statement has changed nothing.
+   * statement has changed nothing. If set, `error` follows the rows.
    */
-  deliverRows(rows: ByteWriter, atOnce: boolean, isInterruptible = false): void {
+  deliverRows(rows: ByteWriter, atOnce: boolean, isInterruptible = false, error?: SqlError): void {
+    if (error !== undefined) this.meter.fail();
     this.transitionTo('waitingForCommit');
     this.#receipt?.recordRows(rows.written());
     let isSent = false;
@@ -225,6 +229,7 @@ export class PendingResponse implements StreamResponse {
       fill: writer => {
         if (!isSent) writer.raw(rows.written());
         isSent = true;
+        if (error !== undefined) throw error;
         return true;
       },
       whenSendable: callback =>
@@ -233,12 +238,32 @@ export class PendingResponse implements StreamResponse {
     });
   }
 
-  /** Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a runner. */
-  stream(cursor: RowCursor | RunnerRows, statementEnded: DoneCallback, move?: RunnerFallback): void {
-    this.transitionTo('streaming');
+  /**
+   * Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a runner. A
+   * request that is not a query continues with `proceed` after the read, or else succeeds.
+   */
+  stream(
+    cursor: RowCursor | RunnerRows,
+    statementEnded: DoneCallback,
+    move?: RunnerFallback,
+    proceed?: () => void,
+  ): void {
+    const isQuery = this.#mode === 'query';
+    this.transitionTo(isQuery ? 'streaming' : 'draining');
     this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
     if (this.#client.isDisconnected) this.#stream.terminate(resultCanceled());
-    this.#sink.rows(this.#stream);
+    if (isQuery) this.#sink.rows(this.#stream);
+    else this.#drain(this.#stream, proceed ?? (() => this.succeed(false)));
+  }
+
+  #drain(stream: RowProducer, proceed: () => void): void {
+    const outcome = catchSqlError(() => stream.fill(new ByteWriter(0), Infinity));
+    if (this.#state === 'ended') return;
+    if (outcome === false) return stream.whenMore(() => this.#drain(stream, proceed));
+    this.#stream = undefined;
+    this.transitionTo('running');
+    if (outcome === true) this.whenReady(() => this.guard(proceed));
+    else this.fail(outcome);
   }
 
   /** Whether a version that this request may have read or written has been undone. */
@@ -346,7 +371,7 @@ export class PendingResponse implements StreamResponse {
 
   /** Restarts the request from the current statement when the pause after a long step is over (`pause.ts`). */
   retryAfterPause(start: () => void): void {
-    this.#client.engine.pause.whenResumed(this.#waitToRetry(start));
+    this.#client.engine.pause.whenResumed(this.#waitToRetry(start), this.#client.isThreadBound);
   }
 
   /** Suspends the request. Returns the callback that restarts it, or fails it with an error. */

@@ -3,23 +3,21 @@
  * If it takes a long time, it starts again on a runner, at the same version.
  */
 
-import { ByteWriter } from '../../../base/lib/bytes.ts';
-import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
 import { bindParameters } from '../rows/bind.ts';
 import type { ClientState } from './client-state.ts';
-import { RowCursor, rowWriter } from '../rows/cursor.ts';
-import { rowsFromExecError } from '../failure.ts';
+import { readWriter, RowCursor } from '../rows/cursor.ts';
 import { MAX_MAIN_THREAD_BYTES } from '../options.ts';
-import { tryReadOnMainThread, type RunnerFallback } from '../rows/fast-read.ts';
+import type { RunnerFallback } from '../rows/fast-read.ts';
 import type { ReadStatement } from '../database/readers.ts';
-import { readJobOf, type ExecutionRequest } from '../request.ts';
+import { expectsRows, readJobOf, type ExecutionRequest } from '../request.ts';
 import type { PendingResponse } from './response.ts';
 import type { RunnerRead } from '../runners/runner-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 
-/** Runs a QUERY. Throws SqlError. */
+/** Throws SqlError. */
 export function streamRead(
   read: ReadStatement,
   request: ExecutionRequest,
@@ -37,7 +35,7 @@ export function streamRead(
     throw error;
   }
   response.dependOnCommitted();
-  const encoder = request.form === undefined ? read.encoder : rowWriter(statement, maxRowBytes, request.form);
+  const encoder = expectsRows(request) ? read.encoder : readWriter(statement, maxRowBytes, request);
   const cursor = new RowCursor(statement, encoder, maxStepMs, storedValues);
   const mayMove = engine.readRunners?.isAvailable === true;
   const move: RunnerFallback | undefined = mayMove
@@ -101,59 +99,4 @@ function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: Cli
       result.bytes >= MAX_MAIN_THREAD_BYTES / 2;
   };
   return result;
-}
-
-/** Runs a read that was sent as EXEC, which must not return rows. Throws SqlError. */
-export function runReadAsExec(
-  read: ReadStatement,
-  request: ExecutionRequest,
-  client: ClientState,
-  response: PendingResponse,
-): void {
-  const { readRunners, options, sqlite } = client.engine;
-  const { statement, reader, encoder, maxValueBytes } = read;
-  let hasFailed = true;
-  let hasRows: boolean | undefined;
-  reader.busy = true;
-  try {
-    bindParameters(statement, request);
-    if (readRunners?.isAvailable === true) {
-      const cursor = new RowCursor(statement, encoder, options.maxStepMs, false);
-      const limits = { maxMs: read.isLong ? 0 : options.maxFastMs, maxValueBytes };
-      if (tryReadOnMainThread(cursor, new ByteWriter(512), limits)) hasRows = cursor.rows > 0;
-      else runExecOnRunner(read, request, client, response);
-    } else {
-      const code = sqlite.withTimeLimits(options, () => statement.step(), statement);
-      if (code !== SQLITE_ROW && code !== SQLITE_DONE) throw statement.connection.error(code);
-      hasRows = code === SQLITE_ROW;
-    }
-    hasFailed = hasRows === undefined;
-  } finally {
-    finishRead(read, response, hasFailed);
-  }
-  response.dependOnCommitted();
-  if (hasRows !== undefined) respondToExec(hasRows, response);
-}
-
-function runExecOnRunner(
-  read: ReadStatement,
-  request: ExecutionRequest,
-  client: ClientState,
-  response: PendingResponse,
-): void {
-  const result = runOnRunner(read, request, client);
-  result.whenCanFill(() => {
-    const { failure, rows } = result;
-    result.close();
-    if (response.state === 'ended') return;
-    response.guard(() => {
-      if (failure !== undefined) throw failure;
-      respondToExec(rows > 0, response);
-    });
-  });
-}
-
-function respondToExec(hasRows: boolean, response: PendingResponse): void {
-  if (hasRows) throw rowsFromExecError();
-  response.succeed(false);
 }

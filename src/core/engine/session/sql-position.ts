@@ -13,6 +13,8 @@ export class SqlPosition {
   offset = 0;
   /** The number of parameters that earlier statements consumed. */
   usedParameters = 0;
+  /** Whether the open transaction began earlier in this SQL string. */
+  isAfterBegin = false;
   #parameters: ParameterCursor | undefined = undefined;
 
   constructor(request: ExecutionRequest, meter: StatementMeter) {
@@ -22,22 +24,16 @@ export class SqlPosition {
 
   /** The parameters of the current statement and of those after it. Binding advances the cursor. */
   get parameters(): ParameterCursor | undefined {
-    return (this.#parameters ??= parametersAfter(this.#request.parameters, this.usedParameters));
+    return (this.#parameters = parametersAfter(this.#request.parameters, this.usedParameters, this.#parameters));
   }
 
-  /** Jumps to the statement at `offset`, skipping the first `usedParameters` parameters. */
-  goTo(offset: number, usedParameters: number): void {
-    this.offset = offset;
-    this.usedParameters = usedParameters;
-    this.#parameters = undefined;
-  }
-
-  /** Advances to the next statement of a script. Returns false if none remains. */
-  advance(tail: number): boolean {
+  /** Advances to the next statement of a script, past `parameterCount` parameters. Returns false if none remains. */
+  advance(tail: number, parameterCount: number): boolean {
     const { mode, sql } = this.#request;
     if (mode !== 'script' || !hasStatement(sql, tail)) return false;
     this.#meter.advance(tail);
     this.offset = tail;
+    this.usedParameters += parameterCount;
     return true;
   }
 }

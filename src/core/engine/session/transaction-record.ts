@@ -1,35 +1,39 @@
 /**
- * The statements that a client's open transaction has run so far. With them, another connection can reach the same
- * state, so the transaction can move to a runner and back (design rules, "Long transactions").
+ * The statements that have changed a client's open transaction. With them, another connection can reach the same state, so the
+ * transaction can move to a runner and back (design rules, "Long transactions"). All but the latest are in a temporary file.
  */
 
-import type { StatementKind } from '../../../base/sql/statements.ts';
-import { STMT_MAY_WRITE, STMT_LEAVES_STATE, type SqlError } from '../../sqlite/index.ts';
+import { concatParts } from '../../../base/lib/bytes.ts';
+import { SQLITE_IOERR_READ } from '../../../base/lib/sqlite-codes.ts';
+import { isFileError, SqlError, TempFile } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
-import { MAX_TRANSACTION_RECORD_BYTES, MAX_TOTAL_RECORD_BYTES } from '../options.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
-import { isRepeatableError } from '../runners/replay.ts';
-import type { ReadDigest, RecordedStatement, RunnerStatementFlags } from '../runners/write-messages.ts';
+import { decodeBatch, encodeBatch } from '../runners/record-codec.ts';
+import type { RecordedStatement } from '../runners/write-messages.ts';
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
 const STATEMENT_OVERHEAD_BYTES = 600;
+/** Statements are encoded once they use this much memory. A batch is also one step of the replay. */
+const BATCH_BYTES = 256 * 1024;
 
 export class TransactionRecord {
   readonly #engine: SessionEngine;
   readonly #storedValues: boolean;
   /** False if the first statement is a SAVEPOINT that has opened the transaction. */
   readonly needsBegin: boolean;
-  /** Undefined if the record is incomplete, and therefore useless. */
-  statements: RecordedStatement[] | undefined = [];
-  /** The settings of the client's connection before its latest statement, saved because a rollback changes them. */
-  flags = 0;
-  #bytes = 0;
+  /** False once a statement is missing, which makes the record useless. */
+  isComplete = true;
+  #file: TempFile | undefined = undefined;
+  /** The offset in the file at which each batch ends. */
+  readonly #batchEnds: number[] = [];
+  /** The request of the last statement in the file. */
+  #lastWrittenJob: ReadJob | undefined = undefined;
+  #pending: RecordedStatement[] = [];
+  #pendingBytes = 0;
   /** The latest request, and its copy (`#job`), which stays valid after the received message is gone. */
   #request: ExecutionRequest | undefined = undefined;
   #job: ReadJob | undefined = undefined;
-  /** The latest job whose size was added to `#bytes`. Its further statements add only their overhead. */
-  #countedJob: ReadJob | undefined = undefined;
 
   constructor({ engine, storedValues }: { engine: SessionEngine; storedValues: boolean }, needsBegin: boolean) {
     this.needsBegin = needsBegin;
@@ -44,62 +48,72 @@ export class TransactionRecord {
     return this.#job!;
   }
 
-  hasRoomFor(job: ReadJob): boolean {
-    const bytes = this.#bytesOf(job);
-    return (
-      this.#bytes + bytes <= MAX_TRANSACTION_RECORD_BYTES &&
-      this.#engine.recordedBytes + bytes <= MAX_TOTAL_RECORD_BYTES
-    );
-  }
-
-  #bytesOf(job: ReadJob): number {
-    return STATEMENT_OVERHEAD_BYTES + (job === this.#countedJob ? 0 : sizeOf(job));
-  }
-
-  /** Excludes `job`, the request that triggers the move, from the memory limit, because moving back needs the record. */
-  exemptFromLimit(job: ReadJob): void {
-    this.#countedJob = job;
-  }
-
-  /** Adds a statement, or drops the whole record if the statement would exceed the memory limit. */
+  /** Adds a statement, or drops the whole record if neither the disk nor the memory has room. */
   add(statement: RecordedStatement): void {
-    if (this.hasRoomFor(statement.job)) this.addUnchecked(statement);
-    else this.drop();
+    if (!this.isComplete) return;
+    this.#pendingBytes += recordedBytesOf(statement, this.#pending.at(-1)?.input.job ?? this.#lastWrittenJob);
+    this.#pending.push(statement);
+    if (this.#pendingBytes >= BATCH_BYTES && !this.#writePending()) this.drop();
   }
 
-  /** Adds a statement without checking the memory limit, which other transactions may have reached while it ran on a runner. */
-  addUnchecked(statement: RecordedStatement): void {
-    if (this.statements === undefined) return;
-    const bytes = this.#bytesOf(statement.job);
-    this.#countedJob = statement.job;
-    this.#bytes += bytes;
-    this.#engine.recordedBytes += bytes;
-    this.statements.push(statement);
+  #writePending(): boolean {
+    const { recordBudget, sqlite } = this.#engine;
+    const file = (this.#file ??= new TempFile(recordBudget, sqlite.environment.spill, true));
+    const parts = encodeBatch(this.#pending, this.#lastWrittenJob);
+    try {
+      // Join small parts to save system calls, but do not copy a large value once more.
+      for (const part of this.#pendingBytes < 4 * BATCH_BYTES ? [concatParts(parts)] : parts)
+        if (!file.write(part, 0, part.length, file.size)) return false;
+    } catch (error) {
+      if (!isFileError(error)) throw error;
+      return false;
+    }
+    this.#batchEnds.push(file.size);
+    this.#lastWrittenJob = this.#pending.at(-1)!.input.job;
+    this.#pending = [];
+    this.#pendingBytes = 0;
+    return true;
   }
 
-  /** Replaces the digest of the last recorded query with one that covers more rows. */
-  extendLastDigest(read: ReadDigest): void {
-    this.statements?.push({ ...this.statements.pop()!, ...read });
+  /** Yields at least one encoded batch. The record must not change meanwhile. Throws SqlError. */
+  *batches(): Generator<Uint8Array, undefined> {
+    let start = 0;
+    for (const end of this.#batchEnds) {
+      const batch = new Uint8Array(end - start);
+      try {
+        this.#file!.read(batch, 0, batch.length, start);
+      } catch (error) {
+        if (!isFileError(error)) throw error;
+        throw new SqlError(SQLITE_IOERR_READ, `a temporary file could not be used: ${error.message}`);
+      }
+      yield batch;
+      start = end;
+    }
+    yield concatParts(encodeBatch(this.#pending, this.#lastWrittenJob));
+  }
+
+  /** Like `batches`, but yields the statements. */
+  *statements(): Generator<RecordedStatement, undefined> {
+    let job: ReadJob | undefined;
+    for (const batch of this.batches()) {
+      const statements = decodeBatch(batch, job);
+      job = statements.at(-1)?.input.job;
+      yield* statements;
+    }
   }
 
   /** Frees the record. The transaction can no longer move between threads. */
   drop(): void {
-    this.#engine.recordedBytes -= this.#bytes;
-    this.#bytes = 0;
-    this.statements = undefined;
+    this.isComplete = false;
+    this.#file?.close();
+    this.#file = this.#lastWrittenJob = undefined;
+    this.#pending = [];
   }
 }
 
-/** Whether a statement may have changed its still-open transaction. Under OR FAIL, even a failed write may have. */
-export function hasEffect(
-  { sqlFlags, isReadOnly }: Omit<RunnerStatementFlags, 'isQuery'>,
-  kind: StatementKind,
-  error: Pick<SqlError, 'code'> | undefined,
-): boolean {
-  if (kind === 'begin') return false;
-  if (error !== undefined) return !isReadOnly && isRepeatableError(error);
-  const isSavepoint = kind === 'savepoint' || kind === 'release' || kind === 'rollbackTo' || kind === 'rollback';
-  return isSavepoint || !isReadOnly || (sqlFlags & (STMT_MAY_WRITE | STMT_LEAVES_STATE)) !== 0;
+/** Returns the memory that a statement adds to a record. The statements of one request share its text and parameters. */
+export function recordedBytesOf({ input: { job } }: RecordedStatement, previousJob: ReadJob | undefined): number {
+  return STATEMENT_OVERHEAD_BYTES + (job === previousJob ? 0 : sizeOf(job));
 }
 
 function sizeOf({ sql, key, parameters, form }: ReadJob): number {

@@ -10,7 +10,7 @@ import { bytesToKey, type SqlSource } from '../text/sql-text.ts';
 import { normalize, verbAndTableOf } from './normalize.ts';
 import { StatisticsEntry, type StatisticsStore } from './store.ts';
 
-/** The statements that a runner has completed in one transaction. Stored in flat arrays, because they can be very numerous. */
+/** The statements that a runner has completed in one step. Stored in flat arrays, because they can be very numerous. */
 export interface ScriptCost {
   /** The distinct normalized texts. */
   readonly texts: string[];
@@ -120,11 +120,10 @@ export class StatementMeter {
     this.#cost = work;
   }
 
-  /** Counts the statements that a runner has completed, except those that it only repeated and that are already counted. */
+  /** Counts the statements that a runner has completed. */
   recordScript({ texts, samples }: ScriptCost): void {
     for (let at = 0; at < samples.length; at += FIELDS_PER_SAMPLE) {
       const sample = (field: number): number => samples[at + field]!;
-      if (sample(1) <= this.#offset) continue;
       const counts = { rows: sample(4), fullScanSteps: sample(5), sorts: sample(6), autoIndexRows: sample(7) };
       this.runnerReplied({ computedMs: sample(3), ...counts });
       this.#countAndAdvance(this.#store.entry(this.#database, texts[sample(0)]!), sample(1), sample(2));
@@ -179,8 +178,7 @@ export class StatementMeter {
 
   /** Counts the current statement of a script, which has succeeded. The next one begins at `tail`. */
   advance(tail: number): void {
-    // A transaction that moves back from a runner repeats statements that are already counted.
-    if (tail <= this.#offset || this.#hasEnded) return;
+    if (this.#hasEnded) return;
     // Cache the entries by original text, because a batch usually repeats a few statements with different parameters.
     const text =
       tail - this.#offset > MAX_CACHED_SQL_BYTES ? '' : bytesToKey(this.#request.sql.subarray(this.#offset, tail));

@@ -96,7 +96,7 @@ export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
 /** Whether the statement at `offset` is `PRAGMA cache_size` or `cache_spill`, whose values differ between connections. */
 export function isCachePragma(sql: Uint8Array, offset: number): boolean {
   const { text, end } = wordAt(sql, skipBlank(sql, offset, true));
-  return text === 'PRAGMA' && /^\s+(?:main\.)?cache_(?:size|spill)\b/i.test(bytesToKey(sql.subarray(end, end + 40)));
+  return text === 'PRAGMA' && /^\s+(?:\w+\.)?cache_(?:size|spill)\b/i.test(bytesToKey(sql.subarray(end, end + 40)));
 }
 
 /** Returns the offset after the statement `BEGIN CONCURRENT [TRANSACTION]`; undefined for any other statement. */

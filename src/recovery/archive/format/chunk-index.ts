@@ -3,12 +3,11 @@
  * object's index, with the whole chunk as its only block. The commit table comes last, so 0.5.0 readers skip it.
  */
 
-import { ByteReader } from '../../../base/lib/bytes.ts';
+import { ByteReader, concatParts } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, tryDecodeFrames, databaseKey, pageNumbersOf, type Chunk } from './chunk.ts';
-import { concatParts } from './merged-builder.ts';
 import { checkCommits, checkIndexRange } from './merged-content.ts';
 import { decodeCommits, encodeCommits, encodeIndex, FIRST_DATABASE_KIND, readIndex } from './merged-index.ts';
 import type { MergeBoundary, CommitTable, MergedIndex } from './merged-index.ts';

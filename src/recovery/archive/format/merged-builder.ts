@@ -1,7 +1,7 @@
 /** Builds one merged object from consecutive entries, losslessly and in bounded memory. */
 
 import { freeBuffers, findLargeBuffers, pack } from '../../../base/host/index.ts';
-import { ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
+import { ByteReader, ByteWriter, concatParts } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { framesSize, type FramesCommand } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, LogIndex, Term } from '../../../core/raft/index.ts';
@@ -217,10 +217,4 @@ export class MergedObjectBuilder {
     endBlock();
     return { databases, blocks };
   }
-}
-
-export function concatParts(parts: readonly Uint8Array[]): Uint8Array {
-  const writer = new ByteWriter(parts.reduce((sum, { length }) => sum + length, 0));
-  for (const part of parts) writer.raw(part);
-  return writer.bytes;
 }

@@ -4,9 +4,8 @@
  */
 
 import { freeBuffers, findLargeBuffers, pack } from '../../../base/host/index.ts';
-import { DecodeError, ByteReader, uint32At, ByteWriter } from '../../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, uint32At, ByteWriter, concatParts } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
-import { concatParts } from './merged-builder.ts';
 import { readBytes, readCount, readList, readVarint, writeBytes, writeList, writeVarint } from './varint.ts';
 
 const FORMAT_VERSION = 2;
