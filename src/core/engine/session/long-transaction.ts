@@ -180,7 +180,10 @@ export class LongTransaction implements RunnerTransaction {
 
   #nextStep(): RunnerStep | undefined {
     const batch = catchSqlError(() => this.#batches.next().value);
-    if (batch instanceof SqlError) return void this.#abort(batch);
+    if (batch instanceof SqlError) {
+      this.#abort(batch);
+      return undefined;
+    }
     return batch === undefined ? this.#steps.shift() : { action: { kind: 'replay', batch }, callback: undefined };
   }
 
