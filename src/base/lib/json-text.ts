@@ -8,6 +8,7 @@ const MINUS = 0x2d;
 const DECIMAL_POINT = 0x2e;
 const DIGIT_ZERO = 0x30;
 const MAX_INT32 = 0x7fffffff;
+const MEASURED_SLICE_BYTES = 16 * 1024;
 
 /** Appends an ASCII string. */
 export function writeAscii(writer: ByteWriter, text: string): void {
@@ -46,6 +47,18 @@ export function writeString(writer: ByteWriter, source: Uint8Array, start: numbe
   }
   bytes[offset++] = QUOTE;
   writer.offset = offset;
+}
+
+/** Returns the number of bytes that `writeString` puts between the quotes. Uses constant memory. */
+export function escapedSize(text: Uint8Array): number {
+  const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
+  let size = 0;
+  for (let start = 0; start < text.length; start += MEASURED_SLICE_BYTES) {
+    const end = start + MEASURED_SLICE_BYTES;
+    const slice = decoder.decode(text.subarray(start, end), { stream: end < text.length });
+    size += encodeUtf8(JSON.stringify(slice)).length - '""'.length;
+  }
+  return size;
 }
 
 /** Appends the digits of a safe integer. */

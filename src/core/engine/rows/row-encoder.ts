@@ -6,9 +6,8 @@
 
 import { assert } from '../../../base/lib/assert.ts';
 import { WORD_SIZE, ByteWriter, encodeUtf8, pad8 } from '../../../base/lib/bytes.ts';
-import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import {
-  SqlError,
   TYPE_BLOB,
   TYPE_FLOAT,
   TYPE_INTEGER,
@@ -41,6 +40,7 @@ import {
   type DeclaredKind,
   type ValueType,
 } from '../../../protocol/wire/index.ts';
+import { checkRowSize, rowTooLargeError, UNMEASURED_ROW_BYTES, type EncodedSizes } from './row-size.ts';
 
 /**
  * Marks a floating-point value that must be read with `sqlite3_column_double`, because SQLite may hold it as an
@@ -50,6 +50,16 @@ const CONVERTED_FLOAT = -1;
 
 /** Texts up to this length are copied in a loop, which is faster than creating a view for a native copy. */
 const SHORT_TEXT_BYTES = 48;
+
+const STORED_SIZES: EncodedSizes = { ofBlob: size => size, ofText: text => text.length, maxTextExpansion: 1 };
+/** Unless the client wants stored values, a text ends at its first NUL. */
+const TERMINATED_SIZES: EncodedSizes = {
+  ...STORED_SIZES,
+  ofText: text => {
+    const end = text.indexOf(0);
+    return end < 0 ? text.length : end;
+  },
+};
 
 /** Encodes the rows of a running statement in one protocol, chunk by chunk. */
 export interface RowWriter {
@@ -131,21 +141,29 @@ export class RowEncoder implements RowWriter {
 
   writeRow(writer: ByteWriter): void {
     const { exports, heap } = this.#sqlite;
-    const { size, flags } = this.#layout;
+    const { size, flags, length } = this.#layout;
     const header = beginRow(writer, this.#columnCount);
     let value = exports.sqlite3_column_value(this.#statement.pointer, 0);
     let { words } = heap;
+    let isMeasured = false;
     for (let column = 0; column < this.#columnCount; column++, value += size) {
       let kind = words[(value + flags) >> 2]! & VALUE_FLAGS;
+      if ((kind & (VALUE_TEXT | VALUE_BLOB)) !== 0 && !isMeasured) {
+        // The length of a value that is not loaded, such as a zeroblob, is not in its length field.
+        const valueBytes = isSingleTypeFlag(kind) ? words[(value + length) >> 2]! : Infinity;
+        if (writer.offset - header + valueBytes > UNMEASURED_ROW_BYTES) {
+          checkRowSize(this.#statement, this.maxRowBytes, this.#storedValues ? STORED_SIZES : TERMINATED_SIZES);
+          isMeasured = true;
+          ({ words } = heap);
+        }
+      }
       if (!isSingleTypeFlag(kind)) {
         kind = this.#loadValue(column);
         // Get the view again, because the heap may have grown.
         ({ words } = heap);
       }
       setColumnType(writer, header, column, this.#writeValue(writer, column, words, value, kind));
-      if (writer.offset - header > this.maxRowBytes) {
-        throw new SqlError(SQLITE_TOOBIG, `a result row is larger than ${this.maxRowBytes} bytes`);
-      }
+      if (writer.offset - header > this.maxRowBytes) throw rowTooLargeError(this.maxRowBytes);
     }
   }
 

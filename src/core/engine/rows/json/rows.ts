@@ -1,11 +1,19 @@
 /** Writes the rows of a statement as JSON, directly from SQLite's memory, without JavaScript values in between. */
 
 import { decodeUtf8, encodeUtf8, type ByteWriter } from '../../../../base/lib/bytes.ts';
-import { writeAscii, writeInteger, writeReal, writeShortBytes, writeString } from '../../../../base/lib/json-text.ts';
-import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../../base/lib/sqlite-codes.ts';
-import { SqlError, TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_TEXT } from '../../../sqlite/index.ts';
+import {
+  escapedSize,
+  writeAscii,
+  writeInteger,
+  writeReal,
+  writeShortBytes,
+  writeString,
+} from '../../../../base/lib/json-text.ts';
+import { SQLITE_NOMEM } from '../../../../base/lib/sqlite-codes.ts';
+import { TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_TEXT } from '../../../sqlite/index.ts';
 import type { Sqlite, SqlStatement } from '../../../sqlite/index.ts';
 import type { RowWriter } from '../row-encoder.ts';
+import { checkRowSize, rowTooLargeError, UNMEASURED_ROW_BYTES, type EncodedSizes } from '../row-size.ts';
 
 export interface ResultColumn {
   readonly name: string;
@@ -52,6 +60,13 @@ export interface RowStyle {
 
 const COMMA = encodeUtf8(',');
 
+const unpaddedBase64Size = (size: number): number => Math.ceil((size * 4) / 3);
+const JSON_SIZES: EncodedSizes = {
+  ofBlob: unpaddedBase64Size,
+  ofText: escapedSize,
+  maxTextExpansion: '\\u0000'.length,
+};
+
 export function columnsOf(statement: SqlStatement): ResultColumn[] {
   return Array.from({ length: statement.columnCount }, (_, column) => ({
     name: decodeUtf8(statement.columnName(column)),
@@ -78,6 +93,8 @@ export class JsonRowWriter implements RowWriter {
   readonly #style: RowStyle;
   #hasWrittenHead = false;
   #hasRows = false;
+  /** The offset in the writer beyond which the current row must be measured. Infinity once it has been. */
+  #unmeasuredEnd = 0;
 
   constructor(statement: SqlStatement, maxRowBytes: number, style: RowStyle) {
     this.#statement = statement;
@@ -107,17 +124,26 @@ export class JsonRowWriter implements RowWriter {
     const { beforeRow, afterRow, betweenRows, isWithoutRows } = this.#style;
     if (isWithoutRows === true) return;
     const start = writer.offset;
+    this.#unmeasuredEnd = start + UNMEASURED_ROW_BYTES;
     if (this.#hasRows) writeShortBytes(writer, betweenRows);
     this.#hasRows = true;
     writeShortBytes(writer, beforeRow);
     for (let column = 0; column < this.columnCount; column++) {
       if (column > 0) writeShortBytes(writer, COMMA);
       this.#writeValue(writer, column);
-      if (writer.offset - start > this.#maxRowBytes) {
-        throw new SqlError(SQLITE_TOOBIG, `a result row is larger than ${this.#maxRowBytes} bytes`);
-      }
+      if (writer.offset - start > this.#maxRowBytes) throw rowTooLargeError(this.#maxRowBytes);
     }
     writeShortBytes(writer, afterRow);
+  }
+
+  /** Returns the size of a text or blob. Throws SqlError if its row is too large. */
+  #checkedSize(writer: ByteWriter, column: number): number {
+    const size = this.#sqlite.exports.sqlite3_column_bytes(this.#statement.pointer, column);
+    if (writer.offset + size > this.#unmeasuredEnd) {
+      checkRowSize(this.#statement, this.#maxRowBytes, JSON_SIZES);
+      this.#unmeasuredEnd = Infinity;
+    }
+    return size;
   }
 
   #writeValue(writer: ByteWriter, column: number): void {
@@ -144,21 +170,22 @@ export class JsonRowWriter implements RowWriter {
         return writeShortBytes(writer, values.float[1]);
       }
       case TYPE_TEXT: {
+        const size = this.#checkedSize(writer, column);
         const text = exports.sqlite3_column_text(pointer, column);
         if (text === 0) throw connection.error(SQLITE_NOMEM);
         writeShortBytes(writer, values.text[0]);
-        writeString(writer, heap.bytes, text, text + exports.sqlite3_column_bytes(pointer, column));
+        writeString(writer, heap.bytes, text, text + size);
         return writeShortBytes(writer, values.text[1]);
       }
       case TYPE_BLOB: {
+        const size = this.#checkedSize(writer, column);
         const blob = exports.sqlite3_column_blob(pointer, column);
-        const size = exports.sqlite3_column_bytes(pointer, column);
         if (blob === 0 && size > 0) throw connection.error(SQLITE_NOMEM);
         const { buffer, byteOffset } = heap.bytes;
         writeShortBytes(writer, values.blob[0]);
         const bytes = Buffer.from(buffer, byteOffset + blob, size);
         const base64 = bytes.toString('base64');
-        writeAscii(writer, values.isUnpadded === true ? base64.slice(0, Math.ceil((size * 4) / 3)) : base64);
+        writeAscii(writer, values.isUnpadded === true ? base64.slice(0, unpaddedBase64Size(size)) : base64);
         return writeShortBytes(writer, values.blob[1]);
       }
       default:
