@@ -90,6 +90,9 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
   /** The size of each thread's temporary files (`SharedMemoryBudget`). */
   readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
   readonly #queuedWrites = new Queue<RunnerWrite>();
+  /** The position of each write in the order of arrival. */
+  readonly #arrivals = new WeakMap<RunnerWrite, number>();
+  #arrivalCount = 0;
   #lastSlot = 0;
   readonly #closeWaiters: (() => void)[] = [];
 
@@ -112,7 +115,9 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
     return [...this.runners].some(({ running }) => running !== undefined);
   }
 
+  /** Writes start in order of arrival. Databases thus take turns, because the write lock allows each only one write. */
   start(write: RunnerWrite): void {
+    this.#arrivals.set(write, ++this.#arrivalCount);
     this.#queuedWrites.push(write);
     this.#dispatch();
   }
@@ -175,7 +180,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
   #nextAssignment(): { write: RunnerWrite; thread: WriteRunner } | undefined {
     if (this.isClosed) return undefined;
     for (const write of this.#queuedWrites) {
-      const thread = this.#threadOf(write) ?? this.#findIdleThread();
+      const thread = this.#threadOf(write) ?? this.#findIdleThread(write);
       if (thread !== undefined && thread.running === undefined) return { write, thread };
     }
     return undefined;
@@ -200,13 +205,19 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
     );
   }
 
+  /** Counts the running writes that arrived earlier. Steps of open transactions skip the queue, and must not starve it. */
+  #runningAheadOf(write: RunnerWrite): number {
+    const arrival = this.#arrivals.get(write)!;
+    return [...this.runners].filter(({ running }) => running !== undefined && this.#arrivals.get(running)! < arrival)
+      .length;
+  }
+
   /** Returns a free thread, or starts one. Threads with open transactions are the last choice, because their next steps would wait. */
-  #findIdleThread(): WriteRunner | undefined {
+  #findIdleThread(write: RunnerWrite): WriteRunner | undefined {
     const free = [...this.runners].filter(({ running }) => running === undefined);
     const [emptiest] = free.sort((one, other) => one.transactions.size - other.transactions.size);
-    const busy = this.runners.size - free.length;
     if (emptiest?.transactions.size === 0 || this.runners.size >= MAX_TOTAL_THREADS) return emptiest;
-    if (busy >= MAX_BUSY_THREADS) return undefined;
+    if (this.#runningAheadOf(write) >= MAX_BUSY_THREADS) return undefined;
     try {
       // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
       // the main thread.
