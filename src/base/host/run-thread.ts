@@ -29,11 +29,12 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
   const { module, isBackground, osThreadId, directories } = workerData as ThreadStartData;
   if (directories !== undefined) setDirectoryOpener(useSharedDirectories(directories));
   const thread = currentOsThreadId();
-  if (isBackground && thread !== UNKNOWN_THREAD) lowerPriority(thread);
   Atomics.store(osThreadId, 0, thread);
   const name = module.slice(module.lastIndexOf('/') + 1);
   const main = bundled[name] ?? ((await import(module)) as { readonly main: ThreadMain }).main;
   flushCompileCache();
+  // Load at normal priority, because a short read may be waiting for this thread while long ones occupy the cores.
+  if (isBackground && thread !== UNKNOWN_THREAD) lowerPriority(thread);
   // Messages that arrived while the module was loading stay queued until there is a listener.
   port.on('message', main({ post: (message, transferred) => port.postMessage(message, transferred) }, nodejsHost()));
 }

@@ -1,6 +1,7 @@
 /** Worker threads. `dqlite-node-thread.ts` is the entry point of each. */
 
 import { existsSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { MessageChannel, Worker } from 'node:worker_threads';
 import type { MessagePort, TransferListItem, WorkerOptions } from 'node:worker_threads';
@@ -37,6 +38,10 @@ export class NodejsThreads implements Threads {
 
   constructor(openDirectory?: (directory: string) => Promise<ObjectStore>) {
     this.#openDirectory = openDirectory;
+  }
+
+  get cores(): number {
+    return availableParallelism();
   }
 
   watchPrerequisites(): () => Promise<void> {

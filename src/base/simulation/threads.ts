@@ -11,6 +11,7 @@ import { simulatedTemporaryFile, type NextFault } from './temporary-file.ts';
 const STARTUP_DELAY_MS = 150;
 
 export class SimulatedThreads implements Threads {
+  cores = 2;
   /** Returns the time that passes between two clock reads of a thread. */
   clockReadMs: () => number = () => 0;
   /**

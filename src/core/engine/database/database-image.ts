@@ -41,6 +41,10 @@ export class DatabaseImage implements VersionHolder {
     return this.#database.name;
   }
 
+  get databaseKey(): string {
+    return this.#database.key;
+  }
+
   /** In bytes. */
   get size(): number {
     return this.pageCount * PAGE_SIZE;

@@ -15,6 +15,7 @@ import { readJobOf, checkNoTail, type ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
 import { tryReadOnMainThread } from '../rows/fast-read.ts';
+import { isRowTooLarge } from '../rows/row-size.ts';
 import type { ReadRunners } from '../runners/read-runners.ts';
 import { StatementMeter } from '../statistics/meter.ts';
 import type { StatisticsStore } from '../statistics/store.ts';
@@ -130,14 +131,16 @@ export function runOnRunner(
   request: ExecutionRequest,
   finished: (outcome: LiveResult | SqlError) => void,
 ): () => void {
+  const maxRowBytes = Math.min(options.maxRowBytes, MAX_RESULT_BYTES);
   // Pass 0 as the current time, because a query that reads the clock is rejected anyway.
-  const job = { ...readJobOf(request, true, 0), recordsReads: true };
+  const job = { ...readJobOf(request, true, 0), recordsReads: true, maxRowBytes };
   const meter = new StatementMeter(statistics, database.key, request, ZERO_CHANGE_COUNTERS);
   const read = readRunners!.start(job, new DatabaseImage(database), meter);
   const writer = new ByteWriter();
   const take = (): LiveResult | undefined => {
-    const isComplete = read.fill(writer);
-    if (writer.offset > MAX_RESULT_BYTES) {
+    const hasOversizedRow = read.failure !== undefined && isRowTooLarge(read.failure, MAX_RESULT_BYTES);
+    const isComplete = !hasOversizedRow && read.fill(writer);
+    if (hasOversizedRow || writer.offset > MAX_RESULT_BYTES) {
       const message = `the result of a live query exceeds ${MAX_RESULT_BYTES} bytes: add a LIMIT, or use changes()`;
       throw new SqlError(SQLITE_TOOBIG, message);
     }

@@ -35,6 +35,8 @@ export interface ReadJob {
   readonly mode?: ExecutionMode;
   /** The number of parameters that earlier statements of a script consumed. */
   readonly usedParameters?: number;
+  /** A limit for this read's rows that is lower than the node's `maxRowBytes`. */
+  readonly maxRowBytes?: number;
   /** Whether the runner records what the query reads, and sends it as `dependencies` with the last chunk. */
   readonly recordsReads?: boolean;
   /** Whether the statement checks an uploaded file. A compile error is then reported as SQLITE_NOTADB or SQLITE_CORRUPT. */
@@ -94,20 +96,32 @@ export interface SqliteCrashMessage {
   readonly message: string;
 }
 
-/** A runner replies to each `run` and each `drop` with one message. */
-export type FromReadRunner =
-  | {
-      readonly kind: 'piece';
-      readonly bytes: Uint8Array;
-      /** The number of rows so far, including skipped ones. */
-      readonly rows: number;
-      readonly isLast: boolean;
-      /** The CPU time spent on this chunk. */
-      readonly computedMs: number;
-      /** Whether running the statement again at the same version returns the same rows in the same order. */
-      readonly isRepeatable: boolean;
-      readonly dependencies: ReadDependencies | undefined;
-      readonly work?: StatementCost | undefined;
-    }
-  | ({ readonly kind: 'failed'; readonly work?: StatementCost | undefined } & RunnerFailure)
-  | { readonly kind: 'dropped' };
+interface ReadProgress {
+  /** Complete messages. After a failure, those that precede it. */
+  readonly bytes: Uint8Array;
+  /** The number of rows so far, including skipped ones. */
+  readonly rows: number;
+  readonly work?: StatementCost | undefined;
+}
+
+interface ReadChunk extends ReadProgress {
+  readonly kind: 'piece';
+  readonly isLast: boolean;
+  /** The CPU time spent on this chunk. */
+  readonly computedMs: number;
+  /** Whether running the statement again at the same version returns the same rows in the same order. */
+  readonly isRepeatable: boolean;
+  readonly dependencies: ReadDependencies | undefined;
+}
+
+interface ReadFailure extends ReadProgress, RunnerFailure {
+  readonly kind: 'failed';
+}
+
+export type ReadOutcome = ReadChunk | ReadFailure;
+
+/** A runner replies to each `run` with one message, which includes the size of SQLite's memory. */
+export type ReadReply = ReadOutcome & { readonly memoryBytes: number };
+
+/** `ready` is the reply to `begin`. */
+export type FromReadRunner = ReadReply | { readonly kind: 'ready' };

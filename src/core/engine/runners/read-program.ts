@@ -26,8 +26,19 @@ import { compile } from '../text/compile.ts';
 import { readWriter, RowCursor } from '../rows/cursor.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { TIME_LIMIT_ADVICE } from './time-limit.ts';
+import { LONG_READ_MS } from './read-lanes.ts';
 import { CHUNK_SIZE } from './read-messages.ts';
-import type { SqliteCrashMessage, FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
+import type {
+  SqliteCrashMessage,
+  FromReadRunner,
+  ReadJob,
+  ReadOutcome,
+  ReadStart,
+  ToReadRunner,
+} from './read-messages.ts';
+
+/** The size up to which a read with random numbers holds back its first chunk. */
+const MAX_FIRST_CHUNK_BYTES = 16 * CHUNK_SIZE;
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -62,6 +73,7 @@ class ReadProgram {
     this.#clock = new RunnerClock(host, begin.control);
     this.#sqlite = new Sqlite(this.#clock.environment(begin.spill), begin.limits);
     this.#maxRowBytes = begin.maxRowBytes;
+    port.post({ kind: 'ready' } satisfies FromReadRunner);
   }
 
   receive(request: Exclude<ToReadRunner, { kind: 'begin' }>): void {
@@ -73,17 +85,19 @@ class ReadProgram {
         this.#sendNextChunk(job, request.maxMs, request.start);
       } else {
         this.#endJob(job);
-        this.#send({ kind: 'dropped' });
       }
     } catch (error) {
       if (error instanceof SqliteCrashError) {
-        this.#send({ kind: 'broken', message: error.message });
+        this.#port.post({ kind: 'broken', message: error.message } satisfies SqliteCrashMessage);
         return;
       }
       if (!(error instanceof SqlError)) throw error;
-      const work = this.#jobs.get(job)?.cursor.statement.takeCost();
+      const cursor = this.#jobs.get(job)?.cursor;
+      const work = cursor?.statement.takeCost();
       this.#endJob(job);
-      this.#send({ kind: 'failed', work, ...failureOf(error, TIME_LIMIT_ADVICE) });
+      const bytes = this.#takeChunk();
+      const failure = failureOf(error, TIME_LIMIT_ADVICE);
+      this.#send({ kind: 'failed', bytes, rows: cursor?.rows ?? 0, work, ...failure }, [bytes.buffer as ArrayBuffer]);
     }
   }
 
@@ -99,19 +113,39 @@ class ReadProgram {
     const { cursor, job, isRepeatable, readSet } = running;
     this.#sqlite.vfs.readSet = readSet;
     this.#clock.wallMs = job.wallMs;
-    const writer = this.#writer;
-    writer.clear();
-    const limits = { maxStepMs: maxMs, timeoutScope: timeoutScopeOf(cursor.statement) };
-    const isLast = this.#sqlite.withTimeLimits(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
+    let isLast = this.#fill(cursor, startMs, maxMs);
+    // A read with random numbers counts as long once it has sent rows, so a short one must finish in its first chunk.
+    if (start !== undefined && !isRepeatable) {
+      while (!isLast && this.#isStillShort(startMs)) isLast = this.#fill(cursor, startMs, maxMs);
+    }
     const { rows } = cursor;
     const work = cursor.statement.takeCost();
     if (isLast) this.#endJob(number);
-    const bytes = writer.copy();
-    if (writer.bytes.length > 16 * CHUNK_SIZE) writer.replaceBuffer();
+    const bytes = this.#takeChunk();
     const computedMs = this.#clock.monotonicMs() - startMs;
     const dependencies = isLast ? readSet?.dependencies : undefined;
     const chunk = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies, work } as const;
     this.#send(chunk, [bytes.buffer as ArrayBuffer]);
+  }
+
+  /** Appends rows to the chunk, within what remains of `maxMs` since `startMs`. Returns whether the result is complete. */
+  #fill(cursor: RowCursor, startMs: number, maxMs: number): boolean {
+    const writer = this.#writer;
+    const maxStepMs = maxMs === 0 ? 0 : Math.max(1, maxMs - this.#sqlite.elapsedMs(startMs));
+    const limits = { maxStepMs, timeoutScope: timeoutScopeOf(cursor.statement) };
+    return this.#sqlite.withTimeLimits(limits, () => cursor.fill(writer, writer.offset + CHUNK_SIZE, maxStepMs));
+  }
+
+  #isStillShort(startMs: number): boolean {
+    return this.#writer.offset < MAX_FIRST_CHUNK_BYTES && this.#clock.monotonicMs() - startMs < LONG_READ_MS;
+  }
+
+  #takeChunk(): Uint8Array {
+    const writer = this.#writer;
+    const bytes = writer.copy();
+    writer.clear();
+    if (writer.bytes.length > 16 * CHUNK_SIZE) writer.replaceBuffer();
+    return bytes;
   }
 
   /** Compiles the statement on a new connection to its version. Throws SqlError. */
@@ -134,7 +168,7 @@ class ReadProgram {
       bindParameters(statement, { parameters: tuple, form, mode }, parametersAfter(tuple, usedParameters));
       const cursor = new RowCursor(
         statement,
-        readWriter(statement, this.#maxRowBytes, { form, mode }),
+        readWriter(statement, job.maxRowBytes ?? this.#maxRowBytes, { form, mode }),
         maxMs,
         storedValues,
       );
@@ -180,7 +214,8 @@ class ReadProgram {
     if (running !== undefined) this.#sqlite.run(() => running.connection.close());
   }
 
-  #send(message: FromReadRunner | SqliteCrashMessage, transferred?: readonly ArrayBuffer[]): void {
+  #send(outcome: ReadOutcome, transferred?: readonly ArrayBuffer[]): void {
+    const message: FromReadRunner = { ...outcome, memoryBytes: this.#sqlite.heap.bytes.length };
     this.#port.post(message, transferred);
   }
 }

@@ -1,204 +1,228 @@
-/**
- * The pool of threads for long reads (design rules, "Long statements"). A runner produces one chunk of one result at a
- * time. Results take turns in request order, so other clients never wait for a long result to finish.
- */
+/** The pool of threads for reads. Decides which read runs next, and on which thread (design rules, "Read scheduling"). */
 
 import type { Clock, Logger, Threads } from '../../../base/host/types.ts';
-import { assert } from '../../../base/lib/assert.ts';
-import { Queue } from '../../../base/lib/queue.ts';
-import { SqlError } from '../../sqlite/index.ts';
-import type { EngineOptions } from '../options.ts';
+import { MIB } from '../../../base/lib/bytes.ts';
+import { SLICE_MS, type EngineOptions } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import type { UnreadResponses } from '../unread.ts';
-import type { FromReadRunner, ReadJob, ToReadRunner } from './read-messages.ts';
-import { RunnerRead, type LongReadExecutor, type PinnedVersion, type ReadScheduler } from './runner-read.ts';
+import { FairQueue } from './fair-queue.ts';
+import { ReadHistory } from './read-history.ts';
+import { hasRoom, LANES, lanesOf, MAX_AGE_MS, sharedThreadsOf, SHORT_LANES, type Lane } from './read-lanes.ts';
+import type { ReadJob } from './read-messages.ts';
+import { ReadRunner } from './read-runner.ts';
+import type { LongReadExecutor, PinnedVersion, ReadScheduler, RunnerRead } from './runner-read.ts';
 import { RunnerPool } from './runner-pool.ts';
-import { main } from './read-program.ts';
-import { RunnerThread } from './runner-thread.ts';
-import { timeLimitOf } from './time-limit.ts';
+import { ScheduledRead } from './scheduled-read.ts';
 
-const PROGRAM = {
-  module: new URL('./read-program.js', import.meta.url).href,
-  main,
-  isBackground: true,
-  hasSmallHeap: true,
-};
-
-/** The node's handle to a worker thread that runs long reads. */
-class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
-  readonly #owner: ReadRunners;
-  /** The results whose statements are open on this runner. */
-  readonly results: Set<RunnerRead> = new Set();
-  /** The result that the runner is working on. */
-  running: RunnerRead | undefined = undefined;
-  /** The result that each unanswered message refers to, in order. */
-  readonly #pendingReplies = new Queue<RunnerRead>();
-
-  constructor(threads: Threads, owner: ReadRunners) {
-    super(threads, PROGRAM, owner.clock);
-    this.#owner = owner;
-    const { sqlite, maxRowBytes } = owner.options;
-    const limits = { ...sqlite, heapBytes: sqlite.heapBytes / 2, tempBytes: sqlite.tempBytes / 2 };
-    this.post({ kind: 'begin', limits, spill: owner.spill, maxRowBytes, control: this.control });
-  }
-
-  /** Asks the runner for the next chunk of a result. */
-  run(result: RunnerRead): void {
-    assert(this.running === undefined, 'a runner computes for one result at a time');
-    this.running = result;
-    const { jobNumber, job, rows, computedMs } = result;
-    const limitMs = timeLimitOf(job.sql, this.#owner.options.maxStatementMs);
-    // A limit of 0 means none, so the remaining time must be at least 1 ms.
-    const maxMs = limitMs === 0 ? 0 : Math.max(1, limitMs - computedMs);
-    const isNew = !this.results.has(result);
-    const start = isNew ? { ...job, version: result.version.shared(), skippedRows: rows } : undefined;
-    this.results.add(result);
-    this.#pendingReplies.push(result);
-    result.meter?.runnerStarted();
-    this.post({ kind: 'run', job: jobNumber, maxMs, start });
-    this.startWatchdog(jobNumber, maxMs === 0 ? Infinity : maxMs);
-  }
-
-  /** Tells the runner to close a result's statement, and interrupts the statement if it is running. */
-  drop(result: RunnerRead): void {
-    this.#pendingReplies.push(result);
-    this.post({ kind: 'drop', job: result.jobNumber });
-    if (this.running === result) this.interrupt(result.jobNumber);
-  }
-
-  protected ended(error: Error | undefined): void {
-    this.#owner.runnerEnded(this, error);
-  }
-
-  protected received(message: FromReadRunner): void {
-    const result = this.#pendingReplies.shift();
-    assert(result !== undefined, 'a runner answers what it was asked');
-    if (message.kind !== 'dropped') {
-      this.running = undefined;
-      this.stopWatchdog();
-      result.meter?.runnerReplied(message.work);
-    }
-    switch (message.kind) {
-      case 'piece':
-        result.rows = message.rows;
-        result.computedMs += message.computedMs;
-        result.isRepeatable = message.isRepeatable;
-        result.dependencies = message.dependencies;
-        if (message.isLast) this.#releaseResult(result);
-        result.received(message.bytes, message.isLast);
-        break;
-      case 'failed':
-        this.#releaseResult(result);
-        result.failed(new SqlError(message.code, message.message, message.offset));
-        break;
-      case 'dropped':
-        this.#releaseResult(result);
-        break;
-    }
-    this.#owner.dispatch();
-  }
-
-  /** Releases the version of a result, because the runner no longer reads its pages. */
-  #releaseResult(result: RunnerRead): void {
-    this.results.delete(result);
-    result.version.release();
-  }
-}
-
-/** Each runner may use half as much memory as SQL on the main thread, so the pool at most doubles memory use. */
-const MAX_RUNNERS = 2;
+/** The budget covers only the shared threads' heaps, so no more runners than that may keep this much memory when idle. */
+const LARGE_MEMORY_BYTES = 64 * MIB;
+/** How long a long read keeps its thread after the first chunk of its turn. */
+const TURN_MS = 250;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ReadScheduler {
   readonly unread: UnreadResponses;
-  /** Results that are waiting for their next chunk, in request order. */
-  readonly #queuedResults = new Set<RunnerRead>();
+  readonly #sharedThreads: number;
+  /** The reads that wait for their next chunk. Each is in the queue of every lane that it may use. */
+  readonly #queues = new Map(LANES.map(lane => [lane, new FairQueue<ScheduledRead>()]));
+  readonly #history = new ReadHistory();
+  /** The size of the pool when the system refused another thread. It applies until all threads have stopped. */
+  #systemThreadLimit = Infinity;
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(threads, clock, options, logger);
     this.unread = unread;
+    this.#sharedThreads = sharedThreadsOf(options, threads.cores ?? 1);
   }
 
   start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RunnerRead {
-    const result = new RunnerRead(this.nextJobNumber(), job, version, this);
-    result.meter = meter;
-    result.requestChunk();
-    return result;
+    const read = new ScheduledRead(this.nextJobNumber(), job, version, this);
+    read.meter = meter;
+    read.requestChunk();
+    return read;
   }
 
-  scheduleChunk(result: RunnerRead): void {
-    this.#queuedResults.add(result);
-    this.dispatch();
+  scheduleChunk(read: ScheduledRead): void {
+    if (this.#continueTurn(read)) return;
+    this.#enqueue(read);
+    this.#dispatch();
   }
 
-  drop(result: RunnerRead): void {
-    this.#queuedResults.delete(result);
-    const runner = this.#runnerOf(result);
-    if (runner === undefined) result.version.release();
-    else runner.drop(result);
+  drop(read: ScheduledRead): void {
+    this.#dequeue(read);
+    const runner = this.#runnerOf(read);
+    if (runner?.running === read) return runner.interruptRead();
+    runner?.closeStatement(read);
+    read.version.release();
+    this.#dispatch();
+  }
+
+  // --- Events of the runners ------------------------------------------------------------------------------------
+
+  readAged(runner: ReadRunner, read: ScheduledRead): void {
+    // A read that produces rows ends its chunk after `SLICE_MS`, and then changes lanes without losing its work.
+    if (runner.chunkMs < SLICE_MS) return;
+    if (read.ageMs >= MAX_AGE_MS[runner.lane]) this.#changeLane(runner, read);
+    this.#dispatch();
+  }
+
+  readCompleted(read: ScheduledRead): void {
+    this.#history.record(read);
+  }
+
+  runnerReplied(runner: ReadRunner): void {
+    const large = [...this.runners].filter(({ memoryBytes }) => memoryBytes > LARGE_MEMORY_BYTES);
+    if (runner.jobs.size === 0 && large.includes(runner) && large.length > this.#sharedThreads) {
+      this.runners.delete(runner);
+      runner.stop();
+    }
+    this.#dispatch();
   }
 
   /** Handles the exit of a runner's thread. `error` is undefined if the node terminated the thread. */
   runnerEnded(runner: ReadRunner, error: Error | undefined): void {
     if (this.isClosed) return;
     this.runners.delete(runner);
-    if (!runner.hasReplied && error !== undefined) this.#disable(error);
-    else if (runner.running !== undefined) {
-      this.logger.warn({}, 'terminated a worker thread because its statement did not stop');
+    const hasFailedToStart = !runner.hasReplied && error !== undefined;
+    const culprit = hasFailedToStart || runner.isInterrupted ? undefined : runner.running;
+    if (hasFailedToStart) this.#startFailed(error);
+    if (culprit !== undefined) this.logger.warn({}, 'terminated a worker thread because its statement did not stop');
+    // The other reads restart on another runner when they need their next chunk, and skip the rows already sent.
+    const lost = [...runner.jobs.keys()].filter(
+      read => read.isClosed || read === culprit || !read.mayRestart || !this.isAvailable,
+    );
+    if (runner.running !== undefined) this.#enqueue(runner.running);
+    // Dequeue all of them first, because the callbacks below can dispatch.
+    for (const read of lost) this.#dequeue(read);
+    for (const read of lost) {
+      read.version.release();
+      if (!read.isClosed) read.failed(runner.exitError(error));
     }
-    for (const result of runner.results) {
-      if (result.isClosed) {
-        result.version.release();
-      } else if (result === runner.running || !this.isAvailable || (result.rows > 0 && !result.isRepeatable)) {
-        result.version.release();
-        result.failed(runner.exitError(error));
-      }
-      // The other results restart on another runner when they need their next chunk, and skip the rows already sent.
-    }
-    this.dispatch();
+    this.#dispatch();
   }
 
-  #runnerOf(result: RunnerRead): ReadRunner | undefined {
-    for (const runner of this.runners) if (runner.results.has(result)) return runner;
+  // --- Lanes ----------------------------------------------------------------------------------------------------
+
+  #lanesOf(read: ScheduledRead): readonly Lane[] {
+    return lanesOf(read.ageMs, this.#history.lastRunMs(read));
+  }
+
+  #enqueue(read: ScheduledRead): void {
+    for (const lane of this.#lanesOf(read)) this.#queues.get(lane)!.add(read);
+  }
+
+  #dequeue(read: ScheduledRead): void {
+    for (const queue of this.#queues.values()) queue.delete(read);
+  }
+
+  #hasRoom(lane: Lane, except?: ReadRunner): boolean {
+    const occupied = this.#busyRunners.filter(runner => runner !== except).map(runner => runner.lane);
+    return hasRoom(lane, occupied, this.#sharedThreads);
+  }
+
+  /** Lets a read that has outgrown its lane continue in the next one, or preempts it if that lane is full. */
+  #changeLane(runner: ReadRunner, read: ScheduledRead): void {
+    const lane = this.#lanesOf(read)[0]!;
+    if (lane === 'long') this.#history.record(read);
+    if (this.#hasRoom(lane, runner)) runner.lane = lane;
+    else runner.interruptRead();
+    // Start a thread ahead of need, because that takes longer than a short read.
+    if (lane === 'long') this.#ensureIdleRunner();
+  }
+
+  /** Skips the queue during a read's turn. Otherwise a finished aggregate would wait for others just to end its result. */
+  #continueTurn(read: ScheduledRead): boolean {
+    const runner = this.#runnerOf(read);
+    if (runner === undefined || !runner.isIdle || !this.#lanesOf(read).includes('long')) return false;
+    read.turnEndMs ??= read.computedMs + TURN_MS;
+    if (read.computedMs >= read.turnEndMs || !this.#hasRoom('long')) return false;
+    runner.run(read, 'long');
+    return true;
+  }
+
+  #dispatch(): void {
+    if (this.isClosed) return;
+    while (this.#lanesByPriority().some(lane => this.#serveQueue(lane)));
+    this.updateIdleTimer(({ jobs }) => jobs.size === 0);
+  }
+
+  /** Unused reservations are first, in case threads are still starting. Long reads are next, because they have none. */
+  #lanesByPriority(): Lane[] {
+    const busy = this.#busyRunners;
+    const unused = SHORT_LANES.filter(lane => busy.every(runner => runner.lane !== lane));
+    return [...unused, ...LANES];
+  }
+
+  /** Takes one read from a lane's queue. Returns false if none can run now. */
+  #serveQueue(lane: Lane): boolean {
+    const queue = this.#queues.get(lane)!;
+    if (queue.isEmpty || !this.#hasRoom(lane)) return false;
+    this.#ensureIdleRunner();
+    const idle = this.#bestIdleRunner();
+    if (idle === undefined) return false;
+    const running = this.#busyRunners.filter(runner => runner.lane === lane).map(runner => runner.running!);
+    const read = queue.take(running, waiting => this.#isReady(waiting));
+    if (read === undefined) return false;
+    // Check the lane again, because the statement's history may have changed while the read waited.
+    if (this.#lanesOf(read).includes(lane)) this.#run(read, lane, idle);
+    else this.#enqueue(read);
+    return true;
+  }
+
+  /** A read waits for the runner that has its statement open, until the wait costs more than a restart elsewhere. */
+  #isReady(read: ScheduledRead): boolean {
+    const runner = this.#runnerOf(read);
+    if (runner?.running === undefined) return true;
+    return read.mayRestart && runner.chunkMs >= SLICE_MS + read.computedMs;
+  }
+
+  #run(read: ScheduledRead, lane: Lane, idle: ReadRunner): void {
+    this.#dequeue(read);
+    read.turnEndMs = undefined;
+    const previous = this.#runnerOf(read);
+    if (previous?.running !== undefined) previous.closeStatement(read);
+    const runner = this.#runnerOf(read) ?? idle;
+    runner.run(read, lane);
+  }
+
+  // --- Threads --------------------------------------------------------------------------------------------------
+
+  get #busyRunners(): ReadRunner[] {
+    return [...this.runners].filter(({ running }) => running !== undefined);
+  }
+
+  #runnerOf(read: ScheduledRead): ReadRunner | undefined {
+    for (const runner of this.runners) if (runner.jobs.has(read)) return runner;
     return undefined;
   }
 
-  /** Assigns the queued results to idle runners. */
-  dispatch(): void {
-    if (this.isClosed) return;
-    for (const result of this.#queuedResults) {
-      const runner = this.#runnerOf(result) ?? this.#findIdleRunner();
-      if (runner === undefined) break;
-      if (runner.running !== undefined) continue;
-      this.#queuedResults.delete(result);
-      runner.run(result);
-    }
-    this.updateIdleTimer(({ results }) => results.size === 0);
-  }
-
-  /** Returns the idle runner with the fewest open results. Starts a new one if all are busy. */
-  #findIdleRunner(): ReadRunner | undefined {
+  /** Returns the idle runner with the fewest open statements. */
+  #bestIdleRunner(): ReadRunner | undefined {
+    // Skip threads that are still starting, because one that has started may be free much sooner.
+    const hasAnyStarted = [...this.runners].some(({ hasReplied }) => hasReplied);
     let best: ReadRunner | undefined;
     for (const runner of this.runners) {
-      if (runner.running !== undefined) continue;
-      if (best === undefined || runner.results.size < best.results.size) best = runner;
+      if (!runner.isIdle || (hasAnyStarted && !runner.hasReplied)) continue;
+      if (best === undefined || runner.jobs.size < best.jobs.size) best = runner;
     }
-    if (best !== undefined || this.runners.size >= MAX_RUNNERS) return best;
-    return this.#startRunner();
+    return best;
   }
 
-  #startRunner(): ReadRunner | undefined {
+  /** Starts a thread if all are busy and the pool may grow. */
+  #ensureIdleRunner(): void {
+    const { size } = this.runners;
+    if (size === 0) this.#systemThreadLimit = Infinity;
+    const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length, this.#systemThreadLimit);
+    if (size >= maxSize || this.#busyRunners.length < size) return;
     try {
-      const started = new ReadRunner(this.threads, this);
-      this.runners.add(started);
-      return started;
+      this.runners.add(new ReadRunner(this.threads, this));
     } catch (error) {
-      this.#disable(error);
-      return undefined;
+      this.#startFailed(error);
     }
   }
 
-  #disable(error: unknown): void {
-    this.disable(error, 'statements', this.#queuedResults);
-    this.#queuedResults.clear();
+  /** Continues with the existing threads, or disables the pool if there are none. */
+  #startFailed(error: unknown): void {
+    if (this.runners.size > 0) this.#systemThreadLimit = this.runners.size;
+    else this.disable(error, 'statements', new Set([...this.#queues.values()].flatMap(queue => queue.drain())));
   }
 }

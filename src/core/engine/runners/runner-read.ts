@@ -19,6 +19,8 @@ const DISCARDED_MESSAGE =
 
 /** A version of a database that stays readable until `release`. */
 export interface PinnedVersion {
+  /** Databases take turns for the runners. Uploaded files have no key, and share one turn. */
+  readonly databaseKey?: string;
   shared(): ReadStart['version'];
   release(): void;
 }
@@ -51,7 +53,7 @@ export class RunnerRead<Version = PinnedVersion> {
   /** The number of rows and bytes received so far. */
   rows = 0;
   bytes = 0;
-  /** The CPU time that runners have spent on this read. */
+  /** The CPU time of this read since it last started on a runner. */
   computedMs = 0;
   meter: StatementMeter | undefined = undefined;
   /** Called when the runner has produced the last chunk. */

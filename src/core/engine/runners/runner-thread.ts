@@ -29,6 +29,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   /** Why the node terminated the thread. */
   #terminationError: SqlError | undefined = undefined;
   hasReplied = false;
+  isStopped = false;
 
   constructor(threads: Threads, program: ThreadProgram, clock: Clock) {
     this.#clock = clock;
@@ -56,6 +57,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   }
 
   stop(): void {
+    this.isStopped = true;
     this.#thread.stop();
   }
 
@@ -74,8 +76,17 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
 
   /** Asks the runner to stop a job, and terminates the thread if the job keeps running. */
   interrupt(job: number): void {
-    Atomics.store(this.control, CONTROL_SLOT.stoppedJob, job);
+    this.requestStop(job);
     this.startWatchdog(job, 0);
+  }
+
+  protected requestStop(job: number): void {
+    Atomics.store(this.control, CONTROL_SLOT.stoppedJob, job);
+  }
+
+  /** Returns the thread's CPU time, or undefined if it has not begun this job. */
+  protected cpuTimeDuring(job: number): number | undefined {
+    return Atomics.load(this.control, CONTROL_SLOT.currentJob) === job ? this.#thread.computedMs() : undefined;
   }
 
   /** Terminates the runner if it spends more than `limitMs` on a job and stops reading its clock. */

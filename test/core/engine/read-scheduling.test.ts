@@ -1,0 +1,182 @@
+/**
+ * Short and long reads compete for simulated runners (design rules, "Read scheduling"). A simulated thread cannot be
+ * interrupted, so every read here is as hard to preempt as the worst full-text query.
+ */
+
+import assert from 'node:assert/strict';
+import { test, type TestContext } from 'node:test';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import type { EngineOptions } from '../../../src/core/engine/index.ts';
+import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
+import { trackRunnerReads } from '../../support/engine/runner-reads.ts';
+import { seeds } from '../../support/seeds.ts';
+
+/** The simulated time of 1,000 SQLite instructions, and the number of rows that `series` then produces in 1 ms. */
+const CLOCK_READ_MS = 1;
+const ROWS_PER_MS = 55;
+
+const series = (rows: number): string =>
+  `WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT ${rows})`;
+/** Returns one row after about `ms`. */
+const aggregate = (ms: number): string => `${series(ms * ROWS_PER_MS)} SELECT count(*) FROM s`;
+/** Returns the rows 1 to `rows` with 10 kB each, and then computes for about `ms`. */
+const stream = (rows: number, ms: number, value = '0'): string =>
+  `${series(rows + ms * ROWS_PER_MS)} SELECT n, ${value}, zeroblob(10000) FROM s WHERE n <= ${rows}`;
+const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1);
+
+class Reads {
+  readonly world: EngineWorld;
+
+  static async start(t: TestContext, options: Partial<EngineOptions> = {}): Promise<Reads> {
+    const world = await EngineWorld.withRunners({ maxFastMs: 0, ...options });
+    t.after(() => world.close());
+    world.threads.clockReadMs = () => CLOCK_READ_MS;
+    return new Reads(world);
+  }
+
+  constructor(world: EngineWorld) {
+    this.world = world;
+  }
+
+  send(sql: string, database = 'x'): EngineClient {
+    const client = this.world.connect(database);
+    client.query(sql);
+    return client;
+  }
+
+  /** Starts reads that take 4 s each. */
+  sendLong(count: number, database?: string): EngineClient[] {
+    return upTo(count).map(() => this.send(aggregate(4000), database));
+  }
+
+  pass(ms: number): void {
+    for (let passed = 0; passed < ms; passed++) {
+      this.world.turn();
+      this.world.clock.pass(1);
+    }
+  }
+
+  /** Returns the first column of a result, which must arrive within `limitMs`. */
+  result(client: EngineClient, limitMs: number): number[] {
+    for (let ms = 0; client.answers.length === 0; ms++) {
+      assert.ok(ms < limitMs, `no answer within ${limitMs} ms`);
+      this.pass(1);
+    }
+    const answer = client.take();
+    assert.ok(answer.kind === 'rows', answer.kind === 'failure' ? answer.message : answer.kind);
+    return answer.rows.map(([first]) => Number(first));
+  }
+}
+
+test('short reads do not wait for long ones in the same database', async t => {
+  const reads = await Reads.start(t);
+  const long = reads.sendLong(4);
+  reads.pass(1500);
+  assert.deepEqual(reads.result(reads.send(aggregate(50)), 100), [50 * ROWS_PER_MS]);
+  assert.deepEqual(reads.result(reads.send(stream(30, 0)), 150), upTo(30));
+  assert.deepEqual(reads.result(reads.send(stream(30, 30, 'random()')), 200), upTo(30));
+  for (const client of long) assert.deepEqual(reads.result(client, 5000), [4000 * ROWS_PER_MS]);
+});
+
+test('a statement that was short does not wait for long reads that keep arriving', async t => {
+  const reads = await Reads.start(t);
+  reads.result(reads.send(aggregate(50)), 100);
+  for (let round = 0; round < 5; round++) {
+    for (const i of upTo(3)) reads.send(aggregate(1000 + i));
+    // The limit includes the start of a thread.
+    reads.result(reads.send(aggregate(50)), 400);
+  }
+});
+
+test('a short read leaves a runner that has begun a long one', async t => {
+  const reads = await Reads.start(t);
+  const client = reads.send(stream(40, 0));
+  client.pendingBytes = 1_000_000;
+  reads.pass(200);
+  reads.sendLong(2);
+  reads.pass(600);
+  client.drain();
+  assert.deepEqual(reads.result(client, 300), upTo(40));
+});
+
+test('a read that becomes slow after its first rows frees its thread, and keeps its whole time limit', async t => {
+  const reads = await Reads.start(t);
+  reads.sendLong(2);
+  reads.pass(600);
+  Object.assign(reads.world.engine.options, { maxStatementMs: 1000 });
+  const client = reads.send(`${series(900 * ROWS_PER_MS)} SELECT n FROM s WHERE n <= 7000`);
+  reads.pass(1500);
+  assert.equal(client.answers.length, 0, 'it waits for the other long reads');
+  assert.deepEqual(reads.result(client, 5000), upTo(7000));
+});
+
+test('a read in random order never restarts once it has sent rows', async t => {
+  const reads = await Reads.start(t);
+  reads.sendLong(2);
+  reads.pass(600);
+  const shuffled = `${series(120)} SELECT n, zeroblob(10000) FROM (SELECT n FROM s ORDER BY random() LIMIT 120)`;
+  const client = reads.send(`${shuffled} UNION ALL SELECT 121, (${aggregate(600)})`);
+  assert.deepEqual(new Set(reads.result(client, 6000)), new Set(upTo(121)));
+});
+
+test('databases take turns for the threads of long reads', async t => {
+  const reads = await Reads.start(t);
+  reads.sendLong(6, 'busy');
+  reads.pass(2500);
+  reads.result(reads.send(aggregate(400), 'other'), 3000);
+});
+
+test('long results share a thread in turns', async t => {
+  const reads = await Reads.start(t);
+  for (const _ of upTo(2)) reads.send(`${series(4000 * ROWS_PER_MS)} SELECT n FROM s WHERE n % 500 = 0`);
+  reads.pass(600);
+  reads.result(reads.send(aggregate(400)), 1500);
+});
+
+test('a closed connection frees the thread of a read that ignores the interrupt', async t => {
+  const reads = await Reads.start(t);
+  const open = trackRunnerReads(t, reads.world.engine);
+  const long = reads.sendLong(3);
+  reads.pass(1000);
+  for (const client of long) client.close();
+  reads.pass(100);
+  assert.equal(open.size, 0);
+});
+
+test('the pool continues with its threads if the system refuses another', async t => {
+  const reads = await Reads.start(t);
+  t.mock.method(reads.world.threads, 'start', () => assert.fail('too many threads'));
+  const clients = upTo(4).map(() => reads.send(aggregate(300)));
+  for (const client of clients) reads.result(client, 1000);
+  assert.equal(reads.world.engine.readRunners!.isAvailable, true);
+});
+
+for (const seed of seeds(2)) {
+  test(`random reads return their rows amid preemptions, slow clients and disconnects (seed ${seed})`, async t => {
+    const random = new SeededRandom(seed);
+    const reads = await Reads.start(t);
+    const { engine, threads } = reads.world;
+    const open = trackRunnerReads(t, engine);
+    const expected = new Map<EngineClient, number[]>();
+    for (let step = 0; step < 40; step++) {
+      const rows = random.pick([1, 1, 30, 120]);
+      const sql = stream(rows, random.pick([0, 10, 50, 250, 600]), random.pick(['0', '0', 'random()']));
+      const client = reads.send(sql, random.pick(['x', 'y', 'z']));
+      if (random.chance(0.3)) client.pendingBytes = 1_000_000;
+      expected.set(client, upTo(rows));
+      reads.pass(random.pick([0, 3, 20, 150]));
+      const other = random.pick([...expected.keys()]);
+      if (random.chance(0.2)) {
+        other.close();
+        expected.delete(other);
+      } else other.drain();
+      assert.ok(threads.startedCount - threads.stoppedCount <= 5, 'two shared and three reserved threads');
+    }
+    for (const client of expected.keys()) client.drain();
+    for (const [client, rows] of expected) assert.deepEqual(reads.result(client, 30_000), rows);
+    reads.pass(1000);
+    assert.equal(open.size, 0, 'all versions are released');
+    reads.world.clock.pass(61_000);
+    assert.equal(threads.stoppedCount, threads.startedCount, 'idle threads stop');
+  });
+}
