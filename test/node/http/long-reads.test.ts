@@ -5,10 +5,11 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import type { EngineOptions } from '../../../src/core/engine/index.ts';
+import { Engine, type EngineOptions } from '../../../src/core/engine/index.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask, begin, execute, pipeline, results, valuesOf } from '../../support/http/http.ts';
 import { TestNode } from '../../support/cluster/node.ts';
+import { trackRunnerReads } from '../../support/engine/runner-reads.ts';
 import { until, within } from '../../support/wait.ts';
 
 const ENDLESS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT max(n) FROM s';
@@ -174,8 +175,8 @@ test('a client disconnect cancels its running read and the reads queued behind i
   // With no time limit, only the disconnection can end them.
   const node = await start(t, { maxFastMs: 0, maxStatementMs: 0 });
   const address = node.node.httpAddress!;
+  const reads = trackRunnerReads(t, node.engine);
   for (const [path, body] of Object.entries(ENDLESS_REQUESTS)) {
-    // One for each runner.
     const controllers = [new AbortController(), new AbortController()];
     const requests = controllers.map(({ signal }) =>
       begin(address, `/app/${path}`, { body: JSON.stringify(body), signal }).then(
@@ -186,7 +187,24 @@ test('a client disconnect cancels its running read and the reads queued behind i
     await until(() => [...node.engine.databases.values()][0]?.sessions.size === 2, `${path} has begun`);
     for (const controller of controllers) controller.abort();
     await Promise.all(requests);
+    await until(() => reads.size === 0, `${path} has stopped`);
     const { status, text } = await within(ask(address, '/app/query', { body: '{"sql":"SELECT 1"}' }), `after ${path}`);
     assert.equal(status, 200, text);
+  }
+});
+
+test('a client disconnect cancels a read that a follower has forwarded', async t => {
+  const create = t.mock.method(Engine, 'create');
+  const cluster = await TestCluster.start(t, 2, { http: { address: '127.0.0.1:0' }, engine: { maxStatementMs: 0 } });
+  const [, follower] = cluster.members;
+  const reads = trackRunnerReads(t, await create.mock.calls[0]!.result!);
+  for (const [path, body] of Object.entries({ ...ENDLESS_REQUESTS, rows: { sql: ENDLESS } })) {
+    const controller = new AbortController();
+    const options = { body: JSON.stringify(body), signal: controller.signal };
+    const request = begin(follower!.node.httpAddress!, `/app/${path}`, options).catch(() => {});
+    await until(() => reads.size === 1, `${path} has begun`);
+    controller.abort();
+    await request;
+    await until(() => reads.size === 0, `${path} has stopped`);
   }
 });

@@ -98,11 +98,12 @@ export class LeaderRouter {
     const { clock } = this.#node;
     let endMs = clock.monotonicMs() + limitMs;
     let hasRetried = false;
+    const isRead = (): boolean => work.hasKey !== true && isRetryable();
     while (!exchange.response.destroyed) {
       const leader = await this.findLeader(exchange.isForwarded, endMs - clock.monotonicMs());
       try {
         if (leader === 'here') return await runLocally();
-        if (await this.forward(exchange, leader.address, body, outcome)) return;
+        if (await this.forward(exchange, leader.address, body, outcome, isRead)) return;
       } catch (error) {
         const isUnknown = outcome?.recordError(error) === true;
         if (error instanceof LeaderLost) {
@@ -118,12 +119,26 @@ export class LeaderRouter {
   }
 
   /** Forwards a request and its response. Resolves with false if it had no effect. Rejects with LeaderLost if the outcome is unknown. */
-  async forward(exchange: HttpExchange, address: string, body: Body, outcome?: OutcomeTracker): Promise<boolean> {
+  async forward(
+    exchange: HttpExchange,
+    address: string,
+    body: Body,
+    outcome?: OutcomeTracker,
+    isRead?: () => boolean,
+  ): Promise<boolean> {
     const { response } = exchange;
-    const replaced = new AbortController();
-    const watch = this.#abortOnNewLeader(address, replaced);
-    const sent = sendToMember(this.#agent, address, exchange, body, replaced.signal);
-    const answer = await sent.finally(() => watch.cancel());
+    const controller = new AbortController();
+    const watch = this.#abortOnNewLeader(address, controller);
+    // The leader stops a read when its connection closes. A write continues without its client.
+    const onClose = (): void => {
+      if (isRead?.() === true) controller.abort();
+    };
+    response.once('close', onClose);
+    const sent = sendToMember(this.#agent, address, exchange, body, controller.signal);
+    const answer = await sent.finally(() => {
+      watch.cancel();
+      response.off('close', onClose);
+    });
     if (answer === undefined) return false;
     if (response.destroyed) {
       answer.destroy();
