@@ -14,6 +14,7 @@ import { pair } from './pair.ts';
 import { peers, peersOnSecondNode } from './peers.ts';
 import type { Benchmark } from './plan.ts';
 import { cluster, single, tls } from './protocol.ts';
+import { slowReads } from './slow-reads.ts';
 import { statistics } from './statistics.ts';
 import { sync } from './sync.ts';
 import { tenants } from './tenants.ts';
@@ -28,6 +29,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   notify,
   changes,
   tenants,
+  'slow-reads': slowReads,
   pair,
   statistics,
   tls,
