@@ -42,7 +42,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
 
   'write in a group': path('inline', 'core/engine/database/group-statements', 'run'),
   'write on a dedicated connection': path('inline', 'core/engine/session/dedicated-statements', '#runAfterGrant'),
-  'write on a runner': path('runners', 'core/engine/session/long-write', 'done'),
+  'write on a runner': path('runners', 'core/engine/runners/write-program', '#runWrite'),
   'write that is stopped and moves to a runner': path('handover', 'core/engine/session/long-write', 'done'),
   'write in the thread of the synchronous driver': path(
     'sync',
