@@ -1,0 +1,45 @@
+/** Combinations that few seeds reach, and that a change to the generator could therefore lose. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { findDifference, formatDifference } from './compare.ts';
+import { BULK_LOAD, FIRST_WRITE, LARGE_RESULT, WORK } from './features.ts';
+import { control, read, write, type Delay, type Request, type Statement } from './program.ts';
+
+function requestFor(statement: Statement): Request {
+  return { statements: [statement], mode: statement.kind === 'write' ? 'exec' : 'query' };
+}
+
+function slow(statement: Statement, strength: Delay['strength'] = 'long'): Statement {
+  return { ...statement, delay: { strength, afterRows: statement.rowsAboveMib ?? 0, afterTicks: 0, isSudden: false } };
+}
+
+const BEGIN = control('BEGIN');
+const READ = read(`SELECT count(*), ${WORK} FROM log`);
+const WRITE = write(`INSERT INTO log (entry) VALUES (${WORK})`);
+const CREATE_TEMPORARY = { ...write('CREATE TEMP TABLE scratch (x)'), creates: 'scratch' };
+const ENDING = [control('COMMIT'), read('SELECT * FROM log'), control('PRAGMA auto_vacuum')];
+
+const CASES: Record<string, (Statement | Request)[]> = {
+  'VACUUM after PRAGMA auto_vacuum': [write('PRAGMA auto_vacuum = FULL'), slow(write('VACUUM'))],
+  'a read after PRAGMA foreign_keys': [control('PRAGMA foreign_keys = ON'), slow(READ)],
+  'a read after its first MiB of rows': [BEGIN, FIRST_WRITE, slow(LARGE_RESULT)],
+  'a canceled read after a write': [BEGIN, FIRST_WRITE, { ...requestFor(slow(READ)), interruptAfterMs: 0 }],
+  'a write after a bulk load': [BEGIN, ...BULK_LOAD, slow(WRITE)],
+  'a write before a bulk load and a temporary table': [BEGIN, slow(WRITE, 'moderate'), ...BULK_LOAD, CREATE_TEMPORARY],
+  'a move back on a busy machine': [
+    BEGIN,
+    slow(WRITE, 'moderate'),
+    { ...requestFor(CREATE_TEMPORARY), starvesReplay: true },
+  ],
+  'a full-text insert': [slow(write(`INSERT INTO document SELECT value FROM item WHERE ${WORK}`))],
+};
+
+for (const [name, steps] of Object.entries(CASES)) {
+  test(`slowness does not change the outcome of ${name}`, async () => {
+    const difference = await findDifference(
+      [...steps, ...ENDING].map(step => ('sql' in step ? requestFor(step) : step)),
+    );
+    if (difference !== undefined) assert.fail(formatDifference(difference));
+  });
+}

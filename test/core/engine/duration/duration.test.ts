@@ -1,0 +1,29 @@
+/** A statement's results, errors and effects do not depend on how long it, or another statement, takes. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { seeds, USES_DEFAULT_SEEDS } from '../../../support/seeds.ts';
+import { findDifference, formatDifference } from './compare.ts';
+import { ProgramGenerator } from './generator.ts';
+import { listPragmas, type Path } from './run.ts';
+import { shrink } from './shrink.ts';
+
+const pragmaNames = await listPragmas();
+const paths = new Set<Path>();
+let failures = 0;
+
+for (const seed of seeds(60)) {
+  test(`slow statements do not change the outcome of a random program, seed ${seed}`, async () => {
+    const difference = await findDifference(new ProgramGenerator(seed, pragmaNames).generate(), paths);
+    if (difference === undefined) return;
+    // Shrinking takes seconds, so later failures show only their last requests.
+    const report = failures++ === 0 ? formatDifference(await shrink(difference)) : formatDifference(difference, 6);
+    assert.fail(`SEED=${seed} SEEDS=1 npm test -- engine/duration\n${report}`);
+  });
+}
+
+if (USES_DEFAULT_SEEDS) {
+  test('the default seeds move transactions to a runner and back, and run reads on a runner', () => {
+    assert.deepEqual(paths, new Set<Path>(['move', 'move back', 'runner read']));
+  });
+}
