@@ -70,7 +70,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'a transaction loses its writes when it returns from a runner': {
     route: 'moved-transactions',
     file: 'core/engine/session/moved-transaction',
-    find: 'client.record.add(statement);',
+    find: 'client.record.addBatch(recorded, job);',
     replace: ';',
   },
   'a lazy transaction takes no lock for a read': {

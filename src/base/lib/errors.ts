@@ -59,7 +59,7 @@ export interface DqliteErrorOptions {
 export const STEP_TIMEOUT_MESSAGE = 'the statement ran longer than one step may take (maxStepMs)';
 
 export const STEP_TIMEOUT_HINT: string =
-  'run the statement outside a transaction or at the start of one, on a connection without temporary objects, ' +
+  'run the statement on a connection without temporary objects, attached databases or unusual pragmas, ' +
   'or start the nodes with a larger --max-step-ms';
 
 const ERROR_BRAND = Symbol.for('dqlite-node.DqliteError');

@@ -7,13 +7,17 @@ import { Fingerprint } from '../../base/lib/fingerprint.ts';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../base/sql/quote.ts';
 import type { SqlConnection, SqlStatement } from './connection.ts';
-import { ACTION_DELETE, ACTION_INSERT, TYPE_BLOB, TYPE_NULL, TYPE_TEXT } from './constants.ts';
+import { ACTION_DELETE, ACTION_INSERT, TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_NULL, TYPE_TEXT } from './constants.ts';
 import { catchSqlError, SqlError } from './error.ts';
+import { VALUE_BLOB, VALUE_FLAGS, VALUE_FLOAT, VALUE_INTEGER, VALUE_NULL, VALUE_TEXT } from './internals/value-layout.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
+/** The types of the values that can be read without calling SQLite, by their flags. */
+const PLAIN_TYPES: Readonly<Record<number, number>> = { [VALUE_NULL]: TYPE_NULL, [VALUE_TEXT]: TYPE_TEXT, [VALUE_INTEGER]: TYPE_INTEGER, [VALUE_FLOAT]: TYPE_FLOAT, [VALUE_BLOB]: TYPE_BLOB };
+
 const rowids = new BigInt64Array(2);
-const rowidBytes = new Uint8Array(rowids.buffer);
+const rowidView = new DataView(rowids.buffer);
 
 export class ChangesDigest {
   readonly #statement: SqlStatement;
@@ -21,6 +25,8 @@ export class ChangesDigest {
   readonly #fingerprint = new Fingerprint();
   readonly #deadlineMs: number;
   #isComplete = true;
+  /** The name of the previous row's table. */
+  #table: Pointer = 0;
 
   /** After `deadlineMs` on SQLite's clock, the digest is abandoned so that it does not slow the statement down. */
   constructor(statement: SqlStatement, deadlineMs: number = Infinity) {
@@ -61,7 +67,9 @@ export class ChangesDigest {
     rowids[0] = oldRowid;
     rowids[1] = newRowid;
     this.#fingerprint.addInteger(action);
-    this.#fingerprint.add(rowidBytes).add(heap.bytes, table, table + heap.stringLength(table));
+    this.#fingerprint.addRange(rowidView, 0, rowids.byteLength);
+    if (table !== this.#table) this.#fingerprint.addRange(heap.view, table, heap.stringLength(table));
+    this.#table = table;
     // In a table without rowids, only the old values identify the row.
     if (action !== ACTION_INSERT && oldRowid === 0n) this.#addRow(exports.sqlite3_preupdate_old);
     if (action !== ACTION_DELETE) this.#addRow(exports.sqlite3_preupdate_new);
@@ -99,14 +107,17 @@ export class ChangesDigest {
   }
 
   #addValue(value: Pointer): void {
-    const { exports, heap, valueLayout } = this.#sqlite;
-    const type = exports.sqlite3_value_type(value);
+    const { exports, heap } = this.#sqlite;
+    const layout = this.#sqlite.valueLayout!;
+    const { view } = heap;
+    const flags = view.getUint16(value + layout.flags, true) & VALUE_FLAGS;
+    const isPlain = flags === VALUE_TEXT || flags === VALUE_BLOB;
+    const type = PLAIN_TYPES[flags] ?? exports.sqlite3_value_type(value);
     this.#fingerprint.addInteger(type);
     if (type === TYPE_NULL) return;
-    const hasBytes = type === TYPE_TEXT || type === TYPE_BLOB;
-    const start = hasBytes ? exports.sqlite3_value_blob(value) : value + valueLayout!.number;
-    const size = hasBytes ? exports.sqlite3_value_bytes(value) : 8;
-    this.#fingerprint.addInteger(size);
-    if (start !== 0) this.#fingerprint.add(heap.bytes, start, start + size);
+    if (type !== TYPE_TEXT && type !== TYPE_BLOB) return this.#fingerprint.addRange(view, value + layout.number, 8);
+    // SQLite expands a zeroblob, which can grow the heap.
+    const start = isPlain ? heap.uint32(value + layout.pointer) : exports.sqlite3_value_blob(value);
+    this.#fingerprint.addRange(heap.view, start, start === 0 ? 0 : heap.uint32(value + layout.length));
   }
 }

@@ -47,6 +47,7 @@ import {
   DBSTATUS_SCHEMA,
   FLAG_DEFENSIVE,
   FLAG_DEFER_FOREIGN_KEYS,
+  FLAG_QUERY_ONLY,
   FLAG_WRITABLE_SCHEMA,
   LIMIT_LENGTH,
   LIMIT_LIKE_PATTERN_LENGTH,
@@ -445,6 +446,17 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const error = code === SQLITE_DONE ? undefined : this.error(code);
     statement.reset();
     if (error !== undefined) throw error;
+  }
+
+  /** Begins an internal write transaction, even if the client has set `query_only`. Throws SqlError. */
+  beginImmediate(): void {
+    const { flags } = this;
+    this.flags &= ~FLAG_QUERY_ONLY;
+    try {
+      this.execute('BEGIN IMMEDIATE');
+    } finally {
+      this.flags = flags;
+    }
   }
 
   /** Rolls back the open transaction, ignoring errors. After an error, the transaction stays open. */

@@ -129,7 +129,7 @@ export class HostedTransaction {
           const { job, offset } = recorded.input;
           this.#job = job;
           this.#liftLimitIfMaintenance(job.sql, offset);
-          replayExactly(this.#connection!, recorded, this.#limits);
+          replayExactly(this.#connection!, recorded, this.#limits('pages'));
         }
         return;
       case 'run':
@@ -148,9 +148,9 @@ export class HostedTransaction {
     if (needsBegin) connection.execute('BEGIN IMMEDIATE');
   }
 
-  get #limits(): ReplayLimits {
+  #limits(timeoutScope: ReplayLimits['timeoutScope']): ReplayLimits {
     const { maxSpoolBytes, maxRowBytes } = this.#host.settings;
-    return { maxStepMs: this.#maxMs, maxSpoolBytes, maxRowBytes };
+    return { maxStepMs: this.#maxMs, maxSpoolBytes, maxRowBytes, timeoutScope };
   }
 
   #liftLimitIfMaintenance(sql: Uint8Array, offset: number): void {
@@ -171,11 +171,12 @@ export class HostedTransaction {
     const script = new ScriptRecorder();
     const isChange = (offset: number): boolean => statementKind(job.sql, offset) === 'change';
     clock.wallMs = first.wallMs;
+    const mayContinue = first.mode === 'script' && isChange(first.offset);
     for (let action = first, count = 1; ; count++) {
       this.#compileAndRun(action, job, reply);
-      if (action.mode !== 'script' || reply.hasRun !== true || clock.monotonicMs() >= endMs) return;
+      if (!mayContinue || reply.hasRun !== true || clock.monotonicMs() >= endMs) return;
       const offset = reply.tail!;
-      if (!isChange(action.offset) || !isChange(offset)) return;
+      if (!isChange(offset)) return;
       const usedParameters = action.usedParameters + reply.parameterCount!;
       const counters = countersOf(this.#connection!);
       script.add(job, action.offset, offset, counters.totalChanges, reply.work!);
@@ -250,9 +251,9 @@ export class HostedTransaction {
       denial ??= this.#schemaSize.limitError(connection, reply.tail! - offset, settings.maxSchemaBytes);
     }
     if (denial !== undefined) throw denial;
-    if (needsLock) this.#liftLimitIfMaintenance(job.sql, offset);
+    if (needsLock && kind !== 'change') this.#liftLimitIfMaintenance(job.sql, offset);
     // Only in a write may a timeout fail allocations and page reads, because that rolls back the transaction.
-    const limits = { ...this.#limits, timeoutScope: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
+    const limits = this.#limits(needsLock || !statement.isReadOnly ? 'pages' : 'nothing');
     const { mode, usedParameters, counters, flags, guardsForeignKeys } = action;
     const input = {
       job,

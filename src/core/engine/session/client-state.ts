@@ -28,7 +28,7 @@ import type { RequestTag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import type { ConnectionHolder, DoneCallback, SessionEngine } from '../interfaces.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
-import { mayActWhenCompiled, type SqlSource } from '../text/sql-text.ts';
+import { mayActWhenCompiled, statementName, type SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 import { OptimisticTransaction } from './optimistic-transaction.ts';
 import { EarlyResponses } from './early-responses.ts';
@@ -256,7 +256,7 @@ export class ClientState implements ClientCounters {
   }
 
   /** Compiles the statement at `offset`, or takes it from the cache. Returns undefined if none remains. Throws SqlError. */
-  compile(text: SqlSource, offset: number): CompiledSql | undefined {
+  compile(text: SqlSource, offset: number, willRun = true): CompiledSql | undefined {
     const { key } = text;
     const connection = this.connection();
     const cacheable = offset === 0 && this.#cache.isCacheable(key);
@@ -267,8 +267,8 @@ export class ClientState implements ClientCounters {
     if (statement === undefined) return undefined;
     if ((statement.sqlFlags & STMT_LEAVES_STATE) !== 0) {
       this.#hasConnectionState = true;
-      if (!mayActWhenCompiled(text.sql, offset)) this.#hasTemporaryObjects = true;
-      else if ((statement.sqlFlags & STMT_SETTING) === 0) this.#hasUnusualSetting = true;
+      if (mayActWhenCompiled(text.sql, offset)) this.#hasUnusualSetting ||= (statement.sqlFlags & STMT_SETTING) === 0;
+      else this.#hasTemporaryObjects ||= willRun && statementName(text.sql, offset) !== 'DETACH';
     }
     this.autoVacuumMode = statement.autoVacuumMode ?? this.autoVacuumMode;
     const compiled = { statement, tail, schemaCookie };

@@ -174,7 +174,7 @@ export class DedicatedStatements implements LockContinuation {
     const startMs = clock.monotonicMs();
     let compiled: CompiledSql | undefined;
     try {
-      compiled = this.#client.compile(this.#request, this.#position.offset);
+      compiled = this.#client.compile(this.#request, this.#position.offset, this.#request.mode !== 'prepare');
     } catch (error) {
       if (error instanceof SqlError) this.#optimistic.recordCompileError(kind, error);
       if (!(error instanceof SqlError) || onNewest || !this.#response.mayRetry) throw error;

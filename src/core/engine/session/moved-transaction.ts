@@ -8,14 +8,13 @@ import { assert } from '../../../base/lib/assert.ts';
 import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_FULL, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
-import { FLAG_QUERY_ONLY, STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
+import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled, transactionAborted } from '../failure.ts';
 import { defaultEngineOptions, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { ReadJob, RunnerFailure } from '../runners/read-messages.ts';
 import { RunnerRead } from '../runners/runner-read.ts';
-import { decodeBatch } from '../runners/record-codec.ts';
 import { replayExactly } from '../runners/replay.ts';
 import type { StepResult } from '../runners/write-messages.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
@@ -91,8 +90,7 @@ export class MovedTransaction {
         connection.rollBack();
         if (reloadsStatistics) connection.invalidateSchema();
         connection.selectVersion('newest');
-        connection.flags &= ~FLAG_QUERY_ONLY;
-        if (needsBegin) connection.execute('BEGIN IMMEDIATE');
+        if (needsBegin) connection.beginImmediate();
       });
     } catch (error) {
       if (error instanceof SqlError) this.#client.statementEnded(kind, error, true);
@@ -221,7 +219,7 @@ export class MovedTransaction {
   /** Records the statements of a step, and advances to the last one. */
   #recordStep(job: ReadJob, { recorded, completed, counters, hasRun }: StepResult): void {
     const client = this.#client;
-    if (recorded !== undefined) for (const statement of decodeBatch(recorded, job)) client.record!.add(statement);
+    if (recorded !== undefined) client.record!.addBatch(recorded, job);
     if (hasRun === true || completed !== undefined) client.copyCounters(counters);
     if (completed === undefined) return;
     client.transaction.writes += completed.count;

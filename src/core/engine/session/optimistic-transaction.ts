@@ -202,7 +202,7 @@ export class OptimisticTransaction {
       }
       connection.selectVersion('newest');
       connection.refreshStatistics();
-      connection.execute('BEGIN IMMEDIATE');
+      connection.beginImmediate();
       // Restore the settings, because the rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flagsAtBegin;
       connection.loadCounters(this.#countersAtBegin);

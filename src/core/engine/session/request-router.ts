@@ -8,7 +8,7 @@
  * `response.ts` decides when the response may be sent.
  */
 
-import { SqlError } from '../../sqlite/index.ts';
+import type { SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import {
   clientClosed,
@@ -25,7 +25,7 @@ import type { ReadStatement } from '../database/readers.ts';
 import { expectsRows, checkNoTail, type ResponseSink, type ExecutionRequest } from '../request.ts';
 import { PendingResponse } from './response.ts';
 import { readBeforeBarrier, streamRead } from './shared-read.ts';
-import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
+import { hasStatement } from '../text/sql-text.ts';
 
 /** Longer SQL strings wait until a pause (`pause.ts`) ends. Shorter ones compile fast enough to run during it. */
 const LONG_SQL_BYTES = 4096;
@@ -44,15 +44,7 @@ export class RequestRouter {
   }
 
   start(): void {
-    this.response.guard(() => {
-      try {
-        this.#run();
-      } catch (error) {
-        const isBegin = parseBeginConcurrent(this.#request.sql, 0) !== undefined;
-        if (isBegin && error instanceof SqlError) this.#client.rejectUntilRollback(error.message);
-        throw error;
-      }
-    });
+    this.response.guard(() => this.#run());
   }
 
   #run(): void {

@@ -22,9 +22,10 @@ import { PendingReceipt } from '../database/receipts.ts';
 import type { RowCursor } from '../rows/cursor.ts';
 import { leadershipLost, resultCanceled } from '../failure.ts';
 import type { DoneCallback, StreamResponse } from '../interfaces.ts';
-import type { ResponseSink, ExecutionMode, ExecutionRequest } from '../request.ts';
+import type { ResponseSink, ExecutionRequest } from '../request.ts';
 import type { RunnerFallback } from '../rows/fast-read.ts';
 import { StatementMeter } from '../statistics/meter.ts';
+import { parseBeginConcurrent } from '../text/sql-text.ts';
 import type { RunnerRows } from './moving-rows.ts';
 import { RowProducer } from './row-stream.ts';
 
@@ -62,7 +63,7 @@ export class PendingResponse implements StreamResponse {
   readonly #client: ClientState;
   readonly #sink: ResponseSink;
   readonly meter: StatementMeter;
-  readonly #mode: ExecutionMode;
+  readonly #request: ExecutionRequest;
   #state: RequestState = 'running';
   /** Whether the request has ever been in the queue for the write lock. */
   hasWaitedForLock = false;
@@ -89,7 +90,7 @@ export class PendingResponse implements StreamResponse {
     this.#client = client;
     this.#sink = sink;
     this.meter = client.meter = new StatementMeter(client.engine.statistics, client.database.key, request, client);
-    this.#mode = request.mode;
+    this.#request = request;
     this.#version = client.isLocal ? 0 : client.database.store.newest;
     this.#undoCount = client.database.undoCount;
   }
@@ -114,7 +115,7 @@ export class PendingResponse implements StreamResponse {
   end(): void {
     if (this.#state === 'ended') return;
     this.#state = 'ended';
-    this.meter.end(this.#mode === 'prepare');
+    this.meter.end(this.#request.mode === 'prepare');
     this.#client.meter = undefined;
     this.#client.holder.requestEnded();
   }
@@ -248,7 +249,7 @@ export class PendingResponse implements StreamResponse {
     move?: RunnerFallback,
     proceed?: () => void,
   ): void {
-    const isQuery = this.#mode === 'query';
+    const isQuery = this.#request.mode === 'query';
     this.transitionTo(isQuery ? 'streaming' : 'draining');
     this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
     if (this.#client.isDisconnected) this.#stream.terminate(resultCanceled());
@@ -303,6 +304,8 @@ export class PendingResponse implements StreamResponse {
   }
 
   fail(error: SqlError): void {
+    // The client may have pipelined the transaction's next statements.
+    if (parseBeginConcurrent(this.#request.sql, 0) !== undefined) this.#client.rejectUntilRollback(error.message);
     this.#receipt?.recordFailure(error);
     // Do not count a write that the local replica rejects: the client resends it to the leader, which counts it.
     if (this.#client.isLocal && error.code === SQLITE_READONLY) this.meter.discard();

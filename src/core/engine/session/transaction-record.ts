@@ -16,6 +16,8 @@ import type { RecordedStatement } from '../runners/write-messages.ts';
 const STATEMENT_OVERHEAD_BYTES = 600;
 /** Statements are encoded once they use this much memory. A batch is also one step of the replay. */
 const BATCH_BYTES = 256 * 1024;
+/** Fewer bytes are not worth a write of their own. */
+const MIN_APPENDED_BYTES = 8 * 1024;
 
 export class TransactionRecord {
   readonly #engine: SessionEngine;
@@ -51,27 +53,43 @@ export class TransactionRecord {
   /** Adds a statement, or drops the whole record if neither the disk nor the memory has room. */
   add(statement: RecordedStatement): void {
     if (!this.isComplete) return;
-    this.#pendingBytes += recordedBytesOf(statement, this.#pending.at(-1)?.input.job ?? this.#lastWrittenJob);
+    this.#pendingBytes += recordedBytesOf(statement, this.#lastJob);
     this.#pending.push(statement);
     if (this.#pendingBytes >= BATCH_BYTES && !this.#writePending()) this.drop();
   }
 
+  /** Adds statements of `job` that a runner has encoded. */
+  addBatch(batch: Uint8Array, job: ReadJob): void {
+    const isAppendable = batch.length >= MIN_APPENDED_BYTES && job === this.#lastWrittenJob && job === this.#lastJob;
+    if (!isAppendable) for (const statement of decodeBatch(batch, job)) this.add(statement);
+    else if (!this.#writePending() || !this.#writeBatch([batch])) this.drop();
+  }
+
+  get #lastJob(): ReadJob | undefined {
+    return this.#pending.at(-1)?.input.job ?? this.#lastWrittenJob;
+  }
+
   #writePending(): boolean {
+    if (this.#pending.length === 0) return true;
+    const parts = encodeBatch(this.#pending, this.#lastWrittenJob);
+    // Join small parts to save system calls, but do not copy large values once more.
+    const isJoined = this.#pendingBytes / parts.length < MIN_APPENDED_BYTES;
+    this.#lastWrittenJob = this.#lastJob;
+    this.#pending = [];
+    this.#pendingBytes = 0;
+    return this.#writeBatch(isJoined ? [concatParts(parts)] : parts);
+  }
+
+  #writeBatch(parts: readonly Uint8Array[]): boolean {
     const { recordBudget, sqlite } = this.#engine;
     const file = (this.#file ??= new TempFile(recordBudget, sqlite.environment.spill, true));
-    const parts = encodeBatch(this.#pending, this.#lastWrittenJob);
     try {
-      // Join small parts to save system calls, but do not copy a large value once more.
-      for (const part of this.#pendingBytes < 4 * BATCH_BYTES ? [concatParts(parts)] : parts)
-        if (!file.write(part, 0, part.length, file.size)) return false;
+      if (!parts.every(part => file.write(part, 0, part.length, file.size))) return false;
     } catch (error) {
       if (!isFileError(error)) throw error;
       return false;
     }
     this.#batchEnds.push(file.size);
-    this.#lastWrittenJob = this.#pending.at(-1)!.input.job;
-    this.#pending = [];
-    this.#pendingBytes = 0;
     return true;
   }
 
