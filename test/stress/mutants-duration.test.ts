@@ -8,7 +8,11 @@ import { run } from '../support/child.ts';
 
 const MUTANTS: Readonly<Record<string, readonly Patch[]>> = {
   'a replay with other statistics changes other rows': [
-    { file: 'core/sqlite/connection', find: 'this.statistics.isUnchanged()', replace: "this.role === 'session' || this.statistics.isUnchanged()" },
+    {
+      file: 'core/sqlite/connection',
+      find: 'this.statistics.isUnchanged()',
+      replace: "this.role === 'session' || this.statistics.isUnchanged()",
+    },
     { file: 'core/engine/runners/replay', find: 'check.changesDigest === changesDigest', replace: 'true' },
   ],
   'a slow VACUUM ignores auto_vacuum': [

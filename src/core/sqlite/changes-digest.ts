@@ -7,14 +7,35 @@ import { Fingerprint } from '../../base/lib/fingerprint.ts';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../base/sql/quote.ts';
 import type { SqlConnection, SqlStatement } from './connection.ts';
-import { ACTION_DELETE, ACTION_INSERT, TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_NULL, TYPE_TEXT } from './constants.ts';
+import {
+  ACTION_DELETE,
+  ACTION_INSERT,
+  TYPE_BLOB,
+  TYPE_FLOAT,
+  TYPE_INTEGER,
+  TYPE_NULL,
+  TYPE_TEXT,
+} from './constants.ts';
 import { catchSqlError, SqlError } from './error.ts';
-import { VALUE_BLOB, VALUE_FLAGS, VALUE_FLOAT, VALUE_INTEGER, VALUE_NULL, VALUE_TEXT } from './internals/value-layout.ts';
+import {
+  VALUE_BLOB,
+  VALUE_FLAGS,
+  VALUE_FLOAT,
+  VALUE_INTEGER,
+  VALUE_NULL,
+  VALUE_TEXT,
+} from './internals/value-layout.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
 /** The types of the values that can be read without calling SQLite, by their flags. */
-const PLAIN_TYPES: Readonly<Record<number, number>> = { [VALUE_NULL]: TYPE_NULL, [VALUE_TEXT]: TYPE_TEXT, [VALUE_INTEGER]: TYPE_INTEGER, [VALUE_FLOAT]: TYPE_FLOAT, [VALUE_BLOB]: TYPE_BLOB };
+const PLAIN_TYPES: Readonly<Record<number, number>> = {
+  [VALUE_NULL]: TYPE_NULL,
+  [VALUE_TEXT]: TYPE_TEXT,
+  [VALUE_INTEGER]: TYPE_INTEGER,
+  [VALUE_FLOAT]: TYPE_FLOAT,
+  [VALUE_BLOB]: TYPE_BLOB,
+};
 
 const rowids = new BigInt64Array(2);
 const rowidView = new DataView(rowids.buffer);

@@ -485,8 +485,12 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
     // connection setting, so deny any attempt to do so.
     if (!this.#compiling) return changesSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.decision;
-    if (this.#virtualTables.fullTextNames.size > 0 && action === ACTION_READ) this.#flagIfFullText(first);
+    if (this.hasFullTextTables && action === ACTION_READ) this.#flagIfFullText(first);
     return this.#analysis.add(verdict, action, first, second, schema, trigger);
+  }
+
+  get hasFullTextTables(): boolean {
+    return this.#virtualTables.fullTextNames.size > 0;
   }
 
   #flagIfFullText(table: Pointer): void {

@@ -9,7 +9,7 @@
  */
 
 import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
-import { CONNECTION_INDEPENDENT_FLAGS, SqlError } from '../../sqlite/index.ts';
+import { catchSqlError, CONNECTION_INDEPENDENT_FLAGS, SqlError } from '../../sqlite/index.ts';
 import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import type { GroupDatabase } from '../interfaces.ts';
 import type { EngineOptions } from '../options.ts';
@@ -81,13 +81,25 @@ export class GroupStatements {
       grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
       timeoutScope: mayMove ? 'pages' : undefined,
     });
-    const { lastInsertId, changes, totalChanges } = connection;
+    const { lastInsertId, changes } = connection;
+    const isFlushed = error !== undefined || !connection.hasFullTextTables || this.#flushFullText();
+    const { totalChanges } = connection;
     meter.recordRun(statement, request.key);
     statement.finish(this.#cache.isCacheable(request.key));
     const isLong = sqlite.timedOut;
     if (isLong) this.#database.slowWrites.add(request.key);
-    const mayDifferAlone = isLong || (error !== undefined && (!needsNoCleanup(error) || this.#hasFailClause(request)));
+    const mayDifferAlone =
+      isLong || !isFlushed || (error !== undefined && (!needsNoCleanup(error) || this.#hasFailClause(request)));
     return { error, lastInsertId, changes, totalChanges, mayDifferAlone };
+  }
+
+  /** Makes full-text tables write their pending rows, which count as changes of this member, as at its own commit. */
+  #flushFullText(): boolean {
+    const flush = (): void => {
+      this.connection.savepoint('begin');
+      this.connection.savepoint('release');
+    };
+    return !(catchSqlError(flush) instanceof SqlError);
   }
 
   /** Compiles the statement at `offset` for an optimistic transaction. Returns undefined if no statement remains. Throws SqlError. */

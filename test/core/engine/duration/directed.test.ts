@@ -33,11 +33,22 @@ const CASES: Record<string, (Statement | Request)[]> = {
     { ...requestFor(CREATE_TEMPORARY), starvesReplay: true },
   ],
   'a rollback in a script that begins an optimistic transaction': [
-    { mode: 'script', statements: [control('BEGIN CONCURRENT'), slow(write(`UPDATE OR ROLLBACK item SET id = 1 WHERE ${WORK}`))] },
+    {
+      mode: 'script',
+      statements: [control('BEGIN CONCURRENT'), slow(write(`UPDATE OR ROLLBACK item SET id = 1 WHERE ${WORK}`))],
+    },
   ],
-  'a read after a write that query_only has rejected': [control('PRAGMA query_only = ON'), control('BEGIN CONCURRENT'), WRITE, slow(READ)],
+  'a read after a write that query_only has rejected': [
+    control('PRAGMA query_only = ON'),
+    control('BEGIN CONCURRENT'),
+    WRITE,
+    slow(READ),
+  ],
   'a write after a failed DETACH': [BEGIN, control('DETACH side'), slow(WRITE)],
-  'a write after a temporary table was only prepared': [{ mode: 'prepare', statements: [write(CREATE_TEMPORARY.sql)] }, slow(WRITE)],
+  'a write after a temporary table was only prepared': [
+    { mode: 'prepare', statements: [write(CREATE_TEMPORARY.sql)] },
+    slow(WRITE),
+  ],
   'a full-text insert': [slow(write(`INSERT INTO document SELECT value FROM item WHERE ${WORK}`))],
 };
 
