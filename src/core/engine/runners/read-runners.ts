@@ -125,8 +125,9 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     if (lane === 'long') this.#history.record(read);
     if (this.#hasRoom(lane, runner)) runner.lane = lane;
     else runner.interruptRead();
-    // Start a thread ahead of need, because that takes longer than a short read.
-    if (lane === 'long') this.#ensureIdleRunner();
+    // Start threads ahead of need, because that takes longer than a short read.
+    if (!this.#queues.get('new')!.isEmpty) this.#ensureIdleRunners(SHORT_LANES.length + 1);
+    else if (lane === 'long') this.#ensureIdleRunners(1);
   }
 
   /** Skips the queue during a read's turn. Otherwise a finished aggregate would wait for others just to end its result. */
@@ -156,7 +157,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   #serveQueue(lane: Lane): boolean {
     const queue = this.#queues.get(lane)!;
     if (queue.isEmpty || !this.#hasRoom(lane)) return false;
-    this.#ensureIdleRunner();
+    this.#ensureIdleRunners(1);
     const idle = this.#bestIdleRunner();
     if (idle === undefined) return false;
     const running = this.#busyRunners.filter(runner => runner.lane === lane).map(runner => runner.running!);
@@ -207,14 +208,13 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     return best;
   }
 
-  /** Starts a thread if all are busy and the pool may grow. */
-  #ensureIdleRunner(): void {
-    const { size } = this.runners;
-    if (size === 0) this.#systemThreadLimit = Infinity;
+  /** Starts threads until `count` are idle or starting, as far as the pool may grow. */
+  #ensureIdleRunners(count: number): void {
+    if (this.runners.size === 0) this.#systemThreadLimit = Infinity;
     const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length, this.#systemThreadLimit);
-    if (size >= maxSize || this.#busyRunners.length < size) return;
+    const size = Math.min(maxSize, this.#busyRunners.length + count);
     try {
-      this.runners.add(new ReadRunner(this.threads, this));
+      while (this.runners.size < size) this.runners.add(new ReadRunner(this.threads, this));
     } catch (error) {
       this.#startFailed(error);
     }
