@@ -26,9 +26,10 @@ let aggregateCount = 0;
 const nextAggregate = (): string => `SELECT count(*) FROM item a, item b WHERE a.n + b.n > ${++aggregateCount}`;
 
 const CASES = [
-  { name: 'idle', aggregates: 0, isReplacing: false },
-  { name: 'eight aggregates', aggregates: AGGREGATES, isReplacing: false },
-  { name: 'new aggregates keep arriving', aggregates: AGGREGATES, isReplacing: true },
+  { name: 'idle', aggregates: 0, isReplacing: false, runsOnce: true },
+  { name: 'eight aggregates, threads starting', aggregates: AGGREGATES, isReplacing: false, runsOnce: true },
+  { name: 'eight aggregates', aggregates: AGGREGATES, isReplacing: false, runsOnce: false },
+  { name: 'new aggregates keep arriving', aggregates: AGGREGATES, isReplacing: true, runsOnce: false },
 ] as const;
 
 type Cancel = () => Promise<void>;
@@ -144,7 +145,7 @@ function latencyCell(latencies: readonly number[]): string {
 
 export const slowReads: Benchmark = {
   summary: 'Short reads during endless aggregates, compared with PostgreSQL',
-  defaults: { rounds: 2, seconds: 4 },
+  defaults: { rounds: 2, seconds: 3.5 },
   limitSeconds: 120,
   async measure(directory, plan) {
     const started = [
@@ -157,12 +158,19 @@ export const slowReads: Benchmark = {
     for (const system of started) systems.push({ ...system, scan: await calibratedScan(system) });
     const table = [['read', ...systems.map(({ name }) => name)]];
     for (const load of CASES) {
-      const rounds = load.aggregates === 0 ? 1 : plan.rounds;
+      const rounds = load.runsOnce ? 1 : plan.rounds;
       const all = await interleave(systems, rounds, system => measureTurn(system, load, plan.seconds));
       for (const read of ['search', 'scan'] as const) {
         table.push([`${read}, ${load.name}`, ...all.map(turns => latencyCell(turns.flatMap(turn => turn[read])))]);
       }
     }
-    return { tables: [[`Median / 99th percentile in ms, of all reads in ${describeRounds(plan)}.`, table]] };
+    return {
+      tables: [
+        [
+          `Median / 99th percentile in ms, of all reads in ${describeRounds(plan)}. The first two cases run once.`,
+          table,
+        ],
+      ],
+    };
   },
 };
