@@ -63,8 +63,6 @@ export class ChangesDigest {
 
   /** Calls `run`, which executes an INSERT, UPDATE or DELETE, and adds the rows that it changes. */
   watch<T>(run: () => T): T {
-    // SQLite empties a table without visiting its rows, unless it recompiles the statement while a hook is installed.
-    if (this.#statement.emptiesTable) return run();
     const sqlite = this.#sqlite;
     sqlite.changeListener = this;
     this.#setHook(sqlite.changeCallback);
@@ -85,6 +83,10 @@ export class ChangesDigest {
       this.#isComplete = false;
       return this.#setHook(0);
     }
+    // A DELETE without WHERE has no choice of rows. SQLite reports them only if it has recompiled the statement during a run.
+    const isDirectDelete =
+      action === ACTION_DELETE && exports.sqlite3_preupdate_depth(this.#statement.connection.pointer) === 0;
+    if (isDirectDelete && !this.#statement.hasWhere) return;
     rowids[0] = oldRowid;
     rowids[1] = newRowid;
     this.#fingerprint.addInteger(action);

@@ -64,10 +64,6 @@ export class StatementAnalysis {
     return (this.#actions & DATA_ACTIONS) === 1 << ACTION_INSERT;
   }
 
-  get emptiesTable(): boolean {
-    return this.#actions === 1 << ACTION_DELETE && this.#changeCount === 1;
-  }
-
   get filledTable(): string | undefined {
     return (this.#actions & (1 << ACTION_SELECT)) === 0 ? undefined : this.#createdTable;
   }

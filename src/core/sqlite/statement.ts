@@ -1,6 +1,7 @@
 /** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
 
 import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
+import { wordsOf } from '../../base/sql/words.ts';
 import { STMT_MAY_WRITE, STMT_ONLY_TEMPORARY } from './authorizer.ts';
 import {
   STMTSTATUS_AUTOINDEX,
@@ -50,8 +51,6 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly parameterCount: number;
   /** Whether the statement is an INSERT of one row whose values cannot come from a table. Its triggers are not considered. */
   readonly insertsOneRow: boolean;
-  /** Whether the statement is a DELETE whose condition reads nothing, and that changes no other table. */
-  readonly emptiesTable: boolean;
   /** The table that a CREATE TABLE ... AS creates. */
   readonly filledTable: string | undefined;
   /** The value that a `PRAGMA auto_vacuum` sets. */
@@ -60,6 +59,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   computedMs = 0;
   /** The statistics entry that counts this statement's executions. The engine caches it here. */
   statistics: object | undefined = undefined;
+  #hasWhere: boolean | undefined = undefined;
   #isRunning = false;
   /** Whether SQLite's statement counters may hold counts that have not been collected yet. */
   #hasCounts = false;
@@ -71,14 +71,13 @@ export class CompiledStatement<Owner extends StatementOwner> {
   constructor(
     connection: Owner,
     pointer: Pointer,
-    { sqlFlags, insertsOneRow, emptiesTable, filledTable, autoVacuumMode }: StatementAnalysis,
+    { sqlFlags, insertsOneRow, filledTable, autoVacuumMode }: StatementAnalysis,
   ) {
     const { exports } = connection.sqlite;
     this.connection = connection;
     this.pointer = pointer;
     this.sqlFlags = sqlFlags;
     this.insertsOneRow = insertsOneRow;
-    this.emptiesTable = emptiesTable;
     this.filledTable = filledTable;
     this.autoVacuumMode = autoVacuumMode;
     this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
@@ -185,6 +184,16 @@ export class CompiledStatement<Owner extends StatementOwner> {
   get programSize(): number {
     const bytes = this.connection.sqlite.exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_MEMUSED, 0);
     return Math.max(10, Math.ceil((bytes - STATEMENT_BYTES - COLUMN_BYTES * this.columnCount) / INSTRUCTION_BYTES));
+  }
+
+  /** Whether the SQL has a WHERE clause. Unlike the authorizer's findings, this is the same on every connection. */
+  get hasWhere(): boolean {
+    if (this.#hasWhere === undefined) {
+      const { exports, heap } = this.connection.sqlite;
+      const sql = heap.string(exports.sqlite3_sql(this.pointer))!;
+      this.#hasWhere = /where/i.test(sql) && wordsOf(sql).some(({ keyword }) => keyword === 'where');
+    }
+    return this.#hasWhere;
   }
 
   get isExplain(): boolean {

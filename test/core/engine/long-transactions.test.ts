@@ -264,9 +264,49 @@ test('a replay empties tables like the first run, even if SQLite recompiled the 
   db.close();
 });
 
+for (const statements of [
+  ['DELETE FROM f'],
+  ['EXPLAIN INSERT INTO f VALUES (1)'],
+  ['DELETE FROM t', 'ROLLBACK', 'PRAGMA foreign_keys = OFF', 'BEGIN', 'DELETE FROM t'],
+]) {
+  test(`a replay does not depend on what its connection has compiled before: ${statements[0]}`, async () => {
+    const db = await Caller.create();
+    db.run("CREATE VIRTUAL TABLE f USING fts5 (v); INSERT INTO f VALUES ('a'); INSERT INTO t VALUES (1, 1)");
+    db.run('BEGIN IMMEDIATE');
+    for (const sql of statements) db.rows(sql);
+    db.move();
+    db.close();
+  });
+}
+
+test('a canceled script that has begun a transaction leaves it aborted, unless the script also commits it', async () => {
+  const db = await Caller.create({ maxFastWriteMs: 0 });
+  for (const rest of ["UPDATE t SET value = CASE WHEN 1 THEN '; COMMIT' END", 'COMMIT']) {
+    db.client.exec(`BEGIN; INSERT INTO t VALUES (1, 1); ${rest}`);
+    db.client.send(requests.interrupt);
+    assert.equal(db.answer().kind, 'other');
+    if (rest !== 'COMMIT') {
+      assertFails(db.exec('INSERT INTO t VALUES (2, 2)'), 516);
+      db.run('ROLLBACK');
+    }
+    assert.deepEqual(db.rows('SELECT * FROM t'), []);
+  }
+  db.close();
+});
+
+test('checking the statistics pins no version in a transaction that has used only temporary tables', async () => {
+  const db = await Caller.create();
+  db.run('INSERT INTO t VALUES (1, 1); ANALYZE');
+  db.run('BEGIN; CREATE TEMP TABLE staged AS SELECT 2 AS n');
+  db.rows('SELECT * FROM staged');
+  new Caller(db.world).run('INSERT INTO log VALUES (1)');
+  db.run('INSERT INTO log SELECT n FROM staged; COMMIT');
+  db.close();
+});
+
 test('a connection can move again after it has dropped its temporary objects', async () => {
   const db = await Caller.create({ maxStepMs: 200 });
-  db.run("CREATE TEMP TABLE scratch (x); ATTACH '' AS more; DROP TABLE scratch");
+  db.run("CREATE TEMP TABLE scratch (x INTEGER PRIMARY KEY AUTOINCREMENT); ATTACH '' AS more; DROP TABLE scratch");
   db.sendSlowly(SLOW_READ, 'query');
   assertFails(db.answer(), 9, /maxStepMs/);
   db.run('DETACH more');

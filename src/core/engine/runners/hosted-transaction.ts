@@ -43,6 +43,9 @@ const SMALL_CACHE_KIB = 2000;
 
 const MOVED_TO_WORKER_MESSAGE = 'this transaction has moved to a worker thread because of a long statement';
 
+/** Like schema changes, these statements need nothing from the main thread after they have succeeded. */
+const PLAIN_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'savepoint', 'release', 'rollbackTo']);
+
 const ZERO_COUNTERS = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
 
 interface TransactionHost {
@@ -164,19 +167,20 @@ export class HostedTransaction {
     this.#host.clock.liftTimeLimit();
   }
 
-  /** Runs the client's next statement. In a script, also runs the row changes that follow, to save round trips. Throws SqlError. */
+  /** Runs the client's next statement. In a script, also runs the writes that follow, to save round trips. Throws SqlError. */
   #runStatements(first: RunAction, job: ReadJob, reply: StepReply): void {
     const { clock } = this.#host;
     const endMs = clock.monotonicMs() + SLICE_MS;
     const script = new ScriptRecorder();
-    const isChange = (offset: number): boolean => statementKind(job.sql, offset) === 'change';
+    const isPlainWrite = (offset: number): boolean =>
+      PLAIN_KINDS.has(statementKind(job.sql, offset)) || isMaintenance(job.sql, offset);
     clock.wallMs = first.wallMs;
-    const mayContinue = first.mode === 'script' && isChange(first.offset);
+    const mayContinue = first.mode === 'script' && isPlainWrite(first.offset);
     for (let action = first, count = 1; ; count++) {
       this.#compileAndRun(action, job, reply);
       if (!mayContinue || reply.hasRun !== true || clock.monotonicMs() >= endMs) return;
       const offset = reply.tail!;
-      if (!isChange(offset)) return;
+      if (this.#connection!.autocommit || !isPlainWrite(offset)) return;
       const usedParameters = action.usedParameters + reply.parameterCount!;
       const counters = countersOf(this.#connection!);
       script.add(job, action.offset, offset, counters.totalChanges, reply.work!);

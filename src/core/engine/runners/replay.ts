@@ -80,11 +80,11 @@ export function runChecked(
 
 /** Whether a statement can change its transaction without ending it. Under OR FAIL, even a failed write can. */
 export function hasEffect(
-  { sqlFlags, isReadOnly }: SqlStatement,
+  { sqlFlags, isReadOnly, isExplain }: SqlStatement,
   kind: StatementKind,
   error: SqlError | undefined,
 ): boolean {
-  if (kind === 'begin') return false;
+  if (kind === 'begin' || isExplain) return false;
   if (error !== undefined) return !isReadOnly;
   const isSavepoint = kind === 'savepoint' || kind === 'release' || kind === 'rollbackTo' || kind === 'rollback';
   return isSavepoint || !isReadOnly || (sqlFlags & (STMT_MAY_WRITE | STMT_LEAVES_STATE)) !== 0;

@@ -298,10 +298,7 @@ export class ClientState implements ClientCounters {
   statementEnded(kind: StatementKind, error: SqlError | undefined, changesSchema = false): void {
     const connection = this.#connection;
     assert(connection !== undefined, 'a statement ended without a connection');
-    if (changesSchema) {
-      this.#schemaChanged = true;
-      connection.statistics.invalidate();
-    }
+    if (changesSchema) this.#schemaChanged = true;
     // Empty the cache here: until the transaction commits, the schema cookie in the page store does not show the change.
     if (changesSchema || (this.#schemaChanged && (kind === 'rollbackTo' || connection.autocommit))) this.#cache.clear();
     if (connection.autocommit && this.#schemaChanged) {

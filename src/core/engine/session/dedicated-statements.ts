@@ -105,9 +105,9 @@ export class DedicatedStatements implements LockContinuation {
     this.#lockWait.stop();
   }
 
-  /** Whether `stop` could abort a transaction that the client continues after this request. */
+  /** Whether `stop` could abort a transaction that began before this request. */
   get isInInteractiveMove(): boolean {
-    return this.#client.longTransaction !== undefined && !this.#movedWrite.movedTransaction.isSelfContained;
+    return this.#client.longTransaction !== undefined && !this.#position.isAfterBegin;
   }
 
   /** Handles an INTERRUPT. Returns true if the caller may call `stop` now. */
@@ -156,7 +156,7 @@ export class DedicatedStatements implements LockContinuation {
     const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || waitsForBarrier;
     if (!inTransaction) connection.selectVersion(onNewest ? 'newest' : 'committed');
     // In a deferred transaction, do not pin a version before a write that may have to wait for the lock.
-    const mayRead = !inTransaction || kind === 'other' || client.optimistic !== undefined;
+    const mayRead = !inTransaction || (kind === 'other' && !client.isThreadBound) || client.optimistic !== undefined;
     if (mayRead && !connection.isWriting) connection.refreshStatistics();
     const compiled = this.#compile(kind, onNewest);
     if (compiled === 'retry') return 'stop';

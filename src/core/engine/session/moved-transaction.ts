@@ -18,7 +18,7 @@ import { RunnerRead } from '../runners/runner-read.ts';
 import { replayExactly } from '../runners/replay.ts';
 import type { StepResult } from '../runners/write-messages.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
-import { findCommitOrEnd } from '../text/sql-text.ts';
+import { hasCommit, statementKind } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { unreadLimitError } from './runner-pages.ts';
 import { LongTransaction, type RunnerStep } from './long-transaction.ts';
@@ -127,7 +127,7 @@ export class MovedTransaction {
         if (reply !== 'return' && !(reply instanceof SqlError)) this.#countWork(reply);
         this.#continueRequest(() => {
           if (reply === 'return') this.#moveBack(long, kind, false);
-          else if (!(reply instanceof SqlError)) this.#handleReply(long, job, kind, reply);
+          else if (!(reply instanceof SqlError)) this.#handleReply(long, job, reply);
           // A ROLLBACK must succeed even if the transaction was aborted while it waited.
           else if (kind === 'rollback') this.#resume();
           else this.#fail(reply);
@@ -141,18 +141,12 @@ export class MovedTransaction {
 
   // --- Cancellation ---------------------------------------------------------------------------------------------
 
-  /** Whether the SQL string seems to hold the whole transaction. Like a single write, that can be canceled at any time. */
-  get isSelfContained(): boolean {
-    const { sql } = this.#request;
-    return this.#position.isAfterBegin && findCommitOrEnd(sql, this.#position.offset) < sql.length;
-  }
-
   /**
    * Handles an INTERRUPT. Returns true if the caller may cancel the request now. Canceling a write aborts its transaction,
-   * so a write first gets `maxStepMs` to finish, as it would on the main thread.
+   * so a write first gets `maxStepMs` to finish, as it would on the main thread, unless this request has begun the transaction.
    */
   interrupt(): boolean {
-    if (this.#cancel === undefined || this.isSelfContained || this.#mayCancelStep) return true;
+    if (this.#cancel === undefined || this.#position.isAfterBegin || this.#mayCancelStep) return true;
     this.#isInterrupted = true;
     if (this.#step !== undefined) this.#cancelAfterGracePeriod();
     return false;
@@ -185,9 +179,10 @@ export class MovedTransaction {
     const cancel = this.#cancel;
     this.#stopWaiting();
     cancel?.();
-    if (cancel === undefined || client.isClosed || !this.isSelfContained) return;
+    if (cancel === undefined || client.isClosed || !this.#position.isAfterBegin) return;
     client.holder.abort(statementCanceled());
-    client.acknowledgeAbort();
+    // Without a COMMIT in this request, the client may have sent more of the transaction, which must fail until its ROLLBACK.
+    if (hasCommit(this.#request.sql, this.#position.offset)) client.acknowledgeAbort();
   }
 
   #stopWaiting(): void {
@@ -227,13 +222,14 @@ export class MovedTransaction {
     this.#position.usedParameters = completed.usedParameters;
   }
 
-  #handleReply(long: LongTransaction, job: ReadJob, kind: StatementKind, result: StepResult): void {
+  #handleReply(long: LongTransaction, job: ReadJob, result: StepResult): void {
     const client = this.#client;
     const response = this.#response;
     const position = this.#position;
     const { mode, form } = this.#request;
     const { traits, tail, parameterCount, description, isOpen, rows } = result;
     this.#recordStep(job, result);
+    const kind = statementKind(job.sql, position.offset);
     if (result.isRefused === true) return this.#moveBack(long, kind, true);
     const error = this.#applyEffects(long, kind, result);
     if (isOpen && traits?.isQuery === true && mode === 'query' && (result.hasMore === true || error !== undefined)) {
@@ -325,6 +321,7 @@ export class MovedTransaction {
     client.longTransaction = undefined;
     long.close();
     this.#resetTransaction(connection, kind, record!.needsBegin, true);
+    connection.statistics.invalidate();
     const replaySlice = (): void => {
       if (client.record !== record) throw transactionAborted(client.abortCause ?? 'it has ended');
       const startMs = engine.clock.monotonicMs();

@@ -97,8 +97,7 @@ export class MovedWrite {
     const client = this.#client;
     if (client.inTransaction) return this.movedTransaction.begin(kind, flags, isRead);
     const connection = client.connection();
-    // A stopped ANALYZE may have loaded its statistics.
-    const ended = (): void => client.statementEnded(kind, undefined, kind === 'other');
+    const ended = (): void => client.statementEnded(kind, undefined);
     connection.endLeftoverRead();
     if (client.isHalfClosed) {
       ended();

@@ -17,7 +17,7 @@ import { PERMISSION_LEVEL } from '../permissions.ts';
 import { countersOf, isRead, runRequest } from '../rows/run-statement.ts';
 import { checkToRecord, runChecked, type EncodedRowsOutcome } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { parseBeginConcurrent } from '../text/sql-text.ts';
+import { parseBeginConcurrent, statementName } from '../text/sql-text.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
 import { runRead } from './dedicated-read.ts';
 import { earlyResponsesFor, type NextAction, type RunningRequest } from './running-request.ts';
@@ -37,6 +37,8 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   connection.file.published = 0;
   const early = earlyResponsesFor(running, compiled, kind);
   if (client.inTransaction && (!isReadOnly || needsLock)) client.transaction.mayHaveWritten = true;
+  const isAnalyze = kind === 'other' && statementName(request.sql, position.offset) === 'ANALYZE';
+  if (isAnalyze || isOptimize(statement)) connection.statistics.invalidate();
   const outcome = tryRunOnMainThread(running, statement, kind, slowPath !== 'none');
   if (outcome === 'long') {
     client.finish(request.key, compiled);
@@ -58,6 +60,9 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   else response.deliverRows(outcome.result, atOnce);
   return 'stop';
 }
+
+const isOptimize = ({ sqlFlags, autoVacuumMode }: SqlStatement): boolean =>
+  (sqlFlags & STMT_MAY_WRITE) !== 0 && autoVacuumMode === undefined;
 
 /** Runs a statement on the main thread. Returns `long` if it has changed nothing and must restart on a runner. */
 function tryRunOnMainThread(
@@ -103,7 +108,7 @@ function tryRunOnMainThread(
  * transaction when the statement times out.
  */
 function runRecorded(
-  { client, request, position: { offset, usedParameters } }: RunningRequest,
+  { client, request, position: { offset, usedParameters, isAfterBegin } }: RunningRequest,
   statement: SqlStatement,
   kind: StatementKind,
   mayMove: boolean,
@@ -114,7 +119,7 @@ function runRecorded(
   const record = client.record ?? new TransactionRecord(client, inTransaction);
   if (client.isThreadBound) record.drop();
   if (!record.isComplete) return run();
-  const { connection, sqlFlags, autoVacuumMode } = statement;
+  const { connection } = statement;
   const { sqlite, flags } = connection;
   const timeAndSeed = sqlite.timeAndSeed();
   const checked = runChecked(statement, kind, timeAndSeed, new ChangesDigest(statement), run);
@@ -127,9 +132,8 @@ function runRecorded(
   }
   const check = checkToRecord(statement, kind, checked);
   if (check === 'nothing') return outcome;
-  // What `PRAGMA optimize` analyzes depends on the history of its connection.
-  const isOptimize = (sqlFlags & STMT_MAY_WRITE) !== 0 && autoVacuumMode === undefined;
-  if (check === 'unrepeatable' || isOptimize) record.drop();
+  // What `PRAGMA optimize` analyzes depends on the history of its connection. In a script, the client has not seen its choice.
+  if (check === 'unrepeatable' || (isOptimize(statement) && !isAfterBegin)) record.drop();
   else {
     const input = {
       job: record.jobOf(request),
@@ -182,9 +186,5 @@ function applyEffects(
   }
   // SQLite reports ATTACH and DETACH as read-only, but they change the schema too.
   const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.sqlFlags & STMT_LEAVES_STATE) !== 0);
-  client.statementEnded(
-    kind,
-    failure,
-    changesSchema || (statement.sqlFlags & (STMT_EDITS_SCHEMA | STMT_MAY_WRITE)) !== 0,
-  );
+  client.statementEnded(kind, failure, changesSchema || (statement.sqlFlags & STMT_EDITS_SCHEMA) !== 0);
 }

@@ -3,7 +3,7 @@
  * which is cheaper than decoding them to a string.
  */
 
-import { kindOfVerb, type StatementKind } from '../../../base/sql/statements.ts';
+import { kindOfVerb, scanSql, type StatementKind } from '../../../base/sql/statements.ts';
 import { firstWords } from '../../../base/sql/words.ts';
 
 /** An SQL string from a client. */
@@ -139,15 +139,13 @@ export function isLongDml(sql: Uint8Array, offset: number, size: number = LONG_D
   return sql.length > limit;
 }
 
-/** Returns the offset of the next COMMIT or END keyword, or `sql.length`. The END may also belong to a trigger or a CASE. */
-export function findCommitOrEnd(sql: Uint8Array, offset: number): number {
-  for (let position = offset; position < sql.length; position++) {
-    const letter = sql[position]! | 0x20;
-    if ((letter !== 0x63 && letter !== 0x65) || (position > 0 && isLetter(sql[position - 1]!))) continue;
-    const { text } = wordAt(sql, position);
-    if (text === 'COMMIT' || text === 'END') return position;
-  }
-  return sql.length;
+/** Splitting more SQL than this would block other clients. */
+const MAX_SPLIT_BYTES = 4 * 1024 * 1024;
+
+/** Whether the statement at `offset` or a later one is certainly a COMMIT. */
+export function hasCommit(sql: Uint8Array, offset: number): boolean {
+  if (sql.length - offset > MAX_SPLIT_BYTES) return false;
+  return scanSql(bytesToKey(sql.subarray(offset))).statements.some(({ kind }) => kind === 'commit');
 }
 
 /** Keywords that can stand between CREATE and the object type. */

@@ -116,6 +116,7 @@ export interface Exports {
   sqlite3_commit_hook(db: Pointer, callback: Pointer, context: Pointer): Pointer;
   sqlite3_preupdate_hook(db: Pointer, callback: Pointer, context: Pointer): Pointer;
   sqlite3_preupdate_count(db: Pointer): number;
+  sqlite3_preupdate_depth(db: Pointer): number;
   sqlite3_preupdate_old(db: Pointer, column: number, out: Pointer): number;
   sqlite3_preupdate_new(db: Pointer, column: number, out: Pointer): number;
   sqlite3_set_authorizer(db: Pointer, callback: Pointer, context: Pointer): number;
