@@ -26,6 +26,7 @@ import {
   authorize,
   STMT_INTEGRITY_CHECK,
   STMT_NEEDS_RUNNER,
+  STMT_RANDOM,
   changesSetting,
   authorizeSchemaEdit,
   isRowChange,
@@ -139,6 +140,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly statements: Set<SqlStatement> = new Set();
   /** Whether the connection is closed. Its statements are then invalid. */
   closed = false;
+  /** Whether any statement so far uses random numbers, including those that a virtual table compiles while it runs. */
+  usesRandom = false;
 
   constructor(sqlite: Sqlite, store: SqlitePages, role: ConnectionRole) {
     this.sqlite = sqlite;
@@ -480,6 +483,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       this.#isCompilingSchemaEdit && isRowChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
+    this.usesRandom ||= (verdict.sqlFlags & STMT_RANDOM) !== 0;
     // Pragma tables read page 1, but go unflagged if only USING or NATURAL JOIN names their columns. Record a full read.
     if (action === ACTION_PRAGMA && !this.#compiling) this.file.recordFullRead();
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a

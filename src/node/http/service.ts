@@ -26,7 +26,13 @@ import { FollowerReads, wantsLocalRead, type FollowerNode } from './follower-rea
 import { AdminRoutes, type AdminNode } from './admin/routes.ts';
 import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
 import { JsonSqlRunner } from './plain/requests.ts';
-import { beginsOrEndsTransaction, mayReadLocally, isReadOnlyRequest, runsSql } from './forwarding/repeatable.ts';
+import {
+  beginsOrEndsTransaction,
+  mayReadLocally,
+  isReadOnlyContinuation,
+  isReadOnlyRequest,
+  runsSql,
+} from './forwarding/repeatable.ts';
 import { allowsWrites, streamRows } from './plain/rows.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
@@ -292,10 +298,10 @@ export class HttpService {
         return found.wasBatonUsed && runsSql(fields) ? serveOnNew(found) : atLeader(found);
       }
       try {
-        const isRead = (): boolean => isReadOnlyRequest(fields) && !beginsOrEndsTransaction(fields);
+        const isRead = (): boolean => isReadOnlyContinuation(fields) && !beginsOrEndsTransaction(fields);
         if (await this.#router.forward(exchange, address, body, undefined, isRead)) return;
       } catch (error) {
-        if (!(error instanceof LeaderLost) || !isReadOnlyRequest(fields)) throw error;
+        if (!(error instanceof LeaderLost) || !isReadOnlyContinuation(fields)) throw error;
       }
       return atLeader(remoteStreamLoss(baton, `cannot reach ${address}, the node that holds the stream`, 502));
     });

@@ -78,6 +78,16 @@ test('short reads do not wait for long ones in the same database', async t => {
   for (const client of long) assert.deepEqual(reads.result(client, 5000), [4000 * ROWS_PER_MS]);
 });
 
+test('a read does not restart after its first rows if a virtual table calls random() for it', async t => {
+  const reads = await Reads.start(t);
+  const start = t.mock.method(reads.world.engine.readRunners!, 'start');
+  const schema = `CREATE VIEW v AS SELECT 1 AS id, random() AS r; CREATE VIRTUAL TABLE f USING fts5 (r, content = v, content_rowid = id)`;
+  reads.world.exec(reads.world.connect('x'), schema);
+  const client = reads.send(stream(200, 0, '(SELECT r FROM f)'));
+  assert.deepEqual(reads.result(client, 1000), upTo(200));
+  assert.equal(start.mock.calls[0]!.result!.isRepeatable, false);
+});
+
 test('a statement that was short does not wait for long reads that keep arriving', async t => {
   const reads = await Reads.start(t);
   reads.result(reads.send(aggregate(50)), 100);

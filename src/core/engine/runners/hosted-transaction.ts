@@ -296,7 +296,7 @@ export class HostedTransaction {
     this.#mustRollBack = true;
     const probe = connection.prepareInternal("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
     if (probe.step() === SQLITE_ROW) {
-      const advice = `Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
+      const advice = `Nothing was committed. Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
       throw new SqlError(
         SQLITE_ERROR,
         `${MOVED_TO_WORKER_MESSAGE}, where temporary objects cannot outlive it. ${advice}`,

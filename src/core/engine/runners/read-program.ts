@@ -12,7 +12,6 @@ import { ParameterTuple } from '../../../protocol/wire/index.ts';
 import {
   SqlConnection,
   STMT_INTEGRITY_CHECK,
-  STMT_RANDOM,
   SqliteCrashError,
   ReadSet,
   Sqlite,
@@ -54,7 +53,6 @@ interface RunningRead {
   readonly job: ReadJob;
   readonly cursor: RowCursor;
   readonly connection: SqlConnection;
-  readonly isRepeatable: boolean;
   readonly readSet: ReadSet | undefined;
 }
 
@@ -110,19 +108,20 @@ class ReadProgram {
     }
     const running = this.#jobs.get(number);
     assert(running !== undefined, 'a job that runs was started');
-    const { cursor, job, isRepeatable, readSet } = running;
+    const { cursor, job, connection, readSet } = running;
     this.#sqlite.vfs.readSet = readSet;
     this.#clock.wallMs = job.wallMs;
     let isLast = this.#fill(cursor, startMs, maxMs);
     // A read with random numbers counts as long once it has sent rows, so a short one must finish in its first chunk.
-    if (start !== undefined && !isRepeatable) {
+    if (start !== undefined && connection.usesRandom) {
       while (!isLast && this.#isStillShort(startMs)) isLast = this.#fill(cursor, startMs, maxMs);
     }
     const { rows } = cursor;
     const work = cursor.statement.takeCost();
     if (isLast) this.#endJob(number);
     const bytes = this.#takeChunk();
-    const computedMs = this.#clock.monotonicMs() - startMs;
+    const computedMs = this.#clock.cpuTimeSince(startMs);
+    const isRepeatable = !connection.usesRandom;
     const dependencies = isLast ? readSet?.dependencies : undefined;
     const chunk = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies, work } as const;
     this.#send(chunk, [bytes.buffer as ArrayBuffer]);
@@ -172,8 +171,7 @@ class ReadProgram {
         maxMs,
         storedValues,
       );
-      const isRepeatable = (statement.sqlFlags & STMT_RANDOM) === 0;
-      this.#jobs.set(number, { job: start, cursor, connection, isRepeatable, readSet });
+      this.#jobs.set(number, { job: start, cursor, connection, readSet });
       this.#sqlite.withTimeLimits({ maxStepMs: maxMs, timeoutScope: timeoutScopeOf(statement) }, () =>
         cursor.skip(skippedRows, maxMs),
       );

@@ -15,3 +15,13 @@ test('the idle time before a job is not subtracted from its CPU time', () => {
   cpuMs += 30;
   assert.equal(clock.monotonicMs() - startMs, 30);
 });
+
+test('a short job is not charged for waiting for a core', () => {
+  let [nowMs, cpuMs] = [0, 0];
+  const host = { clock: { monotonicMs: () => nowMs }, computedMs: () => cpuMs };
+  const clock = new RunnerClock(host as ThreadHost, new Int32Array(16));
+  const startMs = clock.begin(1);
+  nowMs += 50;
+  cpuMs += 5;
+  assert.equal(clock.cpuTimeSince(startMs), 5);
+});

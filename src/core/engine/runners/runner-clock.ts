@@ -54,6 +54,11 @@ export class RunnerClock {
     return this.#cpuTimeMs(MAX_START_SAMPLE_AGE_MS);
   }
 
+  /** Returns the CPU time since `begin` returned `startMs`. It takes a sample, because extrapolation counts the waits for a core. */
+  cpuTimeSince(startMs: number): number {
+    return Math.max(0, this.#cpuTimeMs(MAX_START_SAMPLE_AGE_MS) - startMs);
+  }
+
   /** Tells the node's watchdog that the current job has no time limit. */
   liftTimeLimit(): void {
     Atomics.store(this.#control, CONTROL_SLOT.unlimitedJob, this.#jobNumber);

@@ -8,6 +8,12 @@ export function isReadOnlyRequest(request: JsonFields): boolean {
   return statementsIn(request).every(statement => statement.isRead || isTransactionControl(statement));
 }
 
+/** Like `isReadOnlyRequest`, for a request with a baton. Its stream may have stored a write's SQL, or have writes to commit. */
+export function isReadOnlyContinuation(request: JsonFields): boolean {
+  const mayCommit = statementsIn(request).some(({ kind }) => kind === 'commit' || kind === 'release');
+  return !mayCommit && isReadOnlyRequest(request) && scalarsIn(request, ['sql_id']).length === 0;
+}
+
 /**
  * Returns whether a follower can serve a request that has no baton. The request must contain only SELECTs and leave no
  * stream state. A cursor is limited to one statement, because it cannot be forwarded once its response has started.
@@ -30,7 +36,7 @@ export const beginsOrEndsTransaction = (request: JsonFields): boolean =>
   statementsIn(request).some(({ kind }) => ['begin', 'commit', 'rollback'].includes(kind));
 
 const statementsIn = (request: JsonFields): StatementInfo[] =>
-  sqlStringsIn(request).flatMap(sql => scanSql(sql).statements);
+  scalarsIn(request, ['sql', 'statements']).flatMap(sql => (typeof sql === 'string' ? scanSql(sql).statements : []));
 
 /** Returns whether a Hrana request runs statements, rather than only describing them or closing its stream. */
 export const runsSql = (request: JsonFields): boolean =>
@@ -39,16 +45,16 @@ export const runsSql = (request: JsonFields): boolean =>
     ['execute', 'batch', 'sequence'].includes(requireObject(part, 'requests')['type'] as string),
   );
 
-/** Returns all SQL strings in a Hrana or plain JSON request. Avoids recursion, because clients can nest values without limit. */
-function sqlStringsIn(request: JsonFields): string[] {
-  const texts: string[] = [];
+/** Returns the values of all fields with these names in a request. Avoids recursion, because clients can nest values without limit. */
+function scalarsIn(request: JsonFields, names: readonly string[]): unknown[] {
+  const found: unknown[] = [];
   const open: [string, unknown][] = [['', request]];
   for (let next = open.pop(); next !== undefined; next = open.pop()) {
     const [name, value] = next;
-    if (typeof value === 'string' && (name === 'sql' || name === 'statements')) texts.push(value);
+    if (typeof value !== 'object' && names.includes(name)) found.push(value);
     else if (typeof value !== 'object' || value === null) continue;
     else if (Array.isArray(value)) for (const item of value) open.push([name, item]);
     else for (const field of Object.entries(value)) open.push(field);
   }
-  return texts;
+  return found;
 }
