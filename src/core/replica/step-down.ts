@@ -4,7 +4,6 @@
  */
 
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
-import { SLOWEST_BYTES_PER_MS } from '../peers/index.ts';
 import { leadershipRank, majorityOf, voters } from '../raft/index.ts';
 import type { LogIndex, PeerProgress, ServerId } from '../raft/index.ts';
 import { SLOW_PERIOD_MS, SLOW_WRITE_MS, type DiskMonitor } from './disk-monitor.ts';
@@ -16,6 +15,8 @@ import type { FinishCallback } from './raft-requests.ts';
 const SLOW_FACTOR = 10;
 /** Overdue commits must last this much longer, so that followers can report a hang that has just begun. */
 const BLOCKING_MS = 1500;
+/** A backlog that drains at least this fast is load on a thin link, which the next leader would get too. */
+const SATURATED_LINK_BYTES_PER_MS = 50;
 /** The pause between handovers, which abort open transactions. It grows in case leading is what makes a disk slow. */
 const HANDOVER_BACKOFF = { firstMs: 10_000, maxMs: 600_000 };
 
@@ -114,7 +115,7 @@ export class StepDownPolicy {
     const lagging = working.filter(({ state, match }) => state === 'pipeline' && match <= raft.commitIndex);
     const distant = lagging.filter(follower => (follower.disk.latencyMs ?? Infinity) < SLOW_WRITE_MS);
     this.#peakLagBytes = Math.max(this.#peakLagBytes, ...distant.map(({ match }) => log.bytesAfter(match)));
-    const transferMs = distant.length === 0 ? 0 : this.#peakLagBytes / SLOWEST_BYTES_PER_MS;
+    const transferMs = distant.length === 0 ? 0 : this.#peakLagBytes / SATURATED_LINK_BYTES_PER_MS;
     const count = voters(raft.configuration).length;
     const majority = majorityOf(count);
     // Silent voters alone are left to the core's quorum check, which allows for a pause of this process.

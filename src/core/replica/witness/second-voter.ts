@@ -81,7 +81,7 @@ export class SecondVoterPromoter {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(id);
     if (progress?.state !== 'pipeline' || !progress.countsForQuorum || progress.isDamaged) return false;
-    if (isUnfitForPair(progress.disk)) return false;
+    if (isUnfitForPair(progress.disk) || (progress.disk.latencyMs ?? 0) >= options.electionTimeoutMs) return false;
     return progress.match >= this.#lastCommitIndex && nowMs - progress.lastReplyMs < 3 * options.heartbeatMs;
   }
 
