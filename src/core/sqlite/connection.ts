@@ -109,8 +109,9 @@ const SAVEPOINT_SQL = {
   release: 'RELEASE dqlite_statement',
 } as const;
 
-const TEMPORARY_OBJECTS_SQL = `SELECT 1 FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'
-  UNION ALL SELECT 1 FROM pragma_database_list() WHERE seq > 1`;
+/** Includes a leftover `temp.sqlite_sequence`, which hides the main one. */
+const TEMPORARY_OBJECTS_SQL =
+  'SELECT 1 FROM sqlite_temp_master UNION ALL SELECT 1 FROM pragma_database_list() WHERE seq > 1';
 
 export type SqlStatement = CompiledStatement<SqlConnection>;
 

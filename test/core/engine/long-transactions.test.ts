@@ -281,7 +281,7 @@ for (const statements of [
 
 test('a canceled script that has begun a transaction leaves it aborted, unless the script also commits it', async () => {
   const db = await Caller.create({ maxFastWriteMs: 0 });
-  for (const rest of ["UPDATE t SET value = CASE WHEN 1 THEN '; COMMIT' END", 'COMMIT']) {
+  for (const rest of ["UPDATE t SET value = CASE WHEN 1 THEN '; COMMIT' END", 'COMMIT; BEGIN', 'COMMIT']) {
     db.client.exec(`BEGIN; INSERT INTO t VALUES (1, 1); ${rest}`);
     db.client.send(requests.interrupt);
     assert.equal(db.answer().kind, 'other');
@@ -291,6 +291,16 @@ test('a canceled script that has begun a transaction leaves it aborted, unless t
     }
     assert.deepEqual(db.rows('SELECT * FROM t'), []);
   }
+  db.close();
+});
+
+test('a script that is canceled during a slow read leaves no transaction open', async () => {
+  const db = await Caller.create({ maxFastMs: 0 });
+  db.client.exec('BEGIN IMMEDIATE; SELECT 1 FROM t; INSERT INTO t VALUES (1, 1); COMMIT');
+  db.client.send(requests.interrupt);
+  assert.equal(db.answer().kind, 'other');
+  db.run('INSERT INTO t VALUES (2, 2)');
+  assert.deepEqual(new Caller(db.world).rows('SELECT id FROM t'), [[2]]);
   db.close();
 });
 
@@ -306,7 +316,7 @@ test('checking the statistics pins no version in a transaction that has used onl
 
 test('a connection can move again after it has dropped its temporary objects', async () => {
   const db = await Caller.create({ maxStepMs: 200 });
-  db.run("CREATE TEMP TABLE scratch (x INTEGER PRIMARY KEY AUTOINCREMENT); ATTACH '' AS more; DROP TABLE scratch");
+  db.run("CREATE TEMP TABLE scratch (x); ATTACH '' AS more; DROP TABLE scratch");
   db.sendSlowly(SLOW_READ, 'query');
   assertFails(db.answer(), 9, /maxStepMs/);
   db.run('DETACH more');

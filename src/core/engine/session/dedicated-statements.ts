@@ -11,7 +11,7 @@ import { isTransactionControl, type StatementKind } from '../../../base/sql/stat
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
 import { catchSqlError, STMT_DELETE_DATABASE, STMT_JOURNAL_MODE, LOCK_SHARED, SqlError } from '../../sqlite/index.ts';
 import type { SqlConnection } from '../../sqlite/index.ts';
-import { emptyStatement, statementTailError, transactionAborted } from '../failure.ts';
+import { emptyStatement, statementCanceled, statementTailError, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
 import { expectsRows, checkNoTail, type ExecutionRequest } from '../request.ts';
 import { PERMISSION_LEVEL } from '../permissions.ts';
@@ -21,6 +21,7 @@ import type { CompiledSql } from '../text/compile.ts';
 import { commitRejection, deletionRejection, permissionError, writeRejection } from '../text/rejections.ts';
 import {
   parseBeginConcurrent,
+  endsCommitted,
   hasStatement,
   isCachePragma,
   mayActWhenCompiled,
@@ -99,15 +100,23 @@ export class DedicatedStatements implements LockContinuation {
     }
   }
 
-  /** Stops a write that waits for the lock or runs on another thread. The caller must then complete or fail the request. */
+  /** Stops a request that waits, or runs on another thread. The caller must then complete or fail the request. */
   stop(): void {
+    const client = this.#client;
+    const { isAfterBegin, offset } = this.#position;
+    const hasBegunTransaction = isAfterBegin && client.inTransaction;
     this.#movedWrite.cancel();
     this.#lockWait.stop();
+    // A script that stops halfway must not leave its transaction open. A failed wait for the lock does, as in SQLite.
+    if (!hasBegunTransaction || client.isClosed || this.#response.state === 'waitingForLock') return;
+    client.holder.abort(statementCanceled());
+    // Unless the script was complete, the client may have sent more of the transaction, which must fail until its ROLLBACK.
+    if (endsCommitted(this.#request.sql, offset)) client.acknowledgeAbort();
   }
 
   /** Whether `stop` could abort a transaction that began before this request. */
   get isInInteractiveMove(): boolean {
-    return this.#client.longTransaction !== undefined && !this.#position.isAfterBegin;
+    return this.#response.state === 'inLongWrite' && this.#client.inTransaction && !this.#position.isAfterBegin;
   }
 
   /** Handles an INTERRUPT. Returns true if the caller may call `stop` now. */

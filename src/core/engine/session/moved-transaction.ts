@@ -18,7 +18,7 @@ import { RunnerRead } from '../runners/runner-read.ts';
 import { replayExactly } from '../runners/replay.ts';
 import type { StepResult } from '../runners/write-messages.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
-import { hasCommit, statementKind } from '../text/sql-text.ts';
+import { statementKind } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { unreadLimitError } from './runner-pages.ts';
 import { LongTransaction, type RunnerStep } from './long-transaction.ts';
@@ -175,14 +175,9 @@ export class MovedTransaction {
 
   /** Cancels the pending step. The caller must then end or fail the request. */
   cancel(): void {
-    const client = this.#client;
     const cancel = this.#cancel;
     this.#stopWaiting();
     cancel?.();
-    if (cancel === undefined || client.isClosed || !this.#position.isAfterBegin) return;
-    client.holder.abort(statementCanceled());
-    // Without a COMMIT in this request, the client may have sent more of the transaction, which must fail until its ROLLBACK.
-    if (hasCommit(this.#request.sql, this.#position.offset)) client.acknowledgeAbort();
   }
 
   #stopWaiting(): void {

@@ -136,9 +136,10 @@ export class RequestRouter {
   /** Stops a request that waits for the lock or a retry, or runs on another thread. Returns `executed` if it is too late. */
   interrupt(): 'stopped' | 'executed' {
     if (!this.mayCancelNow()) return 'executed';
-    if (this.#isStoppable) this.#dedicated!.stop();
-    else if (this.response.state === 'draining') this.response.endStream(statementCanceled());
-    else if (this.response.state !== 'waitingToRetry') return 'executed';
+    const { state } = this.response;
+    if (state === 'draining') this.response.endStream(statementCanceled());
+    else if (!this.#isStoppable && state !== 'waitingToRetry') return 'executed';
+    this.#dedicated?.stop();
     this.response.meter.fail();
     this.response.end();
     return 'stopped';

@@ -17,7 +17,7 @@ import { PERMISSION_LEVEL } from '../permissions.ts';
 import { countersOf, isRead, runRequest } from '../rows/run-statement.ts';
 import { checkToRecord, runChecked, type EncodedRowsOutcome } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { parseBeginConcurrent, statementName } from '../text/sql-text.ts';
+import { endsCommitted, parseBeginConcurrent, statementName } from '../text/sql-text.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
 import { runRead } from './dedicated-read.ts';
 import { earlyResponsesFor, type NextAction, type RunningRequest } from './running-request.ts';
@@ -132,8 +132,9 @@ function runRecorded(
   }
   const check = checkToRecord(statement, kind, checked);
   if (check === 'nothing') return outcome;
-  // What `PRAGMA optimize` analyzes depends on the history of its connection. In a script, the client has not seen its choice.
-  if (check === 'unrepeatable' || (isOptimize(statement) && !isAfterBegin)) record.drop();
+  // What `PRAGMA optimize` analyzes depends on the history of its connection. Only a complete script can choose again unseen.
+  const isFinal = isOptimize(statement) && !(isAfterBegin && endsCommitted(request.sql, offset));
+  if (check === 'unrepeatable' || isFinal) record.drop();
   else {
     const input = {
       job: record.jobOf(request),

@@ -3,7 +3,7 @@
  * which is cheaper than decoding them to a string.
  */
 
-import { kindOfVerb, scanSql, type StatementKind } from '../../../base/sql/statements.ts';
+import { isTransactionControl, kindOfVerb, scanSql, type StatementKind } from '../../../base/sql/statements.ts';
 import { firstWords } from '../../../base/sql/words.ts';
 
 /** An SQL string from a client. */
@@ -142,10 +142,10 @@ export function isLongDml(sql: Uint8Array, offset: number, size: number = LONG_D
 /** Splitting more SQL than this would block other clients. */
 const MAX_SPLIT_BYTES = 4 * 1024 * 1024;
 
-/** Whether the statement at `offset` or a later one is certainly a COMMIT. */
-export function hasCommit(sql: Uint8Array, offset: number): boolean {
+/** Whether the statements from `offset` on certainly commit the open transaction, and leave no other open. */
+export function endsCommitted(sql: Uint8Array, offset: number): boolean {
   if (sql.length - offset > MAX_SPLIT_BYTES) return false;
-  return scanSql(bytesToKey(sql.subarray(offset))).statements.some(({ kind }) => kind === 'commit');
+  return scanSql(bytesToKey(sql.subarray(offset))).statements.findLast(isTransactionControl)?.kind === 'commit';
 }
 
 /** Keywords that can stand between CREATE and the object type. */
