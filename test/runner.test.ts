@@ -15,6 +15,7 @@ import { ROOT } from './support/paths.ts';
 import { isAlive } from './support/supervision/machine.ts';
 import { temporaryDirectory, type Scope } from './support/temporary.ts';
 import { DEADLINE_MS, until } from './support/wait.ts';
+import { fullTest } from './support/gate.ts';
 
 function runSource(scope: Scope, source: string, { limitMs = DEADLINE_MS, env = {} } = {}) {
   const file = path.join(temporaryDirectory(scope), 'case.mjs');
@@ -115,7 +116,7 @@ test('the search continues after a failure, and gives each batch new seeds', asy
   assert.equal(new Set(failedSeeds).size, search.tallies[0]!.failed);
 });
 
-test('the search finds a planted bug, keeps it, and prints a command that reproduces it', async t => {
+fullTest('the search finds a planted bug, keeps it, and prints a command that reproduces it', async t => {
   const find = 'export class Raft {';
   const root = patchedBuild(t, [{ file: 'core/raft/raft', find, replace: `${find} bug = plantedBug;` }]);
   const script = (name: string, args: string) =>

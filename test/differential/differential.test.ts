@@ -54,7 +54,7 @@ for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
     // A few seeds can miss a rare path. Further ones follow until the route has taken all of its paths.
     for (let round = 0; round === 0 || (missing.length > 0 && round < MAX_ROUNDS); round++) {
       const coverage = checksPaths ? temporaryDirectory(t) : undefined;
-      const seeds = seedCount(IS_GATE ? 2 : 4);
+      const seeds = seedCount(IS_GATE ? 1 : 4);
       const outcome = await runRoute(t, { route, firstSeed: FIRST_SEED + round * seeds, seeds, coverage });
       if ('difference' in outcome) assert.fail(outcome.difference);
       t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);

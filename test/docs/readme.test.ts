@@ -13,6 +13,7 @@ import { MAIN, ROOT } from '../support/paths.ts';
 import { playDisasters } from '../support/docs/disasters.ts';
 import { play } from '../support/docs/play.ts';
 import { blocksOf, commandsOf } from '../support/docs/readme.ts';
+import { fullTest } from '../support/gate.ts';
 
 /** Each page uses the nodes and the database of the previous ones. */
 const PLAYED = [
@@ -182,4 +183,4 @@ test("the README's commands and programs work as described", t =>
     server: '127.0.0.1:9010',
   }));
 
-test('the disaster recovery runbooks bring the data back', { skip: process.platform === 'win32' }, playDisasters);
+fullTest('the disaster recovery runbooks bring the data back', { skip: process.platform === 'win32' }, playDisasters);

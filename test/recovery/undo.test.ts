@@ -9,6 +9,7 @@ import { toRowId, rowsByIdSql } from '../../src/recovery/undo/rows.ts';
 import { readSchema } from '../../src/recovery/undo/schema.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { UndoScene } from '../support/archive/undo.ts';
+import { TransactionRecord } from '../../src/core/engine/session/transaction-record.ts';
 
 const cluster = await TestCluster.start({ after }, 1);
 const play = (setup: string, ...accidents: string[]): Promise<UndoScene> =>
@@ -722,7 +723,8 @@ test('undo creates an index after its commit if building it would exceed the tim
      CREATE TABLE large (b); INSERT INTO large SELECT zeroblob(1000000) FROM t LIMIT 17`,
     'DROP INDEX costly; DELETE FROM large',
   );
-  // After so much data, a transaction cannot move to a runner.
+  // Without its record, a transaction cannot move to a runner. Older leaders keep none of a large one.
+  t.mock.getter(TransactionRecord.prototype, 'isComplete', () => false);
   await assert.rejects(
     scene.db.transaction(async tx => {
       await tx.sql`INSERT INTO large VALUES (${new Uint8Array(17_000_000)})`;

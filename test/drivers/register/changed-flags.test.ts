@@ -14,6 +14,7 @@ import { isAlive } from '../../support/supervision/machine.ts';
 import { until } from '../../support/wait.ts';
 import { IDLE, Machine } from './files-machine.ts';
 import { fileWith, valuesIn } from './machine.ts';
+import { fullTest } from '../../support/gate.ts';
 
 const ALL = ['--replicate-files', 'data/**'];
 /** Each request queries all members. */
@@ -96,7 +97,7 @@ test("a file changed on one machine and deleted on another requires an operator'
   assert.match(offers.conflict ?? '', /key exists on a, but may have been deleted on b/);
 });
 
-test('an import waits for a node that runs `serve`, unless that node was in the minority at bootstrap', async t => {
+fullTest('an import waits for a node that runs `serve`, unless that node was in the minority at bootstrap', async t => {
   const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
   const [a, b, c] = machines;
   const join = ['--join', machines.map(({ address }) => address).join()];
@@ -118,7 +119,7 @@ test('an import waits for a node that runs `serve`, unless that node was in the 
   await until(() => `${a.supervisor.stdout}${b.supervisor.stdout}` !== '', 'the start', START_MS);
 });
 
-test('file replication options can be changed on three machines without losing files', async t => {
+fullTest('file replication options can be changed on three machines without losing files', async t => {
   const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
   const servers = machines.map(({ address }) => address);
   const join = ['--join', servers.join()];

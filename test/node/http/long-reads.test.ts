@@ -155,7 +155,7 @@ test('a long statement in a transaction with a temporary table fails after maxSt
   const db = await cluster.client('app');
   const address = cluster.members[0]!.node.httpAddress!;
   const long = `CREATE TABLE long AS ${ENDLESS}`;
-  const advice = /outside a transaction.*--max-step-ms/;
+  const advice = /without temporary objects.*--max-step-ms/;
   const temporary = 'CREATE TEMP TABLE bound (a)';
   assert.match(await answerOf(address, 'batch', { statements: [temporary, long] }), advice);
   assert.match(await answerOf(address, 'batch', { statements: ['CREATE TABLE t (a)', long] }), /maxStatementMs/);
