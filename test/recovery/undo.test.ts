@@ -724,7 +724,9 @@ test('undo creates an index after its commit if building it would exceed the tim
     'DROP INDEX costly; DELETE FROM large',
   );
   // Without its record, a transaction cannot move to a runner. Older leaders keep none of a large one.
-  t.mock.getter(TransactionRecord.prototype, 'isComplete', () => false);
+  t.mock.method(TransactionRecord.prototype, 'add', function (this: TransactionRecord) {
+    this.drop();
+  });
   await assert.rejects(
     scene.db.transaction(async tx => {
       await tx.sql`INSERT INTO large VALUES (${new Uint8Array(17_000_000)})`;
