@@ -21,6 +21,7 @@ const SORT_ORDERS = {
   commit: 'commitWaitMs',
   calls: 'calls',
   errors: 'errors',
+  conflicts: 'conflicts',
   rows: 'rowsReturned',
   changed: 'rowsChanged',
   scanned: 'fullScanSteps',
@@ -31,7 +32,7 @@ const OPTIONS = {
     'KEY',
     Object.keys(SORT_ORDERS) as (keyof typeof SORT_ORDERS)[],
   )`time (default), total (time and both waits), mean,
-    p99, max, lock, commit, calls, errors, rows, changed or scanned`,
+    p99, max, lock, commit, calls, errors, conflicts, rows, changed or scanned`,
   limit: text(
     'N',
   )`the number of statements (default 10). Above ${MAX_EXPLAINED_STATEMENTS}, there are no plans and no advice`,
@@ -84,7 +85,7 @@ export async function run(args: string[]): Promise<number> {
   }
   const valueOf = (totals: StatementTotals): number => {
     if (sort === 'totalMs') return totals.executionMs + totals.lockWaitMs + totals.commitWaitMs;
-    return sort === 'meanMs' ? totals.executionMs / totals.calls : totals[sort as keyof StatementTotals];
+    return sort === 'meanMs' ? totals.executionMs / totals.calls : (totals[sort as keyof StatementTotals] ?? 0);
   };
   let lines: string[];
   if (values.databases) {
@@ -97,14 +98,19 @@ export async function run(args: string[]): Promise<number> {
     lines = [JSON.stringify(report, undefined, 2)];
   } else {
     const details = report.statements.flatMap((statement, i) => detailLines(statement, i + 1, values.plans === true));
-    lines = [...summaryLines(report), ...statementTable(report.statements, output.columns), ...details];
+    lines = [
+      ...summaryLines(report),
+      ...statementTable(report.statements, output.columns),
+      ...conflictLines(report, output.columns),
+      ...details,
+    ];
   }
   await output.write(`${lines.join('\n').trimEnd()}\n`);
   return 0;
 }
 
 function summaryLines({ node, since, databases, evicted }: StatisticsReport): string[] {
-  const sum = (name: keyof StatementTotals): number => databases.reduce((total, each) => total + each[name], 0);
+  const sum = (name: keyof StatementTotals): number => databases.reduce((total, each) => total + (each[name] ?? 0), 0);
   const calls = `${countWithNoun(sum('calls'), 'call')} in ${countWithNoun(databases.length, 'database')}`;
   const dropped = evicted === 0 ? '' : ` ${countWithNoun(evicted, 'cheap statement')} had to be evicted from the list.`;
   return [
@@ -134,6 +140,20 @@ function statementTable(statements: readonly StatementStatistics[], screenWidth:
     onOneLine(statement.sql),
   ]);
   return tableLines(['#', ...TOTAL_HEADERS.toSpliced(3, 0, 'P99'), 'DATABASE', 'STATEMENT'], rows, 2, screenWidth);
+}
+
+/** Lists the statements whose changed results have rolled optimistic transactions back. */
+function conflictLines({ statements, databases }: StatisticsReport, screenWidth: number | undefined): string[] {
+  const countOf = (all: readonly StatementTotals[]): number =>
+    all.reduce((sum, { conflicts = 0 }) => sum + conflicts, 0);
+  if (countOf(databases) === 0) return [];
+  const rows = statements.flatMap(({ conflicts = 0, sql }, i) =>
+    conflicts === 0 ? [] : [[`${i + 1}`, countText(conflicts), onOneLine(sql)]],
+  );
+  const unlisted = countOf(databases) - countOf(statements);
+  const more =
+    unlisted === 0 ? [] : [`Other statements had ${countWithNoun(unlisted, 'conflict')}: use --sort conflicts.`];
+  return ['', ...tableLines(['#', 'CONFLICTS', 'STATEMENT'], rows, 1, screenWidth), ...more];
 }
 
 /** Formats a table. The last `textColumns` columns are left-aligned, and the others are right-aligned. */

@@ -149,6 +149,7 @@ export class Client extends Executor implements AsyncDisposable {
       retries,
       sqlCache,
       defaults: settings,
+      isOptimistic: settings.optimistic,
       onStatementEnd: this.#dispatcher.onStatementEnd,
       tracer: this.#pool.tracer,
       finalize: plan => this.finalize(plan),
@@ -430,7 +431,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** @internal */
   migrateFrom(directory: MigrationDirectory, options?: MigrateOptions): Promise<string[]> {
-    const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true };
+    const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true, optimistic: false };
     const openLenientClient = (): Client => new Client(settings, this.#host, { shared: this.#shared });
     return migrate({ db: this, openLenientClient }, this.#host, directory, options);
   }

@@ -156,6 +156,12 @@ export interface ConnectOptions extends PoolOptions, Protection {
    */
   readonly doubleQuotedStrings?: boolean | undefined;
   /**
+   * Lets transactions run concurrently. A transaction without a `mode` is then optimistic, with 10 retries, so its function
+   * can run again. Its new rowids come from a sequence: they have gaps, and are not in commit order. Statements that a
+   * transaction issues together are pipelined. Default false.
+   */
+  readonly optimistic?: boolean | undefined;
+  /**
    * For an application under `dqlite-node run`: pass `process.env.DQLITE_EPOCH`. Once another instance has replaced this
    * one, all calls that need the leader fail with SQLITE_PERM_FENCED.
    */
@@ -185,8 +191,8 @@ export interface TransactionOptions extends CallOptions {
   readonly mode?: 'immediate' | 'lazy' | 'concurrent' | 'deferred' | undefined;
   /**
    * How many times to retry the function after a failure that had no effect: the database was locked, the leader
-   * changed, or the connection was lost before COMMIT was sent. Default 0, so the function runs at most once. BEGIN is
-   * always retried, because the function has not run at that point.
+   * changed, or the connection was lost before COMMIT was sent. Default 0, so the function runs at most once; 10 if the
+   * client is `optimistic` and `mode` is not set. BEGIN is always retried, because the function has not run at that point.
    */
   readonly retries?: number | undefined;
 }

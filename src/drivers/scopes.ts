@@ -45,7 +45,7 @@ export class TransactionScopes {
               return finished;
             };
             const rollBack = (): Promise<void> => {
-              fail(new Error('rolled back by the application'));
+              fail(new Error('rolled back by the application', { cause: transaction.abortCause }));
               return finished.catch(() => {});
             };
             begun({ name, transaction, commit, rollBack });

@@ -62,6 +62,12 @@ export const STEP_TIMEOUT_HINT: string =
   'run the statement on a connection without temporary objects, attached databases or unusual pragmas, ' +
   'or start the nodes with a larger --max-step-ms';
 
+export const CONFLICT_MESSAGE =
+  'this transaction was rolled back because a concurrent transaction changed data that it had read. Retry it';
+/** Tells a client with `feature.optimistic` that a retry without the lock would probably conflict again. */
+export const ROWID_CONFLICT_MESSAGE =
+  'this transaction was rolled back because a concurrent transaction took the id of a row that it had inserted. Retry it';
+
 const ERROR_BRAND = Symbol.for('dqlite-node.DqliteError');
 
 export class DqliteError extends Error {

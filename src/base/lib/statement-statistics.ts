@@ -5,6 +5,8 @@ export interface StatementTotals {
   /** Executions, including those that failed. */
   readonly calls: number;
   readonly errors: number;
+  /** Optimistic transactions that were rolled back because this statement's result had changed. Nodes before 0.10.0 omit it. */
+  readonly conflicts?: number;
   /** The time that SQLite spent on compiling and running. It excludes all waiting. */
   readonly executionMs: number;
   /** The time in the queue for the database's write lock. */
@@ -95,7 +97,16 @@ export const MAX_EXPLAINED_STATEMENTS = 50;
 
 const SORT_ORDERS: readonly StatisticsOrder[] = [
   ...(['executionMs', 'totalMs', 'meanMs', 'p99Ms', 'maxMs', 'lockWaitMs', 'commitWaitMs'] as const),
-  ...(['calls', 'errors', 'rowsReturned', 'rowsChanged', 'fullScanSteps', 'sorts', 'autoIndexRows'] as const),
+  ...([
+    'calls',
+    'errors',
+    'conflicts',
+    'rowsReturned',
+    'rowsChanged',
+    'fullScanSteps',
+    'sorts',
+    'autoIndexRows',
+  ] as const),
 ];
 
 /** Returns why a filter from a caller or a client is invalid, or undefined. */

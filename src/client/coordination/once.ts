@@ -126,7 +126,8 @@ class OnceCall<Transaction extends StatementExecutor> {
       await transaction.exec(ONCE_SQL.fence, [this.#key]);
       return undefined;
     };
-    const stored = await this.#db.transaction(readOrFence, this.#options).catch(() => {
+    // Without retries, the transaction takes the lock, and so sees every COMMIT that came before it.
+    const stored = await this.#db.transaction(readOrFence, { ...this.#options, retries: 0 }).catch(() => {
       throw unknownOutcomeError(uncertainCommit, failure);
     });
     if (stored === undefined) throw failure;

@@ -1,7 +1,8 @@
 /** Runs the callback of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
 
-import { DqliteError, isError } from '../../base/lib/errors.ts';
+import { DqliteError, isError, messageOf, ROWID_CONFLICT_MESSAGE } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
+import { feature } from '../../protocol/wire/index.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { CallTrace } from '../tracing/trace.ts';
@@ -11,12 +12,17 @@ import { BEGIN } from '../transport/session.ts';
 import type { TransactionOptions } from '../types.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import { Transaction, type TransactionServices } from './transaction.ts';
+import { RetryPlan } from './retry-plan.ts';
 
-const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'concurrent', 'deferred'];
+export interface AttemptOptions extends TransactionOptions {
+  /** If set, only one attempt runs. If that advances the plan, the caller must call again. */
+  readonly callerRetries?: RetryPlan | undefined;
+}
 
 /** The parts of the client that the transaction runner needs. */
 export interface TransactionContext extends TransactionServices {
   readonly retries: RetryRunner;
+  readonly isOptimistic: boolean;
   /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
   onAttemptEnd(session: PooledSession | undefined, startMs: number, failure: unknown): void;
 }
@@ -28,26 +34,25 @@ type Attempt<T> =
 export async function runTransaction<T>(
   client: TransactionContext,
   work: (transaction: Transaction) => Promise<T>,
-  options: TransactionOptions,
+  options: AttemptOptions,
   trace: CallTrace | undefined,
 ): Promise<T> {
-  const { retries = 0, signal, timeoutMs = client.defaults.timeoutMs } = options;
-  let { mode = retries > 0 ? 'concurrent' : 'immediate' } = options;
-  if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
+  const { callerRetries, signal, timeoutMs = client.defaults.timeoutMs } = options;
+  const plan = callerRetries ?? new RetryPlan(options, client.isOptimistic);
   const { clock } = client.host;
   const cancellation = Cancellation.of(clock, signal, timeoutMs);
   const budget = client.retries.createWaitBudget();
   const begin = async (session: PooledSession): Promise<PooledSession> => {
-    if (mode !== 'lazy') await session.begin(mode, cancellation);
+    if (plan.mode !== 'lazy') await session.begin(plan.mode, cancellation);
     return session;
   };
   try {
-    for (let count = 1; ; count++) {
+    for (;;) {
       const startMs = clock.monotonicMs();
       // BEGIN can always be retried, because the callback has not run yet.
       const session = await client.retries.run(BEGIN.plan, cancellation, begin, budget);
       trace?.setServer(session.address);
-      const lazy = mode === 'lazy' ? new LazyBegin(session, client.retries, budget) : undefined;
+      const lazy = plan.mode === 'lazy' ? new LazyBegin(session, client.retries, budget) : undefined;
       const attempt = await runAttempt(
         new Transaction(client, lazy ?? session, cancellation),
         lazy,
@@ -62,10 +67,10 @@ export async function runTransaction<T>(
         attempt.isCommitted ? undefined : attempt.failure,
       );
       if (attempt.isCommitted) return attempt.result;
-      if (count > retries || cancellation?.error !== undefined || !attempt.mayRetry) throw attempt.failure;
-      // The last attempt runs with the write lock, so that it cannot conflict.
-      if (mode === 'concurrent' && (attempt.needsLock || count >= retries)) mode = 'immediate';
-      await client.retries.backOff(count, attempt.failure);
+      if (cancellation?.error !== undefined || !attempt.mayRetry || !plan.advance(attempt.needsLock))
+        throw attempt.failure;
+      await client.retries.backOff(plan.retryCount, attempt.failure);
+      if (callerRetries !== undefined) throw attempt.failure;
     }
   } finally {
     cancellation?.end();
@@ -99,13 +104,17 @@ async function runAttempt<T>(
     // Retry any error if it may result from a conflict that the callback caught, or from stale reads on a deposed leader. An
     // optimistic transaction detects a deposed leader by its failed ROLLBACK, which breaks the session.
     const mayBeStale = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.abortCause));
-    const needsLock = ids?.wasRead === true && (isConflict(failure) || isConflict(transaction.abortCause));
+    const mayRecur = session.supports(feature.optimistic) ? isRowidConflict : isConflict;
+    const needsLock = ids?.wasRead === true && (mayRecur(failure) || mayRecur(transaction.abortCause));
     return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), needsLock };
   }
 }
 
 const isConflict = (error: unknown): boolean =>
   error instanceof DqliteError && error.sqliteCode === SQLITE_BUSY_SNAPSHOT;
+
+const isRowidConflict = (error: unknown): boolean =>
+  isConflict(error) && messageOf(error).includes(ROWID_CONFLICT_MESSAGE);
 
 /** Returns whether a transaction that failed with this error had no effect, so that it can be run again. */
 function hadNoEffect(thrown: unknown): boolean {

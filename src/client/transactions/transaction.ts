@@ -4,6 +4,7 @@
  */
 
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../base/sql/statements.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
@@ -15,11 +16,11 @@ import type { CallTracer } from '../tracing/traces.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { withOutcome } from '../transport/failure.ts';
-import type { RowStream } from '../transport/row-stream.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';
 import type { Fragment } from '../values/fragment.ts';
 import { combineResults } from '../values/result.ts';
 import { LazyBegin } from './lazy-begin.ts';
+import { StatementQueue } from './statement-queue.ts';
 
 /** How long the server may keep sending rows of a stopped stream before the client closes the connection. */
 const DRAIN_TIMEOUT_MS = 30_000;
@@ -41,52 +42,6 @@ export interface TransactionServices {
   readonly onStatementEnd: StatementObserver;
   readonly tracer: CallTracer;
   readonly finalize: (plan: ParsedSql) => void;
-}
-
-/** Serializes statements. If a statement is queued behind a stream, the stream's remaining rows are buffered. */
-class StatementQueue {
-  #lastStatement: Promise<unknown> = Promise.resolve();
-  #waitingCount = 0;
-  #stream: RowStream | undefined = undefined;
-
-  async run<T>(work: () => Promise<T>): Promise<T> {
-    this.#waitingCount++;
-    this.#stream?.bufferRemainingRows();
-    const previous = this.#lastStatement;
-    let leave!: () => void;
-    this.#lastStatement = new Promise<void>(resolve => (leave = resolve));
-    await previous;
-    this.#waitingCount--;
-    try {
-      return await work();
-    } finally {
-      leave();
-    }
-  }
-
-  /** Registers the stream that currently occupies the connection. */
-  beginStream(stream: RowStream): void {
-    this.#stream = stream;
-    if (this.#waitingCount > 0) stream.bufferRemainingRows();
-  }
-
-  endStream(): void {
-    this.#stream = undefined;
-  }
-
-  /** Stops the open stream, if any. Returns whether there was one. */
-  stopStream(): boolean {
-    this.#stream?.stop();
-    return this.#stream !== undefined;
-  }
-
-  /** Resolves when no statement is running or queued. */
-  async idle(): Promise<void> {
-    for (let tail: unknown; tail !== this.#lastStatement;) {
-      tail = this.#lastStatement;
-      await tail;
-    }
-  }
 }
 
 /** Records that the callback has finished. The error is created lazily, because capturing a stack trace is slow. */
@@ -170,7 +125,12 @@ export class Transaction extends Executor {
     const { host } = this.#services;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
-      return await this.#queue.run(() => this.#runNow(bound, options, perCall));
+      // An INTERRUPT cannot tell pipelined statements apart.
+      const canPipeline = (): boolean =>
+        (perCall ?? this.#cancellation) === undefined &&
+        (this.#lazyBegin?.state ?? 'begun') === 'begun' &&
+        this.session.canPipeline(bound);
+      return await this.#queue.run(() => this.#runNow(bound, options, perCall), canPipeline);
     } finally {
       perCall?.end();
     }
@@ -192,6 +152,9 @@ export class Transaction extends Executor {
     } catch (error) {
       onStatementEnd(this.session, bound.plan, startMs, 0, error);
       await this.#detectRollback(error);
+      // Report the cause if the statement was pipelined behind one that has ended the transaction.
+      const isRejected = error instanceof DqliteError && error.sqliteCode === SQLITE_ABORT_ROLLBACK;
+      if (isRejected && this.abortCause !== undefined && this.abortCause.cause !== error) this.#checkOpen(bound.plan);
       throw error;
     }
   }
@@ -201,7 +164,7 @@ export class Transaction extends Executor {
     return this.#queue.run(() => this.session.transactionStatus(this.#cancellation));
   }
 
-  /** Asks for the server's status after any failure. Must finish before the next queued statement, which could autocommit. */
+  /** Asks for the server's status after any failure. Must finish before the next queued statement, which could autocommit unless it may be pipelined. */
   async #detectRollback(error: unknown): Promise<void> {
     const { onServer, session } = this;
     const state = this.#lazyBegin?.state;

@@ -55,6 +55,7 @@ export interface SessionConfig extends FencingOptions {
   readonly cancelGraceMs: number;
   /** Whether an unknown double-quoted name is a string. See `ConnectOptions`. */
   readonly doubleQuotedStrings: boolean;
+  readonly optimistic?: boolean | undefined;
   /** The format of Date parameters. See `ConnectOptions`. */
   readonly dateParameters?: DateParameters;
   /** How long the server lets a write wait for the lock. See `ConnectOptions`. */
@@ -126,6 +127,7 @@ export class LeaderSession {
         feature.provisionalIds |
         feature.transactionStatus |
         feature.lazyBegin |
+        (options.optimistic === true ? feature.optimistic : 0) |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
         (options.create === false ? feature.mustExist : 0) |
@@ -167,6 +169,13 @@ export class LeaderSession {
   /** Whether several reads may be in flight at once. */
   get canShareReads(): boolean {
     return this.supports(feature.readsAhead);
+  }
+
+  /** Whether `execute` sends this statement of a transaction at once, and others may be sent before its response. */
+  canPipeline(bound: BoundSql): boolean {
+    if (!this.supports(feature.optimistic) || !this.inTransaction) return false;
+    const { isRead, changesRows, altersConnection, statements } = bound.plan;
+    return (isRead || changesRows) && statements.length === 1 && !altersConnection && !this.#needsExtraRequests(bound);
   }
 
   /** The statement whose response comes next. */

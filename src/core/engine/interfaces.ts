@@ -122,6 +122,7 @@ export interface DatabaseSession {
 
 /** The members of `ReplicatedDatabase` that its write group uses. */
 export interface GroupDatabase {
+  readonly sequences: { versionRecorded(base: number): void };
   readonly slowWrites: SlowWrites;
   readonly store: PageStore;
   readonly lock: WriteLock;

@@ -512,6 +512,7 @@ function negotiate(
       strictNames: has(feature.strictNames),
       isLocal: has(feature.localReads),
       mustExist: has(feature.mustExist),
+      prefersOptimistic: has(feature.optimistic),
     },
     reportsKeptRows: has(feature.keptRows),
     hasLockTimeout: has(feature.lockTimeout),

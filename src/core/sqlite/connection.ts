@@ -129,6 +129,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   #bypassesAuthorizer = true;
   #compiling = false;
   #isCompilingSchemaEdit = false;
+  #hasRowidFunction = false;
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
   #schemaCookie = -1;
   #schemaGeneration: number | undefined = undefined;
@@ -200,6 +201,12 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     sqlite.quoteFlags ??= findQuoteFlags(exports, sqlite.heap, this.pointer, allowed =>
       configure(DOUBLE_QUOTED_STRINGS, allowed),
     );
+  }
+
+  defineRowidFunction(): void {
+    // A second definition would make SQLite recompile all statements.
+    if (!this.#hasRowidFunction) this.sqlite.defineRowidFunction(this.pointer);
+    this.#hasRowidFunction = true;
   }
 
   /** Moves the journals from SQLite's heap, which a large transaction would fill, to temporary files. */

@@ -54,6 +54,10 @@ export const DBSTATUS_DEFERRED_FKS = 10;
 
 /** Flags for SQL functions: UTF-8, and SQLITE_INNOCUOUS, which allows them in views and triggers. */
 export const FUNCTION_FLAGS: number = 1 | 0x200000;
+/** SQLITE_UTF8 and SQLITE_DIRECTONLY, which keeps a function out of the schema. */
+export const DIRECT_FUNCTION_FLAGS: number = 1 | 0x80000;
+/** The internal SQL function that returns `Sqlite.firstRowid`. */
+export const ROWID_FUNCTION = 'dqlite_first_rowid';
 
 export const PREPARE_PERSISTENT = 1;
 /** For the bind functions: SQLite copies the value. */

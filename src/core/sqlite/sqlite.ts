@@ -12,7 +12,7 @@ import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
 import { watchAllocations } from './internals/allocations.ts';
 import { enlargeStack } from './internals/stack.ts';
 import { BoundedFunctions } from './bounded-functions.ts';
-import { STATUS_MEMORY_USED } from './constants.ts';
+import { DIRECT_FUNCTION_FLAGS, ROWID_FUNCTION, STATUS_MEMORY_USED } from './constants.ts';
 import type { CounterOffsets } from './internals/counters.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
 import { SqliteCrashError, SqlError } from './error.ts';
@@ -131,6 +131,9 @@ export class Sqlite {
   readonly disabledModules: readonly Pointer[];
   /** A pointer to an SQL function that returns NULL. */
   readonly nullCallback: Pointer;
+  /** The rowid that the engine has chosen for the first row of the running INSERT. */
+  firstRowid: number = 0;
+  #rowidFunction: { readonly name: Pointer; readonly callback: Pointer } | undefined = undefined;
   /** The connection whose statement is compiling or running. */
   activeConnection: OpenConnection | undefined = undefined;
   /** When the running statement must end, on the monotonic clock. */
@@ -229,6 +232,17 @@ export class Sqlite {
       this.broken = error;
       throw new SqliteCrashError(error);
     }
+  }
+
+  /** Adds `ROWID_FUNCTION` to a connection. */
+  defineRowidFunction(db: Pointer): void {
+    const { exports, instance } = this;
+    const call = (context: Pointer): void => exports.sqlite3_result_int64(context, BigInt(this.firstRowid));
+    const { name, callback } = (this.#rowidFunction ??= {
+      name: instance.allocateText(ROWID_FUNCTION),
+      callback: instance.installCallback(call, 'v(pip)'),
+    });
+    exports.sqlite3_create_function_v2(db, name, 0, DIRECT_FUNCTION_FLAGS, 0, callback, 0, 0, 0);
   }
 
   /** Returns the current time and a new random seed. */

@@ -46,6 +46,8 @@ export class StatementAnalysis {
   /** One bit for each action (ACTION_*) that the statement has outside of triggers and views. */
   #actions = 0;
   #createdTable: string | undefined = undefined;
+  insertedTables: string[] = [];
+  updatedTables: string[] = [];
   autoVacuumMode: string | undefined = undefined;
   /** The error message if the statement has too many triggers. */
   limitError: string | undefined = undefined;
@@ -75,6 +77,8 @@ export class StatementAnalysis {
     this.#actions = 0;
     this.#changeCount = 0;
     this.#changedTable = 0;
+    this.insertedTables = [];
+    this.updatedTables = [];
     this.#createdTable = this.autoVacuumMode = this.limitError = undefined;
   }
 
@@ -94,6 +98,8 @@ export class StatementAnalysis {
     if (isRowChange(action)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
       if (trigger === 0) this.#recordChangedTable(first);
+      if (action === ACTION_INSERT) this.insertedTables.push(this.#sqlite.heap.string(first)!);
+      if (action === ACTION_UPDATE) this.updatedTables.push(this.#sqlite.heap.string(first)!);
     }
     this.#writesDatabase ||= writesDatabase(this.#sqlite.heap, action, schema);
     return this.#isSharedConnection && (verdict.sqlFlags & STMT_DEDICATED) !== 0 ? AUTHORIZER_DENY : verdict.decision;

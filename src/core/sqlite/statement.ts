@@ -51,6 +51,10 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly parameterCount: number;
   /** Whether the statement is an INSERT of one row whose values cannot come from a table. Its triggers are not considered. */
   readonly insertsOneRow: boolean;
+  /** The target of each INSERT in the statement and its triggers, in the order of compilation. */
+  readonly insertedTables: readonly string[];
+  /** Likewise for each updated column. */
+  readonly updatedTables: readonly string[];
   /** The table that a CREATE TABLE ... AS creates. */
   readonly filledTable: string | undefined;
   /** The value that a `PRAGMA auto_vacuum` sets. */
@@ -59,6 +63,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   computedMs = 0;
   /** The statistics entry that counts this statement's executions. The engine caches it here. */
   statistics: object | undefined = undefined;
+  #companions: CompiledStatement<Owner>[] | undefined = undefined;
   #hasWhere: boolean | undefined = undefined;
   #isRunning = false;
   /** Whether SQLite's statement counters may hold counts that have not been collected yet. */
@@ -71,13 +76,15 @@ export class CompiledStatement<Owner extends StatementOwner> {
   constructor(
     connection: Owner,
     pointer: Pointer,
-    { sqlFlags, insertsOneRow, filledTable, autoVacuumMode }: StatementAnalysis,
+    { sqlFlags, insertsOneRow, insertedTables, updatedTables, filledTable, autoVacuumMode }: StatementAnalysis,
   ) {
     const { exports } = connection.sqlite;
     this.connection = connection;
     this.pointer = pointer;
     this.sqlFlags = sqlFlags;
     this.insertsOneRow = insertsOneRow;
+    this.insertedTables = insertedTables;
+    this.updatedTables = updatedTables;
     this.filledTable = filledTable;
     this.autoVacuumMode = autoVacuumMode;
     this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
@@ -119,6 +126,17 @@ export class CompiledStatement<Owner extends StatementOwner> {
       sorts: this.#sorts,
       autoIndexRows: this.#autoIndexRows,
     };
+  }
+
+  /** Ends the execution of a companion that has run in place of this statement, and takes over its cost. */
+  finishCompanion(companion: CompiledStatement<Owner>): void {
+    const cost = companion.takeCost();
+    companion.finish(true);
+    this.computedMs += cost.computedMs;
+    this.#rows = cost.rows;
+    this.#fullScanSteps = cost.fullScanSteps;
+    this.#sorts = cost.sorts;
+    this.#autoIndexRows = cost.autoIndexRows;
   }
 
   #collectCounts(): void {
@@ -168,7 +186,14 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return code;
   }
 
+  /** Ties the lifetime of another statement to this one, and returns it. */
+  addCompanion(companion: CompiledStatement<Owner>): CompiledStatement<Owner> {
+    (this.#companions ??= []).push(companion);
+    return companion;
+  }
+
   finalize(): void {
+    for (const companion of this.#companions ?? []) companion.finalize();
     this.connection.activate();
     this.connection.statements.delete(this);
     this.connection.sqlite.exports.sqlite3_finalize(this.pointer);
@@ -186,11 +211,15 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return Math.max(10, Math.ceil((bytes - STATEMENT_BYTES - COLUMN_BYTES * this.columnCount) / INSTRUCTION_BYTES));
   }
 
+  get sql(): string {
+    const { exports, heap } = this.connection.sqlite;
+    return heap.string(exports.sqlite3_sql(this.pointer))!;
+  }
+
   /** Whether the SQL has a WHERE clause. Unlike the authorizer's findings, this is the same on every connection. */
   get hasWhere(): boolean {
     if (this.#hasWhere === undefined) {
-      const { exports, heap } = this.connection.sqlite;
-      const sql = heap.string(exports.sqlite3_sql(this.pointer))!;
+      const { sql } = this;
       this.#hasWhere = /where/i.test(sql) && wordsOf(sql).some(({ keyword }) => keyword === 'where');
     }
     return this.#hasWhere;

@@ -13,15 +13,18 @@ import {
   type Kysely,
   type QueryCompiler,
   type QueryResult,
+  type Transaction as KyselyTransaction,
   type TransactionSettings,
   type MigrationLockOptions,
 } from 'kysely';
 import { isTransactionControl } from '../../base/sql/statements.ts';
 import { DqliteError, type Client, type Parameter, type Reserved, type Transaction } from '../../client/index.ts';
 import { ParsedSqlCache, holdLock, type HeldLock, type ParsedSql } from '../../client/internal.ts';
+import { optionsForBegin, retryTransaction, type RetryOptions } from '../retried-transaction.ts';
 import { TransactionScopes, transactionModeOf, type TransactionMode } from '../scopes.ts';
 import { interceptors } from './live.ts';
 
+export type { RetryOptions };
 export type { LiveOptions } from '../live.ts';
 export { live, type LiveSelect } from './live.ts';
 
@@ -62,6 +65,19 @@ export class DqliteDialect implements Dialect {
   createQueryCompiler(): QueryCompiler {
     return new SqliteQueryCompiler();
   }
+}
+
+/**
+ * Like `db.transaction().execute(work)`, but the transaction is optimistic, and `work` runs again after a conflict or a failover.
+ *
+ *     const order = await transaction(db, tx => tx.insertInto('orders').values(values).returningAll().execute());
+ */
+export function transaction<DB, T>(
+  db: Kysely<DB>,
+  work: (transaction: KyselyTransaction<DB>) => Promise<T>,
+  options: RetryOptions = {},
+): Promise<T> {
+  return retryTransaction(attempt => db.transaction().execute(attempt), work, options);
 }
 
 class DqliteDriver implements Driver {
@@ -195,7 +211,8 @@ class KyselyConnection implements DatabaseConnection {
     // Ignore `preferred` in migrations, which Kysely never retries, and on a reserved connection, which needs a real BEGIN.
     const isPlain = reserved === undefined && this.lock === undefined;
     const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';
-    this.#isOptimistic = mode === 'concurrent';
+    const options = isPlain ? optionsForBegin(mode) : ({ mode } as const);
+    this.#isOptimistic = options.mode === 'concurrent';
     if (reserved !== undefined) {
       // Run the transaction on the reserved connection, to keep its settings: migrations turn foreign keys off before BEGIN.
       await reserved.beginTransaction(mode);
@@ -206,7 +223,7 @@ class KyselyConnection implements DatabaseConnection {
       );
       return;
     }
-    await this.scopes.begin(work => this.#client.transaction(work, { mode }));
+    await this.scopes.begin(work => this.#client.transaction(work, options));
   }
 
   async commit(): Promise<void> {

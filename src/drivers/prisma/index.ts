@@ -10,6 +10,7 @@ import type {
   Transaction as PrismaTransaction,
 } from '@prisma/driver-adapter-utils';
 import type { Client, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
+import { optionsForBegin, retryTransaction, type RetryOptions } from '../retried-transaction.ts';
 import { TransactionScopes, transactionModeOf } from '../scopes.ts';
 import { commitError, invalidIsolationLevel, prismaError } from './errors.ts';
 import { columnTypesOf, toParameter, toPrismaValue, type TimestampFormat } from './values.ts';
@@ -51,6 +52,25 @@ export class PrismaDqlite implements SqlDriverAdapterFactory {
     const client = await withPrismaErrors(false, this.#open);
     return new Adapter(client, this.#timestampFormat, this.#mode);
   }
+}
+
+/** `maxWait` and `timeout` are Prisma's limits in milliseconds. They apply to each attempt. */
+export interface PrismaTransactionOptions extends RetryOptions {
+  readonly maxWait?: number;
+  readonly timeout?: number;
+}
+
+/**
+ * Like `prisma.$transaction(work)`, but the transaction is optimistic, and `work` runs again after a conflict or a failover.
+ *
+ *     const order = await transaction(prisma, tx => tx.order.create({ data }));
+ */
+export function transaction<Tx, T>(
+  prisma: { $transaction(work: (transaction: Tx) => Promise<unknown>, options?: object): Promise<unknown> },
+  work: (transaction: Tx) => Promise<T>,
+  { retries, ...limits }: PrismaTransactionOptions = {},
+): Promise<T> {
+  return retryTransaction(attempt => prisma.$transaction(attempt, limits) as Promise<T>, work, { retries });
 }
 
 async function withPrismaErrors<T>(inTransaction: boolean, work: () => Promise<T>): Promise<T> {
@@ -115,7 +135,9 @@ class Adapter extends Queryable implements SqlDriverAdapter {
   async startTransaction(isolationLevel?: IsolationLevel): Promise<PrismaTransaction> {
     if (isolationLevel !== undefined && isolationLevel !== 'SERIALIZABLE') throw invalidIsolationLevel(isolationLevel);
     const scopes = new TransactionScopes();
-    await withPrismaErrors(false, () => scopes.begin(work => this.executor.transaction(work, { mode: this.#mode })));
+    await withPrismaErrors(false, () =>
+      scopes.begin(work => this.executor.transaction(work, optionsForBegin(this.#mode))),
+    );
     return new AdapterTransaction(scopes, this.timestampFormat);
   }
 

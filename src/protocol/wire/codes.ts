@@ -133,6 +133,8 @@ export const feature = {
   mustExist: 16_777_216,
   /** WATCH accepts a pattern of database names, and multiplexed channels accept WATCH and LIVE. */
   manyDatabases: 33_554_432,
+  /** INSERTs take their rowids from a sequence, and every error that ends a transaction requires a ROLLBACK. */
+  optimistic: 67_108_864,
 } as const;
 
 /** What a LIVE request does. */

@@ -19,6 +19,7 @@ import type { StatementMeter } from '../statistics/meter.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
 import type { SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
+import type { RowidChooser } from '../rows/rowid-insert.ts';
 
 /** The result of one member of a write group: the client's counters afterwards, and the error, if any. */
 export interface GroupOutcome extends ClientCounters {
@@ -66,6 +67,7 @@ export class GroupStatements {
     client: RequestClient,
     mayMove: boolean,
     meter: StatementMeter,
+    chooseRowid: RowidChooser | undefined,
   ): GroupOutcome | undefined {
     const statement = this.#compileAutocommit(request);
     if (statement === undefined) return undefined;
@@ -80,6 +82,7 @@ export class GroupStatements {
       maxStepMs,
       grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
       timeoutScope: mayMove ? 'pages' : undefined,
+      chooseRowid,
     });
     const { lastInsertId, changes } = connection;
     const isFlushed = error !== undefined || !connection.hasFullTextTables || this.#flushFullText();

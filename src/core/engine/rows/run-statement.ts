@@ -18,6 +18,7 @@ import {
   SQLITE_DONE,
   SQLITE_ERROR,
   SQLITE_INTERRUPT,
+  SQLITE_NOMEM,
   SQLITE_OK,
   SQLITE_ROW,
   SQLITE_TOOBIG,
@@ -25,6 +26,7 @@ import {
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import type { ParameterCursor } from '../../../protocol/wire/index.ts';
 import {
+  catchSqlError,
   SqlError,
   STMT_EDITS_SCHEMA,
   STMT_FOREIGN_KEY_ACTION,
@@ -37,6 +39,7 @@ import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../unread.ts';
 import { bindParameters } from './bind.ts';
 import { readWriter, RowCursor, rowWriter } from './cursor.ts';
+import { RowidInsert, type RowidChooser } from './rowid-insert.ts';
 
 export interface StatementRules extends TimeLimits {
   /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
@@ -49,6 +52,8 @@ export interface RequestRules extends StatementRules {
   readonly inTransaction: boolean;
   /** The maximum size of the buffered rows. A statement with a larger result fails with SQLITE_TOOBIG. */
   readonly maxSpoolBytes: number;
+  /** Called before a statement that may insert rows. */
+  readonly chooseRowid?: RowidChooser | undefined;
 }
 
 /**
@@ -105,13 +110,18 @@ export function runStatement<T>(
  * statements did not consume. The statement fails if its rows would exceed the memory limit of `unread`.
  */
 export function runRequest(
-  statement: SqlStatement,
+  original: SqlStatement,
   request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>,
   parameters: ParameterCursor | undefined,
   client: RequestClient,
   rules: RequestRules,
   unread?: UnreadResponses,
 ): StepOutcome<ByteWriter | undefined> {
+  const statement = withChosenRowids(original, rules);
+  if (statement instanceof SqlError) {
+    original.connection.loadCounters(client);
+    return { result: undefined, error: statement };
+  }
   const { form, mode } = request;
   const { kind, inTransaction } = rules;
   const hasColumns = statement.columnCount > 0;
@@ -121,7 +131,28 @@ export function runRequest(
   // A write with RETURNING needs a savepoint: it makes all its changes before its first row, so resetting it after its rows
   // are rejected would commit the changes. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
-  return runStatement<ByteWriter | undefined>(statement, client, rules, bind, step, isAtomic);
+  const outcome = runStatement<ByteWriter | undefined>(statement, client, rules, bind, step, isAtomic);
+  if (statement !== original) {
+    original.finishCompanion(statement);
+    // Other databases share the instance.
+    statement.connection.sqlite.firstRowid = 0;
+  }
+  return outcome;
+}
+
+/** Returns the statement to run in place of `original`. An error counts as the statement's own, because it can end the transaction. */
+function withChosenRowids(original: SqlStatement, { chooseRowid, maxStepMs }: RequestRules): SqlStatement | SqlError {
+  if (chooseRowid === undefined || original.insertedTables.length === 0) return original;
+  const { sqlite } = original.connection;
+  const choose = (): SqlStatement => {
+    const first = chooseRowid(original);
+    if (first === undefined) return original;
+    const insert = RowidInsert.of(original);
+    if (insert === undefined) throw new SqlError(SQLITE_NOMEM, 'out of memory');
+    sqlite.firstRowid = first;
+    return insert.statement;
+  };
+  return catchSqlError(() => sqlite.withTimeLimits({ maxStepMs, timeoutScope: 'nothing' }, choose));
 }
 
 function stepWithoutRows(statement: SqlStatement): undefined {

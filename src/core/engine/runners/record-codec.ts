@@ -31,10 +31,19 @@ export function encodeBatch(statements: readonly RecordedStatement[], previousJo
 }
 
 function statementFields({ input, check }: RecordedStatement, previousJob: ReadJob | undefined, put: PutBytes) {
-  const { job, mode, offset, usedParameters, timeAndSeed, counters, flags, guardsForeignKeys } = input;
+  const { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, flags, guardsForeignKeys } = input;
   return [
     job === previousJob ? null : jobFields(job, put),
-    [mode, offset, usedParameters, flags, guardsForeignKeys, timeAndSeed.wallMs, put(timeAndSeed.seed)],
+    [
+      mode,
+      offset,
+      usedParameters,
+      flags,
+      guardsForeignKeys,
+      timeAndSeed.wallMs,
+      put(timeAndSeed.seed),
+      firstRowid ?? null,
+    ],
     [counters.lastInsertId.toString(), counters.changes, counters.totalChanges],
     [check.resultDigest, check.changesDigest ?? null, check.rowid?.toString() ?? null],
   ] as const;
@@ -59,12 +68,13 @@ export function decodeBatch(batch: Uint8Array, previousJob: ReadJob | undefined)
   let job = previousJob!;
   return statements.map(([newJob, input, before, [resultDigest, changesDigest, rowid]]) => {
     if (newJob !== null) job = decodeJob(newJob, take);
-    const [mode, offset, usedParameters, flags, guardsForeignKeys, wallMs, seedBytes] = input;
+    const [mode, offset, usedParameters, flags, guardsForeignKeys, wallMs, seedBytes, chosenRowid] = input;
+    const firstRowid = chosenRowid ?? undefined;
     const timeAndSeed = { wallMs, seed: take(seedBytes) };
     const [lastInsertId, changes, totalChanges] = before;
     const counters = { lastInsertId: BigInt(lastInsertId), changes, totalChanges };
     return {
-      input: { job, mode, offset, usedParameters, timeAndSeed, counters, flags, guardsForeignKeys },
+      input: { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, flags, guardsForeignKeys },
       check: {
         resultDigest,
         changesDigest: changesDigest ?? undefined,

@@ -23,13 +23,22 @@ import type { EngineOptions } from '../options.ts';
 import type { ExecutionMode, ExecutionRequest } from '../request.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
-import { countersOf, isRead, runRequest, runStatement, type StepOutcome } from '../rows/run-statement.ts';
+import {
+  countersOf,
+  isRead,
+  runRequest,
+  runStatement,
+  type RequestRules,
+  type StepOutcome,
+} from '../rows/run-statement.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
 import { statementKind, type SqlSource } from '../text/sql-text.ts';
 import type { ReadJob } from './read-messages.ts';
 import type { RecordedStatement, ReplayCheck, TransactionStatement } from './write-messages.ts';
 
-export type ReplayLimits = TimeLimits & Pick<EngineOptions, 'maxSpoolBytes' | 'maxRowBytes'>;
+export type ReplayLimits = TimeLimits &
+  Pick<EngineOptions, 'maxSpoolBytes' | 'maxRowBytes'> &
+  Pick<RequestRules, 'chooseRowid'>;
 export type EncodedRowsOutcome = StepOutcome<ByteWriter | undefined>;
 
 export interface CheckedOutcome {
@@ -145,8 +154,8 @@ const parameterCursors = new WeakMap<ReadJob, ParameterCursor | undefined>();
  */
 export function runInTransaction(
   statement: SqlStatement,
-  { job, mode, offset, usedParameters, timeAndSeed, counters, guardsForeignKeys }: TransactionStatement,
-  { maxStepMs, grantedMs = maxStepMs, timeoutScope, maxSpoolBytes, maxRowBytes }: ReplayLimits,
+  { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, guardsForeignKeys }: TransactionStatement,
+  { maxStepMs, grantedMs = maxStepMs, timeoutScope, maxSpoolBytes, maxRowBytes, chooseRowid }: ReplayLimits,
   changes: ChangesDigest | undefined,
   isAtomic = true,
 ): CheckedOutcome {
@@ -157,7 +166,16 @@ export function runInTransaction(
   const parameters = parametersAfter(request.parameters, usedParameters, parameterCursors.get(job));
   if (usedParameters > 0) parameterCursors.set(job, parameters);
   const client = { lastInsertId, changes: counters.changes, totalChanges, storedValues };
-  const rules = { kind, inTransaction: isAtomic, guardsForeignKeys, maxSpoolBytes, maxStepMs, grantedMs, timeoutScope };
+  const rules = {
+    kind,
+    inTransaction: isAtomic,
+    guardsForeignKeys,
+    maxSpoolBytes,
+    maxStepMs,
+    grantedMs,
+    timeoutScope,
+    chooseRowid: chooseRowid ?? (firstRowid === undefined ? undefined : () => firstRowid),
+  };
   return runChecked(statement, kind, timeAndSeed, changes, () => {
     if (mode !== 'query' || !isRead(statement, kind)) return runRequest(statement, request, parameters, client, rules);
     const cursor = new RowCursor(statement, rowWriter(statement, maxRowBytes, form), maxStepMs, storedValues);

@@ -62,6 +62,8 @@ export interface TransactionStatement {
   /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;
   readonly timeAndSeed: TimeAndSeed;
+  /** The rowid of an INSERT's first row, unless SQLite has chosen it. */
+  firstRowid?: number | undefined;
   /** The client's counters before the statement. */
   readonly counters: ClientCounters;
   /** The settings of the client's connection (`SqlConnection.flags`). */

@@ -28,12 +28,13 @@ import type { RequestTag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import type { ConnectionHolder, DoneCallback, SessionEngine } from '../interfaces.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
-import { mayActWhenCompiled, statementName, type SqlSource } from '../text/sql-text.ts';
+import { mayActWhenCompiled, NO_KEY, statementName, type SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 import { OptimisticTransaction } from './optimistic-transaction.ts';
 import { EarlyResponses } from './early-responses.ts';
 import type { LongTransaction } from './long-transaction.ts';
 import type { TransactionRecord } from './transaction-record.ts';
+import type { RowidChooser } from '../rows/rowid-insert.ts';
 
 /** The size of each client's statement cache. */
 const MAX_CACHED_STATEMENTS = 64;
@@ -49,6 +50,8 @@ class TransactionState {
   wantsForeignKeysOff = false;
   /** Whether the client has shipped pages in the open transaction (`shipped-pages.ts`). */
   hasShippedPages = false;
+  /** Whether the open transaction has ever moved to a runner. */
+  hasMoved = false;
   /** The log index on which shipped pages are based by default: the index that READINDEX returned in this transaction. */
   defaultBaseIndex: number | undefined = undefined;
   /**
@@ -112,6 +115,8 @@ export class ClientState implements ClientCounters {
   lockTimeoutMs: number | undefined = undefined;
   /** If true, an idle transaction is rolled back only when another writer wants the lock. */
   keepsIdleLock = false;
+  /** Whether the client has asked for `feature.optimistic`. */
+  prefersOptimistic = false;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
   /** Whether the client has half-closed the connection. If so, its writes fail instead of waiting for the lock. */
@@ -200,6 +205,17 @@ export class ClientState implements ClientCounters {
     const connection = this.#connection!;
     connection.file.writesPrivately = true;
     this.optimistic = new OptimisticTransaction(this, connection);
+  }
+
+  /** Whether the INSERTs of a request take their ids from sequences. Long SQL is not worth compiling twice. */
+  usesSequences({ key }: SqlSource): boolean {
+    return this.prefersOptimistic && key !== NO_KEY && !this.isThreadBound;
+  }
+
+  /** Returns the `RowidChooser` for a statement of `request` that runs under the write lock. */
+  rowidChooser(request: SqlSource): RowidChooser | undefined {
+    const { sequences } = this.database;
+    return sequences.isEmpty ? undefined : statement => sequences.choose(statement, this.usesSequences(request));
   }
 
   /** Ends optimistic mode, because the transaction has taken the lock or ended. */
@@ -309,8 +325,12 @@ export class ClientState implements ClientCounters {
       this.#transactionSinceMs ??= this.engine.clock.monotonicMs();
     } else if (this.inTransaction) {
       // A client ends its transaction with COMMIT, ROLLBACK, or a constraint violation under OR ROLLBACK. If the
-      // transaction ends in any other way, the client must send ROLLBACK before it can continue.
-      const isEndedByClient = error === undefined || kind === 'rollback' || (error.code & 0xff) === SQLITE_CONSTRAINT;
+      // transaction ends in any other way, the client must send ROLLBACK before it can continue. That includes OR ROLLBACK
+      // if the client pipelines, because its next statement would commit by itself.
+      const isEndedByClient =
+        error === undefined ||
+        kind === 'rollback' ||
+        ((error.code & 0xff) === SQLITE_CONSTRAINT && !this.prefersOptimistic);
       this.#transactionEnded(isEndedByClient ? undefined : error.message);
     }
     if (this.ownsWriteLock && !connection.isWriting) this.releaseLock();

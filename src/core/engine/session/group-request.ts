@@ -72,7 +72,13 @@ export class GroupWrite extends GroupRequest {
 
   run(statements: GroupStatements): GroupOutcome | undefined {
     const mayMove = this.client.engine.writeRunners?.isAvailable === true;
-    return statements.run(this.#request, this.client, mayMove, this.response.meter);
+    return statements.run(
+      this.#request,
+      this.client,
+      mayMove,
+      this.response.meter,
+      this.client.rowidChooser(this.#request),
+    );
   }
 
   groupCommitted(outcome: GroupOutcome, version: number, isCreator: boolean): void {

@@ -73,6 +73,7 @@ export class MovedTransaction {
     connection.flags = flags;
     client.transaction.mayHaveWritten = true;
     const long = (client.longTransaction = new LongTransaction(client, record));
+    client.transaction.hasMoved = true;
     this.run(kind);
     this.#isKnownWrite = !isRead;
     long.begin();

@@ -34,13 +34,20 @@ import { checkOf, hasEffect, isRepeatableError, replay, runInTransaction } from 
 import type { EncodedRowsOutcome, StatementCompiler } from '../runners/replay.ts';
 import type { RecordedStatement, ReplayCheck, TransactionStatement } from '../runners/write-messages.ts';
 import { recordedBytesOf, TransactionRecord } from './transaction-record.ts';
+import { CONFLICT_MESSAGE, ROWID_CONFLICT_MESSAGE } from '../../../base/lib/errors.ts';
+import type { RowidReservation, RowidSequences } from '../database/rowid-sequences.ts';
+import type { RowidChooser } from '../rows/rowid-insert.ts';
+import { normalize } from '../statistics/normalize.ts';
+import type { SqlSource } from '../text/sql-text.ts';
 
 /** The members of `ClientState` that an optimistic transaction uses. */
 interface OptimisticClient extends ClientCounters, StatementCompiler {
   readonly engine: SessionEngine;
-  readonly database: { readonly store: PageStore };
+  readonly database: { readonly key: string; readonly store: PageStore; readonly sequences: RowidSequences };
   readonly storedValues: boolean;
   readonly hasConnectionState: boolean;
+  readonly prefersOptimistic: boolean;
+  usesSequences(request: SqlSource): boolean;
   copyCounters(counters: ClientCounters): void;
 }
 
@@ -56,6 +63,8 @@ export interface RequestStatement {
 interface RecordEntry extends RecordedStatement {
   /** Whether the statement may have changed the transaction. */
   readonly hasEffect: boolean;
+  readonly insertedTables: readonly string[];
+  readonly reservation: RowidReservation | undefined;
   /** The run that has produced the current pages, if it was a replay. */
   replayed: RecordedStatement | undefined;
   /** `last_insert_rowid()` after the first run, and after the latest replay. */
@@ -67,18 +76,15 @@ interface RecordEntry extends RecordedStatement {
 const RECORDABLE_FLAGS = STMT_DEDICATED | STMT_INTROSPECTS | STMT_THREAD_LOCAL | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 
-const conflictError = (): SqlError =>
-  new SqlError(
-    SQLITE_BUSY_SNAPSHOT,
-    'this transaction was rolled back because a concurrent transaction changed data that it had read. Retry it',
-  );
-
 export class OptimisticTransaction {
   readonly #client: OptimisticClient;
   /** The client's counters and settings at BEGIN. */
   readonly #countersAtBegin: ClientCounters;
   readonly #flagsAtBegin: number;
   readonly #entries: RecordEntry[] = [];
+  readonly #reservations: RowidReservation[] = [];
+  /** Whether a replay has given an inserted row another id. */
+  #hasNewRowid = false;
   /** The length of `#entries` at each RESULT response, which identifies the statement whose rowid was reported. */
   readonly #resultPositions: number[] = [];
   /** The number of leading `#resultPositions` whose rowid the application may have seen. */
@@ -122,7 +128,17 @@ export class OptimisticTransaction {
     const input = this.#inputOf(part);
     const { version } = connection.file;
     const startMs = engine.clock.monotonicMs();
-    const limits = { maxStepMs, grantedMs: isReadOnly ? maxFastMs : maxFastWriteMs, maxSpoolBytes, maxRowBytes };
+    const reservedBefore = this.#reservations.length;
+    const chooseRowid = this.#client.usesSequences(part.request)
+      ? () => (input.firstRowid = this.#reserveRowids(statement))
+      : undefined;
+    const limits = {
+      maxStepMs,
+      grantedMs: isReadOnly ? maxFastMs : maxFastWriteMs,
+      maxSpoolBytes,
+      maxRowBytes,
+      chooseRowid,
+    };
     const { outcome, check } = runInTransaction(statement, input, limits, new ChangesDigest(statement));
     this.#executionMs += engine.clock.monotonicMs() - startMs;
     const { result, error } = outcome;
@@ -134,11 +150,24 @@ export class OptimisticTransaction {
     }
     this.hasWritten ||= !isReadOnly;
     this.#client.copyCounters(connection);
-    this.#record(input, check, hasEffect(statement, part.kind, error));
+    this.#record(
+      input,
+      check,
+      hasEffect(statement, part.kind, error),
+      statement.insertedTables,
+      this.#reservations[reservedBefore],
+    );
     const pageBytes = (connection.file.writeSet?.pageCount ?? 0) * PAGE_SIZE;
     this.#addBytes(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
     return outcome;
+  }
+
+  #reserveRowids(statement: SqlStatement): number | undefined {
+    const reservation = this.#client.database.sequences.reserve(statement, this);
+    if (reservation === undefined) return undefined;
+    this.#reservations.push(reservation);
+    return reservation.isNatural ? undefined : reservation.first;
   }
 
   #requireReplay(connection: SqlConnection, version: number): void {
@@ -174,10 +203,11 @@ export class OptimisticTransaction {
     return isSame ? undefined : unseen.map(({ replayedRowid }) => replayedRowid);
   }
 
-  /** Releases the memory of the record, because the transaction has ended or holds the lock now. */
+  /** Releases the record's memory and its rowids, because the transaction has ended or holds the lock now. */
   end(): void {
     this.#client.engine.optimisticBytes -= this.#bytes;
     this.#bytes = 0;
+    for (const reservation of this.#reservations) this.#client.database.sequences.release(reservation);
   }
 
   /**
@@ -190,7 +220,7 @@ export class OptimisticTransaction {
     const { file } = connection;
     if (this.#replayPosition === undefined) {
       const isNewest = !connection.autocommit && (this.#replayFromVersion ?? file.version) === database.store.newest;
-      if (!isNewest && this.hasUnrecordedRead) throw conflictError();
+      if (!isNewest && this.hasUnrecordedRead) throw this.#conflictError();
       const keepsPages = isNewest && connection.isWriting && this.#replayFromVersion === undefined;
       if (!keepsPages && !connection.autocommit) connection.rollBack();
       file.writesPrivately = false;
@@ -198,6 +228,8 @@ export class OptimisticTransaction {
       if (keepsPages) {
         // Restore the original rowids, because an earlier replay in a write group may have changed them and been rolled back.
         for (const recorded of this.#entries) recorded.replayedRowid = recorded.rowid;
+        for (const { insertedTables, reservation } of this.#entries)
+          database.sequences.recordInserts(insertedTables, reservation !== undefined);
         return true;
       }
       connection.selectVersion('newest');
@@ -210,7 +242,7 @@ export class OptimisticTransaction {
     }
     const endMs = engine.clock.monotonicMs() + SLICE_MS;
     while (this.#replayPosition < this.#entries.length) {
-      if (!this.#replay(connection, this.#replayPosition, this.#client, mayMove)) throw conflictError();
+      if (!this.#replay(connection, this.#replayPosition, this.#client, mayMove)) throw this.#conflictError();
       this.#replayPosition++;
       if (engine.clock.monotonicMs() >= endMs) return false;
     }
@@ -244,22 +276,53 @@ export class OptimisticTransaction {
     const isSame = this.#entries.every((_, position) => this.#replay(connection, position, statements, false));
     const counters = countersOf(connection);
     // SQLite rolls back the whole group if it runs out of memory or space.
-    if (connection.autocommit) return outcomeOf(counters, conflictError(), true);
+    if (connection.autocommit) return outcomeOf(counters, this.#conflictError(), true);
     if (!isSame) connection.savepoint('rollBack');
     connection.savepoint('release');
-    return isSame ? outcomeOf(counters, undefined, false) : outcomeOf(this.#client, conflictError(), false);
+    return isSame ? outcomeOf(counters, undefined, false) : outcomeOf(this.#client, this.#conflictError(), false);
   }
 
   /** Runs a recorded statement again. Returns whether its result is the same. */
   #replay(connection: SqlConnection, position: number, compiler: StatementCompiler, isExact: boolean): boolean {
     const recorded = this.#entries[position]!;
-    const { sqlite, options } = this.#client.engine;
+    const { input, reservation } = recorded;
+    const { engine, database } = this.#client;
+    const { maxStepMs, maxSpoolBytes, maxRowBytes } = engine.options;
     const counters = isExact ? countersOf(connection) : undefined;
-    const { check } = replay(connection, compiler, recorded, options, isExact);
-    if (counters !== undefined) recorded.replayed = { input: { ...recorded.input, counters }, check };
+    let firstRowid: number | undefined;
+    const chooseRowid: RowidChooser = statement =>
+      (firstRowid = database.sequences.choose(statement, this.#client.usesSequences(input.job), reservation));
+    const { check } = replay(
+      connection,
+      compiler,
+      recorded,
+      { maxStepMs, maxSpoolBytes, maxRowBytes, chooseRowid },
+      isExact,
+    );
+    if (counters !== undefined) recorded.replayed = { input: { ...input, counters, firstRowid }, check };
     recorded.replayedRowid = connection.lastInsertId;
-    const isSame = !sqlite.timedOut && check.resultDigest === recorded.check.resultDigest;
-    return isSame && (check.rowid === recorded.check.rowid || position >= this.#seenStatementCount);
+    this.#hasNewRowid ||= recorded.replayedRowid !== recorded.rowid;
+    const isSame = !engine.sqlite.timedOut && check.resultDigest === recorded.check.resultDigest;
+    if (isSame && (check.rowid === recorded.check.rowid || position >= this.#seenStatementCount)) return true;
+    this.#countConflict(position);
+    return false;
+  }
+
+  /** Charges the conflict to the statement whose result has changed. */
+  #countConflict(position: number): void {
+    const { engine, database } = this.#client;
+    const { job, offset } = this.#entries[position]!.input;
+    const next = this.#entries[position + 1]?.input;
+    const entry = engine.statistics.find(
+      database.key,
+      normalize(job, offset, next?.job === job ? next.offset : job.sql.length),
+    );
+    if (entry !== undefined) entry.conflicts++;
+  }
+
+  #conflictError(): SqlError {
+    const isRowid = this.#hasNewRowid && this.#client.prefersOptimistic;
+    return new SqlError(SQLITE_BUSY_SNAPSHOT, isRowid ? ROWID_CONFLICT_MESSAGE : CONFLICT_MESSAGE);
   }
 
   /** The number of leading recorded statements whose rowids must not change in a replay. */
@@ -274,15 +337,31 @@ export class OptimisticTransaction {
       offset,
       usedParameters,
       timeAndSeed: this.#client.engine.sqlite.timeAndSeed(),
+      firstRowid: undefined,
       counters: countersOf(this.#client),
       flags: this.#flagsAtBegin,
       guardsForeignKeys: false,
     };
   }
 
-  #record(input: TransactionStatement, check: ReplayCheck, isEffective: boolean): void {
+  #record(
+    input: TransactionStatement,
+    check: ReplayCheck,
+    isEffective: boolean,
+    insertedTables: readonly string[] = [],
+    reservation?: RowidReservation,
+  ): void {
     const rowid = this.#client.lastInsertId;
-    const entry = { input, check, hasEffect: isEffective, replayed: undefined, rowid, replayedRowid: rowid };
+    const entry = {
+      input,
+      check,
+      hasEffect: isEffective,
+      insertedTables,
+      reservation,
+      replayed: undefined,
+      rowid,
+      replayedRowid: rowid,
+    };
     this.#addBytes(recordedBytesOf(entry, this.#entries.at(-1)?.input.job));
     this.#entries.push(entry);
   }

@@ -30,6 +30,8 @@ export interface HandshakeOptions {
   readonly isReader?: boolean;
   /** Whether the session ends when the database is deleted, so that its writes cannot recreate the database. */
   readonly mustExist?: boolean;
+  /** Whether the client has asked for `feature.optimistic`. */
+  readonly prefersOptimistic?: boolean;
   /** The epoch of the supervised application that the client belongs to. */
   readonly epoch?: Epoch | undefined;
 }
@@ -65,7 +67,15 @@ export class Session implements DatabaseSession, ConnectionHolder {
   constructor(
     engine: SessionEngine,
     database: ReplicatedDatabase,
-    { storedValues, strictNames, isLocal = false, isReader = false, mustExist = false, epoch }: HandshakeOptions,
+    {
+      storedValues,
+      strictNames,
+      isLocal = false,
+      isReader = false,
+      mustExist = false,
+      prefersOptimistic = false,
+      epoch,
+    }: HandshakeOptions,
     user: string,
     peer?: string,
   ) {
@@ -78,6 +88,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.#epoch = epoch;
     this.#user = user;
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#permissionLevel);
+    this.client.prefersOptimistic = prefersOptimistic;
     database.addSession(this);
   }
 

@@ -14,7 +14,7 @@ import {
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { PERMISSION_LEVEL } from '../permissions.ts';
-import { countersOf, isRead, runRequest } from '../rows/run-statement.ts';
+import { countersOf, isRead, runRequest, type RequestRules } from '../rows/run-statement.ts';
 import { checkToRecord, runChecked, type EncodedRowsOutcome } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { endsCommitted, parseBeginConcurrent, statementName } from '../text/sql-text.ts';
@@ -23,6 +23,7 @@ import { runRead } from './dedicated-read.ts';
 import { earlyResponsesFor, type NextAction, type RunningRequest } from './running-request.ts';
 import { slowPathOf } from './slow-path.ts';
 import { TransactionRecord } from './transaction-record.ts';
+import type { RowidChooser } from '../rows/rowid-insert.ts';
 
 /** Runs one statement. The client must already hold the write lock if the statement needs it. Throws SqlError. */
 export function stepStatement(running: RunningRequest, compiled: CompiledSql, kind: StatementKind): NextAction {
@@ -39,7 +40,10 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   if (client.inTransaction && (!isReadOnly || needsLock)) client.transaction.mayHaveWritten = true;
   const isAnalyze = kind === 'other' && statementName(request.sql, position.offset) === 'ANALYZE';
   if (isAnalyze || isOptimize(statement)) connection.statistics.invalidate();
+  const { store, sequences } = client.database;
+  const base = store.newest;
   const outcome = tryRunOnMainThread(running, statement, kind, slowPath !== 'none');
+  if (!client.transaction.hasMoved && !client.transaction.hasShippedPages) sequences.versionRecorded(base);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
     movedWrite.begin(kind, flags);
@@ -77,7 +81,7 @@ function tryRunOnMainThread(
   const { maxStepMs, maxSpoolBytes } = engine.options;
   const grantedMs = mayMove ? movedWrite.mainThreadMs(statement) : maxStepMs;
   if (mayMove && grantedMs === 0) return 'long';
-  const rules = {
+  const rulesWith = (chooseRowid: RowidChooser | undefined): RequestRules => ({
     kind,
     inTransaction,
     guardsForeignKeys: client.transaction.wantsForeignKeysOff,
@@ -85,10 +89,11 @@ function tryRunOnMainThread(
     maxStepMs,
     grantedMs,
     timeoutScope: mayMove ? 'pages' : undefined,
-  } as const;
+    chooseRowid,
+  });
   const startMs = clock.monotonicMs();
-  const outcome = runRecorded(running, statement, kind, mayMove, () =>
-    runRequest(statement, request, position.parameters, client, rules, unread),
+  const outcome = runRecorded(running, statement, kind, mayMove, chooseRowid =>
+    runRequest(statement, request, position.parameters, client, rulesWith(chooseRowid), unread),
   );
   pause.recordStep(startMs);
   // In a transaction, SQLite may have continued after the time limit made an allocation or a page read fail.
@@ -104,7 +109,7 @@ function tryRunOnMainThread(
 }
 
 /**
- * Runs a statement through `run`, and records it if it changes a transaction that may move. `mayMove` is true if the caller moves the
+ * Runs a statement through `runWith`, and records it if it changes a transaction that may move. `mayMove` is true if the caller moves the
  * transaction when the statement times out.
  */
 function runRecorded(
@@ -112,8 +117,11 @@ function runRecorded(
   statement: SqlStatement,
   kind: StatementKind,
   mayMove: boolean,
-  run: () => EncodedRowsOutcome,
+  runWith: (chooseRowid: RowidChooser | undefined) => EncodedRowsOutcome,
 ): EncodedRowsOutcome {
+  const choose = client.rowidChooser(request);
+  let firstRowid: number | undefined;
+  const run = (): EncodedRowsOutcome => runWith(choose && (insert => (firstRowid = choose(insert))));
   const { inTransaction, optimistic, transaction } = client;
   if ((!inTransaction && kind !== 'savepoint') || kind === 'commit' || optimistic !== undefined) return run();
   const record = client.record ?? new TransactionRecord(client, inTransaction);
@@ -142,6 +150,7 @@ function runRecorded(
       offset,
       usedParameters,
       timeAndSeed,
+      firstRowid,
       counters: countersOf(client),
       flags,
       guardsForeignKeys: transaction.wantsForeignKeysOff,

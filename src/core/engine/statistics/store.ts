@@ -17,6 +17,7 @@ const HISTOGRAM_MIN_MS = 0.001;
 export class Totals implements StatementTotals {
   calls = 0;
   errors = 0;
+  conflicts = 0;
   executionMs = 0;
   lockWaitMs = 0;
   commitWaitMs = 0;
@@ -29,6 +30,7 @@ export class Totals implements StatementTotals {
   add(other: StatementTotals): this {
     this.calls += other.calls;
     this.errors += other.errors;
+    this.conflicts += other.conflicts ?? 0;
     this.executionMs += other.executionMs;
     this.lockWaitMs += other.lockWaitMs;
     this.commitWaitMs += other.commitWaitMs;

@@ -34,6 +34,7 @@ const DETAILS = {
   maxMs: ['Slowest', preciseDuration],
   rowsReturned: ['Rows returned', number],
   rowsChanged: ['Rows changed', number],
+  conflicts: ['Conflicts', (count = 0) => number(count)],
   sorts: ['Sorts', number],
   autoIndexRows: ['Auto-indexed rows', number],
 };

@@ -1,0 +1,35 @@
+/** Decides whether a transaction runs again, and in which mode. */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { TransactionOptions } from '../types.ts';
+
+type Mode = NonNullable<TransactionOptions['mode']>;
+
+const MODES: readonly Mode[] = ['immediate', 'lazy', 'concurrent', 'deferred'];
+const OPTIMISTIC_RETRIES = 10;
+
+export class RetryPlan {
+  /** The mode of the current attempt. */
+  mode: Mode;
+  /** The number of attempts before the current one. */
+  retryCount = 0;
+  readonly #maxRetries: number;
+
+  /** With `isOptimistic`, a transaction without a `mode` has retries by default. Throws DqliteError USAGE. */
+  constructor(options: TransactionOptions, isOptimistic: boolean) {
+    const { retries = isOptimistic && options.mode === undefined ? OPTIMISTIC_RETRIES : 0 } = options;
+    const { mode = retries > 0 ? 'concurrent' : 'immediate' } = options;
+    if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
+    this.mode = mode;
+    this.#maxRetries = retries;
+  }
+
+  /** Moves on after an attempt that had no effect. Returns false if no retry is left. */
+  advance(needsLock: boolean): boolean {
+    if (this.retryCount + 1 > this.#maxRetries) return false;
+    this.retryCount++;
+    // The last attempt runs with the write lock, so that it cannot conflict.
+    if (this.mode === 'concurrent' && (needsLock || this.retryCount >= this.#maxRetries)) this.mode = 'immediate';
+    return true;
+  }
+}
