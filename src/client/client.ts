@@ -170,7 +170,7 @@ export class Client extends Executor implements AsyncDisposable {
   static async connect(options: ConnectOptions, host: ClientHost): Promise<Client> {
     const client = new Client(resolveSettings(options, true), host, {});
     try {
-      await client.#pool.run(async () => client.#pool.release(await client.#pool.acquire()));
+      await client.#pool.run(async () => client.#pool.release(await client.#pool.acquire('read')));
     } catch (error) {
       await client.close();
       throw error;
@@ -360,7 +360,7 @@ export class Client extends Executor implements AsyncDisposable {
     const { clock } = this.#host;
     const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
-      const session = this.#pool.takeIdle() ?? (await this.#pool.acquire(cancellation));
+      const session = this.#pool.takeIdle('other') ?? (await this.#pool.acquire('other', cancellation));
       session.hasAlteredState = false;
       session.isReserved = true;
       return new Reserved(this.#transactionContext, session, () => this.#releaseReserved(session));

@@ -12,9 +12,12 @@ export type ClientSettings = {
     ConnectOptions[Name],
     undefined
   >;
-} & Pick<ConnectOptions, OptionWithoutDefault>;
+} & Pick<ConnectOptions, OptionWithoutDefault> & {
+    /** Whether the application has set `maxConnections`. */
+    readonly isLimitExplicit: boolean;
+  };
 
-const DEFAULTS: Omit<ClientSettings, 'servers' | 'database'> = {
+const DEFAULTS: Omit<ClientSettings, 'servers' | 'database' | 'isLimitExplicit'> = {
   create: true,
   minConnections: 0,
   maxConnections: 16,
@@ -104,7 +107,12 @@ export function resolveSettings(options: ConnectOptions, isDirect = false): Clie
   const addresses = checkServers(servers, isDirect && dial === undefined);
   if (!isDatabaseName(database)) throwUsageError('the "database" option must be a database name, such as "app.db"');
   const explicit = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
-  const settings = { ...DEFAULTS, ...explicit, servers: addresses } as ClientSettings;
+  const settings = {
+    ...DEFAULTS,
+    ...explicit,
+    servers: addresses,
+    isLimitExplicit: 'maxConnections' in explicit,
+  } as ClientSettings;
   if (settings.minConnections > settings.maxConnections)
     throwUsageError('minConnections must not be greater than maxConnections');
   return settings;

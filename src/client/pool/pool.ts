@@ -6,7 +6,6 @@ import type { Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { Queue } from '../../base/lib/queue.ts';
 import type { ClientSettings } from '../options.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';
@@ -16,6 +15,7 @@ import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { withOutcome } from '../transport/failure.ts';
 import type { ServerFinder } from '../transport/leader.ts';
+import { Admission, type ConnectionUse } from './admission.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
 import { SharedSocket, type Connector } from './shared-socket.ts';
@@ -43,6 +43,7 @@ export interface PoolState {
 
 interface Waiter {
   readonly sequence: number;
+  readonly use: ConnectionUse;
   /** Whether the call may be pipelined with other calls on one connection. */
   readonly canShare: boolean;
   readonly resolve: (session: PooledSession) => void;
@@ -68,7 +69,7 @@ export class Pool implements LimitedPool {
   #idleSessions: PooledSession[] = [];
   #parkedSession: PooledSession | undefined = undefined;
   readonly #readSharing: ReadSharing;
-  readonly #waiters = new Queue<Waiter>();
+  readonly #admission: Admission<Waiter>;
   #lastWaiterSequence = 0;
   #openingCount = 0;
   /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
@@ -87,6 +88,7 @@ export class Pool implements LimitedPool {
     this.#settings = settings;
     this.#readSharing = new ReadSharing(settings.host.clock);
     this.#finder = finder;
+    this.#admission = new Admission(settings.maxConnections, settings.isLimitExplicit);
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
     this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
     this.tracer = new CallTracer(settings.database, () => finder.leader);
@@ -94,7 +96,12 @@ export class Pool implements LimitedPool {
 
   get state(): PoolState {
     const idle = this.#idleSessions.length;
-    return { busy: this.#sessions.size - idle, idle, opening: this.#openingCount, waiting: this.#waiters.length };
+    return {
+      busy: this.#sessions.size - idle,
+      idle,
+      opening: this.#openingCount,
+      waiting: this.#admission.waitingCount,
+    };
   }
 
   /** Runs a call and counts it as active, so that `close` waits for it. Rejects with DqliteError CLOSED after `close`. */
@@ -110,13 +117,15 @@ export class Pool implements LimitedPool {
     }
   }
 
-  takeIdle(): PooledSession | undefined {
-    return this.#idleSessions.pop();
+  takeIdle(use: ConnectionUse): PooledSession | undefined {
+    const session = this.#admission.admits(use) ? this.#idleSessions.pop() : undefined;
+    if (session !== undefined) this.#admission.lent(session, use);
+    return session;
   }
 
   /** Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already waiting. */
   takeShared(): PooledSession | undefined {
-    if (this.#waiters.length > 0) return undefined;
+    if (this.#admission.admittedCount > 0) return undefined;
     const shared = this.#readSharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
     if (shared !== undefined || this.#idleSessions.at(-1)?.canShareReads !== true) return shared;
     const session = this.#idleSessions.pop()!;
@@ -129,6 +138,7 @@ export class Pool implements LimitedPool {
    * CLOSED, ABORTED or TIMEOUT, or with the error of the last attempt to open a connection, such as NO_LEADER or SQLITE.
    */
   acquire(
+    use: ConnectionUse,
     cancellation?: Cancellation,
     limitMs: number = this.#settings.acquireTimeoutMs,
     canShare = false,
@@ -143,6 +153,7 @@ export class Pool implements LimitedPool {
       };
       const waiter: Waiter = {
         sequence: ++this.#lastWaiterSequence,
+        use,
         canShare,
         resolve: session => {
           end();
@@ -154,10 +165,10 @@ export class Pool implements LimitedPool {
         },
       };
       const leave = (error: DqliteError): void => {
-        if (this.#waiters.remove(waiter)) waiter.reject(error);
+        if (this.#admission.remove(waiter)) waiter.reject(error);
       };
       if (cancellation !== undefined) cancellation.handler = error => leave(withOutcome(error, { committed: false }));
-      this.#waiters.push(waiter);
+      this.#admission.add(waiter);
       this.grow();
     });
   }
@@ -201,6 +212,7 @@ export class Pool implements LimitedPool {
     if (this.#readSharing.leave(session)) return;
     if (session.isBroken || !this.#finder.isLeader(session.connection)) return this.discard(session);
     if (!session.isIdle) return void session.rollback().then(() => this.release(session));
+    this.#admission.returned(session);
     if (
       session.createdTempObjects.length > 0 &&
       this.#settings.maxConnections > 1 &&
@@ -210,7 +222,8 @@ export class Pool implements LimitedPool {
     }
     const { host, checkIntervalMs, limit } = this.#settings;
     const isRetired = this.#connector.isRetired?.(session.connection) === true;
-    if (isRetired || limit?.isNeededElsewhere(this, this.#waiters.length > 0) === true) return this.discard(session);
+    if (isRetired || limit?.isNeededElsewhere(this, this.#admission.admittedCount > 0) === true)
+      return this.discard(session);
     session.lastUsedMs = host.clock.monotonicMs();
     this.#finder.refreshMembers(session.connection, checkIntervalMs);
     this.#makeAvailable(session);
@@ -246,14 +259,9 @@ export class Pool implements LimitedPool {
 
   #makeAvailable(session: PooledSession): void {
     const { limit } = this.#settings;
-    const waiter = this.#waiters.shift();
-    if (waiter !== undefined) {
-      const isShared = waiter.canShare && session.canShareReads;
-      if (isShared) this.#readSharing.startSharing(session);
-      waiter.resolve(session);
-      while (isShared && this.#waiters.peek()?.canShare === true && this.#readSharing.join(() => true) !== undefined) {
-        this.#waiters.shift()!.resolve(session);
-      }
+    if (this.#admission.next !== undefined) {
+      this.#lendToNext(session);
+      this.grow();
     } else if (this.#phase !== 'open' || limit?.isNeededElsewhere(this, false) === true) {
       this.#closeAndRemove(session);
     } else {
@@ -261,6 +269,19 @@ export class Pool implements LimitedPool {
       else this.#idleSessions.push(session);
       limit?.markIdle(this);
     }
+  }
+
+  #lendToNext(session: PooledSession): void {
+    const admission = this.#admission;
+    let waiter = admission.next;
+    const isShared = waiter!.canShare && session.canShareReads;
+    if (isShared) this.#readSharing.startSharing(session);
+    admission.lent(session, waiter!.use);
+    do {
+      admission.remove(waiter!);
+      waiter!.resolve(session);
+      waiter = admission.next;
+    } while (isShared && waiter?.canShare === true && this.#readSharing.join(() => true) !== undefined);
   }
 
   closeIdle(): boolean {
@@ -301,6 +322,7 @@ export class Pool implements LimitedPool {
 
   #closeAndRemove(session: PooledSession): void {
     const wasMember = this.#sessions.delete(session);
+    this.#admission.returned(session);
     if (!session.isBroken) session.close();
     if (wasMember) this.#settings.limit?.release(this);
     this.#notifyIfDrained();
@@ -313,13 +335,16 @@ export class Pool implements LimitedPool {
   }
 
   get needsConnection(): boolean {
-    const { minConnections, maxConnections } = this.#settings;
+    const { minConnections } = this.#settings;
     const isWanted =
-      this.#openingCount < this.#waiters.length || (this.#phase === 'open' && this.size < minConnections);
-    return isWanted && this.size < maxConnections;
+      this.#openingCount < this.#admission.admittedCount || (this.#phase === 'open' && this.size < minConnections);
+    return isWanted && this.size < this.#admission.capacity;
   }
 
   grow(): void {
+    // A call that was not admitted earlier may be waiting beside an idle connection.
+    while (this.#idleSessions.length > 0 && this.#admission.next !== undefined)
+      this.#lendToNext(this.#idleSessions.pop()!);
     while (this.needsConnection && this.#settings.limit?.tryReserve(this) !== false) void this.#openWithRetries();
   }
 
@@ -344,14 +369,17 @@ export class Pool implements LimitedPool {
         this.#lastOpenError = error;
         if (error instanceof DqliteError && error.sqliteCode === SQLITE_CANTOPEN) {
           // Reject only the calls that began before this attempt. For later calls, the database may exist by now.
-          while ((this.#waiters.peek()?.sequence ?? Infinity) <= sequence)
-            this.#waiters.shift()!.reject(withOutcome(error, { committed: false }));
-        } else if (!isRetryable(error)) this.#waiters.shift()?.reject(error);
+          for (const waiter of this.#admission.removeThrough(sequence))
+            waiter.reject(withOutcome(error, { committed: false }));
+        } else if (!isRetryable(error)) {
+          const { next } = this.#admission;
+          if (next !== undefined && this.#admission.remove(next)) next.reject(error);
+        }
       }
-      if (this.#waiters.length < this.#openingCount) break;
+      if (this.#admission.admittedCount < this.#openingCount) break;
       // Add jitter, so that clients do not all retry at once.
       await sleep(host.clock, backoffDelayMs(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33), true);
-      if (this.#waiters.length < this.#openingCount) break;
+      if (this.#admission.admittedCount < this.#openingCount) break;
     }
     this.#openingCount--;
     this.#settings.limit?.release(this);
@@ -514,7 +542,7 @@ export class Pool implements LimitedPool {
     this.#notifyIfDrained();
     await waitAtMost(this.#settings.host.clock, timeoutMs, drained);
     this.#phase = 'closed';
-    for (const waiter of this.#waiters.drain()) waiter.reject(closedError());
+    for (const waiter of this.#admission.removeThrough(Infinity)) waiter.reject(closedError());
     for (const session of this.#sessions) session.close();
   }
 

@@ -11,6 +11,8 @@ import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { isBusy, canRetryOnAnotherServer, notSentError, RetryElsewhere } from '../transport/failure.ts';
+import { BEGIN_IMMEDIATE } from '../transport/session.ts';
+import type { ConnectionUse } from './admission.ts';
 import type { Pool } from './pool.ts';
 import type { PooledSession } from './pooled-session.ts';
 
@@ -50,6 +52,11 @@ export class WaitBudget {
 
 type SessionWork<T> = (session: PooledSession, pool: Pool) => Promise<T>;
 
+function useOf(plan: ParsedSql): ConnectionUse {
+  if (plan.isRead) return 'read';
+  return plan === BEGIN_IMMEDIATE.plan ? 'lock' : 'other';
+}
+
 export class RetryRunner {
   readonly #settings: ClientSettings;
   readonly #host: ClientHost;
@@ -88,7 +95,7 @@ export class RetryRunner {
     if (replica !== undefined && (after === undefined || (await replica.waitForToken(after, cancellation)))) {
       let session: PooledSession | undefined;
       try {
-        session = replica.pool.takeIdle() ?? (await replica.pool.acquire(cancellation));
+        session = replica.pool.takeIdle('read') ?? (await replica.pool.acquire('read', cancellation));
         return await work(session, replica.pool);
       } catch (error) {
         if (session !== undefined) replica.pool.release(session, error);
@@ -104,7 +111,7 @@ export class RetryRunner {
       const session =
         (attempt === 1 ? acquired : undefined) ??
         (canShare ? this.#pool.takeShared() : undefined) ??
-        this.#pool.takeIdle() ??
+        this.#pool.takeIdle(useOf(plan)) ??
         (await this.#acquire(plan, cancellation, budget, canShare, after));
       if (session === undefined) return this.run(plan, cancellation, work, budget, after);
       budget.stop();
@@ -145,7 +152,7 @@ export class RetryRunner {
   ): Promise<PooledSession | undefined> {
     budget.start();
     try {
-      return await this.#pool.acquire(cancellation, budget.leftMs, canShare);
+      return await this.#pool.acquire(useOf(plan), cancellation, budget.leftMs, canShare);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;

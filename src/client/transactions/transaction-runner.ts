@@ -8,7 +8,7 @@ import type { RetryRunner } from '../pool/retries.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { isBusy, canRetryOnAnotherServer } from '../transport/failure.ts';
-import { BEGIN } from '../transport/session.ts';
+import { BEGIN, BEGIN_IMMEDIATE } from '../transport/session.ts';
 import type { TransactionOptions } from '../types.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import { Transaction, type TransactionServices } from './transaction.ts';
@@ -50,7 +50,8 @@ export async function runTransaction<T>(
     for (;;) {
       const startMs = clock.monotonicMs();
       // BEGIN can always be retried, because the callback has not run yet.
-      const session = await client.retries.run(BEGIN.plan, cancellation, begin, budget);
+      const first = plan.mode === 'immediate' ? BEGIN_IMMEDIATE : BEGIN;
+      const session = await client.retries.run(first.plan, cancellation, begin, budget);
       trace?.setServer(session.address);
       const lazy = plan.mode === 'lazy' ? new LazyBegin(session, client.retries, budget) : undefined;
       const attempt = await runAttempt(
