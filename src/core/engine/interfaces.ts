@@ -79,7 +79,7 @@ export interface EngineBase {
 // --- Databases --------------------------------------------------------------------------------------------------
 
 export interface DatabaseEngine<Database> extends EngineBase {
-  readonly flusher: { flushIfNeeded(): void };
+  readonly flusher: { flushIfNeeded(committedPages: number): void };
   readonly splitTransactions: Set<SplitDatabase>;
   /** The lock barriers that are raised. */
   readonly lockBarriers: Set<LockBarrier>;

@@ -20,9 +20,8 @@ export class Flush {
   constructor(pool: PagePool, version: PageMapping, moved: readonly number[] = []) {
     this.#pool = pool;
     this.#version = version;
-    this.#unwrittenPages = sortedPages(
-      new Set([...version.images.keys(), ...moved.filter(page => page <= version.size)]),
-    );
+    const { images, size } = version;
+    this.#unwrittenPages = sortedPages([...images.keys(), ...new Set(moved.filter(page => page <= size && !images.has(page)))]);
     this.#writer = new VersionWriter(pool.file!, version.stored);
   }
 

@@ -580,7 +580,7 @@ export class Replica implements Replicator, RaftLoop {
   }
 
   #onEntriesStored(entries: readonly RaftEntry[], last: LogIndex): void {
-    this.#snapshots.entriesStored(entries);
+    this.#snapshots.entriesStored(entries, last);
     // Notify the engine only when the writer is idle: this write may have held only a barrier, and the engine's entries may follow.
     if (!this.#isStopped && !this.#writer.isBusy) this.engine.appendStored();
     this.step({ kind: 'stored', index: last });

@@ -9,9 +9,12 @@ import type { RaftEntry, LogIndex } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { LogWriter } from './log-writer.ts';
+import { SnapshotTurns } from './snapshot-turns.ts';
 
 /** A snapshot is due when the log since the last one has this many bytes (design rules, "Snapshots"). */
 const SNAPSHOT_LOG_BYTES = 64 * 1024 * 1024;
+/** A member skips its turn if it has less new log than this. */
+const MIN_TURN_BYTES = SNAPSHOT_LOG_BYTES / 8;
 /**
  * How much of the log that a snapshot covers is retained, as a multiple of `SNAPSHOT_LOG_BYTES`. That usually reaches back
  * to the previous snapshot. For a lagging member, up to the same multiple of the databases' size is retained.
@@ -65,6 +68,8 @@ export class SnapshotManager {
   /** The index that a requested snapshot must cover (see `requestSnapshot`). */
   #requestedIndex: LogIndex = 0;
   #logBytesSinceSnapshot: number;
+  readonly #turns = new SnapshotTurns(SNAPSHOT_LOG_BYTES);
+  #hasTurn = false;
   /**
    * The index of the last applied incompatible entry. Some dqlite versions cannot apply it, and so must not find it in the
    * log (design rules, "Shrinking databases" and "Large transactions").
@@ -102,8 +107,14 @@ export class SnapshotManager {
     return this.#failure !== undefined && this.#failure.count > 1 ? this.#failure.message : undefined;
   }
 
-  entriesStored(entries: readonly RaftEntry[]): void {
+  entriesStored(entries: readonly RaftEntry[], last: LogIndex): void {
     for (const entry of entries) this.#logBytesSinceSnapshot += entry.data.length;
+    const { configuration, id } = this.#loop.raft;
+    const voters = configuration.servers.filter(({ role }) => role === 'voter');
+    const rank = voters.findIndex(voter => voter.id === id);
+    const isTurn = this.#turns.advance(entries, last, rank, voters.length) && rank >= 0 && voters.length > 1;
+    this.#hasTurn ||=
+      isTurn && this.#writer.pendingSnapshot === undefined && this.#logBytesSinceSnapshot >= MIN_TURN_BYTES;
   }
 
   // --- Taking ---------------------------------------------------------------------------------------------------
@@ -184,9 +195,9 @@ export class SnapshotManager {
     const { snapshotThreshold } = this.#options;
     const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastSnapshotIndex >= snapshotThreshold;
     const isWanted = this.#lastSnapshotIndex < this.#requestedIndex && lastIndex >= this.#requestedIndex;
+    const usualBytes = this.#hasTurn ? MIN_TURN_BYTES : SNAPSHOT_LOG_BYTES;
     // While the page file is detached (removed or replaced), each snapshot copies all databases, so take fewer.
-    const dueBytes =
-      log.pages?.isDetached === true ? Math.max(SNAPSHOT_LOG_BYTES, engine.databaseBytes) : SNAPSHOT_LOG_BYTES;
+    const dueBytes = log.pages?.isDetached === true ? Math.max(SNAPSHOT_LOG_BYTES, engine.databaseBytes) : usualBytes;
     if (
       !isDueByEntries &&
       !isWanted &&
@@ -229,6 +240,7 @@ export class SnapshotManager {
     const configurationIndex = raft.committedConfigurationIndex;
     const startMs = clock.monotonicMs();
     const logBytesBefore = this.#logBytesSinceSnapshot;
+    this.#hasTurn = false;
     const wasFullSnapshot = log.storedDatabases === undefined;
     this.#forcedSnapshots = Math.max(0, this.#forcedSnapshots - 1);
     try {

@@ -113,7 +113,10 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.#engine = engine;
     this.store = new PageStore(engine.pool);
     this.changes = new ChangeHub(this.store);
-    this.changes.listen({ published: () => this.#scheduleProposal(), committed: () => this.#afterCommit() });
+    this.changes.listen({
+      published: () => this.#scheduleProposal(),
+      committed: ({ batch }) => this.#afterCommit(batch),
+    });
     this.sharedReaders = new InProcessReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
     this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#proposeWithoutDelay(version));
@@ -454,10 +457,10 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.committedShadow.close();
   }
 
-  #afterCommit(): void {
+  #afterCommit({ pages }: PageBatch): void {
     const readers = this.#readerPool;
     if (readers !== undefined) this.#engine.guard(() => readers.afterCommit());
-    this.#engine.flusher.flushIfNeeded();
+    this.#engine.flusher.flushIfNeeded(pages.length);
   }
 
   /** Publishes a deletion marker (one page whose size field is 0) and returns its version. The caller holds the write lock. */

@@ -3,6 +3,7 @@
  * also starts on its own if too many pages accumulate, for example between the parts of a large transaction.
  */
 
+import { sleep } from '../../../base/host/index.ts';
 import { PAGE_SIZE, pagesToRelocate, type Flush, type StoredVersion } from '../../pages/index.ts';
 import { largeBufferBytes } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
@@ -11,6 +12,16 @@ import type { EngineBase } from '../interfaces.ts';
 
 /** The number of pages that are written in one turn of the event loop (1 MiB), unless the flush is falling behind. */
 const PAGES_PER_TURN = 256;
+/**
+ * While transactions commit, a flush writes only this many pages at a time, and then pauses. A transaction needs several turns of
+ * the event loop under the lock, and would otherwise wait for a full step in each of them.
+ */
+const PAGES_PER_BUSY_TURN = 8;
+const BUSY_PAUSE_MS = 4;
+/** The node counts as busy for this long after a commit. */
+const BUSY_MS = 250;
+/** A flush writes this many pages for each committed one, so it ends before the log has grown by a quarter of its size. */
+const PAGES_PER_COMMITTED_PAGE = 4;
 /** The file is synced after this many pages, because one large sync would delay the writes of the log. */
 const PAGES_PER_SYNC = 1024;
 /** Changed pages may use this multiple of `flushBytes` in memory while a snapshot is in progress. */
@@ -34,6 +45,9 @@ export class Flusher {
   #minUsedImages = 0;
   /** The number of page images in use after the previous flush step. */
   #usedImagesAfterStep = Infinity;
+  /** The number of pages that were committed since the previous flush step. */
+  #committedPages = 0;
+  #busyUntilMs = 0;
   #pagesInTurn = 0;
   #unsyncedPages = 0;
 
@@ -51,8 +65,9 @@ export class Flusher {
     );
   }
 
-  /** Starts a flush if changed pages use too much memory. Must be called after each commit. */
-  flushIfNeeded(): void {
+  /** Starts a flush if changed pages use too much memory. Must be called after each commit, with its number of pages. */
+  flushIfNeeded(committedPages: number): void {
+    this.#committedPages += committedPages;
     const { maxBytes } = this;
     const { pool, options } = this.#engine;
     const { usedImages } = pool.slabs;
@@ -90,27 +105,39 @@ export class Flusher {
   }
 
   async #write(flush: Flush): Promise<void> {
-    const { slabs } = this.#engine.pool;
+    const {
+      clock,
+      options,
+      pool: { slabs },
+    } = this.#engine;
     this.#usedImagesAfterStep = slabs.usedImages;
+    // The commits before the flush count only as a sign of load.
+    this.#committedPages = Math.min(this.#committedPages, PAGES_PER_BUSY_TURN);
     while (flush.remainingPages > 0) {
-      // Write twice as fast as new changes arrive, so that their memory stays bounded.
-      const count = Math.min(
-        flush.remainingPages,
-        PAGES_PER_TURN + 2 * Math.max(0, slabs.usedImages - this.#usedImagesAfterStep),
+      // Write faster than new changes arrive, so that their memory and the log stay bounded.
+      const owed = Math.max(
+        PAGES_PER_COMMITTED_PAGE * this.#committedPages,
+        2 * (slabs.usedImages - this.#usedImagesAfterStep),
       );
+      const nowMs = clock.monotonicMs();
+      if (this.#committedPages > 0) this.#busyUntilMs = nowMs + BUSY_MS;
+      const isPaced = nowMs < this.#busyUntilMs && owed < PAGES_PER_TURN;
+      const perTurn = isPaced ? PAGES_PER_BUSY_TURN : PAGES_PER_TURN;
+      const count = Math.min(flush.remainingPages, perTurn + owed);
       flush.step(count);
+      this.#committedPages = 0;
       this.#usedImagesAfterStep = slabs.usedImages;
       this.#pagesInTurn += count;
       this.#unsyncedPages += count;
-      if (this.#pagesInTurn >= Math.min(PAGES_PER_TURN, this.#engine.options.flushBytes / PAGE_SIZE))
-        await this.#yieldTurn();
+      if (this.#pagesInTurn >= Math.min(perTurn, options.flushBytes / PAGE_SIZE)) await this.#yieldTurn(isPaced);
     }
   }
 
-  async #yieldTurn(): Promise<void> {
+  async #yieldTurn(pauses = false): Promise<void> {
+    const { clock } = this.#engine;
     this.#pagesInTurn = 0;
     if (this.#unsyncedPages < PAGES_PER_SYNC) {
-      await new Promise<void>(resolve => this.#engine.clock.defer(resolve));
+      await (pauses ? sleep(clock, BUSY_PAUSE_MS, true) : new Promise<void>(resolve => clock.defer(resolve)));
     } else {
       this.#unsyncedPages = 0;
       await this.sync();
