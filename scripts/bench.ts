@@ -34,9 +34,9 @@ function helpOf(name: string): string {
 
 const USAGE = `npm run bench -- [options]
 
-Runs benchmarks on this machine, prints their results and saves them in bench-results/. Requires Linux.
+Runs benchmarks on this machine, prints their results and saves them in bench-results/. Requires Linux and gcc.
 
-  --only NAME,...       the benchmarks to run (default: those of the performance page, about 18 minutes)
+  --only NAME,...       the benchmarks to run (default: those of the performance page, about 30 minutes)
   --update              write each result into docs/reference/performance.md and the README, unless the machine was busy
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
@@ -48,6 +48,7 @@ These options change the defaults listed below, and cannot be combined with --up
   --rounds N            rounds, of which the median counts
   --seconds N           the length of one side's turn in a round, such as 2 or 0.5
   --warm-up N           calls before the first round
+  --warm-up-seconds N   the length of the warm-up, for transactions and sustained
   --callers N,...       concurrent callers, up to ${MAX_CALLERS}
   --sides NAME,...      what to compare with; twin is this build again, and shows the noise
   --workloads NAME,...  the parts of a benchmark to run
@@ -68,7 +69,11 @@ ${Object.keys(BENCHMARKS)
 
 A quick comparison with another build:
 
-  npm run bench -- --only peers --baseline DIR --workloads insert --callers 16 --warm-up 3000`;
+  npm run bench -- --only peers --baseline DIR --workloads insert --callers 16 --warm-up 3000
+
+Latency and memory for each minute of half an hour:
+
+  npm run bench -- --only sustained --sides ours --seconds 1800`;
 
 const TEXT = { type: 'string' } as const;
 const PLAN_OPTIONS = Object.keys(DEFAULT_PLAN) as (keyof Plan)[];
@@ -103,6 +108,7 @@ function planOf(name: string): Plan {
     rounds: numberOption('rounds', values.rounds, [1, 100_000]),
     seconds: values.seconds === undefined ? undefined : secondsOption(values.seconds, 0),
     'warm-up': numberOption('warm-up', values['warm-up'], [0, 1_000_000]),
+    'warm-up-seconds': numberOption('warm-up-seconds', values['warm-up-seconds'], [0, 3600]),
     callers: values.callers?.split(',').map(text => numberOption('callers', text, [1, MAX_CALLERS])!),
     sides:
       sides && (namesOption('sides', sides) ?? (baseline && sides.includes('baseline') ? ['baseline'] : undefined)),
@@ -192,7 +198,7 @@ for (const [name, plan, node] of runs) {
       `${JSON.stringify({ machine, plan, ...result }, undefined, 2)}\n`,
     );
     const warning = busyWarning(result.interference);
-    if (values.update) publish(ROOT, name, result, machine);
+    if (values.update) publish(ROOT, name, result, machine, { isPartialRun: values.only !== undefined });
     else if (warning !== undefined) console.error(`warning: ${warning}`);
     console.log(`${name} took ${Math.round((performance.now() - startMs) / 1000)} s`);
   } catch (error) {

@@ -7,6 +7,7 @@ import { test } from 'node:test';
 import { verify } from '../scripts/bench/applications.ts';
 import { publish, sectionsOf } from '../scripts/bench/document.ts';
 import { busyWarning, interferenceBetween, sampleMachine, type MachineSample } from '../scripts/bench/interference.ts';
+import { checkInvariants } from '../scripts/bench/mixes/mix.ts';
 import { peerTables, type PeerCase, type PeerTurn } from '../scripts/bench/peers.ts';
 import { DEFAULT_PLAN, inTurnOrder } from '../scripts/bench/plan.ts';
 import { parseProcess, type ProcessTime } from '../scripts/bench/processes.ts';
@@ -111,6 +112,15 @@ test('publishing benchmark results removes tables that were measured on another 
   assert.equal(sectionsOf(page()).get('sync'), 'Not measured: run `npm run bench -- --only sync`.');
 });
 
+test('a partial benchmark run on another version labels its table and keeps the others', t => {
+  const { root, page } = documents(t);
+  const before = page();
+  publish(root, 'peers', PEERS, { ...MACHINE, identity: 'Version 2.' }, { isPartialRun: true });
+  const written = sectionsOf(page()).get('peers')!;
+  assert.match(written, /\n\nVersion 2\. A fast disk\.$/);
+  assert.equal(page().replace(written, 'old'), before);
+});
+
 test('benchmark results are published only if the machine was idle and the page has a marker for them', t => {
   const { root, page, readme } = documents(t);
   const before = page() + readme();
@@ -137,6 +147,16 @@ test('every method that the statistics benchmark disables exists', t => {
 test('benchmark verification fails if acknowledged writes are missing', async () => {
   const calls = { insert: 5, read: 0, transaction: 0, default: 0, parent: 0 };
   await assert.rejects(verify({ count: async () => 4 }, calls), /returned 4, but the acknowledged calls make 5/);
+});
+
+test('a transaction mix fails on a wrong total or a violated condition', async () => {
+  const check = (orders: number, violations: number): Promise<void> => {
+    const db = { query: async <Row>() => [{ orders, n: violations } as Row], exec: async () => 0 };
+    return checkInvariants('ours', db, { totals: '', conditions: { 'no gaps': '' } }, { orders: 5 });
+  };
+  await check(5, 0);
+  await assert.rejects(check(4, 0), /"orders" is 4, but 5 was acknowledged/);
+  await assert.rejects(check(5, 2), /2 rows violate "no gaps"/);
 });
 
 test('an invalid benchmark selection is rejected before anything starts', async t => {

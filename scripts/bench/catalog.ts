@@ -16,10 +16,14 @@ import type { Benchmark } from './plan.ts';
 import { cluster, single, tls } from './protocol.ts';
 import { slowReads } from './slow-reads.ts';
 import { statistics } from './statistics.ts';
+import { sustained } from './sustained.ts';
 import { sync } from './sync.ts';
 import { tenants } from './tenants.ts';
+import { transactions } from './transactions.ts';
 
 export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
+  transactions,
+  sustained,
   peers,
   single,
   cluster,

@@ -9,7 +9,7 @@ import { busyWarning } from './interference.ts';
 import { markdownTable, render, type Result } from './tables.ts';
 
 export interface Machine {
-  /** Names the version and the hardware. All tables of the page have this in common. */
+  /** Names the version and the hardware. It applies to every table of the page that does not name another. */
   readonly identity: string;
   readonly disk: string;
 }
@@ -59,9 +59,23 @@ type Cell = readonly [benchmark: string, column: string, ...row: string[]];
 const postgres = (workload: string, callers: string): Cell => ['peers', 'ours : PostgreSQL', workload, callers];
 const byCallers = (workload: string): Cell[] => ['1', '16', '64'].map(callers => postgres(workload, callers));
 const c = (benchmark: string, ...row: string[]): Cell => [benchmark, 'ours : C', ...row];
+const byMode = (mix: string, isolation: string): Cell[] =>
+  ['`optimistic`', 'default'].map(mode => ['transactions', `ours : ${isolation}`, mix, mode]);
+const tailLatencies = (system: string): Cell[] =>
+  ['write p99', 'read p99'].map(column => ['sustained', column, system]);
+const MIX_RESULT =
+  '# times the throughput of PostgreSQL at READ COMMITTED with `optimistic: true`, and # times by default; # and # times at SERIALIZABLE';
+const mixCells = (mix: string): Cell[] => [...byMode(mix, 'READ COMMITTED'), ...byMode(mix, 'SERIALIZABLE')];
 
 /** The rows of the README. Each `#` is replaced by the number in a cell. */
 export const HEADLINES: readonly (readonly [workload: string, result: string, cells: readonly Cell[]])[] = [
+  ['ORM-style shop, 1 ms on every link', MIX_RESULT, mixCells('shop')],
+  ['TPC-C-like, 1 ms on every link', MIX_RESULT, mixCells('TPC-C-like')],
+  [
+    'Sustained load on 1 GB',
+    'The 99th percentile is # ms for writes and # ms for reads, compared with # and # ms for PostgreSQL',
+    [...tailLatencies('ours'), ...tailLatencies('PostgreSQL')],
+  ],
   [
     'INSERT, three nodes',
     '#, # and # times the throughput of PostgreSQL with two standbys, for 1, 16 and 64 callers',
@@ -113,19 +127,30 @@ export function headlinesOf(page: string): string {
   return ['| Workload | Result |', '| --- | --- |', ...rows].join('\n');
 }
 
-/** Removes the tables of another version or machine. Throws, and writes nothing, if the machine was busy. */
-export function publish(root: string, name: string, result: Result, { identity, disk }: Machine): void {
+/**
+ * If the page is from another version or machine, a full run removes its tables, and a partial run labels the new ones.
+ * Throws, and writes nothing, if the machine was busy.
+ */
+export function publish(
+  root: string,
+  name: string,
+  result: Result,
+  { identity, disk }: Machine,
+  { isPartialRun = false }: { readonly isPartialRun?: boolean } = {},
+): void {
   const warning = busyWarning(result.interference);
   if (warning !== undefined) throw new Error(`not published: ${warning}`);
   const pageFile = path.join(root, 'docs/reference/performance.md');
   const readmeFile = path.join(root, 'README.md');
   const old = readFileSync(pageFile, 'utf8');
   const sections = sectionsOf(old);
-  if (sections.get('machine')?.startsWith(identity) !== true) {
+  const isSameSetup = sections.get('machine')?.startsWith(identity) === true;
+  if (!isSameSetup && !isPartialRun) {
     for (const other of sections.keys()) sections.set(other, `Not measured: run \`npm run bench -- --only ${other}\`.`);
     sections.set('machine', `${identity} ${disk}`);
   }
-  const page = withSections(old, sections.set(name, render(result.tables, markdownTable)));
+  const label = !isSameSetup && isPartialRun ? `\n\n${identity} ${disk}` : '';
+  const page = withSections(old, sections.set(name, render(result.tables, markdownTable) + label));
   const readme = withSections(readFileSync(readmeFile, 'utf8'), new Map([['headlines', headlinesOf(page)]]));
   writeFileSync(pageFile, page);
   writeFileSync(readmeFile, readme);

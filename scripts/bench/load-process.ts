@@ -8,9 +8,9 @@ export class LoadProcess<Request, Response> {
   readonly #name: string;
   readonly #lines: AsyncIterator<string>;
 
-  constructor(name: string, args: readonly string[], options: SpawnOptions) {
+  constructor(name: string, args: readonly string[], options: SpawnOptions, program: string = process.execPath) {
     this.#name = name;
-    this.child = spawn(process.execPath, args, { ...options, stdio: ['pipe', 'pipe', 'inherit'] });
+    this.child = spawn(program, args, { ...options, stdio: ['pipe', 'pipe', 'inherit'] });
     // `ask` reports a process that has exited.
     this.child.stdin!.on('error', () => {});
     this.#lines = createInterface(this.child.stdout!)[Symbol.asyncIterator]();

@@ -12,8 +12,8 @@ import { LoadProcess } from './load-process.ts';
 import { inTurnOrder, selected, warmUpInTurns, type Benchmark, type Limit, type Plan } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
 import { scriptPath, startCpuClocks } from './processes.ts';
-import type { RelayRequest } from './relay.ts';
-import { hasCNode, newFolder, startOurCluster, startPeerCluster, stop, type Server } from './servers.ts';
+import { ROUND_TRIP_MS, startRelay } from './relay.ts';
+import { hasCNode, newFolder, portOf, startOurCluster, startPeerCluster, stop, type Server } from './servers.ts';
 import { baselineSummary, describeRounds, medianCell, ratioCell, type Table, type Tables } from './tables.ts';
 
 const SIDE_NAMES = {
@@ -33,7 +33,6 @@ const DELAYS = {
   'delay-all': ['transaction', 'default', 'lazy'],
 } as const;
 type Delay = keyof typeof DELAYS;
-const ROUND_TRIP_MS = 1;
 const DELAY_NAMES: Record<Delay, string> = {
   'delay-members': `${ROUND_TRIP_MS} ms between members`,
   'delay-all': `${ROUND_TRIP_MS} ms on every link`,
@@ -86,7 +85,7 @@ function setups({ sides, baseline }: Plan): Setup[] {
     all.push({
       name: 'postgres',
       root: undefined,
-      start: (directory, route) => startPostgres(programs, directory, route),
+      start: (directory, route) => startPostgres(programs, directory, { route }),
     });
   }
   if (sides.includes('c') && hasCNode()) all.push({ name: 'c', root: ROOT, start: startPeerCluster });
@@ -135,7 +134,7 @@ async function measureStage(directory: string, stage: Stage, plan: Plan): Promis
   const warm = workloads.flatMap(workload =>
     callerCounts(workload, stage, plan).map(callers => ({ workload, callers, delay, turns: {} as PeerCase['turns'] })),
   );
-  const relay = delay && new LoadProcess<RelayRequest, number>('relay', [scriptPath('relay')], {});
+  const relay = delay && startRelay(directory);
   const route = relay && ((target: number) => relay.ask({ target }));
   const sides: Side[] = [];
   try {
@@ -145,7 +144,7 @@ async function measureStage(directory: string, stage: Stage, plan: Plan): Promis
       if (own.length === 0 && !isMeasuredCold) continue;
       console.error(`${stage.name}: starting ${setup.name}`);
       const server = await setup.start(newFolder(directory, setup.name), route);
-      const port = Number(server.address.split(':')[1]);
+      const port = portOf(server);
       const side = new Side(setup, server, `127.0.0.1:${delay === 'delay-all' ? await route!(port) : port}`);
       sides.push(side);
       await side.run('read', 1, { calls: 0 }); // waits until the tables exist

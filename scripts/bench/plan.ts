@@ -7,8 +7,9 @@ export interface Plan {
   readonly rounds: number;
   readonly seconds: number;
   readonly 'warm-up': number;
+  readonly 'warm-up-seconds': number;
   readonly callers: readonly number[];
-  /** This build always runs. */
+  /** This build always runs, unless the benchmark lists it among its sides. */
   readonly sides: readonly string[];
   readonly workloads: readonly string[];
   readonly size: number;
@@ -24,6 +25,7 @@ export const DEFAULT_PLAN: Plan = {
   rounds: 1,
   seconds: 1,
   'warm-up': 0,
+  'warm-up-seconds': 0,
   callers: [],
   sides: [],
   workloads: [],

@@ -7,6 +7,7 @@ import { execFile, execFileSync, spawn, type SpawnOptions } from 'node:child_pro
 import { randomBytes } from 'node:crypto';
 import { chownSync, existsSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import pg from 'pg';
 import { freePort } from '../../test/support/ports.ts';
@@ -15,6 +16,8 @@ import { eventually, type Server } from './servers.ts';
 
 const VERSIONS = '/usr/lib/postgresql';
 const STANDBYS = ['standby1', 'standby2'];
+/** Time for the standbys to replay a checkpoint record. */
+const REPLAY_MS = 300;
 
 const run = promisify(execFile);
 
@@ -34,11 +37,42 @@ function unprivileged(): { readonly uid: number; readonly gid: number } | undefi
   return { uid: idOf('-u'), gid: idOf('-g') };
 }
 
-/**
- * A commit waits until one of the two standbys has also written it to disk. All other settings are Debian's defaults. The
- * standbys reach the primary through `route`.
- */
-export async function startPostgres(programs: string, folder: string, route?: Route): Promise<Server> {
+interface PostgresOptions {
+  /** How the standbys reach the primary. */
+  readonly route?: Route | undefined;
+  /** For all three servers, as `name=value`. The other settings are Debian's defaults. */
+  readonly settings?: readonly string[];
+  /** Fills the primary before the standbys copy it, which is faster than replicating the rows. */
+  readonly load?: (pool: pg.Pool) => Promise<void>;
+}
+
+interface PostgresServer extends Server {
+  readonly secret: string;
+  /** Runs CHECKPOINT on all three servers. */
+  checkpoint(): Promise<void>;
+}
+
+/** The pool keeps its connections while other sides take their turns. */
+export function postgresPool(port: number, password: string, max: number): pg.Pool {
+  const pool = new pg.Pool({
+    host: '127.0.0.1',
+    port,
+    user: 'postgres',
+    database: 'postgres',
+    password,
+    max,
+    idleTimeoutMillis: 0,
+  });
+  // The server can stop before the idle connections are closed.
+  return pool.on('error', () => {});
+}
+
+/** A commit waits until one of the two standbys has also written it to disk. */
+export async function startPostgres(
+  programs: string,
+  folder: string,
+  { route, settings = [], load }: PostgresOptions = {},
+): Promise<PostgresServer> {
   const user = unprivileged();
   const secret = randomBytes(16).toString('hex');
   const options: SpawnOptions = { ...user, cwd: folder, env: { PATH: process.env['PATH'], PGPASSWORD: secret } };
@@ -47,9 +81,15 @@ export async function startPostgres(programs: string, folder: string, route?: Ro
   writeFileSync(passwordFile, secret, { mode: 0o600 });
   if (user !== undefined) chownSync(passwordFile, user.uid, user.gid);
 
-  const start = async (directory: string, settings: readonly string[]) => {
+  const start = async (directory: string, roleSettings: readonly string[]) => {
     const port = await freePort();
-    const all = ['listen_addresses=127.0.0.1', `port=${port}`, 'unix_socket_directories=', ...settings];
+    const all = [
+      'listen_addresses=127.0.0.1',
+      `port=${port}`,
+      'unix_socket_directories=',
+      ...settings,
+      ...roleSettings,
+    ];
     const args = ['-D', directory, ...all.flatMap(setting => ['-c', setting])];
     return { port, child: spawn(path.join(programs, 'postgres'), args, { ...options, stdio: 'ignore' }) };
   };
@@ -57,21 +97,41 @@ export async function startPostgres(programs: string, folder: string, route?: Ro
   const access = ['--username=postgres', '--auth=scram-sha-256', `--pwfile=${passwordFile}`];
   await run(path.join(programs, 'initdb'), ['-D', first, ...access, '--encoding=UTF8', '--locale=C'], options);
   const primary = await start(first, [`synchronous_standby_names=ANY 1 (${STANDBYS.join(', ')})`]);
-  const children = [primary.child];
+  const servers = [primary];
   const connection = { host: '127.0.0.1', port: primary.port, user: 'postgres', password: secret };
   await eventually(() => ask(connection, 'SELECT 1'));
+  if (load !== undefined) {
+    const pool = postgresPool(primary.port, secret, 1);
+    // No standby exists yet that could confirm a commit.
+    await pool.query('SET synchronous_commit = local');
+    await load(pool);
+    await pool.end();
+  }
   for (const name of STANDBYS) {
     const directory = path.join(folder, name);
     const source = `host=127.0.0.1 port=${(await route?.(primary.port)) ?? primary.port} user=postgres`;
     const copy = ['--pgdata', directory, '--dbname', source, '--write-recovery-conf', '--checkpoint=fast'];
+    // Without a slot, a checkpoint can remove WAL that the standby still needs.
+    copy.push('--create-slot', `--slot=${name}`, '--no-manifest');
     await run(path.join(programs, 'pg_basebackup'), copy, options);
-    children.push((await start(directory, [`cluster_name=${name}`])).child);
+    servers.push(await start(directory, [`cluster_name=${name}`]));
   }
   await eventually(async () => {
     const found = await ask(connection, "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum'");
     if (found < STANDBYS.length) throw new Error(`${found} standbys of PostgreSQL replicate`);
   });
-  return { address: `127.0.0.1:${primary.port}`, children, secret, stopSignal: 'SIGINT' };
+  return {
+    address: `127.0.0.1:${primary.port}`,
+    children: servers.map(({ child }) => child),
+    secret,
+    stopSignal: 'SIGINT',
+    async checkpoint() {
+      for (const { port } of servers) {
+        await ask({ ...connection, port }, 'CHECKPOINT');
+        await sleep(REPLAY_MS);
+      }
+    },
+  };
 }
 
 /** Returns the number of rows. */

@@ -35,6 +35,17 @@ export function residentMib({ child }: Running, field: 'VmHWM' | 'VmRSS' = 'VmHW
   return Math.round(Number(new RegExp(`${field}:\\s*(\\d+)`).exec(status)![1]) / 1024);
 }
 
+/**
+ * Returns the private memory of the processes, plus their shared memory once. Reading the exact proportional set size
+ * would stall them.
+ */
+export function anonymousMib(pids: readonly number[]): number {
+  const statuses = pids.map(pid => unlessExited(() => readFileSync(`/proc/${pid}/status`, 'utf8'), ''));
+  const kib = (field: RegExp): number[] => statuses.map(status => Number(field.exec(status)?.[1] ?? 0));
+  const privateKib = kib(/RssAnon:\s*(\d+)/).reduce((sum, size) => sum + size, 0);
+  return (privateKib + Math.max(...kib(/RssShmem:\s*(\d+)/))) / 1024;
+}
+
 export function mainThreadUs({ child }: Running): number {
   return Number.parseInt(readFileSync(`/proc/${child!.pid}/schedstat`, 'utf8')) / 1000;
 }

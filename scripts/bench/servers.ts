@@ -27,6 +27,8 @@ export interface Server {
   readonly stopSignal?: NodeJS.Signals;
 }
 
+export const portOf = ({ address }: Server): number => Number(address.split(':')[1]);
+
 export function newFolder(base: string, name: string): string {
   const folder = path.join(base, name);
   mkdirSync(folder);
@@ -72,6 +74,12 @@ export async function startOurCluster(
 ): Promise<Server> {
   const nodes = await startCluster(folder, CLUSTER_SIZE, args, root, route);
   return { address: nodes[0]!.bindAddress, children: nodes.map(({ child }) => child!) };
+}
+
+/** Returns the process id of the current leader of a cluster from `startOurCluster`. */
+export async function leaderPid({ address, children }: Server): Promise<number> {
+  const { id } = await administer({ servers: [address] }).leader();
+  return children[Number(id) - 1]!.pid!;
 }
 
 async function startPeerNode(folder: string, join: readonly string[]): Promise<Server> {

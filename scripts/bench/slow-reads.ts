@@ -7,8 +7,8 @@ import { median } from '../../test/support/median.ts';
 import { startCluster } from './cluster.ts';
 import { interleave, repeat, type Benchmark } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
-import { newFolder } from './servers.ts';
-import { describeRounds, number, percentile } from './tables.ts';
+import { newFolder, portOf } from './servers.ts';
+import { describeRounds, percentileCells } from './tables.ts';
 
 const AGGREGATES = 8;
 const REPLACEMENT_INTERVAL_MS = 250;
@@ -60,7 +60,7 @@ async function startOurs(name: string, folder: string, args: readonly string[]):
 
 async function startTheirs(programs: string, folder: string): Promise<System> {
   const server = await startPostgres(programs, folder);
-  const port = Number(server.address.split(':')[1]);
+  const port = portOf(server);
   const settings = { host: '127.0.0.1', port, user: 'postgres', password: server.secret, database: 'postgres' };
   const open = async (): Promise<{ client: pg.Client; pid: unknown }> => {
     const client = new pg.Client(settings);
@@ -139,8 +139,7 @@ async function measureTurn(
 }
 
 function latencyCell(latencies: readonly number[]): string {
-  const sorted = latencies.toSorted((a, b) => a - b);
-  return [0.5, 0.99].map(part => number(percentile(sorted, part) / 1000)).join(' / ');
+  return percentileCells(latencies, [0.5, 0.99]).join(' / ');
 }
 
 export const slowReads: Benchmark = {

@@ -31,6 +31,12 @@ export function percentile(sorted: readonly number[], part: number): number {
   return Math.round((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * part))] ?? 0) * 1000);
 }
 
+/** Takes milliseconds in any order, and returns a cell in milliseconds for each of `parts`. */
+export function percentileCells(timesMs: readonly number[], parts: readonly number[]): string[] {
+  const sorted = timesMs.toSorted((a, b) => a - b);
+  return parts.map(part => number(percentile(sorted, part) / 1000));
+}
+
 export function medianCell<Turn>(turns: readonly Turn[] | undefined, ...fields: ((turn: Turn) => number)[]): string {
   return turns === undefined ? '' : fields.map(field => number(median(turns.map(field)))).join(' / ');
 }
