@@ -56,7 +56,7 @@ async function startOurs(directory: string, route: Route, load: readonly string[
   const db = dqliteDatabase(client, {}, { mode: 'deferred' });
   const sides: System['sides'] = { default: db, retries: dqliteDatabase(client, { retries: 10 }) };
   if (plan.sides.includes('optimistic')) {
-    sides.optimistic = dqliteDatabase(await connect({ ...options, optimistic: true } as typeof options));
+    sides.optimistic = dqliteDatabase(await connect({ ...options, optimistic: true }));
   }
   await runScripts(db, [...load, 'ANALYZE']);
   return { name: 'ours', db, sides, leaderPid: () => leaderPid(server) };

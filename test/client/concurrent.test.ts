@@ -208,3 +208,20 @@ test('aborting interrupts the first statement, which is pipelined after BEGIN', 
   await assert.rejects(db.transaction(work, { mode: 'concurrent', signal: controller.signal }), { code: 'ABORTED' });
   await assert.rejects(statement, { code: 'ABORTED' });
 });
+
+for (const [limit, options, connections] of [
+  ['the default limit', {}, 17],
+  ['an explicit limit', { maxConnections: 3 }, 3],
+] as const) {
+  test(`a read does not wait behind transactions that queue for the lock, with ${limit}`, async () => {
+    await using client = await node.connect('concurrent.db', options);
+    let queued!: Promise<unknown>;
+    await client.transaction(async () => {
+      queued = Promise.all(Array.from({ length: 40 }, () => client.transaction(async () => {})));
+      await Promise.all(Array.from({ length: 5 }, (_, i) => client.query(`SELECT ${i}`)));
+      const { busy, idle, opening } = client.pool;
+      assert.equal(busy + idle + opening, connections);
+    });
+    await queued;
+  });
+}

@@ -68,6 +68,15 @@ const MOVES: readonly Patch[] = [
   { file: 'core/engine/session/transaction-record', find: 'BATCH_BYTES = 256 * 1024', replace: 'BATCH_BYTES = 1500' },
 ];
 
+/** Every eligible INSERT runs with ids from its sequence. The sequence leaves no gaps, so that the ids are those of plain SQLite. */
+const SEQUENCES: readonly Patch[] = [
+  { find: 'isNatural: first === natural', replace: 'isNatural: false' },
+  { find: 'return first === natural ? undefined : first', replace: 'return first' },
+  { find: 'first >= natural || (mayFillGap && insert.isFree(first))', replace: 'first === natural' },
+  { find: 'sequence.holders.size === 0 ? natural : sequence.next', replace: 'natural' },
+  { find: ' && seesAllUses && ', replace: ' && ' },
+].map(patch => ({ file: 'core/engine/database/rowid-sequences', ...patch }));
+
 export interface Route {
   /** Starts a node in `directory`. Returns a function that opens a new database. */
   start(scope: Scope, directory: string): Promise<(database: string) => Promise<Stage>>;
@@ -100,7 +109,7 @@ async function upload(address: string, database: string, content: Uint8Array): P
 function serverRoute(
   engine: Engine,
   transactions: Stage['transactions'],
-  api: 'client' | 'local reads' | 'http' | 'live' = 'client',
+  api: 'client' | 'sequences' | 'local reads' | 'http' | 'live' = 'client',
 ): Route {
   const start: Route['start'] = async (scope, directory) => {
     const [address, http] = [await freeAddress(), await freeAddress()];
@@ -109,6 +118,8 @@ function serverRoute(
     const open = async (database: string): Promise<Subject> => {
       if (api === 'http') return httpSubject(`http://${http}/${database}`);
       if (api === 'live') return liveSubject(await node.connect(database, ONE_CONNECTION));
+      if (api === 'sequences')
+        return clientSubject(await node.connect(database, { ...ONE_CONNECTION, optimistic: true }));
       const reads = api === 'client' ? 'leader' : 'local';
       return clientSubject(await node.connect(database, { ...ONE_CONNECTION, reads }));
     };
@@ -262,6 +273,11 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'optimistic-read-handover': serverRoute(READ_HANDOVER, 'optimistic'),
   'optimistic-handover': serverRoute(HANDOVER, 'optimistic'),
   'optimistic-moved': { ...serverRoute({ ...INLINE, maxFastWriteMs: 1 }, 'optimistic'), patches: [NO_TIME, ...MOVES] },
+  sequences: { ...serverRoute(INLINE, 'optimistic', 'sequences'), patches: SEQUENCES },
+  'sequences-moved': {
+    ...serverRoute({ ...INLINE, maxFastWriteMs: 1 }, 'optimistic', 'sequences'),
+    patches: [NO_TIME, ...MOVES, ...SEQUENCES],
+  },
   'local-reads': serverRoute(INLINE, 'optimistic', 'local reads'),
   http: serverRoute(INLINE, 'locked', 'http'),
   'http-runners': serverRoute(RUNNERS, 'locked', 'http'),

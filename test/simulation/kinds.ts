@@ -1,7 +1,7 @@
 /** The kinds of simulation. `npm run sim` and `npm run search` run all that are listed here. */
 
 import { DEFAULT_HAPPENINGS, simulateCluster } from './cluster-simulation.ts';
-import { DEFAULT_FAULTS, simulateCoordination, simulateLive } from './coordination/simulation.ts';
+import { DEFAULT_FAULTS, simulateCoordination, simulateLive, simulateOptimistic } from './coordination/simulation.ts';
 import { DEFAULT_ACCIDENTS, simulateHealth } from './health/simulation.ts';
 import { DEFAULT_LIVENESS_ROUNDS, simulateLiveness } from './liveness/simulation.ts';
 import { DEFAULT_LOSSES, simulateRecovery } from './recovery-simulation.ts';
@@ -30,6 +30,11 @@ export const SIMULATIONS: Readonly<Record<string, SimulationKind>> = {
   health: { run: simulateHealth, steps: DEFAULT_ACCIDENTS, description: "operators' accidents" },
   live: { run: simulateLive, steps: DEFAULT_FAULTS, description: 'faults amid notifications and live queries' },
   liveness: { run: simulateLiveness, steps: DEFAULT_LIVENESS_ROUNDS, description: 'rounds of lasting faults' },
+  optimistic: {
+    run: simulateOptimistic,
+    steps: DEFAULT_FAULTS,
+    description: 'faults amid optimistic and ordinary writers',
+  },
   recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES, description: 'losses of all disks' },
   supervision: {
     run: simulateSupervision,

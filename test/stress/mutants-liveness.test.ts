@@ -43,7 +43,7 @@ const MUTANTS: Readonly<Record<string, readonly [violation: RegExp, ...patches: 
   ],
   'a slow leader keeps leading': [
     UNFIT_MACHINE,
-    { file: STEP_DOWN, find: 'SLOW_FACTOR = 10', replace: 'SLOW_FACTOR = Infinity' },
+    { file: STEP_DOWN, find: 'faster === undefined ||', replace: 'true ||' },
   ],
   'a slow leader hands over to an equally slow follower': [
     /equally slow disks/,

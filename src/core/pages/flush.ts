@@ -21,7 +21,10 @@ export class Flush {
     this.#pool = pool;
     this.#version = version;
     const { images, size } = version;
-    this.#unwrittenPages = sortedPages([...images.keys(), ...new Set(moved.filter(page => page <= size && !images.has(page)))]);
+    this.#unwrittenPages = sortedPages([
+      ...images.keys(),
+      ...new Set(moved.filter(page => page <= size && !images.has(page))),
+    ]);
     this.#writer = new VersionWriter(pool.file!, version.stored);
   }
 

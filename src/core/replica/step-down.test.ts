@@ -32,5 +32,6 @@ function resigns(backlogBytes: number): boolean {
 
 test('a leader resigns over slow links only if its backlog does not explain the delay', () => {
   assert.equal(resigns(10_000), true);
+  assert.equal(resigns(550_000), true);
   assert.equal(resigns(2_400_000), false);
 });

@@ -119,7 +119,7 @@ export class StepDownPolicy {
     const count = voters(raft.configuration).length;
     const majority = majorityOf(count);
     // Silent voters alone are left to the core's quorum check, which allows for a pause of this process.
-    if (count - silent < majority || commitWaitMs < disk.hangMs + transferMs) return false;
+    if (count - silent < majority || commitWaitMs < Math.max(disk.hangMs, transferMs)) return false;
     return 1 + working.length - distant.length < majority && working.length + silent >= majority;
   }
 

@@ -5,13 +5,13 @@
 
 import assert from 'node:assert/strict';
 import { connect } from 'dqlite-node/client';
-import { PrismaDqlite } from 'dqlite-node/prisma';
+import { PrismaDqlite, transaction } from 'dqlite-node/prisma';
 import generated from './generated/index.js';
 import { TABLES } from './prisma-work.mjs';
 
 const { PrismaClient } = generated;
 const [expected, ...servers] = process.argv.slice(2);
-const open = () => connect({ servers, database: 'optimistic.db', acquireTimeoutMs: 30_000 });
+const open = () => connect({ servers, database: 'optimistic.db', acquireTimeoutMs: 30_000, optimistic: true });
 const client = await open();
 await client.exec(TABLES);
 await client.exec("INSERT INTO User (id, email, name) VALUES (1, 'ada', ''), (2, 'bob', '')");
@@ -35,22 +35,26 @@ if (expected === 'optimistic') {
   assert.deepEqual([await nameOf(prisma, 1), await nameOf(prisma, 2)], ['ab', 'b']);
 }
 
-// The retry loop of the guide loses no update.
-let conflicts = 0;
-async function transaction(work) {
-  for (let attempt = 0; attempt < 3; attempt++) {
-    try {
-      return await optimistic.$transaction(work);
-    } catch (error) {
-      if (error.code !== 'P2034') throw error;
-      conflicts++;
-    }
-  }
-  return prisma.$transaction(work);
-}
+// The helper loses no update.
+let attempts = 0;
+const appendOnce = tx => {
+  attempts++;
+  return append(tx, 1, 'x');
+};
 await prisma.user.update({ where: { id: 1 }, data: { name: '' } });
-await Promise.all(Array.from({ length: 8 }, () => transaction(tx => append(tx, 1, 'x'))));
+await Promise.all(Array.from({ length: 8 }, () => transaction(prisma, appendOnce)));
 assert.equal(await nameOf(prisma, 1), 'x'.repeat(8));
-if (expected === 'locked') assert.equal(conflicts, 0);
+assert.equal(attempts > 8, expected === 'optimistic');
+const create = email => tx => tx.user.create({ data: { email, name: '' } });
+await assert.rejects(transaction(prisma, create('ada')), { code: 'P2002' });
+
+if (expected === 'optimistic') {
+  // A retry would fail on the second email address.
+  const users = await transaction(prisma, async tx => [await create('c')(tx), await transaction(prisma, create('d'))]);
+  assert.deepEqual(
+    users.map(({ id }) => id),
+    [3, 4],
+  );
+}
 
 await Promise.all([prisma.$disconnect(), optimistic.$disconnect(), client.close()]);

@@ -50,7 +50,7 @@ export class Instance {
     return new Instance(world, host);
   }
 
-  newClient(): Client {
+  newClient(options: { optimistic?: boolean } = {}): Client {
     const { net, clock, random } = this.host;
     const connect: Net['connect'] = async (address, timeoutMs) => {
       const attach = await net.connect(address, timeoutMs);
@@ -66,7 +66,7 @@ export class Instance {
       serversAt: () => undefined,
       net: { connect, listen: net.listen.bind(net), flush: net.flush.bind(net) },
     };
-    return Client.create({ servers: this.#world.servers, database: DATABASE, ...TIMEOUTS }, host);
+    return Client.create({ servers: this.#world.servers, database: DATABASE, ...TIMEOUTS, ...options }, host);
   }
 
   /** A firewall forgets some connections, and drops what is sent on them. New connections work. */

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { simulateCoordination, simulateLive } from './simulation.ts';
+import { simulateCoordination, simulateLive, simulateOptimistic } from './simulation.ts';
 
 test('idempotency keys take effect once and locks have one owner under random faults', async () => {
   const { failure, counts } = await simulateCoordination({ seed: 1 });
@@ -19,6 +19,14 @@ for (const seed of [1, 3]) {
     assert.ok(counts['listen: message']! > 0 && counts['live: result']! > 0, JSON.stringify(counts));
   });
 }
+
+test('optimistic clients stay serializable and use no id twice, beside ordinary writers and under random faults', async () => {
+  const { failure, counts } = await simulateOptimistic({ seed: 1 });
+  assert.equal(failure, undefined, `npm run sim -- --kind optimistic --seed 1: ${failure?.stack}`);
+  for (const what of ['order: committed', 'order: failed', 'other: committed', 'ids out of order']) {
+    assert.ok(counts[what]! > 0, `${what}: ${JSON.stringify(counts)}`);
+  }
+});
 
 test('the coordination simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateCoordination({ seed: 5, steps: 2 });

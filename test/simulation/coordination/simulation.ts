@@ -1,6 +1,7 @@
 /**
  * A seeded run of three nodes and three instances of an application that use `once`, idempotency keys over HTTP, and locks.
- * A run of kind `live` uses notifications and live queries instead. Nodes and instances are killed, paused and cut off, often just when a write commits. The same seed gives the same run.
+ * A run of kind `live` uses notifications and live queries instead, and one of kind `optimistic` uses that client option.
+ * Nodes and instances are killed, paused and cut off, often just when a write commits. The same seed gives the same run.
  */
 
 import { createHash } from 'node:crypto';
@@ -15,6 +16,7 @@ import { EVENTS, LiveCallers } from './live-callers.ts';
 import { BALLAST, LockCallers } from './lock-callers.ts';
 import { callOnce } from './once-caller.ts';
 import { EFFECTS, OnceHistory, type Effect } from './once-history.ts';
+import { OrderCallers, ORDERS } from './order-callers.ts';
 
 export const DEFAULT_FAULTS = 12;
 const MACHINES = ['app1', 'app2', 'app3'];
@@ -29,13 +31,17 @@ const AT_COMMIT = ['request delayed', 'request delayed', 'leader gets no answers
 /** The faults that keep an owner from renewing its lock. */
 const AT_OWNER = ['instance cut off', 'instance gets no answers', 'connections stalled', 'connections stalled'];
 
+type Workload = 'coordination' | 'live' | 'optimistic';
 type Fault = (instance: Instance, leader: Member) => void;
 
-export const simulateCoordination = (options: SimulationOptions): Promise<SimulationReport> => simulate(options, false);
-export const simulateLive = (options: SimulationOptions): Promise<SimulationReport> => simulate(options, true);
+export const simulateCoordination = (options: SimulationOptions): Promise<SimulationReport> =>
+  simulate(options, 'coordination');
+export const simulateLive = (options: SimulationOptions): Promise<SimulationReport> => simulate(options, 'live');
+export const simulateOptimistic = (options: SimulationOptions): Promise<SimulationReport> =>
+  simulate(options, 'optimistic');
 
-async function simulate(options: SimulationOptions, isLive: boolean): Promise<SimulationReport> {
-  const simulation = new CoordinationSimulation(options, isLive);
+async function simulate(options: SimulationOptions, workload: Workload): Promise<SimulationReport> {
+  const simulation = new CoordinationSimulation(options, workload);
   const callers = acceptHttpCallers(simulation);
   const failure = await simulation.run().then(
     () => undefined,
@@ -57,17 +63,20 @@ class CoordinationSimulation implements Stage {
   readonly #http = new OnceHistory('http');
   readonly #locks = new LockCallers(this);
   readonly #liveCallers: LiveCallers | undefined;
+  readonly #orderCallers: OrderCallers | undefined;
   /** The live instances, each with a promise for the end of its callers. */
   readonly #instances = new Map<Instance, Promise<unknown>>();
   #onCommit: ((instance: Instance | undefined) => void) | undefined = undefined;
   #slowNetwork = 1;
 
-  constructor(options: SimulationOptions, isLive: boolean) {
+  constructor(options: SimulationOptions, workload: Workload) {
     const { seed } = options;
+    const isLive = workload === 'live';
     const latencies = randomStreamFor(seed, 'latencies');
     this.#options = options;
     this.random = randomStreamFor(seed, 'coordination');
     this.#liveCallers = isLive ? new LiveCallers(this) : undefined;
+    this.#orderCallers = workload === 'optimistic' ? new OrderCallers(this) : undefined;
     // With a short log, a follower that was away installs a snapshot.
     const snapshotTrailing = isLive ? this.random.pick([5, 100]) : 100;
     const storage = { snapshotThreshold: 2 * snapshotTrailing, snapshotTrailing, logCacheBytes: 2 ** 20 };
@@ -103,6 +112,7 @@ class CoordinationSimulation implements Stage {
     const instances = MACHINES.map(machine => Instance.start(world, seed, machine, random));
     await world.sleep(3000);
     await instances[0]!.db.exec(this.#liveCallers === undefined ? `${EFFECTS}; ${BALLAST}` : EVENTS);
+    if (this.#orderCallers !== undefined) await instances[0]!.db.exec(ORDERS);
     for (const instance of instances) this.#employ(instance);
     for (let step = 0; step < steps; step++) {
       await world.sleep(await this.#injectFault());
@@ -118,7 +128,7 @@ class CoordinationSimulation implements Stage {
   }
 
   #employ(instance: Instance): void {
-    const working = this.#liveCallers?.run(instance) ?? this.#coordinate(instance);
+    const working = (this.#liveCallers ?? this.#orderCallers)?.run(instance) ?? this.#coordinate(instance);
     working.catch((error: unknown) => this.world.violated(error as Error));
     this.#instances.set(instance, working);
   }
@@ -133,6 +143,7 @@ class CoordinationSimulation implements Stage {
     const [owner, caller] = [...this.#instances.keys()] as [Instance, Instance];
     await this.world.sleep(QUIET_MS);
     if (this.#liveCallers !== undefined) return this.#liveCallers.verify(caller.db);
+    if (this.#orderCallers !== undefined) return this.#orderCallers.verify(caller.db);
     const rows = await caller.db.query<Effect>('SELECT * FROM effect');
     this.#once.verify(rows);
     this.#http.verify(rows);

@@ -39,6 +39,7 @@ export class RowidSequences {
   readonly #database: SequenceDatabase;
   /** By table name. Only a reservation adds a table. */
   readonly #sequences = new Map<string, Sequence>();
+  /** The schema that the sequences belong to, as in `MainFile.schemaCookie`. */
   #schemaCookie = -1;
   /** The newest version that the sequences take into account. */
   #knownVersion = 0;
@@ -157,7 +158,7 @@ export class RowidSequences {
 
   #catchUp(): void {
     const { store } = this.#database;
-    const cookie = store.schemaCookieAt(store.newest);
+    const cookie = store.schemaGenerationAt(store.newest) * 2 ** 32 + store.schemaCookieAt(store.newest);
     if (cookie !== this.#schemaCookie) this.#sequences.clear();
     this.#schemaCookie = cookie;
     this.#skipTo(store.newest);

@@ -1,0 +1,286 @@
+/** `connect({ optimistic: true })`: rowids from a sequence, retries by default, and pipelining. */
+
+import assert from 'node:assert/strict';
+import { after, test, type TestContext } from 'node:test';
+import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core';
+import { Kysely, type Generated } from 'kysely';
+import { connect, connectMany, type Client, type Transaction } from '../../src/client/index.ts';
+import { drizzle } from '../../src/drivers/drizzle/index.ts';
+import { DqliteDialect, transaction } from '../../src/drivers/kysely/index.ts';
+import { run } from '../support/child.ts';
+import { TestNode } from '../support/cluster/node.ts';
+import { freePort } from '../support/ports.ts';
+import { MAIN } from '../support/paths.ts';
+
+const TABLE = 'CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, v UNIQUE)';
+const INSERT = 'INSERT INTO t (v) VALUES (?) RETURNING id';
+/** A busy machine moves no transaction to the lock. */
+const NO_LIMIT_MS = 60_000;
+
+const engine = { maxFastMs: NO_LIMIT_MS, maxFastWriteMs: NO_LIMIT_MS, maxStepMs: 0 };
+const address = `127.0.0.1:${await freePort()}`;
+const node = await TestNode.start({ address, bind: address, engine });
+after(() => node.close());
+let databaseCount = 0;
+
+async function open(t: TestContext, schema = TABLE): Promise<{ db: Client; plain: Client; name: string }> {
+  const name = `db${++databaseCount}`;
+  const options = { servers: [address], database: name };
+  const [db, plain] = [await connect({ ...options, optimistic: true }), await connect(options)];
+  t.after(() => Promise.all([db.close(), plain.close()]));
+  await plain.exec(schema);
+  return { db, plain, name };
+}
+
+const rowsOf = async (db: Client, sql = 'SELECT id, v FROM t ORDER BY id'): Promise<string> =>
+  (await db.query(sql, [], { rows: 'array' })).map(row => row.join(':')).join(' ');
+
+/** Runs `work` in a transaction, and `other` before its first COMMIT. Returns the number of attempts. */
+async function around(db: Client, work: (tx: Transaction) => unknown, other: () => unknown): Promise<number> {
+  let attempts = 0;
+  await db.transaction(async tx => {
+    await work(tx);
+    if (attempts++ === 0) await other();
+  });
+  return attempts;
+}
+
+const insert =
+  (value: string, sql = INSERT) =>
+  async (on: Pick<Client, 'query'>) =>
+    await on.query(sql, [value]);
+
+/** Moves every write of `work` to a runner. */
+async function onRunner(work: () => PromiseLike<unknown>): Promise<void> {
+  const { options } = node.engine;
+  Object.assign(options, { maxFastWriteMs: 0 });
+  await work();
+  Object.assign(options, { maxFastWriteMs: NO_LIMIT_MS });
+}
+
+for (const sql of [
+  INSERT,
+  'insert into "t" ("id", "v") values (null, ?) returning "id"',
+  'INSERT INTO `main`.`T` (`v`) VALUES (?1) RETURNING `id` AS `id`;',
+  "REPLACE INTO t VALUES (NULL, /* ), ( */ coalesce(?, (','))) RETURNING * -- end",
+  'INSERT INTO t AS x (v) VALUES (?) ON CONFLICT (v) DO UPDATE SET v = excluded.id RETURNING id',
+]) {
+  test(`concurrent inserts get different ids without a conflict: ${sql}`, async t => {
+    const { db } = await open(t);
+    const others = async (): Promise<void> => {
+      await db.transaction(insert('b', sql));
+      await insert('c', sql)(db);
+      await db.exec("INSERT INTO t (v) VALUES ('d')");
+      await db.transaction(insert('e', sql), { mode: 'immediate' });
+    };
+    assert.equal(await around(db, insert('a', sql), others), 1);
+    assert.equal(await rowsOf(db), '1:a 2:b 3:c 4:d 5:e');
+  });
+}
+
+test('sequences cover several rows, DEFAULT VALUES and the triggers of a full-text index', async t => {
+  const { db } = await open(
+    t,
+    `${TABLE}; CREATE VIRTUAL TABLE search USING fts5 (v, content = t, content_rowid = id);
+     CREATE TRIGGER added AFTER INSERT ON t BEGIN INSERT INTO search (rowid, v) VALUES (new.id, new.v); END`,
+  );
+  const two = insert('a', "INSERT INTO t (v) VALUES (?), ('b') RETURNING id");
+  assert.equal(await around(db, two, () => db.exec('INSERT INTO t DEFAULT VALUES')), 1);
+  assert.equal(await rowsOf(db), '1:a 2:b 3:');
+  assert.equal(await rowsOf(db, "SELECT rowid FROM search('b')"), '2');
+});
+
+test('without concurrency, ids have no gaps', async t => {
+  const { db } = await open(t);
+  await db.transaction(insert('a'));
+  await assert.rejects(db.transaction(insert('a')), /UNIQUE/);
+  await db.transaction(async tx => {
+    await assert.rejects(insert('a')(tx), /UNIQUE/);
+    await insert('b')(tx);
+  });
+  assert.equal(await rowsOf(db), '1:a 2:b');
+});
+
+test('a reserved id never replaces the row of an ordinary client', async t => {
+  const { db, plain } = await open(t, 'CREATE TABLE t (id INTEGER PRIMARY KEY ON CONFLICT REPLACE, v)');
+  assert.equal(await around(db, insert('a'), () => insert('b')(plain)), 2);
+  assert.equal(await rowsOf(db), '1:b 2:a');
+});
+
+const TAKE_ID = "INSERT INTO t VALUES (1, 'taken')";
+const WRITERS: Record<string, (plain: Client) => Promise<unknown>> = {
+  'an autocommit write': plain => plain.exec(TAKE_ID),
+  'a locked transaction': plain => plain.transaction(tx => tx.exec(TAKE_ID)),
+  'an optimistic transaction': plain => plain.transaction(tx => tx.exec(TAKE_ID), { retries: 1 }),
+  'a trigger': plain => plain.exec('INSERT INTO other VALUES (1)'),
+  'a runner': plain => onRunner(() => plain.exec(TAKE_ID)),
+  'a transaction that returns from a runner': plain =>
+    plain.transaction(async tx => {
+      await onRunner(() => tx.exec(TAKE_ID));
+      await tx.exec('CREATE TEMP TABLE back (a); DROP TABLE back');
+    }),
+};
+for (const [writer, takeId] of Object.entries(WRITERS)) {
+  test(`a reserved AUTOINCREMENT id is not used again after ${writer} has used it`, async t => {
+    const schema = `${TABLE}; CREATE TABLE other (a); CREATE TRIGGER take AFTER INSERT ON other BEGIN ${TAKE_ID}; END`;
+    const { db, plain } = await open(t, schema);
+    const others = async (): Promise<void> => {
+      await db.transaction(insert('b'));
+      await takeId(plain);
+      await plain.exec('DELETE FROM t WHERE id = 1');
+    };
+    assert.equal(await around(db, insert('a'), others), 2);
+    assert.equal(await rowsOf(db), '2:b 3:a');
+  });
+}
+
+test('ordinary writers of other tables leave reservations valid', async t => {
+  const { db, plain } = await open(t, `${TABLE}; CREATE TABLE other (a)`);
+  const others = async (): Promise<void> => {
+    await db.transaction(insert('b'));
+    await plain.exec('INSERT INTO other VALUES (1)');
+    await plain.batch(['INSERT INTO other VALUES (2)', "UPDATE t SET v = 'c'"]);
+  };
+  assert.equal(await around(db, insert('a'), others), 1);
+});
+
+test('an explicit id that is never committed does not move the sequence', async t => {
+  const { db } = await open(t);
+  const jump = async (tx: Transaction): Promise<void> => {
+    await tx.exec("INSERT INTO t VALUES (1000000, 'far')");
+    assert.deepEqual(await insert('further')(tx), [{ id: 1_000_001 }]);
+    throw new Error('rolled back');
+  };
+  await around(db, insert('a'), async () => {
+    for (const mode of ['concurrent', 'immediate'] as const)
+      await assert.rejects(db.transaction(jump, { mode }), /rolled back/);
+    await db.transaction(insert('b'));
+  });
+  assert.equal(await rowsOf(db, "SELECT id FROM t WHERE v = 'b'"), '2');
+});
+
+test('a transaction keeps its reserved ids when it moves to a runner', async t => {
+  const { db } = await open(t);
+  await db.transaction(async tx => {
+    await insert('a')(tx);
+    await insert('b')(db);
+    await tx.query('PRAGMA user_version');
+    await onRunner(() => tx.exec('UPDATE t SET v = upper(v)'));
+  });
+  assert.equal(await rowsOf(db), '1:A 2:B');
+});
+
+for (const [what, schema, sql] of [
+  ['INSERT ... SELECT', TABLE, 'INSERT INTO t (v) SELECT ? RETURNING id'],
+  ['a BEFORE trigger', `${TABLE}; CREATE TRIGGER b BEFORE INSERT ON t BEGIN SELECT new.id; END`, INSERT],
+  ['a hidden rowid', 'CREATE TABLE t (v)', 'INSERT INTO t VALUES (?) RETURNING rowid'],
+  ['a table of the product', TABLE.replace(' t ', ' dqlite_t '), INSERT.replace(' t ', ' dqlite_t ')],
+] as const) {
+  test(`with ${what}, ids stay in commit order, and the second attempt takes the lock`, async t => {
+    const { db, name } = await open(t, schema);
+    const locks: boolean[] = [];
+    const work = async (tx: Transaction): Promise<void> => {
+      await insert('a', sql)(tx);
+      locks.push(node.engine.databases.get(name)!.lock.owner !== undefined);
+    };
+    await around(db, work, () => db.transaction(insert('b', sql)));
+    assert.deepEqual(locks, [false, true]);
+  });
+}
+
+test('only the last of ten retries takes the lock, and top names the statement that conflicts', async t => {
+  const { db, name } = await open(t, `${TABLE}; CREATE TABLE hot (n); INSERT INTO hot VALUES (0)`);
+  let attempts = 0;
+  await db.transaction(async tx => {
+    await insert('a')(tx);
+    await tx.query('SELECT n FROM hot');
+    if (++attempts > 10) assert.notEqual(node.engine.databases.get(name)!.lock.owner, undefined);
+    else await Promise.all([db.exec('UPDATE hot SET n = n + 1'), insert(`b${attempts}`)(db)]);
+  });
+  assert.equal(attempts, 11);
+  const { stdout } = await run(t, process.execPath, [MAIN, 'top', '-s', address, name, '--limit', '60']);
+  assert.match(stdout, /CONFLICTS +STATEMENT\n *\d+ +10 +SELECT n FROM hot\n$/);
+  const { statements } = await db.cluster.statementStatistics({ database: name });
+  const inserts = statements.filter(({ sql }) => sql.startsWith('INSERT INTO t'));
+  assert.deepEqual(
+    inserts.map(({ sql, calls, rowsReturned }) => [sql, calls, rowsReturned]),
+    [[INSERT, 21, 21]],
+  );
+});
+
+test('statements that are issued together are pipelined, and keep their order', async t => {
+  const { db, plain } = await open(t);
+  const mostInFlight = (client: Client): Promise<number> =>
+    client.transaction(async tx => {
+      const execute = tx.session.execute.bind(tx.session);
+      let [inFlight, most] = [0, 0];
+      t.mock.method(tx.session, 'execute', (...args: Parameters<typeof execute>) => {
+        most = Math.max(most, ++inFlight);
+        return execute(...args).finally(() => inFlight--);
+      });
+      await tx.exec('DELETE FROM t');
+      await Promise.all(
+        [0, 1, 2, 3, 4, 5].map(v =>
+          tx.exec('INSERT INTO t (v) VALUES (?)', [v], v === 3 ? { timeoutMs: NO_LIMIT_MS } : {}),
+        ),
+      );
+      return most;
+    });
+  assert.deepEqual([await mostInFlight(plain), await mostInFlight(db)], [1, 3]);
+  assert.equal(await rowsOf(db, 'SELECT v FROM t ORDER BY id'), '0 1 2 3 4 5');
+});
+
+for (const mode of ['concurrent', 'immediate', 'lazy', 'deferred'] as const) {
+  test(`a statement that is pipelined behind a rollback fails with its cause: ${mode}`, async t => {
+    const { db } = await open(t);
+    let last: Promise<unknown> | undefined;
+    const work = (tx: Transaction): Promise<unknown> =>
+      Promise.all(['a', 'a', 'b'].map(v => (last = tx.exec('INSERT OR ROLLBACK INTO t (v) VALUES (?)', [v]))));
+    await assert.rejects(db.transaction(work, { mode }), /UNIQUE/);
+    await assert.rejects(last!, { sqliteName: 'SQLITE_CONSTRAINT_UNIQUE', committed: false });
+    assert.equal(await rowsOf(db), '');
+  });
+}
+
+test('once and notify work with the option, through connectMany', async t => {
+  const { name } = await open(t);
+  await using databases = await connectMany({ servers: [address], optimistic: true });
+  const db = databases.get(name);
+  const messages = db.listen<string>('orders');
+  await messages.ready;
+  const order = (value: string) => (tx: Transaction) => Promise.all([insert(value)(tx), tx.notify('orders', value)]);
+  await db.once('first', order('a'));
+  await around(db, order('b'), () => Promise.all([db.once('key', order('c')), db.once('key', order('c'))]));
+  assert.equal(await rowsOf(db, 'SELECT v FROM t ORDER BY v'), 'a b c');
+  const received = [];
+  for await (const { message } of messages) if (received.push(message) === 3) break;
+  assert.deepEqual(received, ['a', 'c', 'b']);
+});
+
+test('Drizzle needs only the option', async t => {
+  const { db } = await open(t);
+  const table = sqliteTable('t', { id: integer().primaryKey(), v: text() });
+  const orm = drizzle(db);
+  await orm.transaction(async tx => {
+    await tx.insert(table).values({ v: 'a' }).returning();
+    await orm.transaction(inner => inner.insert(table).values({ v: 'b' }).returning());
+  });
+  assert.equal(await rowsOf(db), '1:a 2:b');
+});
+
+test("Kysely's transaction helper retries conflicts, and nothing else", async t => {
+  const { db } = await open(t);
+  const kysely = new Kysely<{ t: { id: Generated<number>; v: number } }>({ dialect: new DqliteDialect(db) });
+  let attempts = 0;
+  const append = (): Promise<void> =>
+    transaction(kysely, async tx => {
+      attempts++;
+      const { length } = await tx.selectFrom('t').selectAll().execute();
+      await tx.insertInto('t').values({ v: length }).returningAll().execute();
+      if (attempts === 1) await append();
+    });
+  await append();
+  assert.deepEqual([attempts, await rowsOf(db, 'SELECT v FROM t ORDER BY id')], [3, '0 1']);
+  const fail = (): Promise<void> => Promise.reject(new Error(`attempt ${++attempts}`));
+  await assert.rejects(transaction(kysely, fail), /attempt 4/);
+});
