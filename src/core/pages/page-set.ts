@@ -27,7 +27,23 @@ export class PageSet {
   }
 
   deleteAbove(last: number): void {
-    for (let number = last + 1; number < 8 * this.#bits.length && this.size > 0; number++) this.delete(number);
+    for (let number = last + 1; number < 8 * this.#bits.length && this.size > 0; number++) {
+      if (this.#bits[number >>> 3] === 0) number |= 7;
+      else this.delete(number);
+    }
+  }
+
+  /** Fills `target` with the lowest numbers that are not in the set. */
+  listMissing(target: Int32Array): void {
+    for (let position = 0, count = 0; count < target.length; position++) {
+      for (
+        let missing = ~(this.#bits[position] ?? 0) & 0xff;
+        missing !== 0 && count < target.length;
+        missing &= missing - 1
+      ) {
+        target[count++] = 8 * position + 31 - Math.clz32(missing & -missing);
+      }
+    }
   }
 
   /** Returns the numbers in ascending order. */

@@ -224,7 +224,7 @@ export class SlotAllocator {
     }
     used.deleteAbove(firstNew - 1);
     const slots = allocateSharedWords(firstNew - used.size);
-    for (let slot = 1, i = 0; i < slots.length; slot++) if (!used.has(slot)) slots[i++] = slot;
+    used.listMissing(slots);
     this.#free = { slots, next: allocateSharedWords(1) };
     this.#usedSlotsAfterSweep = count - 1 - slots.length;
     // This sweep skipped the slots of open claims, so a later sweep may find garbage among them.

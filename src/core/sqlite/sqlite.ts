@@ -143,6 +143,8 @@ export class Sqlite {
   #currentLimitMs = 0;
   /** This thread's CPU time when the running statement first passed its deadline. */
   #cpuTimeAtDeadlineMs: number | undefined = undefined;
+  /** Whether a disk wait has already extended the deadline of the running statement. */
+  #isExtendedForDisk = false;
   /** Whether time limits exclude the time spent waiting for a core or a disk. */
   countsCpuTime: boolean = false;
   /** Whether a client statement is compiling or running. Only then can allocations fail after the deadline. */
@@ -348,7 +350,7 @@ export class Sqlite {
 
   #setDeadline(ms: number): number {
     this.#currentLimitMs = ms;
-    this.vfs.hasWaitedForDisk = false;
+    this.vfs.hasWaitedForDisk = this.#isExtendedForDisk = false;
     this.#cpuTimeAtDeadlineMs = undefined;
     this.clockCheckedMs = this.environment.monotonicMs();
     this.deadlineMs = ms === 0 ? Infinity : this.clockCheckedMs + ms;
@@ -412,7 +414,17 @@ export class Sqlite {
   #isPastDeadline(): boolean {
     const lastMs = this.clockCheckedMs;
     this.clockCheckedMs = this.environment.monotonicMs();
-    return this.clockCheckedMs >= this.deadlineMs && !this.#extendIfDescheduled(this.clockCheckedMs - lastMs);
+    if (this.clockCheckedMs < this.deadlineMs) return false;
+    return !this.#extendIfDescheduled(this.clockCheckedMs - lastMs) && !this.#extendAfterDiskWait();
+  }
+
+  /** Grants a shortened limit a second time. One slow page read is no reason to start a thread, which takes far longer. */
+  #extendAfterDiskWait(): boolean {
+    const isQuick = this.#currentLimitMs !== this.#maxStepMs;
+    if (!isQuick || !this.vfs.hasWaitedForDisk || this.#isExtendedForDisk || this.timedOut) return false;
+    this.#isExtendedForDisk = true;
+    this.deadlineMs = this.clockCheckedMs + this.#currentLimitMs;
+    return true;
   }
 
   /**

@@ -24,6 +24,7 @@ const BUSY_MS = 250;
 const PAGES_PER_COMMITTED_PAGE = 4;
 /** The file is synced after this many pages, because one large sync would delay the writes of the log. */
 const PAGES_PER_SYNC = 1024;
+const PAGES_PER_BUSY_SYNC = 256;
 /** Changed pages may use this multiple of `flushBytes` in memory while a snapshot is in progress. */
 const MEMORY_SLACK_FACTOR = 1.25;
 /** With little memory, pages are flushed before a snapshot is due, but only if the databases exceed this size. */
@@ -136,7 +137,7 @@ export class Flusher {
   async #yieldTurn(pauses = false): Promise<void> {
     const { clock } = this.#engine;
     this.#pagesInTurn = 0;
-    if (this.#unsyncedPages < PAGES_PER_SYNC) {
+    if (this.#unsyncedPages < (pauses ? PAGES_PER_BUSY_SYNC : PAGES_PER_SYNC)) {
       await (pauses ? sleep(clock, BUSY_PAUSE_MS, true) : new Promise<void>(resolve => clock.defer(resolve)));
     } else {
       this.#unsyncedPages = 0;

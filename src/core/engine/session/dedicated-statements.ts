@@ -86,7 +86,9 @@ export class DedicatedStatements implements LockContinuation {
     const { database, engine } = this.#client;
     const { clock } = engine;
     if (this.#client.optimistic === undefined) {
-      database.commitGroup();
+      // BEGIN CONCURRENT by itself needs neither the lock nor the newest version, so it lets the group grow.
+      const { sql } = this.#request;
+      if (parseBeginConcurrent(sql, 0) !== sql.length) database.commitGroup();
       this.#response.dependOnNewest();
     } else if (!this.hasBegun) {
       this.#response.dependOnCommitted();

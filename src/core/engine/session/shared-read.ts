@@ -17,6 +17,9 @@ import type { PendingResponse } from './response.ts';
 import type { RunnerRead } from '../runners/runner-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 
+/** A statement that has waited for the disk counts as long only after this many moves in a row, because disks stall briefly. */
+const MOVES_AFTER_DISK_WAITS = 3;
+
 /** Throws SqlError. */
 export function streamRead(
   read: ReadStatement,
@@ -37,12 +40,17 @@ export function streamRead(
   response.dependOnCommitted();
   const encoder = expectsRows(request) ? read.encoder : readWriter(statement, maxRowBytes, request);
   const cursor = new RowCursor(statement, encoder, maxStepMs, storedValues);
+  const { movesInARow } = read;
+  read.movesInARow = 0;
   const mayMove = engine.readRunners?.isAvailable === true;
   const move: RunnerFallback | undefined = mayMove
     ? {
         maxMs: read.isLong ? 0 : engine.options.maxFastMs,
         maxValueBytes: read.maxValueBytes,
-        run: () => runOnRunner(read, request, client),
+        run: () => {
+          read.movesInARow = movesInARow + 1;
+          return runOnRunner(read, request, client);
+        },
       }
     : undefined;
   response.stream(cursor, error => finishRead(read, response, error !== undefined), move);
@@ -90,6 +98,7 @@ function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: Cli
     version,
     client.meter,
   );
+  if (!read.isLong && engine.sqlite.vfs.hasWaitedForDisk && read.movesInARow < MOVES_AFTER_DISK_WAITS) return result;
   read.isLong = true;
   // Clear `isLong` only below half of each limit, or a read near a limit would often run here and on a runner.
   result.onCompleted = () => {
