@@ -321,7 +321,9 @@ export class Client extends Executor implements AsyncDisposable {
     }
     // Run the statements one by one, because old servers bind all parameters to the first statement.
     const runEach = (transaction: Transaction): Promise<ExecResult> => transaction.collectAll(all, {});
-    return this.#pool.tracer.transaction(trace => runTransaction(this.#transactionContext, runEach, options, trace));
+    return this.#pool.tracer.transaction(trace =>
+      runTransaction(this.#transactionContext, runEach, { retries: 0, ...options }, trace),
+    );
   }
 
   /**

@@ -106,7 +106,7 @@ export interface QueryResult<R = Row> extends ExecResult {
 export interface PoolOptions {
   /** The number of connections kept open while idle. Default 0. */
   readonly minConnections?: number | undefined;
-  /** The maximum number of connections. Calls wait if all are busy. Default 16. */
+  /** The maximum number of connections. Calls wait if all are busy. Default 16, and one more for reads while writes occupy those. */
   readonly maxConnections?: number | undefined;
   /** Whether the connections share one socket, if the leader supports that. Default true. */
   readonly multiplex?: boolean | undefined;

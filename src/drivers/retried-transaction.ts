@@ -8,6 +8,8 @@ import type { TransactionOptions } from '../client/index.ts';
 import { RetryPlan, type AttemptOptions } from '../client/internal.ts';
 
 export interface RetryOptions {
+  /** With `immediate`, the transaction takes the write lock, and by default runs once. */
+  readonly mode?: TransactionOptions['mode'];
   /** How many times to retry the function after a failure that had no effect. Default 10. The last attempt takes the write lock. */
   readonly retries?: number | undefined;
 }
@@ -19,9 +21,9 @@ const pending = new AsyncLocalStorage<{ plan: RetryPlan | undefined }>();
 export async function retryTransaction<Tx, T>(
   run: (work: (transaction: Tx) => Promise<T>) => Promise<T>,
   work: (transaction: Tx) => Promise<T>,
-  { retries }: RetryOptions,
+  options: RetryOptions,
 ): Promise<T> {
-  const plan = new RetryPlan({ retries }, true);
+  const plan = new RetryPlan(options, true);
   for (;;) {
     const { retryCount } = plan;
     const slot: { plan: RetryPlan | undefined } = { plan };

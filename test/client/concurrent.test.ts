@@ -8,6 +8,7 @@ import type { Client, ExecResult, Transaction } from '../../src/client/index.ts'
 import { Node } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 const directory = temporaryDirectory({ after });
 let node: Node;
@@ -225,3 +226,13 @@ for (const [limit, options, connections] of [
     await queued;
   });
 }
+
+test('a transaction takes the last connection instead of timing out beside it', async () => {
+  await using client = await node.connect('concurrent.db', { maxConnections: 2, acquireTimeoutMs: 1000 });
+  let queued!: Promise<string>;
+  await client.transaction(async () => {
+    queued = client.transaction(async () => 'committed');
+    await until(() => client.pool.busy === 2, 'both connections are in use');
+  });
+  assert.equal(await queued, 'committed');
+});

@@ -11,6 +11,7 @@ import { run } from '../support/child.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { freePort } from '../support/ports.ts';
 import { MAIN } from '../support/paths.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
 
 const TABLE = 'CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, v UNIQUE)';
 const INSERT = 'INSERT INTO t (v) VALUES (?) RETURNING id';
@@ -90,6 +91,13 @@ test('sequences cover several rows, DEFAULT VALUES and the triggers of a full-te
   assert.equal(await rowsOf(db, "SELECT rowid FROM search('b')"), '2');
 });
 
+test('a column named oid is an ordinary column', async t => {
+  const { db } = await open(t, 'CREATE TABLE t (id INTEGER PRIMARY KEY, oid)');
+  const sql = 'INSERT INTO t (oid, _rowid_) VALUES (?, NULL) RETURNING id';
+  assert.equal(await around(db, insert('a', sql), () => insert('b', sql)(db)), 1);
+  assert.equal(await rowsOf(db, 'SELECT * FROM t'), '1:a 2:b');
+});
+
 test('without concurrency, ids have no gaps', async t => {
   const { db } = await open(t);
   await db.transaction(insert('a'));
@@ -160,14 +168,49 @@ test('an explicit id that is never committed does not move the sequence', async 
 });
 
 test('a transaction keeps its reserved ids when it moves to a runner', async t => {
-  const { db } = await open(t);
-  await db.transaction(async tx => {
-    await insert('a')(tx);
-    await insert('b')(db);
-    await tx.query('PRAGMA user_version');
-    await onRunner(() => tx.exec('UPDATE t SET v = upper(v)'));
+  const { db } = await open(t, `${TABLE}; CREATE TABLE other (a)`);
+  await around(db, insert('a'), () =>
+    db.transaction(async tx => {
+      await insert('b')(tx);
+      await db.exec('INSERT INTO other VALUES (1)');
+      await onRunner(() => tx.exec('UPDATE t SET v = upper(v); PRAGMA user_version = 1; UPDATE t SET v = v || v'));
+    }),
+  );
+  assert.equal(await rowsOf(db), '2:BB 3:a');
+});
+
+test('an insert that continues from the last row becomes the last row', async t => {
+  const { db } = await open(t, `${TABLE}; INSERT INTO t (v) VALUES (100)`);
+  const add = (n: number) => (tx: Transaction) =>
+    tx.exec('INSERT INTO t (v) VALUES ((SELECT v FROM t ORDER BY id DESC) + ?)', [n]);
+  await around(db, add(10), () => db.transaction(add(1)));
+  assert.equal(await rowsOf(db, 'SELECT v FROM t ORDER BY id'), '100 101 111');
+});
+
+for (const sql of [
+  'INSERT INTO child SELECT max(id) FROM T',
+  'INSERT INTO child SELECT seq FROM sqlite_sequence',
+  'INSERT INTO child VALUES (NULL)',
+  'PRAGMA user_version = 1; INSERT INTO child SELECT max(id) FROM t',
+]) {
+  test(`a transaction finds its own new row at the end of the table: ${sql}`, async t => {
+    const trigger =
+      'CREATE TRIGGER fill AFTER INSERT ON child BEGIN UPDATE child SET parent = (SELECT max(id) FROM t); END';
+    const { db } = await open(t, `${TABLE}; CREATE TABLE child (parent); ${sql.includes('NULL') ? trigger : ''}`);
+    let attempts = 0;
+    await db.transaction(async tx => {
+      await insert('mine')(tx);
+      if (attempts++ === 0) await insert('theirs')(db);
+      await tx.exec(sql);
+    });
+    assert.equal(await rowsOf(db, 'SELECT v FROM t JOIN child ON id = parent'), 'mine');
   });
-  assert.equal(await rowsOf(db), '1:A 2:B');
+}
+
+test('ids that a client claims in sqlite_sequence are not used', async t => {
+  const { db, plain } = await open(t, `${TABLE}; INSERT INTO t (v) VALUES ('a')`);
+  await around(db, insert('b'), () => plain.exec('UPDATE sqlite_sequence SET seq = seq + 100'));
+  assert.equal(await rowsOf(db), '1:a 102:b');
 });
 
 for (const [what, schema, sql] of [
@@ -243,9 +286,10 @@ for (const mode of ['concurrent', 'immediate', 'lazy', 'deferred'] as const) {
 }
 
 test('once and notify work with the option, through connectMany', async t => {
-  const { name } = await open(t);
-  await using databases = await connectMany({ servers: [address], optimistic: true });
-  const db = databases.get(name);
+  const { servers } = await TestCluster.start(t, 1, { engine });
+  await using databases = await connectMany({ servers, optimistic: true });
+  const db = databases.get('tenant');
+  await db.exec(TABLE);
   const messages = db.listen<string>('orders');
   await messages.ready;
   const order = (value: string) => (tx: Transaction) => Promise.all([insert(value)(tx), tx.notify('orders', value)]);
@@ -269,7 +313,7 @@ test('Drizzle needs only the option', async t => {
 });
 
 test("Kysely's transaction helper retries conflicts, and nothing else", async t => {
-  const { db } = await open(t);
+  const { db, name } = await open(t);
   const kysely = new Kysely<{ t: { id: Generated<number>; v: number } }>({ dialect: new DqliteDialect(db) });
   let attempts = 0;
   const append = (): Promise<void> =>
@@ -283,4 +327,6 @@ test("Kysely's transaction helper retries conflicts, and nothing else", async t 
   assert.deepEqual([attempts, await rowsOf(db, 'SELECT v FROM t ORDER BY id')], [3, '0 1']);
   const fail = (): Promise<void> => Promise.reject(new Error(`attempt ${++attempts}`));
   await assert.rejects(transaction(kysely, fail), /attempt 4/);
+  const holdsLock = async (): Promise<boolean> => node.database(name).lock.owner !== undefined;
+  assert.equal(await transaction(kysely, holdsLock, { mode: 'immediate' }), true);
 });

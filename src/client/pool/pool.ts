@@ -146,7 +146,7 @@ export class Pool implements LimitedPool {
     return new Promise((resolve, reject) => {
       if (this.#phase === 'closed') throw closedError();
       if (cancellation?.error !== undefined) throw withOutcome(cancellation.error, { committed: false });
-      const timer = this.#settings.host.clock.setTimer(Math.max(limitMs, 0), () => leave(this.#timeoutError()), true);
+      const timer = this.#settings.host.clock.setTimer(Math.max(limitMs, 0), () => expire(), true);
       const end = (): void => {
         timer.cancel();
         if (cancellation !== undefined) cancellation.handler = undefined;
@@ -166,6 +166,13 @@ export class Pool implements LimitedPool {
       };
       const leave = (error: DqliteError): void => {
         if (this.#admission.remove(waiter)) waiter.reject(error);
+      };
+      const expire = (): void => {
+        if (this.#admission.admits(use) || !this.#admission.admits('other')) return leave(this.#timeoutError());
+        // Take the connection that was kept for reads, instead of failing beside it.
+        this.#admission.remove(waiter);
+        end();
+        resolve(this.acquire('other', cancellation));
       };
       if (cancellation !== undefined) cancellation.handler = error => leave(withOutcome(error, { committed: false }));
       this.#admission.add(waiter);

@@ -97,3 +97,6 @@ export const ACTION_DETACH = 25;
 export const ACTION_FUNCTION = 31;
 export const ACTION_SAVEPOINT = 32;
 export const ACTION_RECURSIVE = 33;
+
+/** The table of the AUTOINCREMENT counters. */
+export const COUNTER_TABLE = 'sqlite_sequence';

@@ -415,13 +415,15 @@ export class Sqlite {
     const lastMs = this.clockCheckedMs;
     this.clockCheckedMs = this.environment.monotonicMs();
     if (this.clockCheckedMs < this.deadlineMs) return false;
-    return !this.#extendIfDescheduled(this.clockCheckedMs - lastMs) && !this.#extendAfterDiskWait();
+    const pauseMs = this.clockCheckedMs - lastMs;
+    return !this.#extendIfDescheduled(pauseMs) && !this.#extendAfterDiskStall(pauseMs);
   }
 
   /** Grants a shortened limit a second time. One slow page read is no reason to start a thread, which takes far longer. */
-  #extendAfterDiskWait(): boolean {
+  #extendAfterDiskStall(pauseMs: number): boolean {
     const isQuick = this.#currentLimitMs !== this.#maxStepMs;
-    if (!isQuick || !this.vfs.hasWaitedForDisk || this.#isExtendedForDisk || this.timedOut) return false;
+    const hasStalled = this.vfs.hasWaitedForDisk && pauseMs >= this.#currentLimitMs / 2;
+    if (!isQuick || !hasStalled || this.#isExtendedForDisk || this.timedOut) return false;
     this.#isExtendedForDisk = true;
     this.deadlineMs = this.clockCheckedMs + this.#currentLimitMs;
     return true;

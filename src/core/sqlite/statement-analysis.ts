@@ -14,9 +14,11 @@ import {
   ACTION_CREATE_TABLE,
   ACTION_DELETE,
   ACTION_INSERT,
+  ACTION_READ,
   ACTION_SELECT,
   ACTION_UPDATE,
   AUTHORIZER_DENY,
+  COUNTER_TABLE,
 } from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
@@ -48,6 +50,10 @@ export class StatementAnalysis {
   #createdTable: string | undefined = undefined;
   insertedTables: string[] = [];
   updatedTables: string[] = [];
+  readTables: string[] = [];
+  #lastReadTable: Pointer = 0;
+  /** Whether a trigger or a view has a SELECT. */
+  hasIndirectSelect = false;
   autoVacuumMode: string | undefined = undefined;
   /** The error message if the statement has too many triggers. */
   limitError: string | undefined = undefined;
@@ -79,6 +85,9 @@ export class StatementAnalysis {
     this.#changedTable = 0;
     this.insertedTables = [];
     this.updatedTables = [];
+    this.readTables = [];
+    this.#lastReadTable = 0;
+    this.hasIndirectSelect = false;
     this.#createdTable = this.autoVacuumMode = this.limitError = undefined;
   }
 
@@ -98,9 +107,14 @@ export class StatementAnalysis {
     if (isRowChange(action)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
       if (trigger === 0) this.#recordChangedTable(first);
-      if (action === ACTION_INSERT) this.insertedTables.push(this.#sqlite.heap.string(first)!);
-      if (action === ACTION_UPDATE) this.updatedTables.push(this.#sqlite.heap.string(first)!);
+      const table = this.#sqlite.heap.string(first)!;
+      if (action === ACTION_INSERT || table === COUNTER_TABLE) this.insertedTables.push(table);
+      else if (action === ACTION_UPDATE) this.updatedTables.push(table);
+    } else if (action === ACTION_READ && first !== this.#lastReadTable) {
+      this.#lastReadTable = first;
+      this.readTables.push(this.#sqlite.heap.string(first) ?? '');
     }
+    this.hasIndirectSelect ||= action === ACTION_SELECT && trigger !== 0;
     this.#writesDatabase ||= writesDatabase(this.#sqlite.heap, action, schema);
     return this.#isSharedConnection && (verdict.sqlFlags & STMT_DEDICATED) !== 0 ? AUTHORIZER_DENY : verdict.decision;
   }

@@ -51,9 +51,9 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly parameterCount: number;
   /** Whether the statement is an INSERT of one row whose values cannot come from a table. Its triggers are not considered. */
   readonly insertsOneRow: boolean;
-  /** The target of each INSERT in the statement and its triggers, in the order of compilation. */
+  /** The target of each INSERT in the statement and its triggers, in the order of compilation. Any write to `COUNTER_TABLE` counts too. */
   readonly insertedTables: readonly string[];
-  /** Likewise for each updated column. */
+  /** The table of each updated column. */
   readonly updatedTables: readonly string[];
   /** The table that a CREATE TABLE ... AS creates. */
   readonly filledTable: string | undefined;
@@ -64,6 +64,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   /** The statistics entry that counts this statement's executions. The engine caches it here. */
   statistics: object | undefined = undefined;
   #companions: CompiledStatement<Owner>[] | undefined = undefined;
+  readonly #readTables: readonly string[];
+  #hasSelect: boolean | undefined;
   #hasWhere: boolean | undefined = undefined;
   #isRunning = false;
   /** Whether SQLite's statement counters may hold counts that have not been collected yet. */
@@ -76,7 +78,16 @@ export class CompiledStatement<Owner extends StatementOwner> {
   constructor(
     connection: Owner,
     pointer: Pointer,
-    { sqlFlags, insertsOneRow, insertedTables, updatedTables, filledTable, autoVacuumMode }: StatementAnalysis,
+    {
+      sqlFlags,
+      insertsOneRow,
+      insertedTables,
+      updatedTables,
+      readTables,
+      hasIndirectSelect,
+      filledTable,
+      autoVacuumMode,
+    }: StatementAnalysis,
   ) {
     const { exports } = connection.sqlite;
     this.connection = connection;
@@ -85,6 +96,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.insertsOneRow = insertsOneRow;
     this.insertedTables = insertedTables;
     this.updatedTables = updatedTables;
+    this.#readTables = readTables;
+    this.#hasSelect = hasIndirectSelect || undefined;
     this.filledTable = filledTable;
     this.autoVacuumMode = autoVacuumMode;
     this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
@@ -218,11 +231,18 @@ export class CompiledStatement<Owner extends StatementOwner> {
 
   /** Whether the SQL has a WHERE clause. Unlike the authorizer's findings, this is the same on every connection. */
   get hasWhere(): boolean {
-    if (this.#hasWhere === undefined) {
-      const { sql } = this;
-      this.#hasWhere = /where/i.test(sql) && wordsOf(sql).some(({ keyword }) => keyword === 'where');
-    }
-    return this.#hasWhere;
+    return (this.#hasWhere ??= this.#hasKeyword(/where/i));
+  }
+
+  /** The tables that a write may read in a subquery or a join. The authorizer alone would count VALUES as a SELECT. */
+  get queriedTables(): readonly string[] {
+    this.#hasSelect ??= this.#hasKeyword(/(?:select|join)/i);
+    return this.#hasSelect ? this.#readTables : [];
+  }
+
+  #hasKeyword(pattern: RegExp): boolean {
+    const { sql } = this;
+    return pattern.test(sql) && wordsOf(sql).some(({ keyword }) => pattern.exec(keyword)?.[0] === keyword);
   }
 
   get isExplain(): boolean {

@@ -70,7 +70,7 @@ export class DqliteDialect implements Dialect {
 /**
  * Like `db.transaction().execute(work)`, but the transaction is optimistic, and `work` runs again after a conflict or a failover.
  *
- *     const order = await transaction(db, tx => tx.insertInto('orders').values(values).returningAll().execute());
+ *     const order = await transaction(db, tx => tx.insertInto('orders').values(values).returningAll().executeTakeFirstOrThrow());
  */
 export function transaction<DB, T>(
   db: Kysely<DB>,

@@ -58,6 +58,7 @@ export class PrismaDqlite implements SqlDriverAdapterFactory {
 export interface PrismaTransactionOptions extends RetryOptions {
   readonly maxWait?: number;
   readonly timeout?: number;
+  readonly isolationLevel?: 'Serializable';
 }
 
 /**
@@ -68,9 +69,9 @@ export interface PrismaTransactionOptions extends RetryOptions {
 export function transaction<Tx, T>(
   prisma: { $transaction(work: (transaction: Tx) => Promise<unknown>, options?: object): Promise<unknown> },
   work: (transaction: Tx) => Promise<T>,
-  { retries, ...limits }: PrismaTransactionOptions = {},
+  { mode, retries, ...limits }: PrismaTransactionOptions = {},
 ): Promise<T> {
-  return retryTransaction(attempt => prisma.$transaction(attempt, limits) as Promise<T>, work, { retries });
+  return retryTransaction(attempt => prisma.$transaction(attempt, limits) as Promise<T>, work, { mode, retries });
 }
 
 async function withPrismaErrors<T>(inTransaction: boolean, work: () => Promise<T>): Promise<T> {

@@ -144,6 +144,27 @@ test('a read moves to a runner thread if it waits for a slow disk', () =>
     assert.ok(waitedMs <= 20, `the main thread has waited for ${waitedMs} ms`);
   }));
 
+test('one stalled page read starts no thread', () =>
+  PagedWorld.run(1, async (world, node) => {
+    await world.fill('a', ROWS);
+    await world.replaceSnapshots();
+    await node.stop();
+    const { clock, files, threads } = node.host;
+    let waitedMs = 0;
+    const computedMs = clock.monotonicMs.bind(clock);
+    clock.monotonicMs = () => computedMs() + waitedMs;
+    await node.start({ engine: { cacheBytes: 2 ** 22 } });
+    await world.query('a', 'SELECT id FROM t WHERE id = 1');
+    const file = files.sharedFile({ descriptor: ~0, path: PAGE_FILE });
+    const { read } = file;
+    file.read = (target, offset) => {
+      waitedMs = 50;
+      read(target, offset);
+    };
+    assert.equal(await world.query('a', 'SELECT id FROM t WHERE id = 100'), 100n);
+    assert.deepEqual([waitedMs, threads.startedCount], [50, 0]);
+  }));
+
 for (const [where, options] of [
   ['the main thread', {}],
   ['a runner', ON_RUNNERS],

@@ -3,7 +3,6 @@
  * also starts on its own if too many pages accumulate, for example between the parts of a large transaction.
  */
 
-import { sleep } from '../../../base/host/index.ts';
 import { PAGE_SIZE, pagesToRelocate, type Flush, type StoredVersion } from '../../pages/index.ts';
 import { largeBufferBytes } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
@@ -20,6 +19,8 @@ const PAGES_PER_BUSY_TURN = 8;
 const BUSY_PAUSE_MS = 4;
 /** The node counts as busy for this long after a commit. */
 const BUSY_MS = 250;
+/** A flush that begins this soon after the previous one continues its work with the next database. */
+const NEXT_DATABASE_MS = 20;
 /** A flush writes this many pages for each committed one, so it ends before the log has grown by a quarter of its size. */
 const PAGES_PER_COMMITTED_PAGE = 4;
 /** The file is synced after this many pages, because one large sync would delay the writes of the log. */
@@ -48,6 +49,9 @@ export class Flusher {
   #usedImagesAfterStep = Infinity;
   /** The number of pages that were committed since the previous flush step. */
   #committedPages = 0;
+  /** The pages to write without yielding, to keep ahead of the writers. It carries over to the next database. */
+  #owedPages = 0;
+  #lastFlushEndMs = -Infinity;
   #busyUntilMs = 0;
   #pagesInTurn = 0;
   #unsyncedPages = 0;
@@ -106,39 +110,48 @@ export class Flusher {
   }
 
   async #write(flush: Flush): Promise<void> {
-    const {
-      clock,
-      options,
-      pool: { slabs },
-    } = this.#engine;
-    this.#usedImagesAfterStep = slabs.usedImages;
-    // The commits before the flush count only as a sign of load.
-    this.#committedPages = Math.min(this.#committedPages, PAGES_PER_BUSY_TURN);
-    while (flush.remainingPages > 0) {
-      // Write faster than new changes arrive, so that their memory and the log stay bounded.
-      const owed = Math.max(
-        PAGES_PER_COMMITTED_PAGE * this.#committedPages,
-        2 * (slabs.usedImages - this.#usedImagesAfterStep),
-      );
-      const nowMs = clock.monotonicMs();
-      if (this.#committedPages > 0) this.#busyUntilMs = nowMs + BUSY_MS;
-      const isPaced = nowMs < this.#busyUntilMs && owed < PAGES_PER_TURN;
-      const perTurn = isPaced ? PAGES_PER_BUSY_TURN : PAGES_PER_TURN;
-      const count = Math.min(flush.remainingPages, perTurn + owed);
-      flush.step(count);
-      this.#committedPages = 0;
-      this.#usedImagesAfterStep = slabs.usedImages;
-      this.#pagesInTurn += count;
-      this.#unsyncedPages += count;
-      if (this.#pagesInTurn >= Math.min(perTurn, options.flushBytes / PAGE_SIZE)) await this.#yieldTurn(isPaced);
+    const { clock, options } = this.#engine;
+    if (clock.monotonicMs() > this.#lastFlushEndMs + NEXT_DATABASE_MS) {
+      // The commits before the first database count only as a sign of load.
+      this.#committedPages = Math.min(this.#committedPages, PAGES_PER_BUSY_TURN);
+      this.#usedImagesAfterStep = Infinity;
+      this.#owedPages = 0;
     }
+    while (flush.remainingPages > 0) {
+      this.#countNewChanges();
+      const isPaced = clock.monotonicMs() < this.#busyUntilMs && this.#owedPages < PAGES_PER_TURN;
+      const perTurn = isPaced ? PAGES_PER_BUSY_TURN : PAGES_PER_TURN;
+      const count = Math.min(flush.remainingPages, perTurn + this.#owedPages);
+      flush.step(count);
+      this.#pagesInTurn += Math.max(0, count - this.#owedPages);
+      this.#owedPages = Math.max(0, this.#owedPages - count);
+      this.#unsyncedPages += count;
+      const isTurnOver = this.#pagesInTurn >= perTurn || count >= options.flushBytes / PAGE_SIZE;
+      if (isTurnOver) await this.#yieldTurn(isPaced);
+    }
+    this.#lastFlushEndMs = clock.monotonicMs();
+  }
+
+  /** Makes the flush faster than the new changes, so that their memory and the log stay bounded. */
+  #countNewChanges(): void {
+    const { clock, pool } = this.#engine;
+    const { usedImages } = pool.slabs;
+    if (this.#committedPages > 0) this.#busyUntilMs = clock.monotonicMs() + BUSY_MS;
+    this.#owedPages += Math.max(
+      PAGES_PER_COMMITTED_PAGE * this.#committedPages,
+      2 * (usedImages - this.#usedImagesAfterStep),
+    );
+    this.#committedPages = 0;
+    this.#usedImagesAfterStep = usedImages;
   }
 
   async #yieldTurn(pauses = false): Promise<void> {
     const { clock } = this.#engine;
     this.#pagesInTurn = 0;
     if (this.#unsyncedPages < (pauses ? PAGES_PER_BUSY_SYNC : PAGES_PER_SYNC)) {
-      await (pauses ? sleep(clock, BUSY_PAUSE_MS, true) : new Promise<void>(resolve => clock.defer(resolve)));
+      await new Promise<void>(resolve =>
+        pauses ? clock.setTimer(BUSY_PAUSE_MS, resolve, true) : clock.defer(resolve),
+      );
     } else {
       this.#unsyncedPages = 0;
       await this.sync();

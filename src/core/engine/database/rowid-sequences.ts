@@ -4,7 +4,7 @@
  */
 
 import type { PageStore } from '../../pages/index.ts';
-import type { Sqlite, SqlStatement } from '../../sqlite/index.ts';
+import { COUNTER_TABLE, type Sqlite, type SqlStatement } from '../../sqlite/index.ts';
 import { readNextRowid, RowidInsert } from '../rows/rowid-insert.ts';
 import type { ReaderPool } from './readers.ts';
 import type { WriteLock } from './write-lock.ts';
@@ -15,10 +15,15 @@ interface SequenceDatabase {
   readerPool(sqlite: Sqlite): ReaderPool;
 }
 
+export interface RowidHolder {
+  /** Whether the transaction could notice, without a conflict, that its new rows are not the table's last ones. */
+  dependsOnOrderOf(table: string): boolean;
+}
+
 interface Sequence {
   next: number;
   /** The open transactions that have reserved ids. */
-  readonly holders: Set<object>;
+  readonly holders: Set<RowidHolder>;
   /** The newest version when a statement last inserted ids from this sequence under the write lock. */
   usedAtVersion: number;
   /** All rows inserted after this version got distinct ids from this sequence. */
@@ -27,7 +32,7 @@ interface Sequence {
 
 export interface RowidReservation {
   readonly sequence: Sequence;
-  readonly holder: object;
+  readonly holder: RowidHolder;
   readonly first: number;
   /** The committed version that the transaction reads, in which the ids are above all that were ever used. */
   readonly version: number;
@@ -54,7 +59,7 @@ export class RowidSequences {
   }
 
   /** Reserves ids for an INSERT that is about to run on the private pages of `holder`, if it can take them. Throws SqlError. */
-  reserve(statement: SqlStatement, holder: object): RowidReservation | undefined {
+  reserve(statement: SqlStatement, holder: RowidHolder): RowidReservation | undefined {
     const insert = RowidInsert.of(statement);
     const natural = insert?.nextRowid();
     if (insert === undefined || natural === undefined) return undefined;
@@ -81,7 +86,7 @@ export class RowidSequences {
     const { store, lock } = this.#database;
     // The lock's owner may already have inserted rows.
     const exclusiveSince = store.newest + (lock.owner === undefined ? 0 : 1);
-    const sequence = { next: 1, holders: new Set<object>(), usedAtVersion: 0, exclusiveSince };
+    const sequence = { next: 1, holders: new Set<RowidHolder>(), usedAtVersion: 0, exclusiveSince };
     this.#sequences.set(table, sequence);
     return sequence;
   }
@@ -126,9 +131,10 @@ export class RowidSequences {
 
   #take(sequence: Sequence, insert: RowidInsert, natural: number, reservation?: RowidReservation): number | undefined {
     if (reservation?.sequence === sequence && sequence.holders.has(reservation.holder)) {
-      const { first, version } = reservation;
+      const { first, version, holder } = reservation;
       // A free id below the AUTOINCREMENT counter may belong to a deleted row.
-      const mayFillGap = !insert.table.isAutoincrement || sequence.exclusiveSince <= version;
+      const mayBeDeleted = insert.table.isAutoincrement && sequence.exclusiveSince > version;
+      const mayFillGap = !mayBeDeleted && !holder.dependsOnOrderOf(insert.table.name);
       if (first >= natural || (mayFillGap && insert.isFree(first))) return first;
       // Give up the transaction's other ids too, so that its rows keep their order.
       this.release(reservation);
@@ -142,6 +148,8 @@ export class RowidSequences {
   /** Records that the lock's owner inserts into these tables. With `usesSequence`, the first of them gets ids from its sequence. */
   recordInserts(tables: readonly string[], usesSequence: boolean): void {
     const { newest } = this.#database.store;
+    // A new counter can claim ids of any table.
+    if (tables.includes(COUNTER_TABLE)) this.#voidProofsBefore(newest + 1);
     for (const [i, table] of tables.entries()) {
       const sequence = this.#sequences.get(table);
       if (sequence === undefined) continue;
@@ -167,6 +175,10 @@ export class RowidSequences {
   #skipTo(version: number): void {
     if (version === this.#knownVersion) return;
     this.#knownVersion = version;
+    this.#voidProofsBefore(version);
+  }
+
+  #voidProofsBefore(version: number): void {
     for (const sequence of this.#sequences.values())
       sequence.exclusiveSince = Math.max(sequence.exclusiveSince, version);
   }

@@ -7,7 +7,7 @@ import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { foldCase, quoteName, quoteText } from '../../../base/sql/quote.ts';
 import { catchSqlError, ROWID_FUNCTION, SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
-import { parseInsertValues, ROWID_NAMES, withRowids } from '../text/insert-values.ts';
+import { parseInsertValues, withRowids } from '../text/insert-values.ts';
 import { toSqlSource, type SqlSource } from '../text/sql-text.ts';
 
 /** Returns the rowid for the first row of an INSERT that is about to run, or undefined to let SQLite choose. Throws SqlError. */
@@ -120,7 +120,7 @@ function tableFacts(connection: SqlConnection, name: string): TableFacts | undef
   const query = compile(connection, `SELECT rowid, * FROM main.${quoteName(name)}`);
   const names = Array.from({ length: query.columnCount }, (_, i) => decodeUtf8(query.columnName(i)));
   query.finalize();
-  if (names.some(column => ROWID_NAMES.includes(foldCase(column)))) return undefined;
+  if (names.some(column => foldCase(column) === 'rowid')) return undefined;
   const [idColumn, ...columns] = names;
   const isAutoincrement = usesCounter(connection, name);
   return isAutoincrement === undefined ? undefined : { name, columns, idColumn: idColumn!, isAutoincrement };

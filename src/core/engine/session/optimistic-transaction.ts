@@ -9,6 +9,7 @@
  * it had begun with BEGIN IMMEDIATE.
  */
 
+import { foldCase } from '../../../base/sql/quote.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
@@ -18,6 +19,7 @@ import {
   STMT_INTROSPECTS,
   STMT_DEDICATED,
   STMT_THREAD_LOCAL,
+  COUNTER_TABLE,
   ChangesDigest,
   SqlError,
   type ClientCounters,
@@ -35,7 +37,7 @@ import type { EncodedRowsOutcome, StatementCompiler } from '../runners/replay.ts
 import type { RecordedStatement, ReplayCheck, TransactionStatement } from '../runners/write-messages.ts';
 import { recordedBytesOf, TransactionRecord } from './transaction-record.ts';
 import { CONFLICT_MESSAGE, ROWID_CONFLICT_MESSAGE } from '../../../base/lib/errors.ts';
-import type { RowidReservation, RowidSequences } from '../database/rowid-sequences.ts';
+import type { RowidHolder, RowidReservation, RowidSequences } from '../database/rowid-sequences.ts';
 import type { RowidChooser } from '../rows/rowid-insert.ts';
 import { normalize } from '../statistics/normalize.ts';
 import type { SqlSource } from '../text/sql-text.ts';
@@ -76,13 +78,17 @@ interface RecordEntry extends RecordedStatement {
 const RECORDABLE_FLAGS = STMT_DEDICATED | STMT_INTROSPECTS | STMT_THREAD_LOCAL | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 
-export class OptimisticTransaction {
+export class OptimisticTransaction implements RowidHolder {
   readonly #client: OptimisticClient;
   /** The client's counters and settings at BEGIN. */
   readonly #countersAtBegin: ClientCounters;
   readonly #flagsAtBegin: number;
   readonly #entries: RecordEntry[] = [];
   readonly #reservations: RowidReservation[] = [];
+  /** The case-folded tables that subqueries of writes read. A replay cannot compare those results. */
+  readonly #queriedTables = new Set<string>();
+  /** Whether further statements follow the replay. */
+  #continuesWithLock = false;
   /** Whether a replay has given an inserted row another id. */
   #hasNewRowid = false;
   /** The length of `#entries` at each RESULT response, which identifies the statement whose rowid was reported. */
@@ -149,6 +155,8 @@ export class OptimisticTransaction {
       return undefined;
     }
     this.hasWritten ||= !isReadOnly;
+    if (!isReadOnly && this.#client.prefersOptimistic)
+      for (const table of statement.queriedTables) this.#queriedTables.add(foldCase(table));
     this.#client.copyCounters(connection);
     this.#record(
       input,
@@ -168,6 +176,12 @@ export class OptimisticTransaction {
     if (reservation === undefined) return undefined;
     this.#reservations.push(reservation);
     return reservation.isNatural ? undefined : reservation.first;
+  }
+
+  dependsOnOrderOf(table: string): boolean {
+    return (
+      this.#continuesWithLock || this.#queriedTables.has(foldCase(table)) || this.#queriedTables.has(COUNTER_TABLE)
+    );
   }
 
   #requireReplay(connection: SqlConnection, version: number): void {
@@ -218,6 +232,7 @@ export class OptimisticTransaction {
   convertToLocked(connection: SqlConnection, mayMove: boolean): boolean {
     const { engine, database } = this.#client;
     const { file } = connection;
+    this.#continuesWithLock = mayMove;
     if (this.#replayPosition === undefined) {
       const isNewest = !connection.autocommit && (this.#replayFromVersion ?? file.version) === database.store.newest;
       if (!isNewest && this.hasUnrecordedRead) throw this.#conflictError();

@@ -83,7 +83,7 @@ export function parseInsertValues(sql: string): InsertValues | undefined {
   return isCompound ? undefined : { sql, table, columns, rows, start, end };
 }
 
-export const ROWID_NAMES: readonly string[] = ['rowid', 'oid', '_rowid_'];
+const ROWID_NAMES: readonly string[] = ['rowid', 'oid', '_rowid_'];
 
 /**
  * Returns the statement with `rowidOf(n)` as the id of row `n`. Returns undefined if the statement may set an id itself.
@@ -95,8 +95,10 @@ export function withRowids(
   idColumn: string,
   rowidOf: (row: number) => string,
 ): string | undefined {
-  const names = columns?.map(([word]) => word!.name) ?? allColumns.map(foldCase);
-  const isId = (position: number): boolean => [foldCase(idColumn), ...ROWID_NAMES].includes(names[position]!);
+  const declared = allColumns.map(foldCase);
+  const names = columns?.map(([word]) => word!.name) ?? declared;
+  const idNames = [foldCase(idColumn), ...ROWID_NAMES.filter(name => !declared.includes(name))];
+  const isId = (position: number): boolean => idNames.includes(names[position]!);
   const isNull = (value: readonly Word[]): boolean => value.length === 1 && value[0]!.keyword === 'null';
   // Without a column list, generated columns have no values.
   if (rows.some(row => row.length !== names.length || row.some((value, i) => isId(i) && !isNull(value))))
