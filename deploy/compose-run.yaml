@@ -2,6 +2,7 @@
 # host, which is for evaluation only. In production, run one of the services on each of three hosts.
 #
 # APP_IMAGE is the application's image, with dqlite-node installed globally, as in the Dockerfile next to this file.
+# The image needs a directory /data that its user owns, or Docker creates the volume for root. Keep .env out of Git and the image.
 # Adjust --replicate, --to and the command. The application answers on ports 8081, 8082 and 8083 of the host.
 name: app
 

@@ -8,6 +8,7 @@
 #   BUCKET                     an S3 bucket that does not run on either machine
 #   AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, and AWS_ENDPOINT_URL unless the bucket is on Amazon S3
 #
+# The image needs a directory /data that its user owns, or Docker creates the volume for root. Keep .env out of Git and the image.
 # Adjust --replicate, --to and the command. The application answers on port 8080 of both machines.
 name: app
 

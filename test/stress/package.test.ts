@@ -2,10 +2,11 @@
 
 import assert from 'node:assert/strict';
 import {
+  cpSync,
   existsSync,
   mkdirSync,
-  readdirSync,
   readFileSync,
+  readdirSync,
   renameSync,
   statSync,
   symlinkSync,
@@ -26,11 +27,11 @@ function tool(...parts: readonly string[]): string {
 }
 
 /** On Windows, npm is a batch file, and tar interprets C: as a host name. */
-async function pack(scope: Scope, folder: string): Promise<string> {
+async function pack(scope: Scope, folder: string, cwd = ROOT): Promise<string> {
   const args = ['pack', '--ignore-scripts', '--pack-destination', folder];
   const npmCli = process.env['npm_execpath'];
   const [program, first] = npmCli === undefined ? ['npm', []] : [process.execPath, [npmCli]];
-  const { code, stderr } = await run(scope, program, [...first, ...args], { cwd: ROOT });
+  const { code, stderr } = await run(scope, program, [...first, ...args], { cwd });
   assert.equal(code, 0, stderr);
   return readdirSync(folder).find(name => name.endsWith('.tgz'))!;
 }
@@ -174,6 +175,35 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     const sizes = files.map(file => statSync(path.join(home, file))).filter(stats => stats.isFile());
     const bytes = sizes.reduce((sum, { size }) => sum + size, 0);
     assert.ok(sizes.length < 1400 && bytes < 7.5e6, `${sizes.length} files, ${bytes} bytes`);
+  });
+
+  test('files that the recipes create are neither packed nor committed, and every tracked recipe is packed', async t => {
+    const copy = temporaryDirectory(t);
+    const folders = ['deploy', 'docs', 'examples'];
+    const created = [
+      'deploy/.env',
+      'cluster.secret',
+      'deploy/http.token',
+      'examples/live/dqlite-data/pages',
+      'data/node1/pages',
+    ];
+    for (const name of [...folders, '.gitignore'])
+      cpSync(path.join(ROOT, name), path.join(copy, name), { recursive: true });
+    const manifest = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8')) as object;
+    writeFileSync(path.join(copy, 'package.json'), JSON.stringify({ ...manifest, scripts: {} }));
+    for (const file of created) {
+      mkdirSync(path.dirname(path.join(copy, file)), { recursive: true });
+      writeFileSync(path.join(copy, file), 'secret');
+    }
+    const linesOf = async (program: string, ...args: string[]): Promise<string[]> =>
+      (await run(t, program, args, { cwd: ROOT })).stdout.trim().split('\n').toSorted();
+    const packed = await linesOf('tar', '-tzf', path.join(copy, await pack(t, copy, copy)));
+    const tracked = await linesOf('git', 'ls-files', 'package.json', ...folders);
+    assert.deepEqual(
+      packed,
+      tracked.map(file => `package/${file}`),
+    );
+    assert.deepEqual(await linesOf('git', 'check-ignore', ...created), created.toSorted());
   });
 
   test("the package's type declarations expose no internals", () => {
