@@ -102,6 +102,8 @@ const UTF16_MESSAGE =
 /** The options that allow double-quoted string literals in DML and in DDL. */
 const DOUBLE_QUOTED_STRINGS = [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL];
 
+const DOUBLE_QUOTE = 0x22;
+
 /** The savepoint around a single statement. */
 const SAVEPOINT_SQL = {
   begin: 'SAVEPOINT dqlite_statement',
@@ -324,7 +326,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.readSchema();
     const size = sql.length - offset;
     const text = sqlite.copySqlToHeap(sql, offset);
-    this.#analysis.clear();
+    this.#analysis.clear(!strictNames && offset === 0 && sql.includes(DOUBLE_QUOTE));
     this.#compiling = true;
     sqlite.isTimeLimited = true;
     const flags = persistent ? PREPARE_PERSISTENT : 0;

@@ -69,6 +69,7 @@ export const TXN_WRITE = 2;
 export const STMTSTATUS_FULLSCAN_STEP = 1;
 export const STMTSTATUS_SORT = 2;
 export const STMTSTATUS_AUTOINDEX = 3;
+export const STMTSTATUS_VM_STEP = 4;
 /** For `sqlite3_stmt_status`: returns how many times a statement was recompiled. */
 export const STMTSTATUS_REPREPARE = 5;
 /** Bytes of memory that a statement uses. */

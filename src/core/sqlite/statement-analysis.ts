@@ -52,6 +52,7 @@ export class StatementAnalysis {
   updatedTables: string[] = [];
   readTables: string[] = [];
   #lastReadTable: Pointer = 0;
+  usedColumns: Set<string> | undefined = undefined;
   /** Whether a trigger or a view has a SELECT. */
   hasIndirectSelect = false;
   autoVacuumMode: string | undefined = undefined;
@@ -77,7 +78,8 @@ export class StatementAnalysis {
   }
 
   /** Resets the findings for the next statement. */
-  clear(): void {
+  clear(collectsColumns: boolean): void {
+    this.usedColumns = collectsColumns ? new Set() : undefined;
     this.#sqlFlags = 0;
     this.#writesDatabase = false;
     this.#actions = 0;
@@ -114,6 +116,8 @@ export class StatementAnalysis {
       this.#lastReadTable = first;
       this.readTables.push(this.#sqlite.heap.string(first) ?? '');
     }
+    if (action === ACTION_READ || action === ACTION_UPDATE)
+      this.usedColumns?.add(foldCase(this.#sqlite.heap.string(second) ?? ''));
     this.hasIndirectSelect ||= action === ACTION_SELECT && trigger !== 0;
     this.#writesDatabase ||= writesDatabase(this.#sqlite.heap, action, schema);
     return this.#isSharedConnection && (verdict.sqlFlags & STMT_DEDICATED) !== 0 ? AUTHORIZER_DENY : verdict.decision;

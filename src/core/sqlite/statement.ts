@@ -9,6 +9,7 @@ import {
   STMTSTATUS_MEMUSED,
   STMTSTATUS_REPREPARE,
   STMTSTATUS_SORT,
+  STMTSTATUS_VM_STEP,
   TRANSIENT,
 } from './constants.ts';
 import type { StatementAnalysis } from './statement-analysis.ts';
@@ -37,6 +38,7 @@ export interface StatementCost {
   readonly fullScanSteps: number;
   readonly sorts: number;
   readonly autoIndexRows: number;
+  readonly instructions: number;
 }
 
 export class CompiledStatement<Owner extends StatementOwner> {
@@ -55,6 +57,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly insertedTables: readonly string[];
   /** The table of each updated column. */
   readonly updatedTables: readonly string[];
+  /** The case-folded columns that the statement reads or updates. Set only if its double quotes can also mean strings. */
+  readonly usedColumns: ReadonlySet<string> | undefined;
   /** The table that a CREATE TABLE ... AS creates. */
   readonly filledTable: string | undefined;
   /** The value that a `PRAGMA auto_vacuum` sets. */
@@ -74,6 +78,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   #fullScanSteps = 0;
   #sorts = 0;
   #autoIndexRows = 0;
+  #instructions = 0;
 
   constructor(
     connection: Owner,
@@ -85,6 +90,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
       updatedTables,
       readTables,
       hasIndirectSelect,
+      usedColumns,
       filledTable,
       autoVacuumMode,
     }: StatementAnalysis,
@@ -98,6 +104,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.updatedTables = updatedTables;
     this.#readTables = readTables;
     this.#hasSelect = hasIndirectSelect || undefined;
+    this.usedColumns = usedColumns;
     this.filledTable = filledTable;
     this.autoVacuumMode = autoVacuumMode;
     this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
@@ -138,6 +145,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
       fullScanSteps: this.#fullScanSteps,
       sorts: this.#sorts,
       autoIndexRows: this.#autoIndexRows,
+      instructions: this.#instructions,
     };
   }
 
@@ -150,6 +158,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.#fullScanSteps = cost.fullScanSteps;
     this.#sorts = cost.sorts;
     this.#autoIndexRows = cost.autoIndexRows;
+    this.#instructions = cost.instructions;
   }
 
   #collectCounts(): void {
@@ -159,11 +168,12 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.#fullScanSteps += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_FULLSCAN_STEP, 1) >>> 0;
     this.#sorts += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_SORT, 1) >>> 0;
     this.#autoIndexRows += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_AUTOINDEX, 1) >>> 0;
+    this.#instructions += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_VM_STEP, 1) >>> 0;
   }
 
   #clearCounts(): void {
     this.#collectCounts();
-    this.#rows = this.#fullScanSteps = this.#sorts = this.#autoIndexRows = 0;
+    this.#rows = this.#fullScanSteps = this.#sorts = this.#autoIndexRows = this.#instructions = 0;
   }
 
   /** Ends the execution. Returns the error code of the last step; SQLITE_OK if it succeeded. */

@@ -4,15 +4,17 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { Writable } from 'node:stream';
 import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
 import { ShellOutput } from '../../../src/cli/shell/io.ts';
 import type { OutputMode } from '../../../src/cli/shell/modes.ts';
 import { Shell } from '../../../src/cli/shell/shell.ts';
-import type { StatisticsReport } from '../../../src/client/index.ts';
+import { connect, type StatisticsReport } from '../../../src/client/index.ts';
 import { createSecret, nodejsHost } from '../../../src/base/host/index.ts';
 import { CommandLine } from '../../support/cli/command-line.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask, type Answer } from '../../support/http/http.ts';
 import { until } from '../../support/wait.ts';
+import { ROOT } from '../../support/paths.ts';
 
 const ROWS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 2000)';
 const SCHEMA = `
@@ -116,6 +118,57 @@ test('index advice accounts for repeated lookups, the value of LIMIT, and the ne
     counts[sql] = error ?? advice.length;
   }
   assert.deepEqual(counts, expected);
+});
+
+test('index advice covers the SQL that ORMs generate, and stops once the index exists', async t => {
+  const { servers } = await TestCluster.start(t, 1);
+  await using db = await connect({ servers, database: 'tasks', doubleQuotedStrings: true });
+  await db.exec(`
+    CREATE TABLE team (id INTEGER PRIMARY KEY);
+    CREATE TABLE project (id INTEGER PRIMARY KEY, team INTEGER UNIQUE REFERENCES team ON DELETE CASCADE);
+    CREATE TABLE task (id INTEGER PRIMARY KEY, project INTEGER REFERENCES project ON DELETE CASCADE, owner, deleted, at, body);
+    CREATE INDEX task_deleted ON task (deleted);
+    ${ROWS} INSERT INTO team SELECT n FROM s;
+    INSERT INTO project SELECT id, id FROM team;
+    ${ROWS} INSERT INTO task SELECT n, 1 + n % 500, n % 499, 0, n * 7 % 2003, 'body' FROM s`);
+  const expected = {
+    'SELECT * FROM `main`.`task` WHERE 1=1 ORDER BY `main`.`task`.`at` DESC LIMIT 10 OFFSET 0': 'at',
+    'SELECT * FROM `main`.`task` WHERE (`main`.`task`.`at` > 1990 AND 1=1) LIMIT -1 OFFSET 0': 'at',
+    'SELECT * FROM task WHERE deleted = 0 AND owner = 5': 'owner',
+    'SELECT * FROM task WHERE owner = 5 AND id > 0 ORDER BY id LIMIT 50': 'owner',
+    'DELETE FROM `main`.`team` WHERE id = 5': 'project',
+    'SELECT "body" FROM "task" WHERE "owner" = "secret"': 'owner',
+    'SELECT * FROM task WHERE at > 5 LIMIT -1 OFFSET 0': undefined,
+    'SELECT max(body || at || owner) FROM task WHERE deleted = 0': undefined,
+    'SELECT count(*) FROM task WHERE id > 5': undefined,
+  };
+  for (const [sql, column] of Object.entries(expected)) {
+    await db.cluster.resetStatementStatistics();
+    await db.query(sql);
+    const { id, sql: text, explanation } = (await db.cluster.statementStatistics({ explain: true })).statements[0]!;
+    const advice = explanation!.advice.map(index => index.sql).join();
+    assert.deepEqual([explanation!.error, /ON task \((\w+)/.exec(advice)?.[1]], [undefined, column], sql);
+    assert.doesNotMatch(text, /secret/);
+    if (column === undefined) continue;
+    await db.exec(advice);
+    assert.deepEqual(
+      (await db.cluster.statementStatistics({ id, explain: true })).statements[0]!.explanation!.advice,
+      [],
+      sql,
+    );
+    await db.exec(`DROP INDEX ${advice.split(' ')[2]}`);
+  }
+});
+
+test("the console's list keeps the FROM and WHERE of a long statement", async () => {
+  const { abbreviate } = await import(pathToFileURL(`${ROOT}/src/node/console/page/abbreviate.js`).href);
+  const columns = '`main`.`task`.`from`, (SELECT max(a) FROM b), '.repeat(9);
+  assert.equal(
+    abbreviate(`SELECT ${columns}id FROM "main"."task" WHERE "task"."owner" = ?`),
+    'SELECT … FROM "task" WHERE "owner" = ?',
+  );
+  assert.equal(abbreviate(`update t set ${'a = ?, '.repeat(20)}b = ? where id = ?`), 'update t set … where id = ?');
+  assert.equal(abbreviate('SELECT a, b FROM t'), 'SELECT a, b FROM t');
 });
 
 test('the top command shows a slow statement and its database, and suggests an index until that index exists', async t => {

@@ -65,7 +65,8 @@ export interface RequestStatement {
 interface RecordEntry extends RecordedStatement {
   /** Whether the statement may have changed the transaction. */
   readonly hasEffect: boolean;
-  readonly insertedTables: readonly string[];
+  /** Undefined if the statement did not compile. */
+  readonly facts: Pick<SqlStatement, 'insertedTables' | 'usedColumns'> | undefined;
   readonly reservation: RowidReservation | undefined;
   /** The run that has produced the current pages, if it was a replay. */
   replayed: RecordedStatement | undefined;
@@ -162,7 +163,7 @@ export class OptimisticTransaction implements RowidHolder {
       input,
       check,
       hasEffect(statement, part.kind, error),
-      statement.insertedTables,
+      { insertedTables: statement.insertedTables, usedColumns: statement.usedColumns },
       this.#reservations[reservedBefore],
     );
     const pageBytes = (connection.file.writeSet?.pageCount ?? 0) * PAGE_SIZE;
@@ -243,8 +244,8 @@ export class OptimisticTransaction implements RowidHolder {
       if (keepsPages) {
         // Restore the original rowids, because an earlier replay in a write group may have changed them and been rolled back.
         for (const recorded of this.#entries) recorded.replayedRowid = recorded.rowid;
-        for (const { insertedTables, reservation } of this.#entries)
-          database.sequences.recordInserts(insertedTables, reservation !== undefined);
+        for (const { facts, reservation } of this.#entries)
+          database.sequences.recordInserts(facts?.insertedTables ?? [], reservation !== undefined);
         return true;
       }
       connection.selectVersion('newest');
@@ -326,11 +327,12 @@ export class OptimisticTransaction implements RowidHolder {
   /** Charges the conflict to the statement whose result has changed. */
   #countConflict(position: number): void {
     const { engine, database } = this.#client;
-    const { job, offset } = this.#entries[position]!.input;
+    const { input, facts } = this.#entries[position]!;
+    const { job, offset } = input;
     const next = this.#entries[position + 1]?.input;
     const entry = engine.statistics.find(
       database.key,
-      normalize(job, offset, next?.job === job ? next.offset : job.sql.length),
+      normalize(job, offset, next?.job === job ? next.offset : job.sql.length, facts?.usedColumns),
     );
     if (entry !== undefined) entry.conflicts++;
   }
@@ -363,7 +365,7 @@ export class OptimisticTransaction implements RowidHolder {
     input: TransactionStatement,
     check: ReplayCheck,
     isEffective: boolean,
-    insertedTables: readonly string[] = [],
+    facts?: RecordEntry['facts'],
     reservation?: RowidReservation,
   ): void {
     const rowid = this.#client.lastInsertId;
@@ -371,7 +373,7 @@ export class OptimisticTransaction implements RowidHolder {
       input,
       check,
       hasEffect: isEffective,
-      insertedTables,
+      facts,
       reservation,
       replayed: undefined,
       rowid,

@@ -11,6 +11,7 @@ import { foldCase, quoteName, quoteText, unquote } from '../../../base/sql/quote
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import type { Explanation, IndexAdvice, PlanStep } from '../../../base/lib/statement-statistics.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
+import { cascadeLookups } from './cascade-lookups.ts';
 import { QueryPlanner } from './planner.ts';
 import { LIST_ELLIPSIS } from './normalize.ts';
 
@@ -59,9 +60,17 @@ interface IndexUse {
   readonly hasRange: boolean;
 }
 
-/** Returns proposed indexes. `yieldRatio` is the ratio of returned or changed rows to scanned rows. Throws SqlError. */
-export function adviseIndexes(database: QueryPlanner, sql: string, yieldRatio: number | undefined): IndexAdvice[] {
-  return database.withSchemaCopy(copy => new IndexAdvisor(database, copy, sql, yieldRatio).advise());
+/** Returns proposed indexes. Throws SqlError. */
+function adviseIndexes(database: QueryPlanner, sql: string, evidence: ScanEvidence): IndexAdvice[] {
+  const lookups = evidence.mayScan ? cascadeLookups(database, sql) : [];
+  return database.withSchemaCopy(copy => {
+    const advice = new IndexAdvisor(database, copy, sql, evidence).advise();
+    for (const lookup of lookups.filter(one => costOf(copy.plan(one)) > 0)) {
+      const more = new IndexAdvisor(database, copy, lookup, { ...evidence, yieldRatio: undefined }).advise();
+      advice.push(...more.filter(index => advice.every(other => other.sql !== index.sql)));
+    }
+    return advice;
+  });
 }
 
 class IndexAdvisor {
@@ -75,12 +84,14 @@ class IndexAdvisor {
   readonly #originalPlan: PlanStep[];
   readonly #tables: SampledTable[];
   readonly #isWrite: boolean;
+  readonly #readsManyRows: boolean;
   /** The fraction of scanned rows that matched a single-table statement. Undefined if the statistics do not reveal it. */
   readonly #matchedFraction: number | undefined;
   /** Whether the statistics show that few of the scanned rows satisfied the conditions. */
   readonly #matchesFewRows: boolean;
 
-  constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, yieldRatio: number | undefined) {
+  constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, { yieldRatio, readsManyRows }: ScanEvidence) {
+    this.#readsManyRows = readsManyRows;
     this.#database = database;
     this.#schemaCopy = copy;
     this.#sql = sql;
@@ -97,7 +108,10 @@ class IndexAdvisor {
     const names = `SELECT DISTINCT tbl_name FROM sqlite_schema WHERE rootpage IN (${roots.join()}) AND tbl_name NOT GLOB 'sqlite_*'`;
     this.#isWrite = has('OpenWrite');
     this.#tables = copy.rows(names).map(([name]) => this.#describeTable(name!));
-    const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group');
+    // A LIMIT on a single unsorted scan ends that scan, so it hides no row that was read. Prisma adds one to every query.
+    const isPlainScan = this.#originalPlan.length === 1;
+    const hidesMatches =
+      has('AggStep') || this.#mentions('distinct', 'group') || (this.#mentions('limit') && !isPlainScan);
     this.#matchedFraction = hidesMatches || countTableSteps(this.#originalPlan) !== 1 ? undefined : yieldRatio;
     this.#matchesFewRows = !hidesMatches && (yieldRatio ?? 1) <= MAX_MATCHED_FRACTION;
   }
@@ -272,14 +286,23 @@ class IndexAdvisor {
     return true;
   }
 
+  /** Returns the cost of the plan with these indexes. If the executions have read many rows, a wide search counts as half a scan. */
+  #costWith(indexes: readonly CandidateIndex[]): number {
+    return this.#withIndexes(indexes, () => {
+      const plan = this.#schemaCopy.plan(this.#sql);
+      const wide = this.#readsManyRows ? plan.filter(({ detail }) => this.#isWideSearch(detail)) : [];
+      return costOf(plan) + wide.length / 2;
+    });
+  }
+
   /** Removes the indexes that only change the join order or are on a small table, unless other indexes need them. */
   #dropUnneeded(picked: readonly CandidateIndex[]): readonly CandidateIndex[] {
     let needed = picked;
-    const cost = costOf(this.#planWith(picked));
-    if (cost >= costOf(this.#originalPlan)) return [];
+    const cost = this.#costWith(picked);
+    if (cost >= this.#costWith([])) return [];
     for (const candidate of picked.toSorted((a, b) => a.table.rows - b.table.rows)) {
       const rest = needed.filter(other => other !== candidate);
-      const isMinor = candidate.table.rows < MIN_TABLE_ROWS || costOf(this.#planWith(rest)) <= cost;
+      const isMinor = candidate.table.rows < MIN_TABLE_ROWS || this.#costWith(rest) <= cost;
       if (isMinor && rest.every(other => this.#isBeneficial(other, rest))) needed = rest;
     }
     return needed;
@@ -350,6 +373,8 @@ export function costOf(plan: readonly PlanStep[]): number {
 export interface ScanEvidence {
   /** Whether any execution has scanned or sorted rows, or was canceled before its counters were known. */
   readonly mayScan: boolean;
+  /** Whether the executions have read far more rows than they have returned or changed, even if through an index. */
+  readonly readsManyRows: boolean;
   /** The ratio of returned or changed rows to scanned rows, or undefined if it is unknown. */
   readonly yieldRatio: number | undefined;
 }
@@ -358,26 +383,25 @@ export interface ScanEvidence {
 const CAST_TYPE_SIZE = /(\bas \w+(?: \w+)?) ?\(\?(?:, ?\?)?\)/gi;
 /** Matches a LIMIT's row count. It is replaced by a constant, because an unbound parameter can give an unrealistic plan. */
 const LIMIT_COUNT = /\b(limit (?:\?, ?)?)\?/gi;
+/** Matches a condition without a column, such as the `WHERE 1=1` of query builders. It filters no rows. */
+const CONSTANT_CONDITION = /(?<=\b(?:where|and) \(*)\? ?= ?\?(?= (?:and|order|group|limit)\b|\)|$)/gi;
 /** The time limit for finding one statement's plan and index advice. */
 export const EXPLAIN_TIMEOUT_MS = 3000;
 
 /** Finds the query plan of a normalized statement, and index advice. It never runs the statement. */
-export function explain(
-  connection: SqlConnection,
-  text: string,
-  { mayScan, yieldRatio }: ScanEvidence,
-  maxMs: number,
-): Explanation {
+export function explain(connection: SqlConnection, text: string, evidence: ScanEvidence, maxMs: number): Explanation {
   const sql = text
     .replaceAll(`(?${LIST_ELLIPSIS})`, '(?, ?)')
     .replaceAll(`)${LIST_ELLIPSIS}`, ')')
     .replaceAll(CAST_TYPE_SIZE, '$1')
+    .replaceAll(CONSTANT_CONDITION, '1')
     .replaceAll(LIMIT_COUNT, '$1 20');
   const planner = new QueryPlanner(connection, connection.sqlite.environment.monotonicMs() + maxMs);
   let plan: PlanStep[] = [];
   try {
     plan = planner.plan(sql);
-    return { plan, advice: mayScan && costOf(plan) > 0 ? adviseIndexes(planner, sql, yieldRatio) : [] };
+    const mayGain = evidence.readsManyRows || (evidence.mayScan && costOf(plan) > 0);
+    return { plan, advice: mayGain ? adviseIndexes(planner, sql, evidence) : [] };
   } catch (error) {
     if (!(error instanceof SqlError)) throw error;
     return { plan, advice: [], error: error.message };

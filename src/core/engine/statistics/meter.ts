@@ -20,7 +20,7 @@ export interface ScriptCost {
 
 type SendableCallback = (error: SqlError | undefined, nowMs?: number) => void;
 
-const FIELDS_PER_SAMPLE = 8;
+const FIELDS_PER_SAMPLE = 9;
 /** The maximum number of a script's statements for which a meter caches the statistics entry. */
 const MAX_CACHED_ENTRIES = 16;
 const MAX_CACHED_SQL_BYTES = 4096;
@@ -34,7 +34,7 @@ export class ScriptRecorder {
     const { texts, samples } = this.work;
     const text = normalize(request, offset, tail);
     if (!this.#textIndexes.has(text)) this.#textIndexes.set(text, texts.push(text) - 1);
-    const { computedMs, rows, fullScanSteps, sorts, autoIndexRows } = work;
+    const { computedMs, rows, fullScanSteps, sorts, autoIndexRows, instructions } = work;
     samples.push(
       this.#textIndexes.get(text)!,
       tail,
@@ -44,6 +44,7 @@ export class ScriptRecorder {
       fullScanSteps,
       sorts,
       autoIndexRows,
+      instructions,
     );
   }
 }
@@ -125,7 +126,7 @@ export class StatementMeter {
     for (let at = 0; at < samples.length; at += FIELDS_PER_SAMPLE) {
       const sample = (field: number): number => samples[at + field]!;
       const counts = { rows: sample(4), fullScanSteps: sample(5), sorts: sample(6), autoIndexRows: sample(7) };
-      this.runnerReplied({ computedMs: sample(3), ...counts });
+      this.runnerReplied({ computedMs: sample(3), instructions: sample(8), ...counts });
       this.#countAndAdvance(this.#store.entry(this.#database, texts[sample(0)]!), sample(1), sample(2));
     }
   }
@@ -220,7 +221,7 @@ export class StatementMeter {
     const cached = statement?.statistics;
     if (cached instanceof StatisticsEntry && cached.sharedText !== undefined) return cached;
     const store = this.#store;
-    let text = normalize(this.#request, this.#offset, end);
+    let text = normalize(this.#request, this.#offset, end, statement?.usedColumns);
     if (text === '') return undefined;
     if (this.#cost === undefined && store.find(this.#database, text) === undefined) text = verbAndTableOf(text);
     const entry = store.entry(this.#database, text);
@@ -240,5 +241,6 @@ export class StatementMeter {
     entry.fullScanSteps += work.fullScanSteps;
     entry.sorts += work.sorts;
     entry.autoIndexRows += work.autoIndexRows;
+    entry.instructions += work.instructions;
   }
 }

@@ -3,8 +3,10 @@
  * executions that differ only in values, comments, the amount of whitespace or the length of a list.
  */
 
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import { foldCase, unquote } from '../../../base/sql/quote.ts';
 import { tokenAt, type Token } from '../../../base/sql/tokens.ts';
-import { bytesToKey, skipBlank, type SqlSource } from '../text/sql-text.ts';
+import { bytesToKey, keyToBytes, skipBlank, type SqlSource } from '../text/sql-text.ts';
 
 /** The suffix of a normalized statement that was cut short. */
 export const TRUNCATED_SUFFIX = ' [truncated]';
@@ -34,16 +36,17 @@ const UNRESOLVED_DEFINITION = /^(?:explain (?:query plan )?)?create (?:temp(?:or
 /** Matches a pragma's argument. It is always removed, because it can be a value without quotes. */
 const PRAGMA_ARGUMENT = /^((?:explain (?:query plan )?)?pragma\b[^=(]*?) ?[=(].*/is;
 
-/** Returns the normalized statement at `offset` as a byte string. It may share memory with the original text. */
+/** Returns the normalized statement at `offset` as a byte string. It may share memory with the original text. `columns` are names, even in double quotes. */
 export function normalize(
   { sql, strictNames }: Pick<SqlSource, 'sql' | 'strictNames'>,
   offset: number,
   end: number,
+  columns?: ReadonlySet<string>,
 ): string {
   const start = skipBlank(sql, offset, true);
   const readEnd = Math.min(end, start + MAX_READ_BYTES);
   const source = bytesToKey(sql.subarray(start, readEnd));
-  let text = new Normalizer(source, strictNames).run(readEnd < end);
+  let text = new Normalizer(source, strictNames, columns).run(readEnd < end);
   if (strictNames && UNRESOLVED_DEFINITION.test(text)) text = new Normalizer(source, false).run(readEnd < end);
   return text.replace(SAVEPOINT, '$1 ?').replace(FILE_ARGUMENTS, '$1 ?').replace(PRAGMA_ARGUMENT, '$1 = ?');
 }
@@ -63,6 +66,7 @@ class Normalizer {
   readonly #sql: string;
   /** If false, SQLite reads a double-quoted token as a string when it matches no column. */
   readonly #strictNames: boolean;
+  readonly #columns: ReadonlySet<string> | undefined;
   #position = 0;
   /** The normalized form of the input up to `#copiedUpTo`. The input from `#copiedUpTo` to `#position` is appended unchanged later. */
   #output = '';
@@ -75,7 +79,8 @@ class Normalizer {
   #previous: Token | undefined = undefined;
   #beforePrevious: Token | undefined = undefined;
 
-  constructor(sql: string, strictNames: boolean) {
+  constructor(sql: string, strictNames: boolean, columns?: ReadonlySet<string>) {
+    this.#columns = columns;
     this.#sql = sql;
     this.#strictNames = strictNames;
   }
@@ -165,7 +170,7 @@ class Normalizer {
   #isValue(token: Token): boolean {
     const { kind, start } = token;
     if (kind === 'number') return !this.#isColumnPosition(token);
-    if (kind === 'name') return this.#follows(/^default$/i) || (this.#sql[start] === '"' && this.#mayBeString());
+    if (kind === 'name') return this.#follows(/^default$/i) || (this.#sql[start] === '"' && this.#mayBeString(token));
     return kind === 'string' || kind === 'variable';
   }
 
@@ -175,9 +180,10 @@ class Normalizer {
     return this.#follows(/^(?:by|,)$/i) && AFTER_COLUMN_POSITION.test(this.#textOf(this.#tokenFrom(number.end)));
   }
 
-  #mayBeString(): boolean {
+  #mayBeString(token: Token): boolean {
     if (this.#follows(/^,$/) && /^(?:abort|fail|rollback)$/i.test(this.#textOf(this.#beforePrevious))) return true;
     if (this.#strictNames || this.#sql[this.#position] === '.') return false;
+    if (this.#columns?.has(foldCase(unquote(decodeUtf8(keyToBytes(this.#textOf(token)))))) === true) return false;
     return !this.#follows(BEFORE_NAME) || /^distinct$/i.test(this.#textOf(this.#beforePrevious));
   }
 

@@ -17,11 +17,14 @@ import { isSystemDatabase } from '../permissions.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
 import { NOT_COMPILED_SUFFIX, TRUNCATED_SUFFIX } from './normalize.ts';
+import type { ScanEvidence } from './index-advice.ts';
 import { Totals, type DatabaseEntries, type StatisticsEntry } from './store.ts';
 
 const EXPLAINABLE_SQL = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 /** The time budget of one report. After it, the remaining statements are not explained. */
 const REPORT_BUDGET_MS = 10_000;
+/** A statement that needs more instructions than these reads many rows that it neither returns nor changes. */
+const USUAL_INSTRUCTIONS = { perCall: 1000, perRow: 100 };
 
 /** Builds the statistics report. `node` is this node's address. Rejects with SqlError if the client may not read `filter.database`. */
 export async function reportStatistics(
@@ -44,14 +47,18 @@ export async function reportStatistics(
     .map(entry => ({ entry, value: sortValueOf(entry, sort) }))
     .toSorted((a, b) => b.value - a.value)
     .slice(0, limit)
-    .map(({ entry }) => ({ key: entry.database.key, statement: describe(entry) }));
+    .map(({ entry }) => ({ key: entry.database.key, statement: describe(entry), evidence: evidenceOf(entry) }));
   const since = new Date(engine.statistics.sinceMs).toISOString();
   const evicted = readable.reduce((sum, { evictedCount }) => sum + evictedCount, 0);
   const statements: StatementStatistics[] = [];
   const endMs = engine.clock.monotonicMs() + REPORT_BUDGET_MS;
-  for (const { key, statement } of ranked) {
+  for (const { key, statement, evidence } of ranked) {
     if (filter.explain !== true) statements.push(statement);
-    else statements.push({ ...statement, explanation: await explanationOf(engine, user, key, endMs, statement) });
+    else
+      statements.push({
+        ...statement,
+        explanation: await explanationOf(engine, user, key, endMs, statement.sql, evidence),
+      });
   }
   return { node, since, statements, databases, evicted };
 }
@@ -90,13 +97,24 @@ function describe(entry: StatisticsEntry): StatementStatistics {
   return Object.assign(names, new Totals().add(entry), { p99Ms, maxMs });
 }
 
+function evidenceOf(entry: StatisticsEntry): ScanEvidence {
+  const { calls, errors, fullScanSteps, sorts, autoIndexRows, instructions } = entry;
+  const rows = entry.rowsReturned + entry.rowsChanged;
+  return {
+    mayScan: fullScanSteps + sorts + autoIndexRows + errors > 0,
+    readsManyRows: instructions > USUAL_INSTRUCTIONS.perCall * calls + USUAL_INSTRUCTIONS.perRow * rows,
+    yieldRatio: fullScanSteps > 0 && errors === 0 ? rows / fullScanSteps : undefined,
+  };
+}
+
 /** Finds a statement's query plan and index advice on a runner, because planning and sampling can take seconds. */
 async function explanationOf(
   engine: Engine,
   user: string,
   key: string,
   endMs: number,
-  { sql, errors, fullScanSteps, sorts, autoIndexRows, rowsReturned, rowsChanged }: StatementStatistics,
+  sql: string,
+  explains: ScanEvidence,
 ): Promise<Explanation> {
   const missing = (error: string): Explanation => ({ plan: [], advice: [], error });
   if (!EXPLAINABLE_SQL.test(sql)) return { plan: [], advice: [] };
@@ -106,10 +124,6 @@ async function explanationOf(
     return missing('the time for this request is used up: ask for fewer statements');
   const { readRunners, permissions, catalog } = engine;
   if (readRunners?.isAvailable !== true) return missing('this node cannot start worker threads');
-  const explains = {
-    mayScan: fullScanSteps + sorts + autoIndexRows + errors > 0,
-    yieldRatio: fullScanSteps > 0 && errors === 0 ? (rowsReturned + rowsChanged) / fullScanSteps : undefined,
-  };
   const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
   const job: ReadJob = { ...text, parameters: undefined, form: undefined, storedValues: true, wallMs: 0, explains };
   try {

@@ -57,6 +57,8 @@ export class StatisticsEntry extends Totals {
   /** The statement's text, or undefined once the entry is evicted. Compiled statements may still refer to an evicted entry. */
   sharedText: SharedText | undefined;
   maxMs = 0;
+  /** The instructions that SQLite has executed. Unlike `fullScanSteps`, they reveal an index search that reads many rows. */
+  instructions = 0;
   /** The decayed execution time as of the last eviction. `weighedMs` is the value of `executionMs` at that time. */
   weight = 0;
   weighedMs = 0;

@@ -1,5 +1,6 @@
 /** The statements page: totals for each normalized statement, and a details view with its plan and index advice. */
 
+import { abbreviate } from './abbreviate.js';
 import { banner, fact, h } from './dom.js';
 import { linkTo } from './link.js';
 import { fetchJson } from './node.js';
@@ -122,7 +123,7 @@ function row(statement, totalMs) {
     h(
       'td.statement',
       {},
-      h('a', { href: linkTo('statements', { ...link(), id: statement.id }) }, h('code', {}, statement.sql)),
+      h('a', { href: linkTo('statements', { ...link(), id: statement.id }) }, h('code', {}, abbreviate(statement.sql))),
       h('small', {}, statement.database),
     ),
     ...Object.entries(COLUMNS).map(([key, [, format]]) =>
