@@ -48,6 +48,7 @@ export function asGatewayNode(
     leader: () => (findServer(raft.configuration, raft.id)?.role === 'voter' ? raft.leader : undefined),
     configuration: () => raft.committedConfiguration,
     commitIndex: () => raft.commitIndex,
+    termAt: index => raft.log.termAt(index),
     readLog: ({ index, term }, last, maxBytes) => {
       if (index < log.firstIndex - 1 || raft.log.termAt(index) !== term) return undefined;
       // While a disk write is pending, the log files can still hold stale entries of another term. Stop at the first one.

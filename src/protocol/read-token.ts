@@ -9,7 +9,7 @@ export interface ReadToken {
   readonly index: number;
 }
 
-/** Also accepts the `_term` suffix, so that a change feed position works as a token (`feed-position.ts`). */
+/** Only change feeds need the `_term` suffix (`feed-position.ts`). Tokens of versions before 0.10.0 have none. */
 const TOKEN_PATTERN = /^([0-9a-f]{32})?-([0-9]{1,15})(?:_[0-9]{1,16})?$/;
 
 /** Returns undefined for an invalid token. */
@@ -18,7 +18,9 @@ export function parseToken(text: string): ReadToken | undefined {
   return match === null ? undefined : { clusterId: match[1] ?? '', index: Number(match[2]) };
 }
 
-export const formatToken = (clusterId: string | undefined, index: number): string => `${clusterId ?? ''}-${index}`;
+/** `term` is that of the entry at `index`. With it, a change feed can tell that the entry was lost in a recovery. */
+export const formatToken = (clusterId: string | undefined, index: number, term?: number): string =>
+  `${clusterId ?? ''}-${index}${term === undefined ? '' : `_${term}`}`;
 
 /** Whether a token comes from a different cluster, in which case it refers to no write in this one. */
 export const isFromOtherCluster = (token: ReadToken, clusterId: string | undefined): boolean =>

@@ -64,7 +64,7 @@ test('restore finds its archive through DQLITE_ARCHIVE and DQLITE_S3_*', async t
   const cluster = await TestCluster.start(t, 1, { archive });
   const db = await cluster.client('shop');
   await db.exec('CREATE TABLE t (a)');
-  const entry = Number((await db.token()).split('-')[1]);
+  const entry = Number((await db.token()).split(/[-_]/)[1]);
   const env = {
     DQLITE_ARCHIVE: '"s3://bucket"',
     DQLITE_S3_ENDPOINT: s3.endpoint,

@@ -16,7 +16,7 @@ test('undo prints the time it parsed, and phrases its errors in terms of command
   const db = await cluster.client('shop');
   await db.exec(`BEGIN; CREATE TABLE customer (id INTEGER PRIMARY KEY); CREATE TABLE invoice (customer REFERENCES customer);
     CREATE VIRTUAL TABLE search USING fts5(body, content=''); COMMIT`);
-  const entry = (await db.token()).split('-')[1]!;
+  const entry = (await db.token()).split(/[-_]/)[1]!;
   await db.exec('BEGIN; INSERT INTO customer VALUES (1); INSERT INTO invoice VALUES (1); COMMIT');
   const undo = ['undo', '-s', address, 'shop', '--table', 'customer', '--yes', '--to'];
 
@@ -59,7 +59,7 @@ test('a restore time that a lagging archive has not reached does not resolve to 
   const cluster = await TestCluster.start(t, 1, { archive });
   const db = await cluster.client('shop');
   await db.exec('CREATE TABLE t (a)');
-  const entry = Number((await db.token()).split('-')[1]);
+  const entry = Number((await db.token()).split(/[-_]/)[1]);
   const isArchived = async (): Promise<boolean> =>
     ((await cluster.members[0]!.node.status()).archive?.entry ?? 0) >= entry;
   await until(isArchived, 'the table is archived', 60_000);
@@ -85,7 +85,7 @@ test('history shows helper tables only on request, and restore counts internal d
   const [address] = cluster.servers as [string];
   await (await cluster.client('dqlite-node-files')).exec('CREATE TABLE t (v)');
   const db = await cluster.client('shop');
-  const lastEntry = async (): Promise<string> => (await db.token()).split('-')[1]!;
+  const lastEntry = async (): Promise<string> => (await db.token()).split(/[-_]/)[1]!;
   await db.transaction(async tx => {
     await tx.exec('CREATE TABLE t (id INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)');
     await tx.notify('news', 1);

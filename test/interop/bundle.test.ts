@@ -42,7 +42,7 @@ const ARCHIVE_PROGRAM = `
   const db = await node.connect('app');
   for (const sql of ['CREATE TABLE t AS SELECT 1 AS a', 'UPDATE t SET a = 2']) {
     await db.exec(sql);
-    const body = JSON.stringify({ at: (await db.token()).split('-')[1], sql: 'SELECT a FROM t' });
+    const body = JSON.stringify({ at: (await db.token()).split(/[-_]/)[1], sql: 'SELECT a FROM t' });
     const headers = { 'content-type': 'application/json' };
     const response = await fetch('http://' + node.httpAddress + '/app/past', { method: 'POST', headers, body });
     console.log(/"rows":[^}]*?]]/.exec(await response.text())?.[0]);

@@ -81,7 +81,7 @@ test('the history shows row diffs, and reverts an entry without losing later wri
   // Waiting for the archive also puts each write into its own log entry.
   const write = async (sql: string): Promise<void> => {
     await db.exec(sql);
-    const entry = Number((await db.token()).split('-')[1]);
+    const entry = Number((await db.token()).split(/[-_]/)[1]);
     await until(async () => (await node.status()).archive!.entry! >= entry, 'the write is archived', 60_000);
   };
   await write(SHOP);

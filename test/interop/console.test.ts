@@ -175,7 +175,7 @@ test(
     await page.shows(/No changes since just before/);
 
     await db.exec("UPDATE tea SET name = 'Mate' WHERE name = 'Assam'");
-    const updated = Number((await db.token()).split('-')[1]);
+    const updated = Number((await db.token()).split(/[-_]/)[1]);
     await until(
       async () => (await cluster.members[0]!.node.status()).archive!.entry! >= updated,
       'the update is archived',

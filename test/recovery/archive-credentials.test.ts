@@ -27,7 +27,7 @@ test('an embedded node archives, and reads its archive, with rotating credential
     valid = 'SECOND';
     await db.exec("INSERT INTO t VALUES ('tea')");
     await until(hasWritten, 'the second keys are used', DEADLINE_MS);
-    const body = JSON.stringify({ at: (await db.token()).split('-')[1], sql: 'SELECT a FROM t' });
+    const body = JSON.stringify({ at: (await db.token()).split(/[-_]/)[1], sql: 'SELECT a FROM t' });
     assert.match((await ask(node.httpAddress!, '/app/past', { body })).text, /"rows":\[\["tea"\]\]/);
     await db.close();
   } finally {

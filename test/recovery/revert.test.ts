@@ -22,7 +22,7 @@ async function play(setup: string, entry: string, ...later: string[]): Promise<U
   return scene;
 }
 
-const entryOf = (token: string): number => Number(token.split('-')[1]);
+const entryOf = (token: string): number => Number(token.split(/[-_]/)[1]);
 const series = (count: number): string =>
   `(WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n)`;
 const SHOP = `CREATE TABLE customer (id INTEGER PRIMARY KEY, name, city); CREATE TABLE invoice (id INTEGER PRIMARY KEY, customer REFERENCES customer ON DELETE CASCADE);

@@ -31,7 +31,7 @@ import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
-const lastEntry = async (db: Client): Promise<number> => Number((await db.token()).split('-')[1]);
+const lastEntry = async (db: Client): Promise<number> => Number((await db.token()).split(/[-_]/)[1]);
 
 /** Replaces all chunks by merged objects, as a node does after some minutes. */
 async function mergeAll(archive: Archive): Promise<void> {

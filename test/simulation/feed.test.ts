@@ -98,7 +98,7 @@ test("an idle listener's position keeps advancing, and a position from the futur
     await next(feed);
     await db.exec('INSERT INTO t (n) VALUES (1)');
     const token = await db.token();
-    assert.deepEqual([(await next(feed)).position.split('_')[0], world.scheduler.nowMs > 10_000], [token, true]);
+    assert.deepEqual([(await next(feed)).position, world.scheduler.nowMs > 10_000], [token, true]);
     assert.equal((await next(db.changes({ after: `${token}000` }))).reset, true);
   }));
 

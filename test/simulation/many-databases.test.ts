@@ -163,7 +163,7 @@ test('a subscriber receives the full database list if its node installs a snapsh
     const whole = { changed: ['tenant-1'], deleted: [], reset: true };
     assert.deepEqual(await next(), whole);
     const token = await tenants.get('tenant-1').token();
-    for (const after of [`${token}000`, `${token}_999`, token.replace(/^\w*/, 'f'.repeat(32))])
+    for (const after of [token.replace('_', '000_'), `${token}999`, token.replace(/^\w*/, 'f'.repeat(32))])
       assert.deepEqual(await nextOf(tenants.changes({ ...MATCH, after }))(), whole, after);
   }));
 

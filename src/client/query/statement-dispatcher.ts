@@ -183,6 +183,6 @@ export async function requestReadToken({ connection, canShareReads }: LeaderSess
   }
   const leader = await connection.call({ kind: 'leader' });
   if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');
-  const { index } = expectKind('readIndex', await connection.call({ kind: 'readIndex', id: leader.id }));
-  return formatToken(connection.clusterId, index);
+  const { index, term } = expectKind('readIndex', await connection.call({ kind: 'readIndex', id: leader.id }));
+  return formatToken(connection.clusterId, index, term);
 }

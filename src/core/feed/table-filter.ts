@@ -1,7 +1,13 @@
 /** The tables that a listener receives. */
 
-import { foldCase } from '../../base/sql/quote.ts';
+import { foldCase, unquote } from '../../base/sql/quote.ts';
 import type { DiffTable } from '../row-diff/index.ts';
+
+/** A table need not exist yet, so a name cannot be rejected. It instead also selects what `a, b`, `"a"` or `main.a` means in SQL. */
+function spellingsOf(name: string): string[] {
+  const meant = name.split(',').map(part => unquote(part.trim().replace(/^main\./i, '')));
+  return [name, ...meant].map(foldCase);
+}
 
 export class TableFilter {
   /** A canonical string that is equal for equal filters. */
@@ -14,7 +20,7 @@ export class TableFilter {
 
   /** Without `names`, selects all ordinary tables except those that this package creates for itself. */
   static of(names: readonly string[] | undefined): TableFilter {
-    return new TableFilter(names === undefined, (names ?? []).map(foldCase));
+    return new TableFilter(names === undefined, (names ?? []).flatMap(spellingsOf));
   }
 
   static union(filters: readonly TableFilter[]): TableFilter {

@@ -214,7 +214,7 @@ export class Dispatcher implements ResponseSink {
     // A 0.3.0 client does not wait for this index if its own node still claims to be the leader. So assume that the client
     // will catch up to it only if that node has acknowledged this leader.
     if (node.hasAckedThisLeader(member)) session.client.transaction.defaultBaseIndex = index;
-    this.#respond({ kind: 'readIndex', index });
+    this.#respond({ kind: 'readIndex', index, term: undefined });
     return true;
   }
 
@@ -409,7 +409,8 @@ export class Dispatcher implements ResponseSink {
       target: bytesToKey(name),
       user: this.#requester.user,
       fencingError: () => this.#node.engine.epochs.fencingError(this.#epoch),
-      finished: outcome => this.#respond(typeof outcome === 'number' ? { kind: 'readIndex', index: outcome } : outcome),
+      finished: outcome =>
+        this.#respond(typeof outcome === 'number' ? { kind: 'readIndex', index: outcome, term: undefined } : outcome),
     });
   }
 

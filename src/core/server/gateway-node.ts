@@ -53,6 +53,8 @@ export interface GatewayNode {
   configuration(): Configuration;
   /** The last committed entry that this node knows of. */
   commitIndex(): number;
+  /** Missing on a node without a log. */
+  termAt?(index: number): number | undefined;
   /** Reads the log entries that follow `after`, up to `last`. Returns undefined if the log does not contain the entry `after`. */
   readLog?(after: { index: number; term: number }, last: number, maxBytes: number): Promise<RaftEntry[]> | undefined;
   /** The last entry that this node has applied. */

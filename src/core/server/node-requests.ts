@@ -204,7 +204,8 @@ function handleReadIndex(node: GatewayNode, id: bigint, respond: Respond): void 
     return respond({ code: SQLITE_ERROR, message: `the cluster does not replicate data to node ${id}` });
   }
   const index = node.commitIndex();
-  node.engine.whenSendable(error => respond(error ?? { kind: 'readIndex', index }));
+  const term = node.termAt?.(index);
+  node.engine.whenSendable(error => respond(error ?? { kind: 'readIndex', index, term }));
 }
 
 /** Reports or resets this node's statement statistics. Any member can respond, not only the leader. */

@@ -38,7 +38,7 @@ export class FollowerReads {
   /** A read token that covers every write committed so far. */
   get token(): string {
     const { identity, raft } = this.#node.replica;
-    return formatToken(identity.id, raft.commitIndex);
+    return formatToken(identity.id, raft.commitIndex, raft.log.termAt(raft.commitIndex));
   }
 
   /** Resolves with true if the replica is recent enough to serve a read that starts now. */

@@ -178,7 +178,7 @@ export const response: fc.Arbitrary<WireResponse> = fc.oneof(
   message('metadata', { failureDomain: uint64, weight: uint64 }),
   message('report', { json: text }),
   message('log', { index: word, term: word, committed: word, commands: wholeWords }),
-  message('readIndex', { index: word }),
+  message('readIndex', { index: word, term: word }),
 );
 
 export function parameterValues(tuple: ParameterTuple): WireValue[] {

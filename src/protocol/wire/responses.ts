@@ -28,7 +28,7 @@ const responseFields = {
   log: { index: 'word', term: 'word', committed: 'word', commands: 'rest' },
   /** The state of a node and what it knows of its cluster, as JSON. */
   report: { json: 'text' },
-  readIndex: { index: 'word' },
+  readIndex: { index: 'word', term: 'optionalWord' },
   /**
    * Changed pages of a database, each with its page number. `member` is the sender's id, `index` is the last log entry that the
    * pages reflect, and `options` holds `mirrorOption` bits.

@@ -270,6 +270,18 @@ test('a change feed resets if the log has discarded the entry at its position, a
   }, 'the log has dropped the entry');
   assert.equal((await next(db.changes({ after: position }))).reset, false);
   assert.equal((await next(db.changes({ after: position.replace(/_\d+$/, '_77') }))).reset, true);
+  const token = await db.token();
+  for (const [term, reset] of [
+    ['$&', false],
+    ['_77', true],
+    ['', false],
+  ] as const) {
+    assert.equal(
+      (await next(db.changes({ after: token.replace(/_\d+$/, term) }))).reset,
+      reset,
+      `a token with the term ${term}`,
+    );
+  }
 });
 
 test('a change feed reports signed default values of added columns as a query does', async t => {

@@ -89,10 +89,17 @@ test('read tokens that this cluster did not issue have no effect', async t => {
   const writer = await cluster.client('app.db');
   await writer.exec('CREATE TABLE t (a)');
   const token = await writer.token();
-  assert.match(token, /^[0-9a-f]{32}-[0-9]+$/);
+  assert.match(token, /^[0-9a-f]{32}-[0-9]+_[0-9]+$/);
   const near = await reader(await cluster.follower());
   await count(near, token);
-  const forged = [`${token}0000`, `${'0'.repeat(32)}-999999`, '-999999999999999', `${token}99999999999999999`, '', 'x'];
+  const forged = [
+    token.replace('_', '0000_'),
+    `${'0'.repeat(32)}-999999`,
+    '-999999999999999',
+    `${token}99999999999999999`,
+    '',
+    'x',
+  ];
   for (const db of [near, writer])
     assert.deepEqual(
       await Promise.all(forged.map(after => count(db, after))),

@@ -128,7 +128,7 @@ test('a local read with a read token sees the write that issued the token', asyn
   const sql = 'SELECT count(*) AS local FROM t';
   const local = (seen: string): Record<string, string> => ({ 'dqlite-reads': 'local', 'dqlite-seen': seen });
   const tokenOf = ({ headers }: Answer): string => String(headers['dqlite-seen']);
-  assert.match(tokenOf(created), /^[0-9a-f]{32}-\d+$/);
+  assert.match(tokenOf(created), /^[0-9a-f]{32}-\d+_\d+$/);
   const hasAsked = leader.net.await(sql);
   for (let i = 1; i <= 50; i++) {
     const token = tokenOf(await post(other, '/app/query', { sql: 'INSERT INTO t VALUES (1)' }));

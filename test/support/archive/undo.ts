@@ -47,7 +47,7 @@ export class UndoScene {
     scene.#source = await scene.#dump();
     const { cluster: id, term } = await clusterStatus(nodejsHost(), cluster.servers);
     if (id !== undefined) {
-      const end = { cluster: id, index: Number((await scene.db.token()).split('-')[1]), term: term! };
+      const end = { cluster: id, index: Number((await scene.db.token()).split(/[-_]/)[1]), term: term! };
       scene.laterLog = async () => ({ commands: [], end });
     }
     for (const accident of accidents) await scene.db.exec(accident);
