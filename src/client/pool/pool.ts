@@ -172,7 +172,7 @@ export class Pool implements LimitedPool {
         // Take the connection that was kept for reads, instead of failing beside it.
         this.#admission.remove(waiter);
         end();
-        resolve(this.acquire('other', cancellation));
+        resolve(this.acquire('other', cancellation, Math.min(limitMs, this.#settings.connectTimeoutMs)));
       };
       if (cancellation !== undefined) cancellation.handler = error => leave(withOutcome(error, { committed: false }));
       this.#admission.add(waiter);

@@ -5,10 +5,12 @@ import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { Client, Transaction } from '../../../src/client/index.ts';
 import type { Instance, Stage } from './instance.ts';
 
-/** `issued` remembers the orders that were deleted, too. */
+/** `issued` and `added` also remember the rows that were deleted or replaced. */
 export const ORDERS = `
   CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL);
   CREATE TABLE item (id INTEGER PRIMARY KEY ON CONFLICT REPLACE, parent INTEGER, name TEXT NOT NULL);
+  CREATE TABLE added (name TEXT);
+  CREATE TRIGGER add_item AFTER INSERT ON item BEGIN INSERT INTO added VALUES (new.name); END;
   CREATE TABLE issued (id INTEGER, name TEXT);
   CREATE TRIGGER issue AFTER INSERT ON orders BEGIN INSERT INTO issued VALUES (new.id, new.name); END;
   CREATE TABLE account (id INTEGER PRIMARY KEY, orders INTEGER);
@@ -68,10 +70,10 @@ export class OrderCallers {
     const { random } = this.#stage;
     return this.#call('other', async name => {
       if (random.chance(0.3)) return Number((await db.exec(ADD_ORDER, [name])).lastInsertId);
+      if (random.chance(0.3)) return void (await db.exec('INSERT INTO item (name) VALUES (?)', [name]));
       await db.batch([
         { sql: random.pick([ADD_ORDER, FILL_GAP]), parameters: [name] },
         { sql: 'DELETE FROM orders WHERE name = ?', parameters: [name] },
-        { sql: 'INSERT INTO item (name) VALUES (?)', parameters: [name] },
       ]);
       return undefined;
     });
@@ -97,6 +99,8 @@ export class OrderCallers {
     assert.equal(ids.size, issued.length, 'a call took effect twice');
     assert.equal(new Set(ids.values()).size, issued.length, 'an AUTOINCREMENT id was used twice');
     for (const [name, id] of this.#outcomes) assert.equal(ids.get(name) ?? null, id, `wrong outcome of ${name}`);
+    const lost = await db.query('SELECT name FROM added EXCEPT SELECT name FROM item');
+    assert.deepEqual(lost, [], 'an item was overwritten');
     const orders = issued.filter(({ name }) => name.startsWith('order'));
     assert.deepEqual(
       await db.query('SELECT parent AS id, name, count(*) AS n FROM item WHERE parent GROUP BY 1, 2 ORDER BY 1'),
