@@ -52,8 +52,8 @@ export class OrderCallers {
       const [before] = await tx.query<{ orders: number }>('SELECT orders FROM account WHERE id = ?', [account]);
       const id = Number((await tx.exec(ADD_ORDER, [name])).lastInsertId);
       await Promise.all([
-        tx.exec('INSERT OR ROLLBACK INTO item (parent, name) VALUES (?, ?)', [id, random.chance(0.05) ? null : name]),
         tx.exec('INSERT INTO item (parent, name) VALUES (?1, ?2), (?1, ?2)', [id, name]),
+        tx.exec('INSERT OR ROLLBACK INTO item (parent, name) VALUES (?, ?)', [id, random.chance(0.05) ? null : name]),
         tx.exec('UPDATE account SET orders = ? WHERE id = ?', [before!.orders + 1, account]),
       ]);
       // The transaction continues with the lock.
