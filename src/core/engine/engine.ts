@@ -62,6 +62,7 @@ import { bytesToKey } from './text/sql-text.ts';
 import { UnreadResponses } from './unread.ts';
 import { Upload } from './database/upload.ts';
 import { EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
+import { LostPragmas } from './lost-pragmas.ts';
 
 const DRAIN_POLL_MS = 2;
 
@@ -81,6 +82,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly forks: ForkManager = new ForkManager(this);
   readonly liveQueries: LiveQueries = new LiveQueries(this);
   readonly unread: UnreadResponses;
+  readonly lostPragmas: LostPragmas;
   readonly heapLimiter: HeapLimiter;
   readonly pause: LongStepPause;
   /** Buffers for log entries. The replica returns them once the log and the network are done with them. */
@@ -145,6 +147,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#logger = logger;
     this.sqlite = sqlite;
     this.proposer = new Proposer(this);
+    this.lostPragmas = new LostPragmas(this.clock);
     this.unread = new UnreadResponses(options.maxUnreadBytes, clock, logger);
     this.heapLimiter = new HeapLimiter(this, logger);
     this.#maintenance = new EngineMaintenance(this, logger);

@@ -11,6 +11,7 @@ export type { StatementDescription } from './rows/form.ts';
 export { delimiters, jsonBeforeRows, type RowStyle, type ValueStyle } from './rows/json/rows.ts';
 export * from './failure.ts';
 export type { LiveSubscriber, LiveSubscription } from './live/live-queries.ts';
+export type { LostPragma } from './lost-pragmas.ts';
 export { LongWrite } from './session/long-write.ts';
 export { largeBufferBytes, defaultEngineOptions, type EngineOptions } from './options.ts';
 export { main as runnerMain } from './runners/read-program.ts';

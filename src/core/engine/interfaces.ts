@@ -19,6 +19,7 @@ import type { LongWriteExecutor } from './runners/write-messages.ts';
 import type { StatisticsStore } from './statistics/store.ts';
 import type { UnreadResponses } from './unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
+import type { LostPragmas } from './lost-pragmas.ts';
 
 /** Called with an error, or with undefined on success. Callbacks that run together can share one clock read, `nowMs`. */
 export type DoneCallback = (error: SqlError | undefined, nowMs?: number) => void;
@@ -186,6 +187,7 @@ export interface ConnectionSource {
 }
 
 export interface SessionEngine extends EngineBase, StreamEngine {
+  readonly lostPragmas: LostPragmas;
   /** If undefined, every statement runs on this thread. */
   readonly readRunners: LongReadExecutor | undefined;
   /** If undefined, every write runs on this thread. */

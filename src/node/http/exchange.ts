@@ -4,7 +4,7 @@ import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { realClock } from '../../base/host/index.ts';
 import type { ByteWriter } from '../../base/lib/bytes.ts';
-import type { UnreadResponse } from '../../core/engine/index.ts';
+import type { LostPragma, UnreadResponse } from '../../core/engine/index.ts';
 import { type HttpFailure, clientDisconnected } from './failure.ts';
 
 /** After an error, how long to wait for the client to finish sending its request before the response is ended. */
@@ -19,6 +19,22 @@ export interface HttpExchange {
   readonly isForwarded: boolean;
   /** Returns a read token that covers every write committed so far. */
   readonly readToken: () => string;
+  /** Set once the request's database is known. */
+  lostPragma?: LostPragma;
+}
+
+/** Carries a `LostPragma` between members in both directions, so that it survives a leader change. */
+export const LOST_PRAGMA_HEADER = 'dqlite-node-lost-pragma';
+
+export function trackLostPragma(exchange: HttpExchange, lostPragma: LostPragma): void {
+  exchange.lostPragma = lostPragma;
+  if (exchange.isForwarded) lostPragma.merge(exchange.request.headers[LOST_PRAGMA_HEADER]);
+}
+
+/** Adds the client's record to a response for a forwarding member. */
+export function reportLostPragma({ response, isForwarded, lostPragma }: HttpExchange): void {
+  const encoded = isForwarded ? lostPragma?.encode() : undefined;
+  if (encoded !== undefined && !response.headersSent) response.setHeader(LOST_PRAGMA_HEADER, encoded);
 }
 
 /** The header that carries the read token, both in responses and in requests for local reads. */
@@ -31,7 +47,9 @@ export function sendText({ response }: HttpExchange, status: number, text: strin
   response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);
 }
 
-export function sendJson({ response, readToken }: HttpExchange, writer: ByteWriter): void {
+export function sendJson(exchange: HttpExchange, writer: ByteWriter): void {
+  const { response, readToken } = exchange;
+  reportLostPragma(exchange);
   const body = writer.written();
   const headers = {
     'content-type': 'application/json',

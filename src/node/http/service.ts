@@ -13,7 +13,7 @@ import { forwardedUser, peerOf, type HttpAuthenticator } from './access.ts';
 import { withJsonBody, HttpMemoryBudget } from './body.ts';
 import { BufferedOutput } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
-import { rejectUpgrade, sendFailure, sendJson, sendText, type HttpExchange } from './exchange.ts';
+import { rejectUpgrade, sendFailure, sendJson, sendText, trackLostPragma, type HttpExchange } from './exchange.ts';
 import { HttpFailure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported, invalidRequest } from './failure.ts';
 import { receiveFile, sendFile } from './admin/files.ts';
 import { serveCursor, servePipeline, singleRequestHandler, type StreamHolder } from './hrana/pipeline.ts';
@@ -155,6 +155,7 @@ export class HttpService {
     const answered = rest.length === 0 ? this.#serveNodeRoute(exchange, method, first) : undefined;
     if (answered !== undefined) return answered;
     checkDatabaseName(first);
+    trackLostPragma(exchange, engine.lostPragmas.of(exchange.user, databaseKey(first)));
     switch (`${method} ${rest.join('/')}`) {
       case 'GET v2':
       case 'GET v3':
@@ -378,7 +379,7 @@ export class HttpService {
     return withJsonBody(exchange, this.#memory, async ({ fields, json, body }) => {
       const key = isReader ? undefined : idempotencyKeyOf(exchange.request, fields);
       const run = async (isLocal: boolean): Promise<void> => {
-        const dialect = { storedValues: true, strictNames: true, isReader, isLocal };
+        const dialect = { storedValues: true, strictNames: true, isHttp: true, isReader, isLocal };
         const peer = peerOf(exchange.request, exchange.isForwarded);
         const session = engine.open(databaseKey(database), dialect, user, peer);
         const onClose = (): void => session.disconnected();

@@ -34,7 +34,7 @@ import {
   STMT_MAY_WRITE,
 } from '../../sqlite/index.ts';
 import type { ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
-import { foreignKeyActionError, rowsFromExecError } from '../failure.ts';
+import { foreignKeyActionError, lostPragmaError, rowsFromExecError, type ForeignKeyGuard } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../unread.ts';
 import { bindParameters } from './bind.ts';
@@ -43,7 +43,7 @@ import { RowidInsert, type RowidChooser } from './rowid-insert.ts';
 
 export interface StatementRules extends TimeLimits {
   /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
-  readonly guardsForeignKeys?: boolean;
+  readonly foreignKeyGuard?: ForeignKeyGuard;
 }
 
 export interface RequestRules extends StatementRules {
@@ -89,12 +89,12 @@ export function runStatement<T>(
   isAtomic = false,
 ): StepOutcome<T> {
   const { connection, sqlFlags } = statement;
-  const isGuarded = rules.guardsForeignKeys === true && (sqlFlags & STMT_FOREIGN_KEY_ACTION) !== 0;
+  const guard = (sqlFlags & STMT_FOREIGN_KEY_ACTION) === 0 ? 'none' : (rules.foreignKeyGuard ?? 'none');
   const work = (): T => {
     bind();
     if ((sqlFlags & STMT_EDITS_SCHEMA) !== 0)
-      return inSavepoint(statement, counters, () => editSchema(statement, step), false);
-    return isAtomic || isGuarded ? inSavepoint(statement, counters, step, isGuarded) : step(statement);
+      return inSavepoint(statement, counters, () => editSchema(statement, step), 'none');
+    return isAtomic || guard !== 'none' ? inSavepoint(statement, counters, step, guard) : step(statement);
   };
   connection.loadCounters(counters);
   try {
@@ -197,7 +197,7 @@ function inSavepoint<T>(
   statement: SqlStatement,
   before: ClientCounters,
   step: (statement: SqlStatement) => T,
-  guardsForeignKeys: boolean,
+  guard: ForeignKeyGuard,
 ): T {
   const { connection } = statement;
   connection.savepoint('begin');
@@ -218,7 +218,8 @@ function inSavepoint<T>(
   try {
     if (failure !== undefined && !needsNoCleanup(failure)) throw failure;
     // `changes` counts only direct changes (including rows that DROP TABLE deletes), so any excess is indirect.
-    if (guardsForeignKeys && after.totalChanges - before.totalChanges > after.changes) throw foreignKeyActionError();
+    if (guard !== 'none' && after.totalChanges - before.totalChanges > after.changes)
+      throw guard === 'lostPragma' ? lostPragmaError() : foreignKeyActionError();
     // In autocommit mode, RELEASE commits. The commit fails if a deferred foreign key is violated.
     connection.savepoint('release');
     connection.loadCounters(after);

@@ -258,7 +258,7 @@ export class HostedTransaction {
     if (needsLock && kind !== 'change') this.#liftLimitIfMaintenance(job.sql, offset);
     // Only in a write may a timeout fail allocations and page reads, because that rolls back the transaction.
     const limits = this.#limits(needsLock || !statement.isReadOnly ? 'pages' : 'nothing');
-    const { mode, usedParameters, counters, flags, guardsForeignKeys } = action;
+    const { mode, usedParameters, counters, flags, foreignKeyGuard } = action;
     const input = {
       job,
       mode,
@@ -267,7 +267,7 @@ export class HostedTransaction {
       timeAndSeed: sqlite.timeAndSeed(),
       counters,
       flags,
-      guardsForeignKeys,
+      foreignKeyGuard,
     };
     // The main thread could not replay a statement that ends later than this.
     const replayableUntilMs = clock.monotonicMs() + (settings.maxStepMs || Infinity);

@@ -26,7 +26,8 @@ const statementOf = (job: ReadJob, rowid?: bigint): RecordedStatement => ({
     timeAndSeed: { wallMs: 1.5, seed: Uint8Array.of(7, 8) },
     counters: { lastInsertId: -(2n ** 63n), changes: 4, totalChanges: 5 },
     flags: 0xffff_ffff,
-    guardsForeignKeys: true,
+    firstRowid: 7,
+    foreignKeyGuard: 'ignoredPragma',
   },
   check: { resultDigest: '19 "ä\0"', changesDigest: rowid?.toString(), rowid },
 });

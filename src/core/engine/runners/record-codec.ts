@@ -31,7 +31,7 @@ export function encodeBatch(statements: readonly RecordedStatement[], previousJo
 }
 
 function statementFields({ input, check }: RecordedStatement, previousJob: ReadJob | undefined, put: PutBytes) {
-  const { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, flags, guardsForeignKeys } = input;
+  const { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, flags, foreignKeyGuard } = input;
   return [
     job === previousJob ? null : jobFields(job, put),
     [
@@ -39,7 +39,7 @@ function statementFields({ input, check }: RecordedStatement, previousJob: ReadJ
       offset,
       usedParameters,
       flags,
-      guardsForeignKeys,
+      foreignKeyGuard,
       timeAndSeed.wallMs,
       put(timeAndSeed.seed),
       firstRowid ?? null,
@@ -68,13 +68,13 @@ export function decodeBatch(batch: Uint8Array, previousJob: ReadJob | undefined)
   let job = previousJob!;
   return statements.map(([newJob, input, before, [resultDigest, changesDigest, rowid]]) => {
     if (newJob !== null) job = decodeJob(newJob, take);
-    const [mode, offset, usedParameters, flags, guardsForeignKeys, wallMs, seedBytes, chosenRowid] = input;
+    const [mode, offset, usedParameters, flags, foreignKeyGuard, wallMs, seedBytes, chosenRowid] = input;
     const firstRowid = chosenRowid ?? undefined;
     const timeAndSeed = { wallMs, seed: take(seedBytes) };
     const [lastInsertId, changes, totalChanges] = before;
     const counters = { lastInsertId: BigInt(lastInsertId), changes, totalChanges };
     return {
-      input: { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, flags, guardsForeignKeys },
+      input: { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, flags, foreignKeyGuard },
       check: {
         resultDigest,
         changesDigest: changesDigest ?? undefined,

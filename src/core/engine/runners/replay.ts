@@ -154,7 +154,7 @@ const parameterCursors = new WeakMap<ReadJob, ParameterCursor | undefined>();
  */
 export function runInTransaction(
   statement: SqlStatement,
-  { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, guardsForeignKeys }: TransactionStatement,
+  { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, foreignKeyGuard }: TransactionStatement,
   { maxStepMs, grantedMs = maxStepMs, timeoutScope, maxSpoolBytes, maxRowBytes, chooseRowid }: ReplayLimits,
   changes: ChangesDigest | undefined,
   isAtomic = true,
@@ -169,7 +169,7 @@ export function runInTransaction(
   const rules = {
     kind,
     inTransaction: isAtomic,
-    guardsForeignKeys,
+    foreignKeyGuard,
     maxSpoolBytes,
     maxStepMs,
     grantedMs,

@@ -5,6 +5,7 @@ import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementCost
 import type { StatementDescription } from '../rows/form.ts';
 import type { ScriptCost } from '../statistics/meter.ts';
 import type { ExecutionMode, RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
+import type { ForeignKeyGuard } from '../failure.ts';
 
 /** One autocommit write of a client. */
 export interface WriteJob extends ReadJob {
@@ -18,6 +19,7 @@ export interface WriteJob extends ReadJob {
   readonly database: { readonly key: string };
   /** The settings of the client's connection (`SqlConnection.flags`). */
   readonly flags: number;
+  readonly foreignKeyGuard: ForeignKeyGuard;
   readonly autoVacuumMode: string | undefined;
 }
 
@@ -68,8 +70,7 @@ export interface TransactionStatement {
   readonly counters: ClientCounters;
   /** The settings of the client's connection (`SqlConnection.flags`). */
   readonly flags: number;
-  /** See `StatementRules.guardsForeignKeys`. */
-  readonly guardsForeignKeys: boolean;
+  readonly foreignKeyGuard: ForeignKeyGuard;
 }
 
 /** What a replay of a statement must reproduce. */

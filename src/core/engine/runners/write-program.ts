@@ -118,7 +118,7 @@ class WriteProgram {
     start: WriteStart,
     maxMs: number,
   ): Omit<WriteResult, 'computedMs' | 'changed'> {
-    const { sql, offset, mode, counters, storedValues } = start;
+    const { sql, offset, mode, counters, storedValues, foreignKeyGuard } = start;
     const { exemptsMaintenance, maxSpoolBytes } = this.#settings;
     const kind = statementKind(sql, offset);
     connection.flags = start.flags;
@@ -136,7 +136,7 @@ class WriteProgram {
     }
     const request = requestOf(start, mode);
     const parameters = parametersAfter(request.parameters, start.usedParameters);
-    const rules = { kind, inTransaction: false, maxSpoolBytes, maxStepMs: isExempt ? 0 : maxMs };
+    const rules = { kind, inTransaction: false, foreignKeyGuard, maxSpoolBytes, maxStepMs: isExempt ? 0 : maxMs };
     const { result, error } = runRequest(statement, request, parameters, { ...counters, storedValues }, rules);
     return {
       counters: countersOf(connection),

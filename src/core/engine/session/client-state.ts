@@ -35,6 +35,7 @@ import { EarlyResponses } from './early-responses.ts';
 import type { LongTransaction } from './long-transaction.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 import type { RowidChooser } from '../rows/rowid-insert.ts';
+import type { LostPragma } from '../lost-pragmas.ts';
 
 /** The size of each client's statement cache. */
 const MAX_CACHED_STATEMENTS = 64;
@@ -46,7 +47,7 @@ const CACHEABLE_FLAGS =
 class TransactionState {
   /** Whether `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
-  /** Whether the open transaction has tried to switch foreign keys off (`foreign-keys-pragma.ts`). */
+  /** Whether the open transaction has tried to switch foreign keys off (`foreign-key-guard.ts`). */
   wantsForeignKeysOff = false;
   /** Whether the client has shipped pages in the open transaction (`shipped-pages.ts`). */
   hasShippedPages = false;
@@ -117,6 +118,8 @@ export class ClientState implements ClientCounters {
   keepsIdleLock = false;
   /** Whether the client has asked for `feature.optimistic`. */
   prefersOptimistic = false;
+  /** Set for an HTTP client. */
+  lostPragma: LostPragma | undefined = undefined;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
   /** Whether the client has half-closed the connection. If so, its writes fail instead of waiting for the lock. */

@@ -14,6 +14,7 @@ import { countersOf } from '../rows/run-statement.ts';
 import type { RunnerWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
 import { statementName } from '../text/sql-text.ts';
+import { foreignKeyGuardOf } from './foreign-key-guard.ts';
 
 export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {
   readonly error: SqlError | undefined;
@@ -38,6 +39,7 @@ export function writeJobOf(
     level,
     database: { key: database.key },
     flags,
+    foreignKeyGuard: foreignKeyGuardOf(client, request.sql, offset),
     autoVacuumMode: client.autoVacuumMode,
   };
 }

@@ -17,7 +17,7 @@ import type { ReadJob, RunnerFailure } from '../runners/read-messages.ts';
 import { RunnerRead } from '../runners/runner-read.ts';
 import { replayExactly } from '../runners/replay.ts';
 import type { StepResult } from '../runners/write-messages.ts';
-import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
+import { foreignKeyGuardOf, recordPragma } from './foreign-key-guard.ts';
 import { statementKind } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { unreadLimitError } from './runner-pages.ts';
@@ -115,7 +115,7 @@ export class MovedTransaction {
       wallMs: engine.sqlite.environment.wallMs(),
       counters: countersOf(client),
       flags: client.connection().flags,
-      guardsForeignKeys: client.transaction.wantsForeignKeysOff,
+      foreignKeyGuard: foreignKeyGuardOf(client, this.#request.sql, this.#position.offset),
     };
     const error = engine.writeRejection();
     const rejection = error && { code: error.code, message: error.message, offset: -1 };
@@ -259,14 +259,7 @@ export class MovedTransaction {
     }
     if (hasRun === true && traits !== undefined) {
       if (error === undefined && !traits.isReadOnly) client.transaction.writes++;
-      if (kind === 'pragma' && client.storedValues) {
-        client.transaction.wantsForeignKeysOff = wantsForeignKeysOff(
-          sql,
-          offset,
-          tail,
-          client.transaction.wantsForeignKeysOff,
-        );
-      }
+      if (kind === 'pragma') recordPragma(client, sql.subarray(offset, tail));
       // If the rows exceed the memory limit, roll back the whole transaction: the runner can no longer undo just this statement.
       const rejection = isOpen ? unreadLimitError(client, result.rows) : undefined;
       error = rejection ?? error;

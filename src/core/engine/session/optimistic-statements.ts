@@ -13,6 +13,7 @@ import type { NextAction, RunningRequest } from './running-request.ts';
 import type { ClientState } from './client-state.ts';
 import { GroupRequest } from './group-request.ts';
 import type { PendingResponse } from './response.ts';
+import { foreignKeyGuardOf } from './foreign-key-guard.ts';
 
 export class OptimisticStatements {
   readonly #runningRequest: RunningRequest;
@@ -91,7 +92,9 @@ export class OptimisticStatements {
   ): NextAction | 'as usual' | 'needs lock' {
     const { client, request, response, position } = this.#runningRequest;
     const { statement, tail } = compiled;
-    const outcome = transaction.run(statement, this.#currentStatement(kind));
+    // The foreign key guard applies only under the lock.
+    const isGuarded = foreignKeyGuardOf(client, request.sql, position.offset) !== 'none';
+    const outcome = isGuarded ? undefined : transaction.run(statement, this.#currentStatement(kind));
     // Only a read may run unrecorded. A replay would lose any other effect, such as a temporary table or ATTACH.
     if (outcome === undefined && isRead(statement) && !transaction.hasWritten) {
       statement.reset();

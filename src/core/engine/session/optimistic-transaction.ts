@@ -355,7 +355,7 @@ export class OptimisticTransaction implements RowidHolder {
       firstRowid: undefined,
       counters: countersOf(this.#client),
       flags: this.#flagsAtBegin,
-      guardsForeignKeys: false,
+      foreignKeyGuard: 'none',
     };
   }
 

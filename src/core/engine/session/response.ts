@@ -173,6 +173,7 @@ export class PendingResponse implements StreamResponse {
    * write.
    */
   published(version: number, tail: number, isQuery = false): void {
+    this.#client.lostPragma?.wrote();
     this.#version = version;
     this.#createdVersion = true;
     this.#hasPublished = true;

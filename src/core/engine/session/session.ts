@@ -32,6 +32,8 @@ export interface HandshakeOptions {
   readonly mustExist?: boolean;
   /** Whether the client has asked for `feature.optimistic`. */
   readonly prefersOptimistic?: boolean;
+  /** Whether the session is an HTTP stream or request, which its client may mistake for a lasting connection. */
+  readonly isHttp?: boolean;
   /** The epoch of the supervised application that the client belongs to. */
   readonly epoch?: Epoch | undefined;
 }
@@ -74,6 +76,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
       isReader = false,
       mustExist = false,
       prefersOptimistic = false,
+      isHttp = false,
       epoch,
     }: HandshakeOptions,
     user: string,
@@ -89,6 +92,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.#user = user;
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#permissionLevel);
     this.client.prefersOptimistic = prefersOptimistic;
+    if (isHttp) this.client.lostPragma = engine.lostPragmas.of(user, database.key);
     database.addSession(this);
   }
 

@@ -18,7 +18,7 @@ import { countersOf, isRead, runRequest, type RequestRules } from '../rows/run-s
 import { checkToRecord, runChecked, type EncodedRowsOutcome } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { endsCommitted, parseBeginConcurrent, statementName } from '../text/sql-text.ts';
-import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
+import { foreignKeyGuardOf, recordPragma } from './foreign-key-guard.ts';
 import { runRead } from './dedicated-read.ts';
 import { earlyResponsesFor, type NextAction, type RunningRequest } from './running-request.ts';
 import { slowPathOf } from './slow-path.ts';
@@ -84,7 +84,7 @@ function tryRunOnMainThread(
   const rulesWith = (chooseRowid: RowidChooser | undefined): RequestRules => ({
     kind,
     inTransaction,
-    guardsForeignKeys: client.transaction.wantsForeignKeysOff,
+    foreignKeyGuard: foreignKeyGuardOf(client, request.sql, position.offset),
     maxSpoolBytes,
     maxStepMs,
     grantedMs,
@@ -122,7 +122,7 @@ function runRecorded(
   const choose = client.rowidChooser(request);
   let firstRowid: number | undefined;
   const run = (): EncodedRowsOutcome => runWith(choose && (insert => (firstRowid = choose(insert))));
-  const { inTransaction, optimistic, transaction } = client;
+  const { inTransaction, optimistic } = client;
   if ((!inTransaction && kind !== 'savepoint') || kind === 'commit' || optimistic !== undefined) return run();
   const record = client.record ?? new TransactionRecord(client, inTransaction);
   if (client.isThreadBound) record.drop();
@@ -153,7 +153,7 @@ function runRecorded(
       firstRowid,
       counters: countersOf(client),
       flags,
-      guardsForeignKeys: transaction.wantsForeignKeysOff,
+      foreignKeyGuard: foreignKeyGuardOf(client, request.sql, offset),
     };
     record.add({ input, check });
   }
@@ -169,17 +169,10 @@ function applyEffects(
 ): void {
   const { statement, tail } = compiled;
   const { connection } = statement;
-  const { database, inTransaction, storedValues } = client;
+  const { database, inTransaction } = client;
   const { sql } = request;
   if (!inTransaction) position.isAfterBegin = kind === 'begin';
-  else if (kind === 'pragma' && storedValues) {
-    client.transaction.wantsForeignKeysOff = wantsForeignKeysOff(
-      sql,
-      position.offset,
-      tail,
-      client.transaction.wantsForeignKeysOff,
-    );
-  }
+  if (kind === 'pragma') recordPragma(client, sql.subarray(position.offset, tail));
   const isConcurrent =
     kind === 'begin' && failure === undefined && parseBeginConcurrent(sql, position.offset) !== undefined;
   // A read-only client must never get the lock, so it gets a deferred transaction instead.

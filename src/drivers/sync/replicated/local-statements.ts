@@ -82,7 +82,7 @@ export function runToEnd(
     const { error } = runStatement(
       statement,
       before,
-      { maxStepMs: 0, guardsForeignKeys },
+      { maxStepMs: 0, foreignKeyGuard: guardsForeignKeys ? 'ignoredPragma' : 'none' },
       () => bind(compiled, values),
       step,
     );

@@ -3,7 +3,7 @@
 import { sleep, type Clock, type Net, type Timer } from '../../../base/host/index.ts';
 import { SqlError, type Engine } from '../../../core/engine/index.ts';
 import type { RaftPeer } from '../../../core/raft/index.ts';
-import { endResponse, sendHead, type HttpExchange } from '../exchange.ts';
+import { endResponse, LOST_PRAGMA_HEADER, sendHead, type HttpExchange } from '../exchange.ts';
 import {
   uploadInterruptedError,
   LeaderLost,
@@ -150,7 +150,8 @@ export class LeaderRouter {
       answer.destroy();
       throw failure;
     }
-    const { connection: _connection, 'keep-alive': _keepAlive, ...endToEnd } = headers;
+    const { connection: _connection, 'keep-alive': _keepAlive, [LOST_PRAGMA_HEADER]: record, ...endToEnd } = headers;
+    exchange.lostPragma?.merge(record);
     sendHead(exchange, statusCode, endToEnd);
     answer.pipe(response, { end: false });
     answer.once('end', () => endResponse(exchange));

@@ -16,7 +16,7 @@ import {
   type WireRequest,
 } from '../../../protocol/wire/index.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf } from '../access.ts';
-import type { HttpExchange } from '../exchange.ts';
+import { LOST_PRAGMA_HEADER, type HttpExchange } from '../exchange.ts';
 import { ConnectionStream } from './connection-stream.ts';
 import { LeaderLost, HttpUnsupported } from '../failure.ts';
 
@@ -144,6 +144,7 @@ const HOP_HEADERS = [
   'trailer',
   CLIENT_HEADER,
   PEER_HEADER,
+  LOST_PRAGMA_HEADER,
 ];
 
 export type Body = Uint8Array | http.IncomingMessage;
@@ -156,7 +157,7 @@ export type Body = Uint8Array | http.IncomingMessage;
 export function sendToMember(
   agent: MemberAgent,
   address: string,
-  { request, user }: HttpExchange,
+  { request, user, lostPragma }: HttpExchange,
   body: Body,
   signal: AbortSignal,
 ): Promise<http.IncomingMessage | undefined> {
@@ -167,6 +168,8 @@ export function sendToMember(
   forwardedHeaders[CLIENT_HEADER] = user;
   const peer = peerOf(request, false);
   if (peer !== undefined) forwardedHeaders[PEER_HEADER] = peer;
+  const record = lostPragma?.encode();
+  if (record !== undefined) forwardedHeaders[LOST_PRAGMA_HEADER] = record;
   if (body instanceof Uint8Array) forwardedHeaders['content-length'] = body.length;
   return new Promise((resolve, reject) => {
     const sent = http.request({ agent, host: address, method, path: url, headers: forwardedHeaders, signal });

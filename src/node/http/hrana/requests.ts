@@ -365,7 +365,7 @@ export class HranaStream {
     const isLocal = this.#isLocal;
     const refusal = isLocal ? undefined : engine.refusal();
     if (refusal !== undefined) throw refusal;
-    this.#session = engine.open(database, { storedValues: true, strictNames: true, isLocal }, user, peer);
+    this.#session = engine.open(database, { storedValues: true, strictNames: true, isHttp: true, isLocal }, user, peer);
     if (this.#isDisconnected) this.#session.disconnected();
     return this.#session;
   }

@@ -4,7 +4,7 @@ import type { Clock } from '../../../base/host/types.ts';
 import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import { noDatabaseError, UnreadResponse, type Engine, type RowStyle } from '../../../core/engine/index.ts';
 import { peerOf } from '../access.ts';
-import { sendChunk, type HttpExchange } from '../exchange.ts';
+import { reportLostPragma, sendChunk, type HttpExchange } from '../exchange.ts';
 import { failureOf, MisdirectedRequest, needsLeader, invalidRequest, clientDisconnected } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { idempotencyKeyOf } from './once.ts';
@@ -42,7 +42,7 @@ export async function streamRows(
       '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
     throw invalidRequest(message);
   }
-  const dialect = { storedValues: true, strictNames: true, isReader: !allowsWrites(fields) };
+  const dialect = { storedValues: true, strictNames: true, isHttp: true, isReader: !allowsWrites(fields) };
   const request = { sql: stringField(fields, 'sql'), mode: 'query', style: JSON_LINES_STYLE } as const;
   const parameters = parametersOf(fields, json);
   const session = engine.open(databaseKey(database), dialect, user, peerOf(exchange.request, exchange.isForwarded));
@@ -52,6 +52,7 @@ export async function streamRows(
   const unread = new UnreadResponse(engine.unread, () => response.destroy());
   const flush = async (): Promise<void> => {
     if (response.destroyed) throw clientDisconnected();
+    reportLostPragma(exchange);
     if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/x-ndjson' });
     if (writer.offset > 0) await sendChunk(response, writer, unread);
   };
