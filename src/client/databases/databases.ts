@@ -137,7 +137,8 @@ export class Databases implements AsyncDisposable {
    */
   async migrate(folder: string, options: MigrateManyOptions): Promise<Map<string, string[]>> {
     const directory = await readMigrationDirectory(folder);
-    const { applying, warning = emitMigrationWarning } = { ...options };
+    const emit = (message: string, database: string): void => emitMigrationWarning(`${database}: ${message}`);
+    const { applying, warning = emit } = { ...options };
     const warned = new Set<string>();
     return this.#forEachDatabase(options, (db, database, signal) =>
       db.migrateFrom(directory, {

@@ -14,6 +14,7 @@ import type { ToolFormat, Migration } from './migration.ts';
 import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
 import { parseScript, type MigrationScript } from './script.ts';
+import { describeLosses, mayRebuild, readSchemaState, type SchemaState } from './rebuild-losses.ts';
 
 /** A dedicated connection, from `Client.reserve`. */
 export interface MigrationConnection extends StatementExecutor, AsyncDisposable {}
@@ -53,10 +54,19 @@ export async function applyMigration(
   const { db, call, warn } = context;
   const { name } = migration;
   const script = parseScript(migration.sql);
+  let before: SchemaState | undefined;
   try {
+    if (mayRebuild(script.statements)) before = await readSchemaState(db, call);
     if (!(await runWithForeignKeys(context, recorder, migration, script))) return false;
   } catch (error) {
     throw error instanceof DqliteError ? migrationError(error, migration) : error;
+  }
+  if (before !== undefined) {
+    const losses = await readSchemaState(db, call).then(
+      after => describeLosses(before, after, script.statements),
+      (error: Error) => [`was applied, but the check for lost triggers and counters failed: ${error.message}`],
+    );
+    for (const loss of losses) warn(`the migration ${name} ${loss}`);
   }
   for (const pragma of script.omittedPragmas)
     warn(`the migration ${name} sets PRAGMA ${pragma}, which does not apply to a replicated database`);
