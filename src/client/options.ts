@@ -35,6 +35,7 @@ const DEFAULTS: Omit<ClientSettings, 'servers' | 'database' | 'isLimitExplicit'>
   dates: 'stored',
   blobs: 'bytes',
   dateParameters: 'sqlite',
+  numberedParameters: false,
 };
 
 const MAX_TIMER_MS = 2 ** 31 - 1;
@@ -63,6 +64,7 @@ export const OPTION_CHOICES: Readonly<Partial<Record<keyof ConnectOptions, reado
   dates: ['stored', 'date'],
   blobs: ['bytes', 'base64'],
   dateParameters: ['sqlite', 'iso'],
+  numberedParameters: [true, false],
 };
 
 export function throwUsageError(message: string, hint?: string): never {

@@ -176,6 +176,8 @@ export interface ConnectOptions extends PoolOptions, Protection {
   readonly blobs?: Blobs | undefined;
   /** The format of Date parameters. */
   readonly dateParameters?: DateParameters | undefined;
+  /** Whether `$n` gets the nth value of an array, as in PostgreSQL. Default false, which binds in order of appearance. */
+  readonly numberedParameters?: boolean | undefined;
 }
 
 export interface TransactionOptions extends CallOptions {

@@ -9,14 +9,18 @@ export interface CsvOptions {
   readonly noQuotes?: boolean | undefined;
   /** Whether to trim whitespace around fields. Whitespace inside quotes is kept. */
   readonly trim?: boolean | undefined;
+  /** Whether PostgreSQL wrote the text. Every line is then a record, and an empty field without quotes is NULL. */
+  readonly postgresql?: boolean | undefined;
 }
 
 export interface CsvRecord {
   readonly fields: readonly string[];
   /** The 1-based line number on which the record starts. */
   readonly line: number;
-  /** Whether the line contains only whitespace. */
+  /** Whether the line contains only whitespace. Always false with `postgresql`. */
   readonly isBlank: boolean;
+  /** With `postgresql`, whether each field is NULL. */
+  readonly areNull?: readonly boolean[];
 }
 
 const SEPARATOR_LINE = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
@@ -32,7 +36,7 @@ const NO_QUOTES_HINT = 'use --no-quotes if the quotes are part of the values';
 // oxlint-disable-next-line max-lines-per-function -- all steps read and change the same state between two characters
 export async function* csvRecords(
   chunks: AsyncIterable<string>,
-  { separator = '', noQuotes = false, trim = false }: CsvOptions = {},
+  { separator = '', noQuotes = false, trim = false, postgresql = false }: CsvOptions = {},
 ): AsyncGenerator<CsvRecord> {
   let text = '';
   let hasBegun = false;
@@ -41,23 +45,26 @@ export async function* csvRecords(
   let isAfterQuote = false;
   let field = '';
   let fields: string[] = [];
+  let areNull: boolean[] = [];
   let startLine = 1;
   const begin = (): void => {
-    const [first = '', named = ','] = SEPARATOR_LINE.exec(text) ?? [];
+    const [first = '', named = ','] = postgresql ? [] : (SEPARATOR_LINE.exec(text) ?? []);
     separator ||= named;
     text = text.slice(first.length);
     if (first !== '') startLine = ++line;
     hasBegun = true;
   };
   const endField = (): void => {
+    if (postgresql) areNull.push(field === '' && !isAfterQuote);
     fields.push(trim && !isAfterQuote ? field.trimEnd() : field);
     field = '';
     isAfterQuote = false;
   };
   const endRecord = (): CsvRecord => {
-    const isBlank = fields.length === 0 && !isAfterQuote && field.trim() === '';
+    const isBlank = !postgresql && fields.length === 0 && !isAfterQuote && field.trim() === '';
     endField();
-    const record = { fields, line: startLine, isBlank };
+    const record = { fields, line: startLine, isBlank, areNull };
+    areNull = [];
     fields = [];
     return record;
   };

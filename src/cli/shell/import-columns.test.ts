@@ -15,7 +15,7 @@ const OPTIONS: HeaderOptions = { header: false, notify: text => void said.push(t
 const record = (text: string, line = 1): CsvRecord => ({ fields: text.split(','), line, isBlank: text === '' });
 const named = (text: string, options = OPTIONS): readonly string[] =>
   columnsForNewTable('t', record(text), 0, options).names;
-const values = (columns: ImportColumns, text: string): readonly string[] => columns.valuesOf(record(text, 2));
+const values = (columns: ImportColumns, text: string): readonly unknown[] => columns.valuesOf(record(text, 2));
 
 test('appends the position to duplicate column names, as sqlite3 does', () => {
   assert.deepEqual(named('id,name,ID,x'), ['id_1', 'name', 'ID_3', 'x']);

@@ -5,8 +5,9 @@ import { countWithNoun } from '../../base/lib/counted.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import type { CsvOptions, CsvRecord } from './csv.ts';
 import { isLocalizedNumber, isSqliteNumber, toSqliteNumberText, type DecimalSign } from './import-numbers.ts';
+import { fromPostgresql, needsPostgresqlOption, POSTGRESQL_HINT, type ImportValue } from './import-postgresql.ts';
 
-export interface HeaderOptions extends Pick<CsvOptions, 'separator'> {
+export interface HeaderOptions extends Pick<CsvOptions, 'separator' | 'postgresql'> {
   /** Whether the first record names the target columns of an existing table. */
   readonly header: boolean;
   /** The decimal separator. Without it, numbers that SQLite cannot parse are rejected. */
@@ -29,6 +30,7 @@ const SEPARATOR_HINTS: ReadonlyMap<string, string> = new Map([
 
 export class ImportColumns {
   readonly names: readonly string[];
+  readonly #types: readonly string[];
   readonly #table: string;
   readonly #options: HeaderOptions;
   readonly #fieldCountHint: string | undefined;
@@ -41,6 +43,8 @@ export class ImportColumns {
   /** The number of non-numeric values in number columns, and a description of the first. */
   #nonNumericCount = 0;
   #firstNonNumeric = '';
+  /** The first line with a boolean or bytea of PostgreSQL that is imported as text. */
+  #unconvertedLine: number | undefined = undefined;
 
   /** `isNew`: the import creates the table. `fieldCountHint`: the hint for a record with a wrong field count. */
   constructor(
@@ -51,6 +55,7 @@ export class ImportColumns {
     fieldCountHint?: string,
   ) {
     this.names = columns.map(({ name }) => name);
+    this.#types = columns.map(({ type }) => type);
     this.#table = table;
     this.#options = options;
     this.#warnsOfLocalizedNumber = isNew;
@@ -60,10 +65,12 @@ export class ImportColumns {
   }
 
   /** Returns the value for each column. Throws DqliteError USAGE. */
-  valuesOf({ fields, line }: CsvRecord): readonly string[] {
+  valuesOf({ fields, line, areNull }: CsvRecord): readonly ImportValue[] {
+    const { postgresql = false } = this.#options;
     const { length } = this.names;
     // Accept extra empty fields, because spreadsheets and scripts often end lines with separators.
-    const hasEmptyExtraFields = fields.length > length && fields.slice(length).every(field => field === '');
+    const hasEmptyExtraFields =
+      !postgresql && fields.length > length && fields.slice(length).every(field => field === '');
     if (fields.length !== length && !hasEmptyExtraFields) {
       throw new DqliteError(
         'USAGE',
@@ -78,13 +85,30 @@ export class ImportColumns {
         `(line ${line}: "${localized}" is stored as text in the new table. To store numbers, create the table first and use --decimal)\n`,
       );
     }
-    return this.names.map((_name, i) =>
-      this.#haveNumericAffinity[i] === true ? this.#convertNumber(fields[i]!, line, i) : fields[i]!,
-    );
+    if (!postgresql && this.#hasUnconverted(fields)) this.#unconvertedLine ??= line;
+    return this.#types.map((type, i) => {
+      if (areNull?.[i] === true) return null;
+      const value = postgresql ? fromPostgresql(fields[i]!, type, line) : fields[i]!;
+      return typeof value === 'string' && this.#haveNumericAffinity[i] === true
+        ? this.#convertNumber(value, line, i)
+        : value;
+    });
+  }
+
+  /** Returns a hint for values that SQLite has rejected. Empty text can violate a constraint that NULL satisfies. */
+  hintFor(values: readonly ImportValue[]): string | undefined {
+    if (this.#options.postgresql === true) return undefined;
+    return values.includes('') || this.#hasUnconverted(values) ? POSTGRESQL_HINT : undefined;
+  }
+
+  #hasUnconverted(values: readonly ImportValue[]): boolean {
+    return this.#types.some((type, i) => needsPostgresqlOption(String(values[i]), type));
   }
 
   /** Warns about values that a sum would ignore, such as `€ 3.50`, `(12)` or `n/a`. Call it after the last record. */
   end(): void {
+    if (this.#unconvertedLine !== undefined)
+      this.#options.notify(`(line ${this.#unconvertedLine} has a value that was stored as text: ${POSTGRESQL_HINT})\n`);
     if (this.#nonNumericCount === 0) return;
     const values = countWithNoun(this.#nonNumericCount, 'value was', 'values were');
     this.#options.notify(`(${values} stored as text in a numeric column; ${this.#firstNonNumeric})\n`);

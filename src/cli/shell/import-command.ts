@@ -21,6 +21,7 @@ export const IMPORT_HELP: readonly string[] = [
   '--decimal C                   decimal separator for numeric columns',
   '--trim                        remove spaces around fields',
   '--no-quotes                   treat quotes as ordinary characters',
+  "--postgresql                  read PostgreSQL's NULL, booleans and bytea",
 ];
 
 /** Runs `.import`. Rejects with DqliteError. */
@@ -65,7 +66,7 @@ function parseImportArguments(args: readonly string[]): ImportArguments {
   let encoding: string | undefined;
   let decimal: DecimalSign | undefined;
   let [skip, batch] = [0, 0];
-  let [header, noQuotes, trim] = [false, false, false];
+  let [header, noQuotes, trim, postgresql] = [false, false, false, false];
   const rest = [...args];
   const names: string[] = [];
   const value = (name: string, what: string, pattern: RegExp): string => {
@@ -86,17 +87,23 @@ function parseImportArguments(args: readonly string[]): ImportArguments {
     else if (option === 'header') header = true;
     else if (option === 'no-quotes') noQuotes = true;
     else if (option === 'trim') trim = true;
+    else if (option === 'postgresql') postgresql = true;
     else if (option === 'skip') skip = count(word);
     else if (option === 'batch') batch = count(word);
     else throw new DqliteError('USAGE', `unknown option ${word} for .import`);
   }
+  if (postgresql && (noQuotes || trim))
+    throw new DqliteError(
+      'USAGE',
+      '--postgresql cannot be combined with --no-quotes or --trim, which would change values',
+    );
   const [file, table, ...more] = names;
   if (file === undefined || table === undefined || more.length > 0) {
     throw new DqliteError('USAGE', `usage: .import ${IMPORT_USAGE}`, {
       hint: more.length > 0 ? 'quote a path that contains spaces' : undefined,
     });
   }
-  return { file, table, encoding, separator, decimal, skip, batch, header, noQuotes, trim };
+  return { file, table, encoding, separator, decimal, skip, batch, header, noQuotes, trim, postgresql };
 }
 
 /** Parses a field separator. Throws DqliteError USAGE. */

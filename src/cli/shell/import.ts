@@ -9,6 +9,7 @@ import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
 import { queryStrings } from './dump.ts';
 import { columnsForExistingTable, columnsForNewTable } from './import-columns.ts';
 import type { CsvColumn, HeaderOptions, ImportColumns } from './import-columns.ts';
+import type { ImportValue } from './import-postgresql.ts';
 
 export interface CsvImportOptions extends CsvOptions, HeaderOptions {
   /** The number of leading records to skip. */
@@ -75,7 +76,7 @@ class CsvImporter {
   #firstEmptyLine = 0;
   /** The number of pending empty lines. They become rows only if another row follows. */
   #pendingBlankLines = 0;
-  #bufferedRows: { readonly line: number; readonly values: readonly string[] }[] = [];
+  #bufferedRows: { readonly line: number; readonly values: readonly ImportValue[] }[] = [];
   count = 0;
   committed = 0;
 
@@ -163,7 +164,7 @@ class CsvImporter {
           await this.#insert([values]);
         } catch (cause) {
           if (!(cause instanceof DqliteError) || this.#session.isFatalError(cause)) throw cause;
-          const { code, message, sqliteCode, hint } = cause;
+          const { code, message, sqliteCode, hint = this.#columns!.hintFor(values) } = cause;
           throw new DqliteError(code, `line ${line}: ${message}`, { cause, sqliteCode, hint });
         }
       }
@@ -178,7 +179,7 @@ class CsvImporter {
     return rows.map(([name = '', type = '']) => ({ name, type }));
   }
 
-  async #insert(rows: readonly (readonly string[])[]): Promise<void> {
+  async #insert(rows: readonly (readonly ImportValue[])[]): Promise<void> {
     const { names } = this.#columns!;
     const row = `(${names.map(() => '?').join(',')})`;
     await this.#session.exec(

@@ -7,6 +7,7 @@ import type { Clock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../base/sql/statements.ts';
+import type { Parameter } from '../../client/index.ts';
 
 /** INTEGERs are bigints and REALs are numbers. BOOLEANs are returned as the stored integers. */
 export type ShellValue = Exclude<Value, boolean | Date>;
@@ -150,7 +151,7 @@ export class SqlSession {
   }
 
   /** Runs a statement that returns no rows. */
-  async exec(sql: string, parameters: readonly string[] = []): Promise<void> {
+  async exec(sql: string, parameters: readonly Parameter[] = []): Promise<void> {
     await this.#execute(new ParsedSql(sql), parameters);
   }
 
@@ -164,7 +165,7 @@ export class SqlSession {
     return (await openBatches(this.#session, bound, STORED_FORMAT, this.#cancellation())) as ShellRows;
   }
 
-  async #execute(plan: ParsedSql, parameters: readonly string[] = []): ReturnType<LeaderSession['execute']> {
+  async #execute(plan: ParsedSql, parameters: readonly Parameter[] = []): ReturnType<LeaderSession['execute']> {
     const cancellation = this.#cancellation();
     try {
       return await this.#session.execute({ plan, parameters }, STORED_FORMAT, cancellation);

@@ -10,6 +10,8 @@ import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.
 import { orderNamedValues } from '../values/parameters.ts';
 import type { RowShape } from '../values/row-decoder.ts';
 import { analyzeConnectionStateUse, type ConnectionStateUse } from './connection-state.ts';
+import { NumberedParameters } from './numbered-parameters.ts';
+import { castHint } from './postgresql-hints.ts';
 
 export interface ParsedSqlOptions {
   readonly prepared?: boolean;
@@ -40,6 +42,7 @@ export class ParsedSql {
   /** Whether this is a read that was fast last time, and so may share a connection. */
   isFastRead = false;
   lastRowShape: RowShape | undefined = undefined;
+  readonly #numbered: NumberedParameters | undefined;
 
   constructor(sql: string, { prepared = false, isAtomic = false, keepsComments = false }: ParsedSqlOptions = {}) {
     if (sql.includes('\0')) throw new DqliteError('USAGE', 'SQL must not contain a NUL character', { sql });
@@ -55,6 +58,7 @@ export class ParsedSql {
     this.insertsRows = statements.some(({ verb }) => verb === 'INSERT' || verb === 'REPLACE');
     this.lastTransactionControl = statements.findLast(isTransactionControl)?.kind;
     if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL string contains no statement', { sql });
+    this.#numbered = statements.length === 1 ? NumberedParameters.of(sql, this.firstStatement) : undefined;
   }
 
   get firstStatement(): StatementInfo {
@@ -72,10 +76,18 @@ export class ParsedSql {
     return firstStatement.returnsRows && (statements.length === 1 || firstStatement.kind !== 'pragma');
   }
 
+  /** Returns the values of a fragment, which are already in parameter index order. Throws DqliteError USAGE. */
+  parametersOf({ parameters }: Fragment): readonly Parameter[] {
+    this.#checkCount(parameters.length);
+    return parameters;
+  }
+
   /** Returns the values in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */
-  orderParameters(parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
+  orderParameters(parameters: readonly Parameter[] | NamedParameters, bindsByNumber = false): readonly Parameter[] {
     if (Array.isArray(parameters)) {
+      if (bindsByNumber && this.#numbered !== undefined) return this.#numbered.order(parameters);
       this.#checkCount(parameters.length);
+      this.#numbered?.warnIfMisplaced();
       return parameters;
     }
     if (typeof parameters !== 'object' || parameters === null) {
@@ -103,6 +115,7 @@ export class ParsedSql {
     const { parameterCount } = this.firstStatement;
     if (count === parameterCount) return;
     throw new DqliteError('USAGE', `the statement has ${parameterCount} parameters, but ${count} values were given`, {
+      hint: castHint(this.sql),
       sql: this.sql,
     });
   }
@@ -163,7 +176,7 @@ export class ParsedSqlCache {
       throw new DqliteError(
         'USAGE',
         `the template has ${parameters.length} values, but its SQL has ${expected} placeholders`,
-        { hint: 'do not put quotes around ${}, and do not use ? or :name in a template', sql },
+        { hint: castHint(sql) ?? 'do not put quotes around ${}, and do not use ? or :name in a template', sql },
       );
     }
     return { plan, parameters };

@@ -3,7 +3,7 @@
 import { notify } from '../coordination/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { CollectingCall } from '../transport/call.ts';
-import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
+import { withHelpers, Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
 import { checkCallOptions, type ClientSettings } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
@@ -28,7 +28,10 @@ export interface QueryTag extends SqlHelpers {
   <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]): Query<R>;
 }
 
-export type QueryDefaults = Pick<ClientSettings, 'integers' | 'dates' | 'dateParameters' | 'blobs' | 'timeoutMs'>;
+export type QueryDefaults = Pick<
+  ClientSettings,
+  'integers' | 'dates' | 'dateParameters' | 'numberedParameters' | 'blobs' | 'timeoutMs'
+>;
 
 export abstract class Executor {
   readonly #sqlCache: ParsedSqlCache;
@@ -82,7 +85,7 @@ export abstract class Executor {
   ): Query<unknown> {
     try {
       const plan = this.#sqlCache.of(sql);
-      return this.#createQuery(plan, plan.orderParameters(parameters), options);
+      return this.#createQuery(plan, plan.orderParameters(parameters, this.defaults.numberedParameters), options);
     } catch (error) {
       return rejectedQuery(error);
     }
@@ -112,7 +115,7 @@ export abstract class Executor {
     options: CallOptions = {},
   ): Promise<ExecResult> {
     const plan = this.#sqlCache.of(sql);
-    const values = plan.orderParameters(parameters);
+    const values = plan.orderParameters(parameters, this.defaults.numberedParameters);
     checkParameters(values, this.defaults.dateParameters);
     checkCallOptions(options);
     this.checkAllowed(plan);
@@ -135,9 +138,7 @@ export abstract class Executor {
   prepare(sql: string, options: RowOptions & { readonly rows: 'array' }): Statement<Value[]>;
   prepare<R = Row>(sql: string, options?: RowOptions & { readonly rows?: 'object' | undefined }): Statement<R>;
   prepare(sql: string, options: RowOptions = {}): Statement<unknown> {
-    const statement = new Statement<unknown>(this, sql, options, this.defaults.dateParameters, plan =>
-      this.finalize(plan),
-    );
+    const statement = new Statement<unknown>(this, sql, options, this.defaults, plan => this.finalize(plan));
     this.checkAllowed(statement.plan);
     return statement;
   }
@@ -212,7 +213,10 @@ export abstract class Executor {
     return statements.map((statement, i) => {
       const { sql, parameters = [] } = typeof statement === 'string' ? { sql: statement } : statement;
       const plan = this.#sqlCache.of(sql);
-      const values = plan.orderParameters(parameters);
+      const values =
+        statement instanceof Fragment
+          ? plan.parametersOf(statement)
+          : plan.orderParameters(parameters, this.defaults.numberedParameters);
       checkParameters(values, this.defaults.dateParameters);
       this.checkAllowed(plan, true);
       if (plan.statements.length > 1 || plan.returnsRows) {

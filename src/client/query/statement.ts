@@ -6,7 +6,6 @@ import { Query, rejectedQuery, type QueryBackend } from './query.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type {
   CallOptions,
-  DateParameters,
   ExecResult,
   NamedParameters,
   Parameter,
@@ -15,13 +14,16 @@ import type {
   RowOptions,
   Value,
 } from '../types.ts';
+import type { ClientSettings } from '../options.ts';
+
+type ParameterSettings = Pick<ClientSettings, 'dateParameters' | 'numberedParameters'>;
 
 export class Statement<R> {
   /** @internal */
   readonly plan: ParsedSql;
   readonly #backend: QueryBackend;
   readonly #options: RowOptions;
-  readonly #dateParameters: DateParameters;
+  readonly #settings: ParameterSettings;
   readonly #finalize: (plan: ParsedSql) => void;
   #isClosed = false;
 
@@ -30,7 +32,7 @@ export class Statement<R> {
     backend: QueryBackend,
     sql: string,
     options: RowOptions,
-    dateParameters: DateParameters,
+    settings: ParameterSettings,
     finalize: (plan: ParsedSql) => void,
   ) {
     this.plan = new ParsedSql(sql, { prepared: true });
@@ -39,7 +41,7 @@ export class Statement<R> {
     }
     this.#backend = backend;
     this.#options = options;
-    this.#dateParameters = dateParameters;
+    this.#settings = settings;
     this.#finalize = finalize;
   }
 
@@ -72,8 +74,8 @@ export class Statement<R> {
   #bind(parameters: readonly Parameter[] | NamedParameters): BoundSql {
     const { plan } = this;
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the statement was closed', { sql: plan.sql });
-    const values = plan.orderParameters(parameters);
-    checkParameters(values, this.#dateParameters);
+    const values = plan.orderParameters(parameters, this.#settings.numberedParameters);
+    checkParameters(values, this.#settings.dateParameters);
     return { plan, parameters: values };
   }
 

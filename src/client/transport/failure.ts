@@ -21,6 +21,7 @@ import {
   SQLITE_READONLY_FROZEN,
 } from '../../base/lib/sqlite-codes.ts';
 import type { WireFailure } from '../../protocol/wire/index.ts';
+import { postgresqlHint } from '../parsing/postgresql-hints.ts';
 
 /** The statement that failed. */
 export interface SentStatement {
@@ -156,7 +157,12 @@ function hintFor(failure: WireFailure, code: ErrorCode, sent: SentStatement | un
   if (failure.message === STEP_TIMEOUT_MESSAGE) return STEP_TIMEOUT_HINT;
   if (failure.code === SQLITE_BUSY && failure.message.includes(' in a queue')) return WRITE_QUEUE_HINT;
   if (failure.code === SQLITE_AUTH && sent !== undefined) return notAuthorizedHint(sent.sql);
-  return HINTS[code] ?? (sent === undefined ? requestHint(failure) : SQLITE_HINTS[failure.code]);
+  return (
+    HINTS[code] ??
+    (sent === undefined
+      ? requestHint(failure)
+      : (postgresqlHint(failure.message, sent.sql) ?? SQLITE_HINTS[failure.code]))
+  );
 }
 
 /** Returns a FAILURE as an error. `sent` is undefined for requests without SQL. */

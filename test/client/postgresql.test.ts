@@ -1,0 +1,85 @@
+/** SQL and CSV files that come from PostgreSQL. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { connect } from '../../src/client/index.ts';
+import type { Finished } from '../support/child.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { workspace } from '../support/client/migrations.ts';
+
+const { address, database, directory } = workspace();
+const ARRAYS = { rows: 'array' } as const;
+
+test('numberedParameters binds $n by number in every kind of call', async () => {
+  await using db = await connect({ servers: [address()], database: 'numbered', numberedParameters: true });
+  await db.exec('CREATE TABLE t (a, b, c)');
+  const sql = 'INSERT INTO t VALUES ($2, $1, $2)';
+  await db.exec(sql, [1, 2]);
+  await db.query(sql, { 1: 1, 2: 2 });
+  await db.prepare(sql).run([1, 2]);
+  await db.batch([{ sql, parameters: [1, 2] }, db.query(sql, [1, 2])]);
+  await db.transaction(tx => tx.exec(sql, [1, 2]));
+  assert.deepEqual(await db.query('SELECT *, count(*) FROM t GROUP BY a, b, c', [], ARRAYS), [[2, 1, 2, 6]]);
+  assert.deepEqual(await db.query("SELECT $3, '$2', $1", [1, 2, 3], ARRAYS), [[3, '$2', 1]]);
+  await assert.rejects(db.query('SELECT $2', [1]), /last parameter is \$2/);
+  for (const other of ['?', '?1', ':a', '$0'])
+    await assert.rejects(db.query(`SELECT $2, ${other}`, [1, 2]), /other forms/);
+  await assert.rejects(db.query('SELECT $1::integer', [1]), { hint: /CAST/ });
+});
+
+test('by default, $n is bound in order of appearance, with one warning if the numbers differ', async t => {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {});
+  await using db = await database();
+  await db.query('SELECT $1, ?, $3, $1', [1, 2, 3]);
+  await db.query('SELECT $2, $1', { 1: 1, 2: 2 });
+  assert.equal(mock.callCount(), 0);
+  for (const sql of ['SELECT $2, $1', 'SELECT $3, $1']) assert.deepEqual(await db.query(sql, [1, 2], ARRAYS), [[1, 2]]);
+  assert.equal(mock.callCount(), 1);
+  assert.match(String(mock.calls[0]!.arguments[0]), /^\$2 gets value 1 .*numberedParameters/);
+});
+
+test('ILIKE, now() and :: get a hint', async () => {
+  await using db = await database();
+  for (const [sql, hint] of [
+    ["SELECT 1 FROM log WHERE n NOT ilike 'a'", /use LIKE/],
+    ["SELECT n ILIKE 'a' FROM log", /use LIKE/],
+    ['SELECT NOW()', /CURRENT_TIMESTAMP/],
+    ['CREATE TABLE t (at TEXT DEFAULT now())', /CURRENT_TIMESTAMP/],
+    ['SELECT n::text FROM log', /CAST/],
+    ['SELECT n :: text FROM log', /CAST/],
+    ["SELECT 'ilike now() ::' FROM FROM", undefined],
+  ] as const) {
+    await assert.rejects(db.query(sql), error => {
+      assert.match(String((error as { hint?: string }).hint), hint ?? /^undefined$/, sql);
+      return true;
+    });
+  }
+  await assert.rejects(db.sql`SELECT ${1}::text`, { hint: /CAST/ });
+});
+
+test('.import --postgresql reads NULL, booleans and bytea, and is suggested when it is missing', async t => {
+  const commandLine = new CommandLine(t);
+  await using db = await connect({ servers: [address()], database: 'csv' });
+  const load = (options: string, table: string, text: string): Promise<Finished> =>
+    commandLine.run(['sql', '-s', address(), 'csv', `.import ${options} t.csv ${table}`], {
+      cwd: directory({ 't.csv': text }),
+    });
+  await db.exec(
+    `CREATE TABLE typed (a TEXT, b INTEGER, c BLOB) STRICT; CREATE TABLE loose (c BLOB); CREATE TABLE line (a TEXT UNIQUE)`,
+  );
+  const text = 't,t,\\x00ff\n"",f,\\x\n,,\n';
+  assert.match((await load('', 'typed', text)).stderr, /nothing was imported \(3091\)\n.*--postgresql/);
+  assert.match((await load('', 'line', 'a\n\n\nb\n')).stderr, /UNIQUE.*\n.*--postgresql/);
+  assert.match((await load('', 'loose', '\\x00\n')).stderr, /--postgresql/);
+  assert.match((await load('--postgresql', 'typed', 'a,t,\\x0\n')).stderr, /line 1: .* hex format/);
+  assert.match((await load('--postgresql', 'typed', ',,,\n')).stderr, /has 4 fields/);
+  assert.match((await load('--postgresql --trim', 'typed', text)).stderr, /cannot be combined/);
+  assert.equal((await load('--postgresql', 'typed', text)).stderr, '');
+  assert.deepEqual(await db.query('SELECT a, b, quote(c) FROM typed', [], ARRAYS), [
+    ['t', 1, "X'00FF'"],
+    ['', 0, "X''"],
+    [null, null, 'NULL'],
+  ]);
+  await load('--postgresql', 'line', '\n \n""\n\n');
+  assert.deepEqual((await db.query('SELECT a FROM line ORDER BY rowid', [], ARRAYS)).flat(), [null, ' ', '', null]);
+});
