@@ -73,7 +73,7 @@ test('every value arrives unchanged', async t => {
     attachment: attachment instanceof Uint8Array ? Buffer.from(attachment) : attachment,
     details: JSON.parse(String(details)),
     tags: JSON.parse(String(tags)),
-    created_at: created_at && new Date(`${created_at}Z`),
+    created_at: created_at && new Date(`${String(created_at)}Z`),
   }));
   assert.deepEqual(found, expected);
 });
