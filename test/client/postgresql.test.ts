@@ -67,7 +67,7 @@ test('.import --postgresql reads NULL, booleans and bytea, and is suggested when
   await db.exec(
     `CREATE TABLE typed (a TEXT, b INTEGER, c BLOB) STRICT; CREATE TABLE loose (c BLOB); CREATE TABLE line (a TEXT UNIQUE)`,
   );
-  const text = 't,t,\\x00ff\n"",f,\\x\n,,\n';
+  const text = 't,t,\\x00ff\n"",f,\\x\n,,\n\n';
   assert.match((await load('', 'typed', text)).stderr, /nothing was imported \(3091\)\n.*--postgresql/);
   assert.match((await load('', 'line', 'a\n\n\nb\n')).stderr, /UNIQUE.*\n.*--postgresql/);
   assert.match((await load('', 'loose', '\\x00\n')).stderr, /--postgresql/);

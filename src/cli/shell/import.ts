@@ -102,7 +102,8 @@ class CsvImporter {
     }
     const columns = this.#columns!;
     // In a single-column table, an empty line is an empty value, unless only empty lines follow.
-    if (record.isBlank && columns.names.length > 1) return;
+    const isEmptyLine = record.isBlank || (record.fields.length === 1 && record.areNull?.[0] === true);
+    if (isEmptyLine && columns.names.length > 1) return;
     if (record.isBlank && record.fields[0] === '') {
       this.#pendingBlankLines++;
       return;
