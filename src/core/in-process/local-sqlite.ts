@@ -18,6 +18,7 @@ import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
 import { SharedPages, type HeldVersion, type TableNotice, type PackedPages } from '../pages/index.ts';
 import { SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
 import type { ClientCounters, SqliteLimits } from '../sqlite/index.ts';
+import { CacheLimiter, type CacheHolder } from './cache-limiter.ts';
 
 export interface LocalSqliteOptions {
   /** The time limit of a read in milliseconds, or Infinity for none. Default: 10. */
@@ -26,6 +27,8 @@ export interface LocalSqliteOptions {
   readonly ownsConnection?: boolean;
   /** Opens the node's page file. Default: `ThreadHost.blockingFile`. */
   readonly openFile?: OpenBlockingFile | undefined;
+  /** Called when other connections need memory. It should finalize the cached statements that are not running. */
+  readonly releaseStatements?: () => void;
 }
 
 const MAX_ATTEMPTS = 2;
@@ -50,6 +53,7 @@ export class LocalSqlite {
   readonly #limits: SqliteLimits;
   /** Reusable memory for the pages that transactions change. */
   readonly spareBuffers: Uint8Array[] = [];
+  readonly caches: CacheLimiter = new CacheLimiter();
   #sqlite: Sqlite | undefined = undefined;
 
   constructor(host: ThreadHost, limits: Partial<SqliteLimits> = {}) {
@@ -89,7 +93,8 @@ export class LocalSqlite {
 }
 
 /** This thread's view of a database. */
-export class InProcessReplica {
+export class InProcessReplica implements CacheHolder {
+  readonly releaseStatements: () => void;
   readonly #owner: LocalSqlite;
   readonly #sendPort: (port: MessagePort) => void;
   #mailbox: Mailbox;
@@ -100,6 +105,7 @@ export class InProcessReplica {
 
   constructor(owner: LocalSqlite, send: (port: MessagePort) => void, options: LocalSqliteOptions) {
     this.#owner = owner;
+    this.releaseStatements = options.releaseStatements ?? (() => {});
     this.#maxMs = options.maxMs ?? DEFAULT_MAX_READ_MS;
     this.#isDedicated = options.ownsConnection ?? false;
     this.#sendPort = send;
@@ -133,6 +139,11 @@ export class InProcessReplica {
     this.#mailbox.close();
     this.#pages.restart();
     this.#mailbox = this.#openMailbox();
+  }
+
+  /** Updates `isOpen` without waiting for the event loop. Must be called between reads. */
+  poll(): void {
+    this.#pages.beginRead();
   }
 
   /** Whether the replica is still available for reads. Valid only after the first read. */
@@ -182,6 +193,7 @@ export class InProcessReplica {
 
   /** Returns the connection, and opens a new one if the SQLite instance has changed. Throws SqlError. */
   #connectionOf(sqlite: Sqlite): SqlConnection {
+    this.#owner.caches.use(this, sqlite);
     let connection = this.#connection;
     if (connection?.sqlite !== sqlite) {
       connection = new SqlConnection(sqlite, this.#pages, this.#isDedicated ? 'session' : 'shared');
@@ -218,7 +230,12 @@ export class InProcessReplica {
     const { sqlite } = connection;
     const { activeConnection } = sqlite;
     try {
-      return sqlite.run(() => sqlite.withTimeLimits(NO_TIME_LIMIT, () => work(connection)));
+      return sqlite.run(() =>
+        sqlite.withTimeLimits(NO_TIME_LIMIT, () => {
+          this.#owner.caches.use(this, sqlite);
+          return work(connection);
+        }),
+      );
     } catch (error) {
       const isLost = this.#pages.hasLostLock || error instanceof SqliteCrashError;
       if (isLost) throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);
@@ -251,7 +268,13 @@ export class InProcessReplica {
     return { written: this.#pages.endTransaction(), counters };
   }
 
+  releasePages(): void {
+    this.#pages.releaseReadAhead();
+    if (this.#connection?.sqlite.broken === undefined) this.#connection?.releaseMemory();
+  }
+
   close(): void {
+    this.#owner.caches.remove(this);
     const connection = this.#connection;
     this.#connection = undefined;
     this.#mailbox.close();

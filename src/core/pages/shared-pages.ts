@@ -124,6 +124,11 @@ export class SharedPages implements SqlitePages {
     this.#base = base;
   }
 
+  /** Frees the buffer that scans of the page file use. */
+  releaseReadAhead(): void {
+    this.#pool.file &&= PageFile.attach(this.#openFile, this.#pool.file.share());
+  }
+
   /** Whether a table is attached and the database is not closed, so that this thread can read. */
   get isOpen(): boolean {
     return this.#isOpen;

@@ -24,7 +24,7 @@ export const INVALIDATED: unique symbol = Symbol('invalidated');
 
 const GIB = 2 ** 30;
 /** These limits are generous because the leader enforces its own limits at commit. */
-const LIMITS = { maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConnection: 4 * GIB };
+const LIMITS = { heapBytes: GIB, maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConnection: 4 * GIB };
 
 let sqlite: LocalSqlite | undefined;
 
@@ -64,8 +64,11 @@ export class LocalConnection {
   /** `share` sends a message port to the node's thread. `openFile` opens the page file of a simulated node. */
   constructor(share: Parameters<LocalSqlite['open']>[0], openFile?: OpenBlockingFile) {
     sqlite ??= new LocalSqlite(nodejsHost(), LIMITS);
+    const releaseStatements = (): void => {
+      if (!this.isReading && !this.isInStatement) this.#statementCache.clear();
+    };
     // No time limit: a synchronous application expects to block until its read finishes.
-    this.#replica = sqlite.open(share, { maxMs: Infinity, ownsConnection: true, openFile });
+    this.#replica = sqlite.open(share, { maxMs: Infinity, ownsConnection: true, openFile, releaseStatements });
     this.#statementCache = new LocalStatementCache(this.#replica);
   }
 
@@ -73,6 +76,12 @@ export class LocalConnection {
     // Run a no-op read, so that the replica processes its pending messages.
     if (!this.#replica.isOpen) this.#replica.read(() => true);
     return this.#replica.isOpen;
+  }
+
+  /** Like `hasReplica`, but also notices a mirror that has just closed. No statement may be running. */
+  checkReplica(): boolean {
+    this.#replica.poll();
+    return this.hasReplica;
   }
 
   /** Reconnects to the node's replica or mirror. It becomes readable after the next response from the node's thread. */

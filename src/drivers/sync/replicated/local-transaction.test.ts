@@ -13,7 +13,7 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
   };
   // The leader began the transaction before the error.
   const handle = { call, inTransaction: true } as unknown as DatabaseHandle;
-  const transaction = new LocalTransaction(handle, { hasReplica: true } as unknown as LocalConnection);
+  const transaction = new LocalTransaction(handle, { checkReplica: () => true } as unknown as LocalConnection);
   assert.throws(() => transaction.begin(true), /the copy was lost/);
   assert.deepEqual(calls, [
     ['begin', true],
@@ -29,7 +29,7 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
   };
   const handle = { call, markActivity() {} } as unknown as DatabaseHandle;
   const local = {
-    hasReplica: true,
+    checkReplica: () => true,
     hasLostLock: false,
     inTransaction: true,
     begin: () => true,

@@ -36,7 +36,7 @@ export class LocalTransaction {
   /** Takes the write lock. Returns where the transaction, which is now open, must run its statements. */
   begin(needsReplica: boolean): 'local' | 'leader' {
     try {
-      if (!this.#local.hasReplica) {
+      if (!this.#local.checkReplica()) {
         // In a secondary process, this call starts the mirror.
         this.#handle.call('ensureReplica');
         this.#local.reopen();

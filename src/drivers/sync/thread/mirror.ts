@@ -6,6 +6,7 @@
 import type { ThreadHost } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import { AppliedIndexWaiters } from '../../../base/lib/applied-index.ts';
+import { PAGE_SIZE } from '../../../base/lib/bytes.ts';
 import type { Client } from '../../../client/index.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
 import type { DriverReplica } from './driver-replica.ts';
@@ -19,6 +20,8 @@ export interface MirrorSource {
   readonly clock: ThreadHost['clock'];
   /** The memory limit for the pages of one mirror. A multiple of the page size. */
   readonly maxBytes: number;
+  /** Receives the memory that the mirror's pages can take after an update. */
+  onResize?(bytes: number): void;
   /** Subscribes to the database at the node on this machine. Rejects if that node is unreachable. */
   follow(request: MirrorRequest, receiver: MirrorReceiver): Promise<MirrorStream>;
   /** Returns a client for requests to the leader. */
@@ -44,6 +47,7 @@ export class Mirror implements DriverReplica {
   /** Whether the node rejected the mirror: no read permission, or the database is too large for an old node. */
   isRejected = false;
   readonly #onEnded: () => void;
+  #pinCount = 0;
   #isClosed = false;
 
   /** `onEnded` is called once, when the mirror fails to start or closes. */
@@ -82,6 +86,7 @@ export class Mirror implements DriverReplica {
     if (this.#isClosed) return;
     this.#updateCount++;
     this.#pages.applyUpdate(update);
+    this.#source.onResize?.(Math.min(update.size * PAGE_SIZE, this.#source.maxBytes));
     if (!update.isLast) return;
     this.member = update.member;
     this.#appliedIndex = update.index;
@@ -139,7 +144,18 @@ export class Mirror implements DriverReplica {
 
   pinNewest(): ReturnType<DriverReplica['pinNewest']> {
     const held = this.#pages.pinNewest();
-    return held && { ...held, index: this.#appliedIndex };
+    if (held === undefined) return undefined;
+    this.#pinCount++;
+    const release = (): void => {
+      this.#pinCount--;
+      held.release();
+    };
+    return { ...held, index: this.#appliedIndex, release };
+  }
+
+  /** Whether a transaction is using the mirror. */
+  get isPinned(): boolean {
+    return this.#pinCount > 0;
   }
 
   async close(): Promise<void> {

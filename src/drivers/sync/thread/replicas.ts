@@ -6,20 +6,18 @@
 import type { Client, ConnectOptions } from '../../../client/index.ts';
 import type { Timer } from '../../../base/host/index.ts';
 import type { Node } from '../../../node/index.ts';
-import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { Mirror, type MirrorSource } from './mirror.ts';
+import { MirrorBudget } from './mirror-budget.ts';
 import { NodeReplica } from './node-replica.ts';
 import type { DriverReplica } from './driver-replica.ts';
 
 const CALLS_BEFORE_MIRRORING = 20;
-/** A database above this size is mirrored only partially, because each process has its own mirror. */
-const MAX_MIRROR_BYTES = 128 * 2 ** 20;
 /** How long to wait before requesting a database again after the node has rejected the request. */
 const REJECTION_BACKOFF_MS = 2000;
 /** How long a mirror is kept after its database is closed. Some applications reopen the database for each request. */
 const UNUSED_MIRROR_MS = 60_000;
 
-export interface ReplicaSource extends Omit<MirrorSource, 'client' | 'maxBytes'> {
+export interface ReplicaSource extends Omit<MirrorSource, 'client' | 'maxBytes' | 'onResize'> {
   /** The option `engine.cacheBytes`, which also limits each mirror. */
   readonly cacheBytes?: number | undefined;
   /** Starts the node in this thread unless it runs elsewhere. Resolves with true if it runs here. Never rejects. */
@@ -32,6 +30,7 @@ export class ReplicaSelector {
   readonly #clock: ReplicaSource['clock'];
   #nodeReplica: NodeReplica | undefined = undefined;
   readonly #mirrors = new Map<string, Mirror>();
+  readonly #budget: MirrorBudget;
   readonly #callCounts = new Map<string, number>();
   readonly #rejectedDatabases = new Set<string>();
   /** Timers that drop the mirrors of closed databases. */
@@ -43,6 +42,7 @@ export class ReplicaSelector {
   constructor(access: ReplicaSource) {
     this.#source = access;
     this.#clock = access.clock;
+    this.#budget = new MirrorBudget(access.cacheBytes);
   }
 
   /** Replaces all mirrors with the replica of `node`, which runs in this process. `database` is any open database. */
@@ -64,6 +64,7 @@ export class ReplicaSelector {
   recordUse(database: string): void {
     this.#expiryTimers.get(database)?.cancel();
     this.#expiryTimers.delete(database);
+    this.#budget.enforce(this.#mirrors.get(database));
     const calls = (this.#callCounts.get(database) ?? 0) + 1;
     this.#callCounts.set(database, calls);
     if (calls >= CALLS_BEFORE_MIRRORING) this.#startMirror(database);
@@ -94,15 +95,16 @@ export class ReplicaSelector {
   #startMirror(database: string): void {
     if (this.#nodeReplica !== undefined || this.#mirrors.has(database) || this.#rejectedDatabases.has(database)) return;
     const access = this.#source;
-    const maxPages = Math.floor(Math.min(MAX_MIRROR_BYTES, access.cacheBytes ?? Infinity) / PAGE_SIZE);
     const source: MirrorSource = {
       clock: this.#clock,
-      maxBytes: Math.max(1, maxPages) * PAGE_SIZE,
+      maxBytes: this.#budget.nextMirrorBytes,
+      onResize: bytes => this.#budget.recordSize(mirror, bytes),
       follow: (request, receiver) => access.follow(request, receiver),
       client: () => this.#clientFor(database),
     };
-    const mirror = new Mirror(source, () => {
+    const mirror: Mirror = new Mirror(source, () => {
       this.#mirrors.delete(database);
+      this.#budget.remove(mirror);
       // The mirror failed to start or has closed, so the process that runs the node may have exited.
       if (!this.#isClosed) void access.tryStartNode();
       if (!mirror.isRejected) return;
