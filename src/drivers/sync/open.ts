@@ -6,12 +6,18 @@ import { ReplicatedConnection, type OpenSettings } from './replicated/connection
 import { checkDatabasePath } from './replicated/files.ts';
 import { createDatabase, hasData, reportUnusedFile } from './replicated/first-use.ts';
 import { legacyDatabaseForFile, legacyDatabaseForMemory } from './replicated/literal-uris.ts';
+import { CollectableConnection } from './collectable.ts';
 import { sqliteFailure, type SyncConnection } from './connection.ts';
 import { isUri, parseLocation } from './location.ts';
 import { MemoryConnection, type MemoryOptions } from './memory/connection.ts';
 
 /** Opens the database `name`, which is a path, `:memory:`, or a `file:` URI. */
 export function openConnection(name: string, inMemory: MemoryOptions, cluster: OpenSettings): SyncConnection {
+  return new CollectableConnection(openRawConnection(name, inMemory, cluster));
+}
+
+/** Like `openConnection`, but the garbage collector does not close the connection. */
+export function openRawConnection(name: string, inMemory: MemoryOptions, cluster: OpenSettings): SyncConnection {
   // Prefer an existing file with the URI as its literal name: by default, better-sqlite3 treats URIs as paths.
   const location = isUri(name) && hasData(name) ? { file: name } : parseLocation(name);
   const { file, sharedName, isReadOnly = false, mustExist = false } = location;

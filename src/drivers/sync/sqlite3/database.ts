@@ -12,7 +12,7 @@ import { nodeOptionsOf, type ClusterOptions } from '../replicated/options.ts';
 import { splitScript } from '../replicated/script.ts';
 import { sqliteFailure } from '../connection.ts';
 import { isUri } from '../location.ts';
-import { openConnection } from '../open.ts';
+import { openRawConnection } from '../open.ts';
 import type { MemoryConnection } from '../memory/connection.ts';
 import { Backup } from './backup.ts';
 import { runUserCallback, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
@@ -247,7 +247,11 @@ async function openAsyncConnection(name: string, mode: number, options: ClusterO
     const common = { isReadOnly, timeoutMs: LOCK_TIMEOUT_MS };
     const mustExist = (mode & OPEN_CREATE) === 0;
     // This blocks until the node has started and the database exists.
-    const first = openConnection(name, { ...common, doubleQuotedStrings: true }, { ...options, ...common, mustExist });
+    const first = openRawConnection(
+      name,
+      { ...common, doubleQuotedStrings: true },
+      { ...options, ...common, mustExist },
+    );
     if (!(first instanceof ReplicatedConnection)) return new AsyncMemoryConnection(first as MemoryConnection);
     first.close();
     openedFiles.set(key, first.openRequest);

@@ -1,5 +1,6 @@
 /** An in-memory database, which runs in the application's thread. */
 
+import { connectionFinalizer } from '../collectable.ts';
 import { nextTurn } from '../../../base/host/index.ts';
 import type { ScriptPart } from '../replicated/script.ts';
 import type { RunCounters, DriverStatement, RowSet, RawValue } from '../connection.ts';
@@ -14,6 +15,7 @@ export class AsyncMemoryConnection implements AsyncConnection {
 
   constructor(connection: MemoryConnection) {
     this.#connection = connection;
+    connectionFinalizer.register(this, connection);
   }
 
   #withStatement<T>({ sql }: ScriptPart, work: (statement: DriverStatement) => T): Promise<T> {

@@ -4,6 +4,7 @@
  * same thread.
  */
 
+import { connectionFinalizer } from '../collectable.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../../base/sql/statements.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
@@ -41,12 +42,14 @@ export class AsyncReplicatedConnection implements AsyncConnection {
 
   private constructor(handle: DatabaseHandle, { timeoutMs, isReadOnly }: OpenRequest) {
     this.#handle = handle;
+    connectionFinalizer.register(this, handle, this);
     this.#pragmaState = new PragmaState(timeoutMs, isReadOnly);
   }
 
   #call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): Promise<MethodResult<M>> {
     if (this.#isClosed) return Promise.reject(closedError());
     this.#isClosed = method === 'close';
+    if (this.#isClosed) connectionFinalizer.unregister(this);
     return this.#handle.callAsync(method, ...values);
   }
 
