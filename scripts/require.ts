@@ -4,32 +4,83 @@
  *
  * Node.js can `require` an ES module, but Jest replaces `require` with a loader that cannot. There, the entry points
  * use the loader of Node.js, so the package runs outside the test's sandbox, as built-in modules do.
+ *
+ * An adapter must extend the classes of the application's ORM, whose CommonJS build is a second copy. Entry points that
+ * have CommonJS types are therefore converted to CommonJS, and share only the rest of the package.
  */
 
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { build, type Plugin } from 'esbuild';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+const SOURCES = path.join(ROOT, 'dist/src');
+const OUTPUT = path.join(ROOT, 'dist/require');
+/** Modules of adapters that have state, which both formats must share. They load no ORM. */
+const STATEFUL_MODULES = [path.join(SOURCES, 'drivers/kysely/live.js')];
 
-const { exports } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8')) as {
-  readonly exports: Readonly<Record<string, { readonly require?: string; readonly default: string }>>;
-};
-
-mkdirSync(path.join(ROOT, 'dist/require'), { recursive: true });
-for (const { require: file, default: module } of Object.values(exports)) {
-  if (file === undefined) continue;
-  const target = path.posix.relative(path.posix.dirname(file), module);
+/** Writes a CommonJS file that returns an ES module. */
+function writeLoader(file: string, module: string): void {
+  const target = path.relative(OUTPUT, module).replaceAll(path.sep, '/');
   const text = `'use strict';
 // The module loader of Jest cannot load ES modules, so use that of Node.js there.
 if (typeof jest === 'undefined' && !(Symbol.for('jest-native-promise') in globalThis)) {
   module.exports = require('${target}');
 } else {
   const { createRequire } = require('node:vm').runInThisContext('process').getBuiltinModule('node:module');
-  const loaded = createRequire(__filename)('${target}');
+  const load = createRequire(__filename);
+  load('../src/base/host/application-env.js').useEnvOf(process);
+  const loaded = load('${target}');
   // A copy, because jest.spyOn cannot change a module namespace.
   module.exports = typeof loaded === 'function' ? loaded : { ...loaded };
 }
 `;
-  writeFileSync(path.join(ROOT, file), text);
+  writeFileSync(file, text);
+}
+
+/** Replaces an adapter's imports from other directories with loaders. */
+const shareModules: Plugin = {
+  name: 'share-modules',
+  setup(builder) {
+    builder.onResolve({ filter: /^\./ }, ({ path: specifier, resolveDir }) => {
+      const module = path.resolve(resolveDir, specifier);
+      if (specifier.startsWith('./') && !STATEFUL_MODULES.includes(module)) return undefined;
+      const name = path.relative(SOURCES, module).replaceAll(path.sep, '-').replace(/js$/, 'cjs');
+      writeLoader(path.join(OUTPUT, name), module);
+      return { path: `./${name}`, external: true };
+    });
+  },
+};
+
+async function writeAdapter(file: string, module: string): Promise<void> {
+  await build({
+    absWorkingDir: ROOT,
+    entryPoints: [module],
+    outfile: file,
+    bundle: true,
+    format: 'cjs',
+    platform: 'node',
+    packages: 'external',
+    plugins: [shareModules],
+    footer: { js: '// A copy, because jest.spyOn cannot change getters.\nmodule.exports = { ...module.exports };' },
+  });
+}
+
+interface Entry {
+  readonly types?: string | object;
+  readonly require?: string;
+  readonly default: string;
+}
+
+const { exports } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8')) as {
+  readonly exports: Readonly<Record<string, Entry>>;
+};
+
+rmSync(OUTPUT, { recursive: true, force: true });
+mkdirSync(OUTPUT);
+for (const { types, require: file, default: module } of Object.values(exports)) {
+  if (file === undefined) continue;
+  if (typeof types === 'object') await writeAdapter(path.join(ROOT, file), path.join(ROOT, module));
+  else writeLoader(path.join(ROOT, file), path.join(ROOT, module));
 }

@@ -79,15 +79,24 @@ function prune(file: string, names: ReadonlySet<string>): string {
 }
 
 const { exports } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8')) as {
-  readonly exports: Readonly<Record<string, { readonly types?: string }>>;
+  readonly exports: Readonly<Record<string, { readonly types?: string | { readonly default: string } }>>;
 };
-const pending = Object.values(exports).flatMap(({ types }): [file: string, name: string][] =>
-  types === undefined ? [] : [[path.posix.relative('dist/types', types), ALL]],
-);
+const pending: [file: string, name: string][] = [];
+/** The directories of the adapters that are also built as CommonJS (see `require.ts`). */
+const dualDirectories = new Set<string>();
+for (const { types } of Object.values(exports)) {
+  if (types === undefined) continue;
+  const file = path.posix.relative('dist/types', typeof types === 'string' ? types : types.default);
+  pending.push([file, ALL]);
+  if (typeof types !== 'string') dualDirectories.add(path.posix.dirname(file));
+}
 for (const [file, name] of pending) need(file, name);
 rmSync(path.join(ROOT, 'dist/types'), { recursive: true, force: true });
 for (const [file, text] of output) {
   const target = path.join(ROOT, 'dist/types', file);
   mkdirSync(path.dirname(target), { recursive: true });
   writeFileSync(target, text);
+  // In a .d.cts file, the same imports resolve to the ORM's CommonJS declarations.
+  if (dualDirectories.has(path.posix.dirname(file)))
+    writeFileSync(target.replace(/ts$/, 'cts'), text.replaceAll(/(['"]\.\/[\w-]+)\.ts\b/g, '$1.cts'));
 }

@@ -62,6 +62,7 @@ const INTEROP_NOT_IN_GATE = [
   'test/interop/bundle.',
   'test/interop/console',
   'test/interop/drizzle.',
+  'test/interop/environments.',
   'test/interop/fastify.',
   'test/interop/frameworks.',
   'test/interop/knex-rebuild.',

@@ -6,6 +6,7 @@
  *     const users = await db.sql<{ id: number; name: string }>`SELECT id, name FROM user WHERE id > ${10}`;
  */
 
+import '../base/host/missing-globals.ts';
 import { createClientHost, nodejsHost, type Dial, type Protection } from '../base/host/index.ts';
 import { Cluster } from './admin/cluster.ts';
 import { Client } from './client.ts';

@@ -1,5 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 /** The embedding API: run a dqlite node inside a program. */
+import '../base/host/missing-globals.ts';
 export { DqliteError, type ErrorCode } from '../base/lib/errors.ts';
 export type { EngineOptions } from '../core/engine/index.ts';
 export type {

@@ -1,5 +1,6 @@
 /** The options of `Node.start` and their validation. The error for an invalid name or value lists what is allowed. */
 
+import { isDate } from '../base/host/realm.ts';
 import type { ArchiveOptions, PlaceOptions } from '../recovery/archive/index.ts';
 import type { RoleOptions } from '../client/cluster/index.ts';
 import { largeBufferBytes, defaultEngineOptions, type EngineOptions } from '../core/engine/options.ts';
@@ -235,7 +236,7 @@ const OPTION_CHECKS: Readonly<Record<keyof NodeOptions, OptionCheck>> = {
   weight: uint64Check(0n),
   bind: checkAddressOption,
   plainTextUntil: (name, value) => {
-    if (!(value instanceof Date) || Number.isNaN(value.getTime())) throwUsageError(`${name} must be a Date`);
+    if (!isDate(value) || Number.isNaN(value.getTime())) throwUsageError(`${name} must be a Date`);
   },
   insecure: typeCheck('boolean'),
   server: typeCheck('object'),

@@ -65,3 +65,41 @@ test('the driver hook redirects @libsql/client for replicated paths', { skip }, 
   assert.ok(fs.existsSync(machine.at('dqlite-data')));
   assert.deepEqual(valuesIn(machine.file, 'SELECT a FROM t ORDER BY rowid'), ['one', 'two', 'three']);
 });
+
+test('parameter forms and lifetimes match those of libsql and node:sqlite', { skip }, async t => {
+  const machine = new Machine(t, `127.0.0.1:${await freePort()}`);
+  fs.symlinkSync(path.join(PACKAGES, '../libsql'), machine.at('node_modules/libsql'));
+  const source = `
+    class Order { a = 1; get b() { return 2; } }
+    const foreign = require('vm').runInNewContext;
+    const named = [
+      new Order(), { a: 1, get b() { return 2; } }, Object.create({ a: 1, b: 2 }), { __proto__: null, a: 1, b: 2 },
+      Object.defineProperty({ a: 1 }, 'b', { value: 2 }), new Proxy({}, { get: (_, name) => String(name) }),
+      { a: 1 }, { a: 1, b: 2, c: 3 }, { ':a': 1, ':b': 2 }, new Map([['a', 1]]), foreign('({ a: 1, b: Uint8Array.of(1) })'),
+      { a: 1, get b() { throw new Error(); } },
+    ];
+    const positional = [[1], [1n, 'a'], [[1, 2]], [null, Buffer.of(1, 2).subarray(1)], [1, {}], [1, new Date(0)], [1, NaN]];
+    const outcome = work => { try { return work(); } catch { return 'error'; } };
+    async function play(Driver, file) {
+      const db = new Driver(file);
+      db.exec('DROP TABLE IF EXISTS t; CREATE TABLE t (a)');
+      const bound = (sql, args) => outcome(() => db.prepare(sql).get(...args).v);
+      const orphan = new Driver(file).prepare('SELECT count(*) AS n FROM t');
+      (() => void new Driver(file).exec('BEGIN IMMEDIATE; INSERT INTO t VALUES (1)'))();
+      for (let turn = 0; outcome(() => db.exec('BEGIN IMMEDIATE; COMMIT')) === 'error'; turn++) {
+        assert.ok(turn < 100, 'a collected connection still locks ' + file);
+        gc();
+        await new Promise(setImmediate);
+      }
+      return {
+        named: named.map(values => bound('SELECT quote(:a) || quote(:b) AS v', [values])),
+        positional: positional.map(args => bound('SELECT quote(?) || quote(?) AS v', args)),
+        rows: orphan.all()[0].n,
+      };
+    }
+    const drivers = [require('libsql')];
+    if (parseInt(process.versions.node) >= 26) drivers.push(require('node:sqlite').DatabaseSync);
+    for (const [i, Driver] of drivers.entries())
+      assert.deepEqual(await play(Driver, 'data/app.db'), await play(Driver, i + '.db'));`;
+  await outputOf(machine.start(source, {}, ['--expose-gc']));
+});

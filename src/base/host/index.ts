@@ -62,3 +62,4 @@ export {
 } from './diagnostics.ts';
 export { HttpsPort, type HttpsServer } from './tls/https-port.ts';
 export { terminate } from './terminate.ts';
+export { applicationEnv, isEnvSandboxed } from './application-env.ts';

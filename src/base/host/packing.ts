@@ -6,6 +6,7 @@
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto';
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
+import { isBytes } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 
 const MAGIC = Buffer.from('dqpack1\n');
@@ -70,7 +71,7 @@ const MIN_TRANSFER_BYTES = 64 * 1024;
 export function findLargeBuffers(value: unknown): ArrayBuffer[] {
   const found = new Set<ArrayBuffer>();
   const visit = (item: unknown): void => {
-    if (item instanceof Uint8Array) {
+    if (isBytes(item)) {
       if (item.length >= MIN_TRANSFER_BYTES) found.add(item.buffer as ArrayBuffer);
     } else if (typeof item === 'object' && item !== null) Object.values(item).forEach(visit);
   };

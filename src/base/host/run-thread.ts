@@ -2,6 +2,7 @@
 
 import os from 'node:os';
 import { parentPort, workerData } from 'node:worker_threads';
+import { useEnvOf } from './application-env.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { flushCompileCache } from './compile-cache.ts';
 import { useSharedDirectories } from './shared-directories.ts';
@@ -26,7 +27,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
       },
     );
   }
-  const { module, isBackground, osThreadId, directories } = workerData as ThreadStartData;
+  const { module, isBackground, env, osThreadId, directories } = workerData as ThreadStartData;
+  useEnvOf({ env });
   if (directories !== undefined) setDirectoryOpener(useSharedDirectories(directories));
   const thread = currentOsThreadId();
   Atomics.store(osThreadId, 0, thread);

@@ -2,6 +2,7 @@
 
 import { writeSync } from 'node:fs';
 import { isMainThread } from 'node:worker_threads';
+import { isError } from '../lib/errors.ts';
 import { toJson } from '../lib/json.ts';
 import type { Logger } from './types.ts';
 
@@ -43,7 +44,7 @@ function writeLine(line: string): void {
 }
 
 function formatValue(value: unknown): string {
-  if (value instanceof Error) return value.stack ?? value.message;
+  if (isError(value)) return value.stack ?? value.message;
   if (typeof value === 'string') return value;
   return toJson(value) ?? '';
 }

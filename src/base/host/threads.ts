@@ -5,7 +5,9 @@ import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { MessageChannel, Worker } from 'node:worker_threads';
 import type { MessagePort, TransferListItem, WorkerOptions } from 'node:worker_threads';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+import { isError, DqliteError, messageOf } from '../lib/errors.ts';
+import type { Environment } from '../lib/environment.ts';
+import { applicationEnv } from './application-env.ts';
 import { shareDirectories } from './shared-directories.ts';
 import { cpuTimeMs } from './cpu-time.ts';
 import { checkWorkingDirectory, watchReadable } from './file-checks.ts';
@@ -16,6 +18,8 @@ import type { ObjectStore, Thread, ThreadHandlers, ThreadProgram, Threads } from
 export interface ThreadStartData {
   readonly module: string;
   readonly isBackground: boolean;
+  /** The application's variables. A thread inherits those of the process, not those of a test's sandbox. */
+  readonly env: Environment;
   /** Shared memory that receives the thread's operating system id. */
   readonly osThreadId: Int32Array;
   /** See `ThreadProgram.borrowsDirectories`. */
@@ -56,7 +60,13 @@ export class NodejsThreads implements Threads {
     const osThreadId = new Int32Array(new SharedArrayBuffer(4));
     const open = program.borrowsDirectories === true ? this.#openDirectory : undefined;
     const channel = open && new MessageChannel();
-    const workerData: ThreadStartData = { module, isBackground, osThreadId, directories: channel?.port2 };
+    const workerData: ThreadStartData = {
+      module,
+      isBackground,
+      env: { ...applicationEnv() },
+      osThreadId,
+      directories: channel?.port2,
+    };
     const worker = newWorker({
       name: 'dqlite-node',
       workerData,
@@ -67,7 +77,7 @@ export class NodejsThreads implements Threads {
     let failure: Error | undefined;
     worker.on('message', (message: unknown) => handlers.received(message));
     worker.on('error', error => {
-      failure = error instanceof Error ? error : new Error(String(error));
+      failure = isError(error) ? error : new Error(String(error));
     });
     worker.on('exit', () => {
       stopSharing?.();

@@ -9,6 +9,11 @@ export const MIB: number = 1024 * 1024;
 /** The page size of every replicated database, as in C dqlite. */
 export const PAGE_SIZE = 4096;
 
+/** Like `instanceof Uint8Array`, but also true across realms, and while a test environment has replaced the class. */
+export function isBytes(value: unknown): value is Uint8Array {
+  return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === 'Uint8Array';
+}
+
 /** Rounds `size` up to a multiple of 8. */
 export function pad8(size: number): number {
   return Math.ceil(size / 8) * 8;

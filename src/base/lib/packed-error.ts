@@ -3,7 +3,7 @@
  * and most of its fields.
  */
 
-import { DqliteError, type ErrorCode } from './errors.ts';
+import { isError, DqliteError, type ErrorCode } from './errors.ts';
 
 export interface PackedError {
   readonly isDqliteError: boolean;
@@ -16,7 +16,7 @@ export interface PackedError {
 
 /** Converts an error to a plain object. Any other thrown value becomes an error with that value as its message. */
 export function packError(error: unknown): PackedError {
-  if (!(error instanceof Error)) {
+  if (!isError(error)) {
     return { isDqliteError: false, message: String(error), stack: undefined, fields: {} };
   }
   const { message, stack, cause, name } = error;

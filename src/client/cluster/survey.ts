@@ -1,6 +1,6 @@
 /** Queries all servers of a cluster in parallel. A dqlite-node server sends a report. C dqlite names only the leader and the members. */
 
-import { DqliteError } from '../../base/lib/errors.ts';
+import { isError, DqliteError } from '../../base/lib/errors.ts';
 import { parseNodeReport, type NodeReport } from '../../protocol/report.ts';
 import { requestReport } from '../admin/requests.ts';
 import type { ClientHost } from '../host.ts';
@@ -88,7 +88,7 @@ async function queryServer(host: ClientHost, address: string): Promise<SurveyRep
   } catch (error) {
     if (!(error instanceof DqliteError)) throw error;
     const { cause } = error;
-    const isRefused = cause instanceof Error && 'code' in cause && cause.code === 'ECONNREFUSED';
+    const isRefused = isError(cause) && 'code' in cause && cause.code === 'ECONNREFUSED';
     return { ...reply, error: withoutAddress(error.message, address), isRefused };
   }
   return reply;

@@ -1,7 +1,7 @@
 /** The information about one call that is published on the tracing channels. */
 
 import { parseAddress } from '../../base/host/index.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
+import { isError, DqliteError } from '../../base/lib/errors.ts';
 import { isTransactionControl, type StatementInfo } from '../../base/sql/statements.ts';
 import { summarizeSql, withoutLiterals } from '../../base/sql/summary.ts';
 
@@ -88,7 +88,7 @@ function attributesOf({ sql, statements }: Exclude<TraceSubject, string>): Recor
 }
 
 function attributesOfError(error: unknown): Record<string, string> {
-  if (!(error instanceof DqliteError)) return { 'error.type': error instanceof Error ? error.name : '_OTHER' };
+  if (!(error instanceof DqliteError)) return { 'error.type': isError(error) ? error.name : '_OTHER' };
   const { code, sqliteCode, sqliteName = code } = error;
   return {
     'error.type': sqliteName,

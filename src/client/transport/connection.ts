@@ -3,7 +3,7 @@
 import type { Clock, Connection, ConnectionHandlers, Net, Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { DecodeError, ByteWriter } from '../../base/lib/bytes.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
+import { isError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { Multiplexer } from '../../protocol/multiplex/index.ts';
 import {
@@ -100,8 +100,7 @@ export class WireConnection implements ConnectionHandlers {
     const multiplexer = new Multiplexer(this.#connection!, clock);
     const frames: RawReceiver = {
       received: bytes => multiplexer.received(bytes),
-      broken: error =>
-        multiplexer.close(error.code === 'CONNECTION' && error.cause instanceof Error ? error.cause : error),
+      broken: error => multiplexer.close(error.code === 'CONNECTION' && isError(error.cause) ? error.cause : error),
     };
     this.#multiplexer = multiplexer;
     encodeRequest(this.writer, { kind: 'multiplex' });

@@ -83,8 +83,3 @@ function isFarFutureSentinel(value: number): boolean {
   const isDistant = value >= MAX_TIMESTAMP_SECONDS && value < END_OF_9999_SECONDS;
   return isDistant && value % HALF_HOUR_MS !== 0 && /-(?:12-31|01-01)T/.test(new Date(value * 1000).toISOString());
 }
-
-/** Whether a value is a Date. Unlike `instanceof`, this works across realms, and while a test has replaced the `Date` class. */
-export function isDate(value: unknown): value is Date {
-  return typeof value === 'object' && Object.prototype.toString.call(value) === '[object Date]';
-}

@@ -1,11 +1,12 @@
 /** Validates and encodes parameters (wire spec sections 2.3, 2.6). */
 
-import { encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
+import { isDate } from '../../base/host/realm.ts';
+import { isBytes, encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { StatementInfo } from '../../base/sql/statements.ts';
 import { valueType, writeBlob } from '../../protocol/wire/index.ts';
 import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
-import { isDate, formatSqliteDate } from './dates.ts';
+import { formatSqliteDate } from './dates.ts';
 import { Real } from './real.ts';
 
 /** The parameter limit of schema 0, which encodes the count in one byte. */
@@ -76,7 +77,7 @@ function valueProblem(value: unknown): string | undefined {
     case 'undefined':
       return 'is undefined; pass null for NULL';
     case 'object':
-      if (value === null || value instanceof Uint8Array) return undefined;
+      if (value === null || isBytes(value)) return undefined;
       if (value instanceof Real) return realProblem(value.value);
       if (isDate(value)) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
       return (
@@ -143,7 +144,7 @@ function wireTypeOf(value: Parameter): number {
       return valueType.boolean;
     case 'object':
       if (value === null) return valueType.null;
-      if (value instanceof Uint8Array) return valueType.blob;
+      if (isBytes(value)) return valueType.blob;
       return isDate(value) ? valueType.iso8601 : valueType.float;
   }
 }
@@ -172,7 +173,7 @@ function writeValue(writer: ByteWriter, value: Parameter, type: number, dates: D
       break;
     case 'object':
       if (value === null) writer.safeUint64(0);
-      else if (value instanceof Uint8Array) writeBlob(writer, value);
+      else if (isBytes(value)) writeBlob(writer, value);
       else if (isDate(value)) writeText(writer, dates === 'iso' ? value.toISOString() : formatSqliteDate(value));
       else writer.double(value.value);
   }

@@ -3,7 +3,7 @@
  * an older row. Such a default may contain only literals, signs and casts.
  */
 
-import { decodeHex, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { isBytes, decodeHex, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { unquote } from '../../base/sql/quote.ts';
 import { isKeyword, type WordTree } from './terms.ts';
 import type { StoredField, FieldValue } from './record.ts';
@@ -29,7 +29,7 @@ const bigintIfIntegral = (value: bigint | number): bigint | number =>
   typeof value === 'number' && Number.isInteger(value) && Math.abs(value) < 2 ** 63 ? BigInt(value) : value;
 
 function textOf(value: Exclude<FieldValue, null>): string {
-  if (value instanceof Uint8Array) return decodeUtf8(value);
+  if (isBytes(value)) return decodeUtf8(value);
   return typeof value === 'number' && Number.isInteger(value) ? value.toFixed(1) : String(value);
 }
 
@@ -40,7 +40,7 @@ function numberOf(value: Exclude<FieldValue, null>): bigint | number {
 }
 
 function withAffinity(value: FieldValue, affinity: Affinity): FieldValue {
-  if (value === null || value instanceof Uint8Array || affinity === 'blob') return value;
+  if (value === null || isBytes(value) || affinity === 'blob') return value;
   if (affinity === 'text') return textOf(value);
   if (typeof value === 'string' && NUMERIC_PREFIX.exec(value)?.[0] !== value) return value;
   return bigintIfIntegral(numberOf(value));
@@ -48,7 +48,7 @@ function withAffinity(value: FieldValue, affinity: Affinity): FieldValue {
 
 function cast(value: FieldValue, affinity: Affinity): FieldValue {
   if (value === null) return null;
-  if (affinity === 'blob') return value instanceof Uint8Array ? value : encodeUtf8(textOf(value));
+  if (affinity === 'blob') return isBytes(value) ? value : encodeUtf8(textOf(value));
   if (affinity === 'text') return textOf(value);
   const number = numberOf(value);
   if (affinity === 'real') return Number(number);

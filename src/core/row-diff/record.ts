@@ -1,6 +1,6 @@
 /** Decodes and orders records, as in section 2 of SQLite's file format. */
 
-import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { isBytes, decodeUtf8 } from '../../base/lib/bytes.ts';
 import { endOfVarint, varint, type Cell, type BtreeFile } from './file.ts';
 import { MalformedPageError, type Pausable } from './view.ts';
 
@@ -69,7 +69,7 @@ export function* readKey(file: BtreeFile, cell: Cell, count: number): Pausable<S
 }
 
 export const isText = (field: StoredField): field is { readonly text: Uint8Array } =>
-  typeof field === 'object' && field !== null && !(field instanceof Uint8Array);
+  typeof field === 'object' && field !== null && !isBytes(field);
 
 export const valueOf = (field: StoredField): FieldValue => (isText(field) ? decodeUtf8(field.text) : field);
 
@@ -112,7 +112,7 @@ function typeRank(field: StoredField): number {
 function compareFields(a: StoredField, b: StoredField, collation: string): number {
   if (typeRank(a) !== typeRank(b) || a === null) return typeRank(a) - typeRank(b);
   if (isText(a)) return COLLATIONS.get(collation)!(a.text, (b as typeof a).text);
-  if (a instanceof Uint8Array) return compareBinary(a, b as Uint8Array);
+  if (isBytes(a)) return compareBinary(a, b as Uint8Array);
   return Number(a > (b as number)) - Number(a < (b as number));
 }
 

@@ -1,6 +1,6 @@
 /** The values and primary keys of the rows that a diff yields. */
 
-import { encodeHex } from '../../base/lib/bytes.ts';
+import { isBytes, encodeHex } from '../../base/lib/bytes.ts';
 import { isSameBytes } from './file.ts';
 import type { LargeValue } from './large-values.ts';
 import { decodeRecord, isText, valueOf, type StoredField, type FieldValue } from './record.ts';
@@ -59,12 +59,12 @@ function keyOf(row: DiffRow): StoredField[] {
 
 function fieldIdentity(field: StoredField): string {
   if (isText(field)) return `text ${encodeHex(field.text)}`;
-  return field instanceof Uint8Array ? `blob ${encodeHex(field)}` : `${typeof field} ${field}`;
+  return isBytes(field) ? `blob ${encodeHex(field)}` : `${typeof field} ${field}`;
 }
 
 function isSameField(a: StoredField, b: StoredField): boolean {
   if (isText(a)) return isText(b) && isSameBytes(a.text, b.text);
-  return a instanceof Uint8Array ? b instanceof Uint8Array && isSameBytes(a, b) : a === b;
+  return isBytes(a) ? isBytes(b) && isSameBytes(a, b) : a === b;
 }
 
 export const hasSameLargeValues = (a: DiffRow, b: DiffRow): boolean =>

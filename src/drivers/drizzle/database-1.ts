@@ -1,5 +1,6 @@
 /** The database for Drizzle 1.0: Drizzle's proxy driver, with the client's transactions in place of BEGIN and COMMIT. */
 
+import { TextDecoder } from 'node:util';
 import type { Logger, Query } from 'drizzle-orm';
 import { createQuery, runInTransaction, type DbClient, type RowForm, type TransactionConfig } from './executor.ts';
 import { drizzleExports } from './installed.ts';

@@ -1,5 +1,6 @@
 /** The driver for Drizzle 0.x and 1.0, published as `dqlite-node/drizzle`. It needs no HTTP, and retries statements that had no effect. */
 
+import '../../base/host/missing-globals.ts';
 import type { DrizzleConfig } from 'drizzle-orm';
 import type * as core from 'drizzle-orm/sqlite-core';
 import type { Client, Transaction } from '../../client/index.ts';

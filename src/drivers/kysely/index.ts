@@ -1,5 +1,6 @@
 /** The Kysely dialect, published as `dqlite-node/kysely`. It needs no HTTP, and retries statements that had no effect across failovers. */
 
+import '../../base/host/missing-globals.ts';
 import {
   SqliteIntrospector,
   SqliteQueryCompiler,

@@ -1,5 +1,6 @@
 /** The Prisma adapter, published as `dqlite-node/prisma`. It needs no HTTP. Like the client, it retries statements that had no effect. */
 
+import '../../base/host/missing-globals.ts';
 import type {
   IsolationLevel,
   SqlDriverAdapter,

@@ -1,8 +1,8 @@
 /** Converts values between Prisma and the client, and maps SQLite's column types to Prisma's. */
 
 import { ColumnTypeEnum, type ArgScalarType, type ColumnType } from '@prisma/driver-adapter-utils';
+import { isDate } from '../../base/host/realm.ts';
 import { real, type Column, type Parameter, type Value } from '../../client/index.ts';
-import { isDate } from '../../client/internal.ts';
 
 export type TimestampFormat = 'iso8601' | 'unixepoch-ms';
 

@@ -4,6 +4,7 @@
  */
 
 import { randomUUID } from 'node:crypto';
+import { isArrayBuffer } from 'node:util/types';
 import { realClock, sleep } from '../../base/host/index.ts';
 import { isTransient } from '../../client/coordination/index.ts';
 import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
@@ -198,7 +199,7 @@ const decode = (text: string): unknown => JSON.parse(text, jsonReviver);
 function jsonReplacer(this: Record<string, unknown>, key: string, value: unknown): unknown {
   // Read the original value, because `value` has already passed through `Buffer.toJSON`.
   const raw = this[key];
-  if (raw instanceof ArrayBuffer) return `$b${Buffer.from(raw).toString('base64')}`;
+  if (isArrayBuffer(raw)) return `$b${Buffer.from(raw).toString('base64')}`;
   if (ArrayBuffer.isView(raw)) return `$b${Buffer.from(raw.buffer, raw.byteOffset, raw.byteLength).toString('base64')}`;
   return typeof value === 'string' && value.startsWith('$') ? `$${value}` : value;
 }

@@ -4,6 +4,7 @@
  *     const io = new Server(httpServer, { adapter: createAdapter(db) });
  */
 
+import '../../base/host/missing-globals.ts';
 import { ClusterAdapterWithHeartbeat } from 'socket.io-adapter';
 import type { Adapter, ClusterAdapterOptions, ClusterMessage, ClusterResponse } from 'socket.io-adapter';
 import type { Client } from '../../client/index.ts';

@@ -1,5 +1,6 @@
 /** The synchronous driver, with the interfaces of better-sqlite3 and node:sqlite (docs/guides/synchronous-driver.md). */
 
+import '../../base/host/missing-globals.ts';
 import type { BackupProgress } from './better-sqlite3/backup.ts';
 import {
   Database as DatabaseClass,

@@ -1,7 +1,7 @@
 /** A logger that keeps a node's latest messages for the console, using at most 300 KiB. */
 
 import type { Clock, Logger } from '../../base/host/types.ts';
-import { messageOf } from '../../base/lib/errors.ts';
+import { isError, messageOf } from '../../base/lib/errors.ts';
 import { toJson } from '../../base/lib/json.ts';
 
 const MAX_EVENTS = 200;
@@ -48,10 +48,7 @@ export class EventJournal implements Logger {
 
   /** Adds a message to the journal without passing it to the logger. */
   record(level: Level, fields: object, message: string): void {
-    const known = Object.entries(fields).map(([name, value]) => [
-      name,
-      value instanceof Error ? messageOf(value) : value,
-    ]);
+    const known = Object.entries(fields).map(([name, value]) => [name, isError(value) ? messageOf(value) : value]);
     const text = toJson(Object.fromEntries(known));
     const at = Math.max(Math.floor(this.#clock.wallMs()), (this.#events.at(-1)?.at ?? 0) + 1);
     this.#events.push({ at, level, message, fields: text.length > MAX_FIELDS_LENGTH ? '{}' : text });

@@ -1,5 +1,6 @@
 /** Lists the commits of some databases with their row counts, newest first. */
 
+import { isDate } from '../../base/host/realm.ts';
 import type {
   Archive,
   Change,
@@ -86,7 +87,7 @@ export async function* readHistory(
   let [changes, pages, limit] = [[] as Change[], 0, FIRST_WINDOW_COMMITS];
   let current: RestorePoint['timeline'] | undefined;
   for await (const [timeline, change] of source.archive.changesUpTo(until, source.database)) {
-    if (since instanceof Date ? change.timeMs < since.getTime() : change.entry < (since ?? 0)) break;
+    if (isDate(since) ? change.timeMs < since.getTime() : change.entry < (since ?? 0)) break;
     const isFull = changes.length === limit || pages + change.pages > limit * PAGES_PER_COMMIT;
     const isLarge = change.pages > LARGE_COMMIT_PAGES;
     if (current !== undefined && (isFull || (isLarge && change.pages > 2 * pages) || timeline !== current)) {

@@ -6,6 +6,7 @@
  *     await past.undo('app.db', { tables: ['user'] });
  */
 
+import '../../base/host/missing-globals.ts';
 export type { AwsCredentials, S3Keys, S3KeySource, S3Options } from '../../base/host/index.ts';
 export type { AbandonedHistory, ArchivedCluster, Change, PlaceOptions, Span } from '../archive/index.ts';
 export type {

@@ -1,5 +1,6 @@
 /** Finds the archive of a cluster, and waits until it has a restore point. */
 
+import { isDate } from '../../base/host/realm.ts';
 import { openArchive, type UndoTarget } from '../index.ts';
 import { openLastRewrite, readCommands } from '../archive/index.ts';
 import type { Archive, PlaceOptions, RestorePoint, SpoolOptions, RestoreTarget } from '../archive/index.ts';
@@ -80,7 +81,7 @@ export async function locateArchive(
 
 export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget {
   if (typeof at === 'string') return parseRestorePoint(at, name, nodejsHost().clock.wallMs());
-  const value = at instanceof Date ? at.getTime() : at;
+  const value = isDate(at) ? at.getTime() : at;
   if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
   throw new DqliteError('USAGE', `"${name}" must be a Date or a log entry number, not ${String(at)}`);
 }
@@ -88,7 +89,7 @@ export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget
 /** Rejects a time that a lagging archive has not reached. Otherwise an undo would discard all writes after the last archived entry. */
 export async function checkTimeIsArchived(options: PastOptions): Promise<void> {
   const [at, { servers, secret, secretFile, tls }] = [restoreTargetOf(options), options];
-  if (!(at instanceof Date) || servers === undefined) return;
+  if (!isDate(at) || servers === undefined) return;
   const host = createClientHost(nodejsHost(), { secret, secretFile, tls });
   const { entry, lagMs = 0 } = (await statusWhenArchived(at, { host, servers })).archive ?? {};
   const end = new Date(host.clock.wallMs() - lagMs);

@@ -1,5 +1,6 @@
 /** All databases of a cluster as of a restore point. Their pages are read from the archive on demand. */
 
+import { isDate } from '../../base/host/realm.ts';
 import { listClusters as clustersOf, openArchiveLocation } from '../archive/index.ts';
 import type { AbandonedHistory, Archive, ArchivedCluster, Change, PlaceOptions, Span } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../../client/index.ts';
@@ -54,7 +55,7 @@ export async function openPast(options: PastOptions): Promise<Past> {
   const restored = await openRestoredState(host, archive, at, { ...scratch, onProgress });
   try {
     const { pages, point } = restored;
-    const name = at instanceof Date && !(await archive.isAddressableByIndex(point)) ? at : point.lastIndex;
+    const name = isDate(at) && !(await archive.isAddressableByIndex(point)) ? at : point.lastIndex;
     const server = new RestorePointServer(
       host,
       pages,

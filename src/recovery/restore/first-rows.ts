@@ -1,5 +1,6 @@
 /** Reads the first rows of a query as JSON, for display. */
 
+import { isBytes } from '../../base/lib/bytes.ts';
 import type { Value } from '../../client/index.ts';
 import { Cancellation, LeaderAccess, openBatches, ParsedSql, STORED_FORMAT } from '../../client/internal.ts';
 import type { ClientHost } from '../../client/internal.ts';
@@ -48,5 +49,5 @@ export function toJsonValue(value: Value): unknown {
     const number = Number(value);
     return Number.isSafeInteger(number) ? number : { integer: String(value) };
   }
-  return value instanceof Uint8Array ? { base64: Buffer.from(value).toString('base64') } : value;
+  return isBytes(value) ? { base64: Buffer.from(value).toString('base64') } : value;
 }

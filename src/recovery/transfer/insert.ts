@@ -1,5 +1,6 @@
 /** Builds multi-row INSERTs within the parameter limit. Text with a NUL or invalid UTF-8 is sent as a blob and cast back to text. */
 
+import { isBytes } from '../../base/lib/bytes.ts';
 import type { RowCopyPlan } from './import-plan.ts';
 import { SourceText, type SourceValue } from './source-database.ts';
 import { real, type Parameter } from '../../client/index.ts';
@@ -51,7 +52,7 @@ export function* buildInserts(
 
 export function sizeOf(value: SourceValue): number {
   if (value instanceof SourceText) return value.bytes.length;
-  return value instanceof Uint8Array ? value.length : 8;
+  return isBytes(value) ? value.length : 8;
 }
 
 function parameterOf(value: SourceValue): { readonly parameter: Parameter; readonly asText: boolean } {
@@ -75,7 +76,7 @@ export function sqlLiteral(value: SourceValue): string {
   if (value === null) return 'NULL';
   if (typeof value === 'bigint') return value === -(2n ** 63n) ? '(-9223372036854775807 - 1)' : String(value);
   if (typeof value === 'number') return realLiteral(value);
-  if (value instanceof Uint8Array) return `X'${hex(value)}'`;
+  if (isBytes(value)) return `X'${hex(value)}'`;
   return `CAST(X'${hex(value.bytes)}' AS TEXT)`;
 }
 

@@ -1,5 +1,6 @@
 /** Compares and rebuilds FTS5 indexes that do not store their text. Rebuilding reads the content table. */
 
+import { isBytes } from '../../base/lib/bytes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { fts5OptionOf } from '../../base/sql/virtual-table.ts';
 import { positionChecksumSql } from '../transfer/fts5-rows.ts';
@@ -92,7 +93,7 @@ export async function hasStaleEntries({ reader, schema }: DatabaseVersion, { nam
     `SELECT block FROM ${quoteName(`${name}_data`)} WHERE id = ${TOTALS_RECORD_ID}`,
     content === undefined ? 'NULL' : rowCountSql(content.name),
   ]);
-  if (totals instanceof Uint8Array && firstVarint(totals) !== Number(documents)) return true;
+  if (isBytes(totals) && firstVarint(totals) !== Number(documents)) return true;
   return rows !== null && Number(documents) > Number(rows);
 }
 

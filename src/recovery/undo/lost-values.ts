@@ -1,5 +1,6 @@
 /** Finds the rows of other tables into which the reverted entry copied old values that the revert cannot restore. */
 
+import { isBytes } from '../../base/lib/bytes.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import type { TableReversal } from './reversal.ts';
@@ -83,7 +84,7 @@ const differingValues = (row: UndoRow, other: UndoRow | undefined): UndoRow =>
 
 /** Converts a value to a string that ignores its type, because a column in another table can have a different affinity. */
 const comparisonKey = (value: SourceValue): string =>
-  value instanceof SourceText ? textOf(value) : value instanceof Uint8Array ? toRowId([value]) : String(value);
+  value instanceof SourceText ? textOf(value) : isBytes(value) ? toRowId([value]) : String(value);
 
 /** Returns the scalar values in a JSON array or object, because a table of deleted rows often stores each row as JSON. */
 function jsonValues(value: SourceValue): string[] {

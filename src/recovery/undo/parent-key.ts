@@ -1,5 +1,6 @@
 /** The parent key of a foreign key. For a given key value, it compares the row at the restore point with the live row. */
 
+import { isBytes } from '../../base/lib/bytes.ts';
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { DatabaseComparison } from './comparison.ts';
@@ -214,4 +215,4 @@ const keyIncludes = (key: readonly KeyColumn[], name: string): boolean =>
 const UUID = /^[\da-f]{8}(?:-?[\da-f]{4}){3}-?[\da-f]{12}$/i;
 
 const isUuid = (value: SourceValue): boolean =>
-  value instanceof SourceText ? UUID.test(textOf(value)) : value instanceof Uint8Array && value.length === 16;
+  value instanceof SourceText ? UUID.test(textOf(value)) : isBytes(value) && value.length === 16;

@@ -1,5 +1,6 @@
 /** A common interface for reading exact values from the restore point and from the live database. */
 
+import { isBytes } from '../../base/lib/bytes.ts';
 import { foldCase, quoteText } from '../../base/sql/quote.ts';
 import type { Value } from '../../client/index.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
@@ -39,7 +40,7 @@ const taggedExpression = (value: string): string =>
 const TEXT_TAG = 't'.charCodeAt(0);
 
 function decodeTagged(value: Value): SourceValue {
-  if (!(value instanceof Uint8Array)) return value as SourceValue;
+  if (!isBytes(value)) return value as SourceValue;
   return value[0] === TEXT_TAG ? new SourceText(value.subarray(1)) : value.subarray(1);
 }
 

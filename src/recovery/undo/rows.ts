@@ -1,5 +1,6 @@
 /** Reads rows in bounded batches, so that statements finish quickly and tables do not have to fit in memory. */
 
+import { isBytes } from '../../base/lib/bytes.ts';
 import { moduleOf } from '../../base/sql/virtual-table.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { sqlLiteral, sizeOf } from '../transfer/insert.ts';
@@ -150,7 +151,7 @@ export async function lookUpByKey(
 /** Values of different types are never equal, not even 1 and 1.0. */
 export function isSameValue(a: SourceValue, b: SourceValue): boolean {
   if (a instanceof SourceText) return b instanceof SourceText && Buffer.compare(a.bytes, b.bytes) === 0;
-  if (a instanceof Uint8Array) return b instanceof Uint8Array && Buffer.compare(a, b) === 0;
+  if (isBytes(a)) return isBytes(b) && Buffer.compare(a, b) === 0;
   return Object.is(a, b);
 }
 

@@ -41,7 +41,7 @@ export function projectFrom(scope: Scope, name: string): string {
   writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
   // Otherwise Next.js finds this repository's tsconfig.json, whose paths lead to the sources.
   writeFileSync(path.join(project, 'jsconfig.json'), '{}');
-  for (const part of ['package.json', 'dist/src', 'dist/require']) {
+  for (const part of ['package.json', 'dist/src', 'dist/require', 'dist/types']) {
     cpSync(path.join(ROOT, part), path.join(project, 'node_modules/dqlite-node', part), { recursive: true });
   }
   return project;

@@ -1,5 +1,6 @@
 /** Validates, caches and renews S3 credentials from any source. */
 
+import { isDate } from '../realm.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { waitAtMost } from '../timers.ts';
 import type { Clock, S3Keys, S3KeySource } from '../types.ts';
@@ -26,7 +27,7 @@ export function validateCredentials(value: unknown, origin: string): S3Keys {
     );
   }
   if (expires === undefined) return { id, secret, session };
-  if (expires instanceof Date && !Number.isNaN(expires.getTime())) return { id, secret, session, expires };
+  if (isDate(expires) && !Number.isNaN(expires.getTime())) return { id, secret, session, expires };
   throw new DqliteError('CONFIGURATION', `${origin}: the expiry of the S3 credentials is not a valid Date`);
 }
 

@@ -5,6 +5,7 @@
 
 import { statSync } from 'node:fs';
 import path from 'node:path';
+import { applicationEnv } from '../application-env.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { withoutQuotes } from '../../lib/user-text.ts';
 import { resolveS3Address, amazonEndpoint, endpointUrl, parseS3Url } from './address.ts';
@@ -40,7 +41,7 @@ export interface S3Options {
 }
 
 /** Reads an environment variable, without the trailing newline of Kubernetes secrets or the quotes of `docker --env-file`. */
-const readEnvVariable = (name: string): string | undefined => withoutQuotes(process.env[name] ?? '') || undefined;
+const readEnvVariable = (name: string): string | undefined => withoutQuotes(applicationEnv()[name] ?? '') || undefined;
 
 function bucketSettingsOf(url: string, options: S3Options): Omit<S3Location, 'keys'> {
   const parsed = parseS3Url(url);

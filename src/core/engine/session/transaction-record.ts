@@ -3,7 +3,7 @@
  * transaction can move to a runner and back (design rules, "Long transactions"). All but the latest are in a temporary file.
  */
 
-import { concatParts } from '../../../base/lib/bytes.ts';
+import { isBytes, concatParts } from '../../../base/lib/bytes.ts';
 import { SQLITE_IOERR_READ } from '../../../base/lib/sqlite-codes.ts';
 import { isFileError, SqlError, TempFile } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
@@ -139,7 +139,7 @@ function sizeOf({ sql, key, parameters, form }: ReadJob): number {
   if (form === undefined) return bytes;
   const { positional, named } = form.parameters;
   for (const value of [...positional, ...named.values()]) {
-    bytes += 16 + (typeof value === 'string' || value instanceof Uint8Array ? value.length : 0);
+    bytes += 16 + (typeof value === 'string' || isBytes(value) ? value.length : 0);
   }
   return bytes;
 }

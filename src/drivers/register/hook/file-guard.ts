@@ -5,9 +5,11 @@
 
 import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
-import { tmpdir } from 'node:os';
+import { constants, tmpdir } from 'node:os';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { isBytes } from '../../../base/lib/bytes.ts';
+import { isUrl } from '../../../base/host/realm.ts';
 import { directoryPrefixOf, type ReplicatedFile } from '../patterns.ts';
 import type { DatabaseFileManager } from './file-manager.ts';
 
@@ -40,8 +42,8 @@ const DIRECTORY_USES: ReadonlySet<PathUse> = new Set(['tree', 'remove', 'merge']
 export type FileFunction = (...values: unknown[]) => unknown;
 
 export function pathOf(value: unknown): string | undefined {
-  if (value instanceof URL) return value.protocol === 'file:' ? fileURLToPath(value) : undefined;
-  if (value instanceof Uint8Array) return Buffer.from(value).toString();
+  if (isUrl(value)) return value.protocol === 'file:' ? fileURLToPath(value) : undefined;
+  if (isBytes(value)) return Buffer.from(value).toString();
   return typeof value === 'string' ? value : undefined;
 }
 
@@ -56,6 +58,34 @@ const opensForWriting = (flags: unknown): boolean =>
   typeof flags === 'number'
     ? (flags & (fs.constants.O_WRONLY | fs.constants.O_RDWR)) !== 0 && (flags & fs.constants.O_EXCL) === 0
     : typeof flags === 'string' && /^[^x]*[aw+][^x]*$/.test(flags);
+
+/** Whether the call fails if its target exists. */
+function isExclusiveCreation(name: string, values: readonly unknown[]): boolean {
+  const { COPYFILE_EXCL, O_CREAT, O_EXCL } = fs.constants;
+  if (name === 'copyFile') return typeof values[2] === 'number' && (values[2] & COPYFILE_EXCL) !== 0;
+  if (!['open', 'writeFile', 'appendFile'].includes(name)) return name === 'link';
+  const flags = name === 'open' ? values[1] : (values[2] as { readonly flag?: unknown } | null | undefined)?.flag;
+  if (typeof flags === 'number') return (flags & O_CREAT) !== 0 && (flags & O_EXCL) !== 0;
+  return typeof flags === 'string' && flags.includes('x');
+}
+
+/**
+ * Throws the error of a call that would also fail on an ordinary database file, because applications handle these codes.
+ * The call itself must not run: it would succeed if this machine has no copy at the path.
+ */
+function throwOrdinaryError(name: string, given: string, values: readonly unknown[]): void {
+  const hasSource = ['copyFile', 'link', 'rename'].includes(name);
+  const first = pathOf(values[0]) ?? given;
+  const fail = (code: 'EEXIST' | 'ENOENT', text: string): never => {
+    const syscall = hasSource ? name.toLowerCase() : 'open';
+    const message = `${code}: ${text}, ${syscall} '${first}'${hasSource ? ` -> '${given}'` : ''}`;
+    const details = { errno: -constants.errno[code], code, syscall, path: first, ...(hasSource && { dest: given }) };
+    throw Object.assign(new Error(message), details);
+  };
+  const isTarget = hasSource && given === pathOf(values[1]);
+  if (isTarget && !fs.lstatSync(first, { throwIfNoEntry: false })) fail('ENOENT', 'no such file or directory');
+  if (isExclusiveCreation(name, values)) fail('EEXIST', 'file already exists');
+}
 
 function fileKindOf(file: string): 'directory' | 'link' | 'file' | undefined {
   try {
@@ -121,6 +151,7 @@ function guardChange(
 ): void {
   for (const dbFile of affected) {
     if (!isDatabasePath(manager, dbFile)) continue;
+    throwOrdinaryError(name, given, values);
     const isDeletion = isCertainDeletion(name, given, values);
     if (!isDeletion || !manager.mayDelete) {
       const advice = isDeletion
@@ -204,10 +235,13 @@ export function interceptPath(
     if (target === undefined) return undefined;
     const affected = filesAffectedBy(manager, use, target, values);
     guardChange(manager, name, target, values, force ? affected : affected.filter(({ file }) => !fs.existsSync(file)));
+    if (isExclusiveCreation(name, values) && fileKindOf(target) !== undefined) return undefined;
     if (dbFile !== undefined && use !== 'remove' && name !== 'unlink') manager.markAppWritten(dbFile);
   } else if (dbFile === undefined) {
     if (use === 'tree' && files.mayContain(given)) manager.refresh(undefined);
   } else {
+    if (use === 'open' && isExclusiveCreation(name, values) && isDatabasePath(manager, dbFile))
+      throwOrdinaryError(name, given, values);
     // Open a database's copy read-only, so that writes fail instead of changing only the copy.
     const isWriter = use === 'open' && opensForWriting(values[1]) && isDatabasePath(manager, dbFile);
     const isProbe = use === 'test' || use === 'stat' || (use === 'open' && hasAppendFlag(values[1]));

@@ -1,6 +1,7 @@
 /** A database with better-sqlite3's interface. */
 
 import { inspect } from 'node:util';
+import { isBytes } from '../../../base/lib/bytes.ts';
 import type { Row } from '../../../client/index.ts';
 import type { UserDefinition, RawValue } from '../connection.ts';
 import type { ClusterOptions } from '../replicated/options.ts';
@@ -70,7 +71,7 @@ export class Database {
 
   /** `name` is a path whose base name is the database name in the cluster, `:memory:`, or a SQLite file's contents. */
   constructor(name?: string | Uint8Array | null, options?: DatabaseOptions | null) {
-    const content = name instanceof Uint8Array ? name : undefined;
+    const content = isBytes(name) ? name : undefined;
     const givenName = content === undefined ? (name ?? '') : ':memory:';
     if (typeof givenName !== 'string') throw new TypeError('the first argument must be a database name');
     const checked = checkedOptions(options);
@@ -163,7 +164,7 @@ export class Database {
     const state = this.#state;
     checkReady(state);
     const value = (stored: RawValue): unknown => {
-      if (stored instanceof Uint8Array) return Buffer.from(stored.buffer, stored.byteOffset, stored.length);
+      if (isBytes(stored)) return Buffer.from(stored.buffer, stored.byteOffset, stored.length);
       return state.bigints ? stored : toNumberIfSafe(stored);
     };
     return withApiErrors(() => state.connection.watch(options, { value, error: translateError })) as ChangeWatcher<T>;

@@ -80,8 +80,6 @@ export function parseAggregateOptions(name: unknown, input: unknown, bigints: bo
   };
 }
 
-const GENERATOR_FUNCTION_PROTOTYPE: unknown = Object.getPrototypeOf(function* () {});
-
 function checkedNames(definition: RawOptions, property: string, table: string): string[] {
   const names = definition[property];
   if (!Array.isArray(names) || !Array.from(names).every(name => typeof name === 'string')) {
@@ -102,7 +100,7 @@ function tableDefinition(definition: unknown, table: string, bigints: boolean): 
       throw new TypeError(`the virtual table "${table}" is missing the property "${name}"`);
   }
   const { rows } = options;
-  if (typeof rows !== 'function' || Object.getPrototypeOf(rows) !== GENERATOR_FUNCTION_PROTOTYPE) {
+  if (typeof rows !== 'function' || Reflect.get(rows, Symbol.toStringTag) !== 'GeneratorFunction') {
     throw new TypeError(`"rows" of the virtual table "${table}" must be a generator function`);
   }
   const columns = checkedNames(options, 'columns', table);

@@ -1,5 +1,6 @@
 /** A statement with better-sqlite3's interface. */
 
+import { isBytes } from '../../../base/lib/bytes.ts';
 import { quoteText } from '../../../base/sql/quote.ts';
 import type { ColumnOrigin, DriverStatement, Cursor, RawValue } from '../connection.ts';
 import { expandParameters } from '../parameter-text.ts';
@@ -212,7 +213,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     const bigints = this.#bigints;
     const convert = (value: RawValue): unknown => {
       if (typeof value === 'bigint') return bigints ? value : Number(value);
-      return value instanceof Uint8Array ? Buffer.from(value.buffer, value.byteOffset, value.length) : value;
+      return isBytes(value) ? Buffer.from(value.buffer, value.byteOffset, value.length) : value;
     };
     if (this.#mode === 'pluck') return row => convert(row[0]!);
     if (this.#mode === 'raw') return row => row.map(convert);

@@ -1,5 +1,6 @@
 /** The API of the `libsql` package for replicated paths. `@libsql/client` uses it for `file:` URLs. */
 
+import { isBytes } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { wrapInTransaction } from '../better-sqlite3/transaction.ts';
 import { SqlFailure, sqliteFailure, runTranslatingErrors } from '../connection.ts';
@@ -114,7 +115,7 @@ class Statement {
       !ArrayBuffer.isView(first);
     const list = args.flat();
     const values = this.#compiled.parameters.map((name, i) =>
-      toSqliteValue(isNamed ? name && Object.getOwnPropertyDescriptor(first, name.slice(1))?.value : list[i]),
+      toSqliteValue(isNamed ? name && Reflect.get(first, name.slice(1)) : list[i]),
     );
     return state.call(() => {
       if (state.isReadOnly && !this.#compiled.isReadOnly) throw readOnlyError();
@@ -160,7 +161,7 @@ class Statement {
     const convert = (value: RawValue): unknown => {
       if (typeof value === 'bigint' && !this.#bigints) return Number(value);
       // Copy the blob, because `@libsql/client` returns a blob's whole underlying ArrayBuffer to the application.
-      return value instanceof Uint8Array ? Buffer.from(new Uint8Array(value).buffer) : value;
+      return isBytes(value) ? Buffer.from(new Uint8Array(value).buffer) : value;
     };
     return rows.map(row =>
       this.#isRaw ? row.map(convert) : Object.fromEntries(names.map((name, i) => [name, convert(row[i]!)])),

@@ -3,6 +3,7 @@
  * file follow the layout of SQLite's public structs.
  */
 
+import { isBytes } from '../../../base/lib/bytes.ts';
 import { quoteName } from '../../../base/sql/quote.ts';
 import { SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
 import type { RawValue, VirtualTable, UserModule } from '../connection.ts';
@@ -185,7 +186,7 @@ export class VirtualTableRegistry {
     scan.row = undefined;
     // A NULL argument matches no rows, because `= NULL` is never true in SQL.
     if (scan.values.includes(null)) return;
-    const copies = scan.values.map(value => (value instanceof Uint8Array ? Buffer.from(value) : value));
+    const copies = scan.values.map(value => (isBytes(value) ? Buffer.from(value) : value));
     scan.rows = definition.rows(...(copies as RawValue[]));
     advanceScan(scan);
   }

@@ -1,5 +1,6 @@
 /** Converts values between JavaScript and SQLite: parameters, columns, and function arguments and results. */
 
+import { isBytes } from '../../../base/lib/bytes.ts';
 import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import type { RawValue } from '../connection.ts';
 import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
@@ -114,7 +115,7 @@ export function setResult(sqlite: WasmInstance, context: Pointer, value: unknown
     return c.sqlite3_result_int64(context, value);
   }
   const isText = typeof value === 'string';
-  if (!isText && !(value instanceof Uint8Array)) throw new TypeError(`${errorPrefix} an invalid value`);
+  if (!isText && !isBytes(value)) throw new TypeError(`${errorPrefix} an invalid value`);
   const bytes = isText ? Buffer.from(value) : value;
   const pointer = sqlite.allocateBytes(bytes);
   (isText ? c.sqlite3_result_text : c.sqlite3_result_blob)(context, pointer, bytes.length, TRANSIENT);

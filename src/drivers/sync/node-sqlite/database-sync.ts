@@ -2,6 +2,8 @@
 
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { isBytes } from '../../../base/lib/bytes.ts';
+import { isUrl } from '../../../base/host/realm.ts';
 import type { Row } from '../../../client/index.ts';
 import { nextTurn } from '../../../base/host/index.ts';
 import type { ClusterOptions } from '../replicated/options.ts';
@@ -43,8 +45,8 @@ interface BigIntDefinitionOptions extends DefinitionOptions {
 
 function toPathString(location: unknown): string {
   if (typeof location === 'string' && !location.includes('\0')) return location;
-  if (location instanceof Uint8Array && !location.includes(0)) return Buffer.from(location).toString();
-  if (location instanceof URL) return fileURLToPath(location);
+  if (isBytes(location) && !location.includes(0)) return Buffer.from(location).toString();
+  if (isUrl(location)) return fileURLToPath(location.href);
   throw invalidTypeError('the first argument must be a database name: a string, a Uint8Array or a file URL');
 }
 
@@ -61,7 +63,7 @@ export class DatabaseSync {
   /** `location` is `:memory:`, or a path whose base name is the database name in the cluster. */
   constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
     // Keep a URL that has query parameters, such as `mode=ro`, as a URI. Converting it to a path would drop them.
-    this.#location = location instanceof URL && location.search !== '' ? location.href : toPathString(location);
+    this.#location = isUrl(location) && location.search !== '' ? location.href : toPathString(location);
     if (typeof options !== 'object' || options === null) throw invalidTypeError('options must be an object');
     if ('allowExtension' in options && options.allowExtension === true) throw extensionsUnsupportedError();
     this.#options = options;

@@ -5,6 +5,7 @@
 
 import path from 'node:path';
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
+import { applicationEnv } from '../../../base/host/index.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementInfo } from '../../../base/sql/statements.ts';
 import { parsePragmaBoolean } from '../../../base/sql/pragma.ts';
@@ -80,7 +81,7 @@ export class ReplicatedConnection implements SyncConnection {
 
   constructor(file: string, options: OpenSettings) {
     const { database = path.basename(file), isReadOnly, timeoutMs } = options;
-    this.#readMode = readModeOf(options, process.env);
+    this.#readMode = readModeOf(options, applicationEnv());
     const thread = ensureNodeThread(nodeOptionsOf(options));
     this.openRequest = { database, timeoutMs, isReadOnly };
     this.#pragmaState = new PragmaState(timeoutMs, isReadOnly);

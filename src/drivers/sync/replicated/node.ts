@@ -5,7 +5,10 @@
 
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
+import { deserialize, serialize } from 'node:v8';
 import {
+  isEnvSandboxed,
+  applicationEnv,
   nextTick,
   repeatEvery,
   NodejsThreads,
@@ -14,6 +17,7 @@ import {
   Rpc,
 } from '../../../base/host/index.ts';
 import type { Thread, Timer } from '../../../base/host/index.ts';
+import type { Environment } from '../../../base/lib/environment.ts';
 import { SqlFailure } from '../connection.ts';
 import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
 import { withEnvironmentDefaults, directoryOf, type ThreadNodeOptions } from './options.ts';
@@ -60,7 +64,7 @@ export class NodeThreadProxy {
       },
     );
     unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, this.threadStatus));
-    const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
+    const isUnmodified = Boolean(applicationEnv()['DQLITE_REPLICATE']) || applicationEnv()['DQLITE_SUPERVISED'] === '1';
     this.siblings = isUnmodified ? SiblingProcesses.join(options.directory) : undefined;
   }
 
@@ -103,7 +107,30 @@ export class NodeThreadProxy {
   }
 }
 
-let runningNode: { readonly options: ThreadNodeOptions; readonly thread: NodeThreadProxy } | undefined;
+interface RunningNode {
+  readonly options: ThreadNodeOptions;
+  readonly thread: NodeThreadProxy;
+  /** The environment when the node started. */
+  readonly env: Environment;
+}
+
+let runningNode: RunningNode | undefined;
+
+/** Throws TypeError if a test has selected other data than the running node has, because it would write to the wrong database. */
+function checkSameEnvironment({ options, env }: RunningNode, explicit: Partial<ThreadNodeOptions>): void {
+  for (const option of ['directory', 'address', 'join'] as const) {
+    const name = `DQLITE_${option.toUpperCase()}`;
+    const value = applicationEnv()[name];
+    if (explicit[option] !== undefined || value === env[name] || value === String(options[option])) continue;
+    throw new TypeError(
+      `${name} has changed, but the node in this process is already running with the previous value: use one value for all test files of a Jest worker (see docs/guides/testing.md)`,
+    );
+  }
+}
+
+/** Compares copies, because the arrays and objects of different test files have different prototypes. */
+const isSameOption = (a: unknown, b: unknown): boolean =>
+  a === b || isDeepStrictEqual(deserialize(serialize(a)), deserialize(serialize(b)));
 
 /** Runs `work` after all 'exit' handlers, even those added later, because they may still write. Node.js has no event for this. */
 function afterExitHandlers(work: () => void): void {
@@ -123,7 +150,8 @@ export const runningNodeOptions = (): ThreadNodeOptions => runningNode!.options;
 /** Whether a node is running, or these options name an existing data directory. Does not start a node. */
 export const mayHaveData = (explicit: Partial<ThreadNodeOptions>): boolean =>
   runningNode !== undefined ||
-  (Boolean(explicit.address ?? process.env['DQLITE_ADDRESS']) && existsSync(directoryOf(explicit, process.env)));
+  (Boolean(explicit.address ?? applicationEnv()['DQLITE_ADDRESS']) &&
+    existsSync(directoryOf(explicit, applicationEnv())));
 
 /**
  * Returns the node's thread, which starts on the first call. Throws SqlFailure if the node does not start, and TypeError if the
@@ -131,9 +159,9 @@ export const mayHaveData = (explicit: Partial<ThreadNodeOptions>): boolean =>
  */
 export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThreadProxy {
   if (runningNode === undefined) {
-    const options = withEnvironmentDefaults(explicit, process.env);
+    const options = withEnvironmentDefaults(explicit, applicationEnv());
     const thread = new NodeThreadProxy(options);
-    runningNode = { options, thread };
+    runningNode = { options, thread, env: { ...applicationEnv() } };
     // Signal the end of startup on the next tick. Until then, long waits are acceptable, because the application is not
     // serving requests yet.
     nextTick(() => thread.rpc.send('started'));
@@ -141,8 +169,9 @@ export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThre
     afterExitHandlers(() => thread.end());
     return thread;
   }
+  if (isEnvSandboxed()) checkSameEnvironment(runningNode, explicit);
   for (const [name, value] of Object.entries(explicit)) {
-    if (value === undefined || isDeepStrictEqual(runningNode.options[name as keyof ThreadNodeOptions], value)) continue;
+    if (value === undefined || isSameOption(runningNode.options[name as keyof ThreadNodeOptions], value)) continue;
     throw new TypeError(
       `the node in this process is already running with a different ${name}: use the same options for all databases`,
     );

@@ -3,6 +3,7 @@
  * rejects those, because a replicated database has no such file.
  */
 
+import { applicationEnv } from '../../../base/host/index.ts';
 import { parsePragmaBoolean, pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
 
 interface EmulatedPragma {
@@ -154,10 +155,10 @@ export function rewriteWritableSchema(sql: string): string {
   if (!/writable_schema/i.test(sql)) return sql;
   const { name, value } = pragmaOf(sql) ?? {};
   if (name !== 'writable_schema' || value === undefined) return sql;
-  if (process.env['DQLITE_WRITABLE_SCHEMA'] === '1')
+  if (applicationEnv()['DQLITE_WRITABLE_SCHEMA'] === '1')
     return `PRAGMA dqlite_writable_schema = ${parsePragmaBoolean(value) ? 'ON' : 'OFF'}`;
   // Warn, because an operator who runs a third-party application would otherwise see only a failed migration.
-  if (parsePragmaBoolean(value) && process.env['DQLITE_REPLICATE'] !== undefined && !hasWarnedOfWritableSchema) {
+  if (parsePragmaBoolean(value) && applicationEnv()['DQLITE_REPLICATE'] !== undefined && !hasWarnedOfWritableSchema) {
     hasWarnedOfWritableSchema = true;
     console.error(
       'dqlite-node ignores PRAGMA writable_schema, so changes to sqlite_master will fail. To allow them, set DQLITE_WRITABLE_SCHEMA=1',

@@ -1,5 +1,6 @@
 /** The callback API of the `sqlite3` package (docs/guides/sqlite3.md). */
 
+import '../../../base/host/missing-globals.ts';
 import { Backup } from './backup.ts';
 import { createDatabaseCache, type DatabaseCache } from './cached.ts';
 import { enableVerbose } from './callbacks.ts';

@@ -1,6 +1,7 @@
 /** Converts parameters and rows as the `sqlite3` package does. */
 
 import { types } from 'node:util';
+import { isBytes } from '../../../base/lib/bytes.ts';
 import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
 import { quoteText } from '../../../base/sql/quote.ts';
 import { sqliteFailure, type RawValue } from '../connection.ts';
@@ -32,10 +33,11 @@ export function bindingsOf(values: readonly unknown[]): Bindings {
   const [first] = values;
   if (isSingleValue(first) || Array.isArray(first))
     return Array.from(Array.isArray(first) ? first : values, (value, i) => [i + 1, toSqliteValue(value)]);
-  return Object.entries(first as object).map(([key, value]) => [
-    /^\d+$/.test(key) ? Number(key) : key,
-    toSqliteValue(value),
-  ]);
+  const named = first as Readonly<Record<string, unknown>>;
+  const keys: string[] = [];
+  // The package also binds inherited properties. Skip those that cannot name a parameter, such as methods.
+  for (const key in named) if (Object.hasOwn(named, key) || /^[\d$:@?]/.test(key)) keys.push(key);
+  return keys.map(key => [/^\d+$/.test(key) ? Number(key) : key, toSqliteValue(named[key])]);
 }
 
 /** Returns a value for each of the statement's parameters. Missing ones are NULL. Throws SqlFailure. */
@@ -55,12 +57,12 @@ const bufferOf = ({ buffer, byteOffset, length }: Uint8Array): Buffer => Buffer.
 export function rowOf(names: readonly string[], values: readonly RawValue[]): Record<string, unknown> {
   const row: Record<string, unknown> = {};
   for (const [i, value] of values.entries()) {
-    row[names[i]!] = typeof value === 'bigint' ? Number(value) : value instanceof Uint8Array ? bufferOf(value) : value;
+    row[names[i]!] = typeof value === 'bigint' ? Number(value) : isBytes(value) ? bufferOf(value) : value;
   }
   return row;
 }
 
 export function literalOf(value: RawValue): string {
-  if (value instanceof Uint8Array) return `x'${bufferOf(value).toString('hex')}'`;
+  if (isBytes(value)) return `x'${bufferOf(value).toString('hex')}'`;
   return typeof value === 'string' ? quoteText(value) : String(value ?? 'NULL');
 }

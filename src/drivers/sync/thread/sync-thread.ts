@@ -3,7 +3,14 @@
  * application is blocked, so applications that wait for each other's nodes cannot deadlock.
  */
 
-import { createClientHost, nodejsHost, Rpc, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
+import {
+  applicationEnv,
+  createClientHost,
+  nodejsHost,
+  Rpc,
+  type ThreadHost,
+  type ThreadPort,
+} from '../../../base/host/index.ts';
 import { backoffDelayMs } from '../../../base/lib/backoff.ts';
 import { readEnvOptional } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
@@ -45,7 +52,7 @@ class SyncThread implements NodeAccess {
   readonly random: ThreadHost['random'];
   readonly databases: OpenDatabases;
   /** Whether this process runs under `dqlite-node run`. If so, the supervisor runs the node and bootstraps the cluster. */
-  readonly #isSupervised = readEnvOptional(process.env, 'DQLITE_SUPERVISED') === '1';
+  readonly #isSupervised = readEnvOptional(applicationEnv(), 'DQLITE_SUPERVISED') === '1';
   readonly #applicationRpc: Rpc<ThreadCallbacks>;
   readonly #threadStatus: Int32Array;
   readonly #options: ThreadNodeOptions;
@@ -173,7 +180,7 @@ class SyncThread implements NodeAccess {
     if (this.#node !== undefined) return this.#node.connect(database, options);
     const { secret, secretFile, tls } = this.#options;
     const servers = this.#servers;
-    return connect({ ...options, ...fencingOptions(process.env), database, servers, secret, secretFile, tls });
+    return connect({ ...options, ...fencingOptions(applicationEnv()), database, servers, secret, secretFile, tls });
   }
 
   async export(database: string, path: string): Promise<void> {

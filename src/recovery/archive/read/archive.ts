@@ -3,6 +3,7 @@
  * the clusters that it was restored from (docs/internals/archive-format.md, "Restored clusters").
  */
 
+import { isDate } from '../../../base/host/realm.ts';
 import type { Clock, ObjectStore } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { LogIndex, Term } from '../../../core/raft/index.ts';
@@ -201,7 +202,7 @@ export class Archive {
   }
 
   async #resolveEntry(timeline: Timeline, target: RestoreTarget): Promise<LogIndex | undefined> {
-    return target instanceof Date
+    return isDate(target)
       ? entryAtTime(this.reader, timeline, target.getTime(), this.#openOptions.clock.wallMs())
       : target;
   }
@@ -242,10 +243,10 @@ export class Archive {
 
   async #findArchiveAndTimeline(target: RestoreTarget, lastTimeline?: number): Promise<[Archive, Timeline]> {
     const from = target === undefined ? undefined : await this.#loadPredecessor();
-    if (from !== undefined && target instanceof Date && target.getTime() < from.untilMs) {
+    if (from !== undefined && isDate(target) && target.getTime() < from.untilMs) {
       return (await this.#openPredecessor(from)).#findArchiveAndTimeline(target);
     }
-    if (from !== undefined && target instanceof Date) await this.#checkTimeAfterRestore(from, target.getTime());
+    if (from !== undefined && isDate(target)) await this.#checkTimeAfterRestore(from, target.getTime());
     if (from?.timeline !== undefined && typeof target === 'number' && target < from.entry) {
       return (await this.#openPredecessor(from)).#findArchiveAndTimeline(target, from.timeline);
     }
@@ -266,7 +267,7 @@ export class Archive {
 
   /** A log index refers to the current history. A time refers to the history that was current at that time. */
   async #timelineAt(target: RestoreTarget, lastTimeline?: number): Promise<Timeline> {
-    if (!(target instanceof Date)) return this.#timelineOfEntry(target ?? Infinity, lastTimeline);
+    if (!isDate(target)) return this.#timelineOfEntry(target ?? Infinity, lastTimeline);
     return timelineAt(this.reader, this.#timelines, target.getTime(), this.#openOptions.clock.wallMs());
   }
 

@@ -1,0 +1,1 @@
+test('the adapters work', require('./orms.cjs').main);
