@@ -1,7 +1,7 @@
 /** Opens many databases, uses each twice, and prints the peak memory in MiB. Arguments: the driver's options, the count, and the rows to read. */
 
 import assert from 'node:assert/strict';
-import Database from '../../../src/drivers/sync/index.ts';
+import Database from '../../src/drivers/sync/index.ts';
 
 const options = JSON.parse(process.argv[2]!) as Database.Options;
 const rows = Number(process.argv[4]);

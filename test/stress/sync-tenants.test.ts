@@ -3,14 +3,13 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { nodejsHost } from '../../../src/base/host/index.ts';
-import Database from '../../../src/drivers/sync/index.ts';
-import { Node } from '../../../src/node/index.ts';
-import { forkInstantly } from '../../../src/recovery/restore/fork.ts';
-import { run } from '../../support/child.ts';
-import { fullTest } from '../../support/gate.ts';
-import { freePort } from '../../support/ports.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
+import Database from '../../src/drivers/sync/index.ts';
+import { Node } from '../../src/node/index.ts';
+import { forkInstantly } from '../../src/recovery/restore/fork.ts';
+import { run } from '../support/child.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 
 const PROGRAM = fileURLToPath(new URL('tenants-process.js', import.meta.url));
 
@@ -41,10 +40,8 @@ async function checkPeak(t: TestContext, count: number, role: 'primary' | 'secon
   assert.ok(Number(stdout) < maxMib, `${Number(stdout)} MiB`);
 }
 
-void fullTest('1,000 open databases of 5 MB fit in 1 GiB', t => checkPeak(t, 1000, 'primary', 1024));
-void fullTest('a secondary process mirrors 1,000 databases of 5 MB in 2 GiB', t =>
-  checkPeak(t, 1000, 'secondary', 2048),
-);
+test('1,000 open databases of 5 MB fit in 1 GiB', t => checkPeak(t, 1000, 'primary', 1024));
+test('a secondary process mirrors 1,000 databases of 5 MB in 2 GiB', t => checkPeak(t, 1000, 'secondary', 2048));
 
 test('connections keep working when their mirrors outgrow the budget', async t => {
   const { options } = await startNode(t);
