@@ -63,6 +63,7 @@ const INTEROP_NOT_IN_GATE = [
   'test/interop/console',
   'test/interop/drizzle-kit.',
   'test/interop/drizzle.',
+  'test/interop/environments.',
   'test/interop/fastify.',
   'test/interop/frameworks.',
   'test/interop/knex-rebuild.',
