@@ -7,22 +7,26 @@ import path from 'node:path';
 import type { Logger } from '../base/host/index.ts';
 import { readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import { pathWithShim, envWithHook } from '../drivers/register/index.ts';
-import { text, optionsHelp, parseArguments } from './options.ts';
+import { pathWithShim, envWithHook, repairFiles } from '../drivers/register/index.ts';
+import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { parseEndpoint, probeEndpoint, spawnFailure } from './supervisor/index.ts';
 import { withUsageErrors, UsageError } from './usage.ts';
 
-const OPTIONS = { dir: text('PATH')`data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)` };
+const OPTIONS = {
+  dir: text('PATH')`data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)`,
+  repair: flag`update the replicated files, delay the application's start, and commit the command's changes`,
+};
 
-export const USAGE: string = `dqlite-node exec [--dir <path>] -- <command...>
+export const USAGE: string = `dqlite-node exec [--dir <path>] [--repair] -- <command...>
 
 Runs a command, such as an application's administration tool, with the databases and settings of the "dqlite-node run"
 on this machine. The application can keep running. The exit code is the command's.
 
 Databases work on any machine. Run a tool that uses files of --replicate-files on the active machine: on a standby, it
-cannot change them or read outdated ones.
+cannot change them or read outdated ones. If a broken file keeps the application from starting, use --repair on any machine.
 
     dqlite-node exec -- npm run reset-password
+    dqlite-node exec --repair -- vi data/settings.json
 
 ${optionsHelp(OPTIONS)}
 
@@ -96,6 +100,13 @@ export async function run(args: string[]): Promise<number> {
   const directory =
     values.dir ?? withUsageErrors(() => readEnvStrict(process.env, 'DQLITE_DIRECTORY')) ?? 'dqlite-data';
   const env = await loadEnvironment(path.resolve(directory));
+  if (values.repair !== true) return runCommand(program, words, env);
+  const service = env['DQLITE_REPLICATE_SERVICE'];
+  if (service === undefined) throw new UsageError('--repair requires a supervisor with --replicate-files');
+  return repairFiles(service, () => runCommand(program, words, env));
+}
+
+async function runCommand(program: string, words: readonly string[], env: NodeJS.ProcessEnv): Promise<number> {
   const shims = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-node-exec-'));
   try {
     const PATH = pathWithShim(shims, env) ?? env['PATH'];

@@ -4,9 +4,10 @@ import { sleep } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { parseNodeReport } from '../client/cluster/index.ts';
 import { requestReport, LeaderAccess, requireFencing, type WireConnection } from '../client/internal.ts';
+import { reportsUnreplicatedFiles } from '../drivers/register/index.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
-import { duration, text, optionsHelp, parseArguments } from './options.ts';
+import { duration, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { resolveServer } from './shell/cluster-admin.ts';
 import { requestLease } from './supervisor/index.ts';
 import { positionalArguments } from './usage.ts';
@@ -14,6 +15,7 @@ import { positionalArguments } from './usage.ts';
 const OPTIONS = {
   name: text('NAME')`the application, if the cluster has more than one`,
   'timeout-seconds': duration(1, 86_400)`how long to wait for the application (default: 5m)`,
+  force: flag`move even if the active machine has files that are not replicated`,
   ...CONNECTION_OPTIONS,
 };
 
@@ -45,6 +47,12 @@ export async function run(args: string[]): Promise<number> {
   const { address } = await resolveServer(access.cluster, server);
   const { name, epoch } = await withLeader(async connection => {
     await requireFencing(connection);
+    if (values.force !== true) {
+      const json = await requestReport(connection);
+      const applications = json === undefined ? [] : (parseNodeReport(json).applications ?? []);
+      const named = applications.filter(one => one.name === (values.name ?? one.name));
+      if (named.length === 1) requireReplicatedFiles(named[0]!, address);
+    }
     return requestLease(connection, { kind: 'move', application: values.name, address });
   });
   for (
@@ -61,6 +69,20 @@ export async function run(args: string[]): Promise<number> {
   }
   throw new DqliteError('TIMEOUT', `"${name}" is not running on ${address} after ${seconds} s`, {
     hint: MOVE_FAILURE_HINT,
+  });
+}
+
+/** Throws DqliteError if a move to `target` would leave files behind. */
+function requireReplicatedFiles({ name, active, machines }: ApplicationStatus, target: string): void {
+  if (active === undefined || active === target) return;
+  const machine = machines.find(({ address }) => address === active);
+  const reason =
+    machine === undefined
+      ? 'its supervisor has not reported to the leader'
+      : machine.concerns?.find(reportsUnreplicatedFiles)?.message;
+  if (reason === undefined || machines.every(({ files }) => files === undefined)) return;
+  throw new DqliteError('CONFIGURATION', `moving "${name}" could leave files behind on ${active}: ${reason}`, {
+    hint: 'fix that first, or add --force to move without these files',
   });
 }
 

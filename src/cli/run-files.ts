@@ -153,6 +153,10 @@ export class FileReplication {
     return (this.#running?.supervised.awaitsFirstImport ?? true) || this.#service?.awaitsFirstImport === true;
   }
 
+  get isRepairing(): boolean {
+    return this.#service?.repairs.isWanted === true;
+  }
+
   /** The directories that receive copies of the databases. Without copies, they may be read-only. */
   get copyDirectories(): string[] {
     return this.#maxAgeMs === undefined ? [] : this.#files.directories;
@@ -189,6 +193,7 @@ export class FileReplication {
     void this.#service?.run({
       ...{ ...store, node: nodeOptions, isMember },
       report: text => logger.warn({}, text),
+      seekLease: () => machine.seekLease(),
       changed: concerns => machine.reportConcerns('replicated files', concerns),
     });
     return supervised.run();

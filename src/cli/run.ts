@@ -75,6 +75,7 @@ export async function run(args: string[]): Promise<number> {
     setup: () => ({ ...(files?.setup.report ?? NO_SETUP), port: application.to?.port }),
     review: (machines, isRunning) => files?.setup.concerns(machines, isRunning) ?? [],
     instancesDirectory: path.join(options.directory, 'instances'),
+    isRepairing: () => files?.isRepairing === true,
     isWaiting: () => files?.awaitsFirstImport === true,
   });
   let started: StartedNode | undefined;

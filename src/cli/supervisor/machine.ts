@@ -14,7 +14,7 @@ import { applicationVersionOf } from './version.ts';
 
 export interface MachineOptions extends Pick<
   SupervisorOptions,
-  'application' | 'address' | 'isEverywhere' | 'files' | 'setup' | 'maxRestarts' | 'times'
+  'application' | 'address' | 'isEverywhere' | 'files' | 'setup' | 'maxRestarts' | 'times' | 'isRepairing'
 > {
   readonly host: Host;
   readonly logger: Logger;
@@ -133,6 +133,11 @@ export class Machine {
     const { state, lease } = this.#supervisor ?? {};
     if (to !== undefined && lease !== undefined && (state === 'standby' || state === 'backoff'))
       await checkStandbyPort(to, address, lease.machines);
+  }
+
+  /** See `Supervisor.seekLease`. */
+  seekLease(): boolean {
+    return this.#supervisor?.seekLease() === true;
   }
 
   /** Makes `run` stop the application and hand it over to another machine. */

@@ -64,6 +64,8 @@ export interface SupervisorOptions {
   readonly target?: string | undefined;
   /** Returns the version that is running, or that would start. */
   readonly version?: (isRunning: boolean) => string | undefined;
+  /** Whether a tool is waiting to change files before the next start. Used only in messages. */
+  readonly isRepairing?: () => boolean;
   /** The initial concerns. See `setConcerns`. */
   readonly concerns?: readonly Concern[];
   /** Called whenever `state` or `lease` may have changed. */
@@ -157,6 +159,17 @@ export class Supervisor {
     this.#concerns = concerns;
     if (this.#blockingReason !== undefined) this.#kill();
     this.#notifyChange();
+  }
+
+  /** Ends the backoff, so that this machine gets the lease soon. Returns false if the application runs, or cannot run here. */
+  seekLease(): boolean {
+    const isRunning = this.lease?.machines.some(({ state }) => state === 'running') === true;
+    if (isRunning || this.#isLeaving || this.#blockingReason !== undefined) return false;
+    if (this.state === 'backoff') {
+      this.#backoffEndMs = -Infinity;
+      this.#notifyChange();
+    }
+    return true;
   }
 
   /** Stops the application and releases the lease. The supervisor keeps updating `lease` until `close` is called. */
@@ -262,7 +275,9 @@ export class Supervisor {
 
   #start(epoch: number, deadlineMs: number): void {
     const { application, isEverywhere, logger, start } = this.#options;
-    logger.info({ application, epoch }, 'starting the application');
+    if (this.#options.isRepairing?.() === true)
+      logger.info({ application, epoch }, 'the application starts after a repair of its files');
+    else logger.info({ application, epoch }, 'starting the application');
     const instance = start(isEverywhere ? undefined : formatEpoch({ application, number: epoch }));
     const startMs = this.#clock.monotonicMs();
     const running: RunningInstance = { epoch, instance, startMs, state: 'starting', deadlineMs, timer: undefined };

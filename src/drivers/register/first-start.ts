@@ -56,6 +56,10 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
       for (const dbFile of await catalog.filterDeleted(options.files.candidateFiles()))
         await new PublishedFile(options, dbFile).discard(true);
       const entries = await catalog.entriesAwaitingFirstStart();
+      // A first start does import copies, because they may be all that is left of a cluster.
+      for (const dbFile of options.files.candidateFiles())
+        if (!entries.includes(options.files.entryOf(dbFile.file)!))
+          await new PublishedFile(options, dbFile).discardLeftover(catalog);
       if (entries.length > 0) await runFirstStart(options, catalog, entries, onWait);
       else options.onLaterStart?.();
       const files: ReplicatedFile[] = [];

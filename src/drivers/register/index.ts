@@ -4,6 +4,8 @@ export { maxFileAgeOf, hookRequireFlag, isDeleteAllowed, envWithHook } from './e
 export { GlobHistory } from './files/glob-history.ts';
 export { FileGlobs, globRootChangeError, parseGlobs } from './files/globs.ts';
 export { invalidateFileImport, FileService, type InvalidateImportOptions } from './files/service.ts';
+export { repairFiles } from './files/repair.ts';
+export { reportsUnreplicatedFiles } from './files/session.ts';
 export { importFiles } from './first-start.ts';
 export { ReplicationCheck, pathWithShim } from './replication-check.ts';
 export type { FilesOptions } from './options.ts';

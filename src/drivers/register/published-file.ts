@@ -12,6 +12,7 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { parseToken } from '../../protocol/read-token.ts';
 import { importCommandOf } from '../sync/replicated/options.ts';
 import type { FileCatalog } from './catalog.ts';
+import { isMarkedCopy, markCopy } from './copy-mark.ts';
 import { CopyRecord, statSignature, syncDirectory, TEMP_PREFIX, WRITE_VERSION_OFFSET } from './copy-record.ts';
 import type { CopyIdentity } from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';
@@ -241,6 +242,7 @@ export class PublishedFile {
         onProgress: () => {},
         stallMs: STALL_TIMEOUT_MS,
       });
+      markCopy({ database: this.#database, file: temporary });
       return await use(temporary, { stat: statSignature(temporary)!, fingerprint: await fingerprintOf(temporary) });
     } finally {
       fs.rmSync(temporary, { force: true });
@@ -281,11 +283,21 @@ export class PublishedFile {
     if (!this.#options.files.isListedByPath(this.#file)) this.createStub();
   }
 
+  /** Moves the file aside if it was published from another data directory, and the cluster does not have its database. */
+  async discardLeftover(catalog: FileCatalog): Promise<void> {
+    const [database, file] = [this.#database, this.#file];
+    const isLeftover = (): boolean =>
+      this.record.read() === undefined && (isStub(file) || isMarkedCopy({ database, file }));
+    // Check again, because another process may have created the database and published it meanwhile.
+    if (isLeftover() && !(await catalog.exists(database)) && isLeftover())
+      await this.discard(true, 'it is a copy of a database that this cluster does not have, as after a restore');
+  }
+
   /**
    * Removes the local files of a deleted database. An unknown file is moved aside if it may be an old copy, and kept if it
    * appeared after the deletion. At startup (`isStarting`), its age is unknown, so it counts as a possible old copy.
    */
-  async discard(isStarting = false): Promise<void> {
+  async discard(isStarting = false, reason = 'the application has deleted its database'): Promise<void> {
     const { record } = this;
     const file = this.#file;
     await record.withLock(() => {
@@ -298,7 +310,7 @@ export class PublishedFile {
         for (const suffix of ['-wal', '-journal', ''])
           if (fs.existsSync(file + suffix)) fs.renameSync(file + suffix, target + suffix);
         this.#options.report(
-          `dqlite-node moved ${file} to ${target}, because the application has deleted its database. To restore the database from this file, use "dqlite-node import"`,
+          `dqlite-node moved ${file} to ${target}, because ${reason}. To restore the database from this file, use "dqlite-node import"`,
         );
       }
       record.remove();

@@ -2,61 +2,16 @@
 
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
-import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { connect, type Client } from '../../../src/client/index.ts';
-import { GlobHistory } from '../../../src/drivers/register/files/glob-history.ts';
 import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
 import { advanceImport, unmarkOtherGlobs } from '../../../src/drivers/register/files/first-import.ts';
-import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';
 import { createTables, FileStore } from '../../../src/drivers/register/files/store.ts';
-import { FileUploader, type FileChange } from '../../../src/drivers/register/files/uploader.ts';
-import { ReplicatedFiles } from '../../../src/drivers/register/patterns.ts';
+import { FileUploader } from '../../../src/drivers/register/files/uploader.ts';
 import { serve } from '../../support/cluster/serve.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
-
-const NO_DATABASES = new ReplicatedFiles([]);
-
-/** The replicated directory of one machine. */
-class Disk {
-  readonly root: string;
-  readonly nodeDirectory: string;
-
-  constructor(t: TestContext, files: Record<string, string>) {
-    this.root = fs.realpathSync(temporaryDirectory(t));
-    this.nodeDirectory = temporaryDirectory(t);
-    for (const [name, content] of Object.entries(files)) {
-      fs.mkdirSync(path.dirname(this.at(name)), { recursive: true });
-      fs.writeFileSync(this.at(name), content);
-      fs.chmodSync(this.at(name), 0o644);
-    }
-  }
-
-  at(name: string): string {
-    return path.join(this.root, name);
-  }
-
-  globs(label: string): FileGlobs {
-    return new FileGlobs(parseGlobs([`${label}=${this.root}/**`], [], []), NO_DATABASES);
-  }
-
-  get record(): GlobHistory {
-    return new GlobHistory(this.nodeDirectory, NO_DATABASES);
-  }
-
-  rename(from: string, to: string): FileChange {
-    fs.renameSync(this.at(from), this.at(to));
-    return { kind: 'tree', paths: [this.at(from), this.at(to)] };
-  }
-}
-
-/** Returns a column of the files of one glob, by their path below its root. */
-async function stored(client: Client, label = 'x', column = 'CAST(data AS TEXT)'): Promise<Record<string, unknown>> {
-  const sql = `SELECT name, ${column} AS value FROM file JOIN content USING (hash) WHERE name LIKE ?`;
-  const rows = await client.query<{ name: string; value: unknown }>(sql, [`${label}=/%`]);
-  return Object.fromEntries(rows.map(({ name, value }) => [name.slice(`${label}=/`.length), value]));
-}
+import { Disk, stored } from './file-disk.ts';
 
 test('replicated files are committed consistently across renames, scans and imports', async suite => {
   const address = `127.0.0.1:${await freePort()}`;
@@ -151,16 +106,19 @@ test('replicated files are committed consistently across renames, scans and impo
     },
   );
 
-  await suite.test('renaming a file that exceeds the size limit keeps its last replicated version', async t => {
-    const { disk, client, uploader } = await uploading(t, { 'd/a': 'fits', old: 'old', part: 'part' });
-    for (const name of ['d/a', 'part']) fs.truncateSync(disk.at(name), MAX_FILE_BYTES + 1);
-    await uploader.commit(disk.rename('d/a', 'd/b'));
-    await uploader.commit(disk.rename('d', 'e'));
-    // A temporary file's earlier version is incomplete.
-    await uploader.commit(disk.rename('part', 'old'));
-    assert.deepEqual(await stored(client), { 'e/b': 'fits', old: 'old' });
-    assert.deepEqual([...uploader.skippedPaths.keys()], [disk.at('e/b'), disk.at('old')]);
-  });
+  await suite.test(
+    'renaming a file that exceeds the size limit stores no earlier version under the new name',
+    async t => {
+      const { disk, client, uploader } = await uploading(t, { 'd/a': 'fits', old: 'old', part: 'part' });
+      for (const name of ['d/a', 'part']) fs.truncateSync(disk.at(name), MAX_FILE_BYTES + 1);
+      await uploader.commit(disk.rename('d/a', 'd/b'));
+      await uploader.commit(disk.rename('d', 'e'));
+      // A temporary file's earlier version is incomplete.
+      await uploader.commit(disk.rename('part', 'old'));
+      assert.deepEqual(await stored(client), { old: 'old' });
+      assert.deepEqual([...uploader.skippedPaths.keys()], [disk.at('e/b'), disk.at('old')]);
+    },
+  );
 
   await suite.test('file content is uploaded only if the cluster does not already have it', async t => {
     const { disk, client, uploader } = await uploading(t, { a: 'content' });

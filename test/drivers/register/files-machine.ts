@@ -63,9 +63,11 @@ export class Machine {
   }
 
   exec(script: string): ReturnType<typeof run> {
-    return run(this.#t, process.execPath, [MAIN, 'exec', '--', process.execPath, '-e', script], {
-      cwd: this.directory,
-    });
+    return this.command('exec', '--', process.execPath, '-e', script);
+  }
+
+  command(...args: string[]): ReturnType<typeof run> {
+    return run(this.#t, process.execPath, [MAIN, ...args], { cwd: this.directory });
   }
 
   connect(): Promise<Client> {

@@ -241,3 +241,24 @@ test('a database file on another machine does not bring back a deleted database'
   assert.match(listed().join(' '), /^bob.db,eve.db bob.db,eve.db ada.db.deleted-\w{8},bob.db,eve.db$/);
   assert.deepEqual(await cluster.run('ada.db', 'SELECT name FROM sqlite_schema'), []);
 });
+
+test("a restored cluster imports no leftover copy, but a user's duplicate of one", async t => {
+  await using lost = await start(t);
+  await using restored = await start(t);
+  await importFiles(restored.machine(['*.db']));
+  for (const name of ['later', 'wanted']) fs.writeFileSync(lost.at(`0/${name}.db`), fileWith(name));
+  await lost.publish(lost.machine(['*.db']));
+  fs.renameSync(lost.at('0/later.db'), restored.at('0/later.db'));
+  fs.copyFileSync(lost.at('0/wanted.db'), restored.at('0/wanted.db'));
+  await importFiles(restored.machine(['*.db']));
+  assert.deepEqual(await restored.run('later.db', 'SELECT name FROM sqlite_schema'), []);
+  assert.deepEqual(await restored.run('wanted.db', 'SELECT a FROM t'), ['wanted']);
+  const aside = fs.readdirSync(restored.at('0')).find(name => name.startsWith('later.db.deleted-'));
+  assert.deepEqual(valuesIn(restored.at(`0/${aside}`)), ['later']);
+
+  // A first start imports even the copy itself.
+  await using fresh = await start(t);
+  fs.renameSync(lost.at('0/wanted.db'), fresh.at('0/wanted.db'));
+  await importFiles(fresh.machine(['*.db']));
+  assert.deepEqual(await fresh.run('wanted.db', 'SELECT a FROM t'), ['wanted']);
+});

@@ -2,10 +2,13 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
-import { skipReason, hashOf, listFiles, readEntry, statsOf, yieldIfDue } from './disk.ts';
+import { skipReason, hashOf, isFragmentOf, listFiles, readEntry, statsOf, yieldIfDue } from './disk.ts';
 import type { FileEntry, LocalFile } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
 import { batchesOf, type FileStore } from './store.ts';
+
+/** How removing a mount point fails. In a container, its directory is often read-only or belongs to root. */
+const MOUNT_POINT_CODES = ['EBUSY', 'EROFS', 'EACCES'];
 
 export interface CheckoutOptions {
   readonly globs: FileGlobs;
@@ -38,14 +41,13 @@ class FileCheckout {
   }
 
   async run(): Promise<string[]> {
-    const { globs, store, lastRanHere } = this.#options;
+    const { globs, store } = this.#options;
     const local = [...(await listFiles(globs)).values()];
     await this.#yieldOrAbort();
     for (const { file, stats } of local) if (stats.isDirectory()) setMode(file, stats.mode | 0o700);
     for (const found of local.toReversed()) {
       await this.#yieldOrAbort();
-      // Keep an oversized file if the application last ran here: the cluster has only an earlier version of it.
-      if (lastRanHere && skipReason(found.stats) === 'size') this.#clusterFiles.delete(found.file);
+      if (this.#isNewerThanStored(found)) this.#clusterFiles.delete(found.file);
       else if (!this.#clusterFiles.has(found.file)) this.#removeUnwanted(found);
     }
     const wanted = [...this.#clusterFiles].map(([file, entry]) => ({ file, entry }));
@@ -72,6 +74,13 @@ class FileCheckout {
     return this.#movedAside;
   }
 
+  /** Whether a file is oversized, and the cluster has only an earlier version or a fragment of it. */
+  #isNewerThanStored(found: LocalFile): boolean {
+    const entry = this.#clusterFiles.get(found.file);
+    if (entry === undefined || skipReason(found.stats) !== 'size') return false;
+    return this.#options.lastRanHere || isFragmentOf(found, entry);
+  }
+
   /** Yields to the event loop. Throws if this instance was canceled meanwhile, because its successor may be using the files. */
   async #yieldOrAbort(): Promise<void> {
     await yieldIfDue();
@@ -83,7 +92,7 @@ class FileCheckout {
     if (!stats.isDirectory()) {
       if (skipReason(stats) === undefined) this.#deleteOrMoveAside(file);
     } else if (!this.#options.globs.isAboveRoot(file) && fs.readdirSync(file).length === 0) {
-      fs.rmdirSync(file);
+      ignoring(['EBUSY'], () => fs.rmdirSync(file));
     }
   }
 
@@ -93,13 +102,16 @@ class FileCheckout {
     return readEntry({ file, name: '', stats })?.entry.hash ?? undefined;
   }
 
-  /** Frees a path. Deletes an outdated copy or an empty directory, and moves anything else to `asideDirectory`. */
+  /** Frees a path. Deletes an outdated copy or an empty directory, and moves anything else to `asideDirectory`. A mount point stays. */
   #deleteOrMoveAside(file: string): void {
     const { asideDirectory, committedHashes } = this.#options;
     const stats = statsOf(file);
     if (stats === undefined) return;
     const hash = this.#hashAt(file);
-    if (hash !== undefined && committedHashes.has(hash)) return fs.unlinkSync(file);
+    // Require a certain mount point unless the file is overwritten next, or a deleted file would return.
+    const unlessMounted = (remove: () => void): void =>
+      ignoring(this.#clusterFiles.has(file) ? MOUNT_POINT_CODES : ['EBUSY'], remove);
+    if (hash !== undefined && committedHashes.has(hash)) return unlessMounted(() => fs.unlinkSync(file));
     if (stats.isDirectory() && fs.readdirSync(file).length === 0) return fs.rmdirSync(file);
     // Name the directory after the hash, so that a file that reappears in each new container is kept only once.
     const target = path.join(asideDirectory, (hash ?? hashOf(`${stats.ino} ${stats.ctimeMs}`)).slice(0, 16), file);
@@ -107,9 +119,10 @@ class FileCheckout {
     try {
       fs.renameSync(file, target);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'EXDEV') throw error;
+      if (!['EXDEV', ...MOUNT_POINT_CODES].includes((error as NodeJS.ErrnoException).code!)) throw error;
       fs.cpSync(file, target, { recursive: true, preserveTimestamps: true, verbatimSymlinks: true });
-      fs.rmSync(file, { recursive: true });
+      if (stats.isDirectory()) fs.rmSync(file, { recursive: true });
+      else unlessMounted(() => fs.unlinkSync(file));
     }
     this.#movedAside.push(file);
   }
@@ -132,7 +145,14 @@ class FileCheckout {
       throw new Error(`the cluster's content of ${entry.name} does not match its hash`);
     const owner = statsOf(file);
     this.#deleteOrMoveAside(file);
-    fs.writeFileSync(file, content, { flag: 'wx', mode: 0o600 });
+    // A file that is mounted by itself can only be overwritten in place.
+    const { O_WRONLY, O_TRUNC, O_NOFOLLOW } = fs.constants;
+    const descriptor = fs.openSync(file, statsOf(file) === undefined ? 'wx' : O_WRONLY | O_TRUNC | O_NOFOLLOW, 0o600);
+    try {
+      fs.writeFileSync(descriptor, content);
+    } finally {
+      fs.closeSync(descriptor);
+    }
     inheritOwner(file, owner);
     setAttributes(file, entry);
   }
@@ -156,10 +176,12 @@ function setMode(file: string, mode: number): void {
 }
 
 /** Runs `change` and ignores EPERM and EROFS, because a mounted volume often belongs to another user or is read-only. */
-function ifPermitted(change: () => void): void {
+const ifPermitted = (change: () => void): void => ignoring(['EPERM', 'EROFS'], change);
+
+function ignoring(codes: readonly string[], change: () => void): void {
   try {
     change();
   } catch (error) {
-    if (!['EPERM', 'EROFS'].includes((error as NodeJS.ErrnoException).code!)) throw error;
+    if (!codes.includes((error as NodeJS.ErrnoException).code!)) throw error;
   }
 }

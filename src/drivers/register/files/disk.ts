@@ -75,10 +75,16 @@ function leadsToDirectory(link: string): boolean {
   }
 }
 
-/** Lists all replicated paths at or below `top`, parents first. Rejects at an unreadable path unless `skipsUnreadable` is set. */
-export async function listFiles(globs: FileGlobs, top = '/', skipsUnreadable = false): Promise<Map<string, LocalFile>> {
+/** Lists all replicated paths at or below `top`, parents first. Rejects at an unreadable path unless `onUnreadable` is set. */
+export async function listFiles(
+  globs: FileGlobs,
+  top = '/',
+  onUnreadable: (file: string, error: unknown) => void = (_, error) => {
+    throw error;
+  },
+): Promise<Map<string, LocalFile>> {
   const all = new Map<string, LocalFile>();
-  const visit = (file: string): Promise<void> => (skipsUnreadable ? add(file).catch(() => {}) : add(file));
+  const visit = (file: string): Promise<void> => add(file).catch((error: unknown) => onUnreadable(file, error));
   const add = async (file: string): Promise<void> => {
     await yieldIfDue();
     const found = all.has(file) ? undefined : findLocalFile(globs, file);
@@ -87,8 +93,8 @@ export async function listFiles(globs: FileGlobs, top = '/', skipsUnreadable = f
     if (!found.stats.isDirectory()) return;
     for (const bytes of unlessMissing(() => fs.readdirSync(file, 'buffer')) ?? []) {
       const child = path.join(file, bytes.toString());
-      if (!skipsUnreadable && !bytes.equals(Buffer.from(bytes.toString())) && globs.isAffectedBy(child))
-        throw new Error(`the name of ${child} is not valid UTF-8`);
+      if (!bytes.equals(Buffer.from(bytes.toString())) && globs.isAffectedBy(child))
+        onUnreadable(child, new Error(`the name of ${child} is not valid UTF-8`));
       await visit(child);
     }
   };
@@ -121,23 +127,54 @@ export const hasStableTimestamp = (stats: fs.Stats): boolean =>
 
 export const hashOf = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex');
 
-/** Reads the entry and content of a replicable file, or the entry of a directory. Returns undefined if the file was just removed. */
-export function readEntry({
-  file,
-  name,
-  stats,
-}: LocalFile): { readonly entry: FileEntry; readonly content?: Buffer } | undefined {
-  if (stats.isDirectory()) return { entry: { name, mode: stats.mode & 0o7777, modifiedMs: 0, size: 0, hash: null } };
+/** Reads the first `maxBytes` of a file. Returns undefined if the file was just removed. */
+export function readFile(
+  file: string,
+  maxBytes: number = Infinity,
+): { readonly stats: fs.Stats; readonly content: Buffer } | undefined {
   const { O_RDONLY, O_NOFOLLOW, O_NONBLOCK } = fs.constants;
   const descriptor = unlessMissing(() => fs.openSync(file, O_RDONLY | O_NOFOLLOW | O_NONBLOCK));
   if (descriptor === undefined) return undefined;
   try {
-    const { mode, mtimeMs } = fs.fstatSync(descriptor);
-    const content = fs.readFileSync(descriptor);
-    // Drop the setuid and setgid bits, because the file may get a different owner on another machine.
-    const entry = { name, mode: mode & 0o777, modifiedMs: Math.round(mtimeMs), size: content.length };
-    return { entry: { ...entry, hash: hashOf(content) }, content };
+    const stats = fs.fstatSync(descriptor);
+    if (stats.size <= maxBytes) return { stats, content: fs.readFileSync(descriptor) };
+    const buffer = Buffer.alloc(maxBytes);
+    return { stats, content: buffer.subarray(0, fs.readSync(descriptor, buffer)) };
   } finally {
     fs.closeSync(descriptor);
+  }
+}
+
+/** Whether a stored version is only the beginning of a local file. */
+export function isFragmentOf({ file, stats }: LocalFile, { size, hash, modifiedMs }: FileEntry): boolean {
+  if (size >= stats.size || modifiedMs > Math.round(stats.mtimeMs)) return false;
+  try {
+    return hashOf(readFile(file, size)?.content ?? '') === hash;
+  } catch {
+    return false;
+  }
+}
+
+/** Returns the entry of a file with this content or, without content, of a directory. */
+export function entryOf({ name, stats }: LocalFile, content?: Buffer): FileEntry {
+  if (content === undefined) return { name, mode: stats.mode & 0o7777, modifiedMs: 0, size: 0, hash: null };
+  // Drop the setuid and setgid bits, because the file may get a different owner on another machine.
+  const mode = stats.mode & 0o777;
+  return { name, mode, modifiedMs: Math.round(stats.mtimeMs), size: content.length, hash: hashOf(content) };
+}
+
+/** Reads the entry and content of a replicable file, or the entry of a directory. Returns undefined if the file was just removed. */
+export function readEntry(found: LocalFile): { readonly entry: FileEntry; readonly content?: Buffer } | undefined {
+  if (found.stats.isDirectory()) return { entry: entryOf(found) };
+  const read = readFile(found.file);
+  return read && { entry: entryOf({ ...found, stats: read.stats }, read.content), content: read.content };
+}
+
+export function isMountedReadOnly(file: string): boolean {
+  try {
+    fs.accessSync(file, fs.constants.W_OK);
+    return false;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EROFS';
   }
 }

@@ -80,7 +80,7 @@ export class GlobHistory {
       const hashes: DiskBaseline['hashes'] = {};
       const modes: Record<string, number> = {};
       // Skip unreadable paths, because the operator may have excluded a path for exactly that reason.
-      for (const found of (await listFiles(coverage.globs, '/', true)).values()) {
+      for (const found of (await listFiles(coverage.globs, '/', () => {})).values()) {
         await yieldIfDue();
         if (
           skipReason(found.stats) !== undefined ||

@@ -5,9 +5,9 @@ import path from 'node:path';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { canonicalPath, escapeRegExp, LABELED_ENTRY, type ReplicatedFiles } from '../patterns.ts';
 
-/** Matches the suffix of a replicated database's SQLite side files, and of its files that were moved aside. */
-const SIDE_FILE_SUFFIX = /(?:\.[a-z]+-[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
-const PUBLISHER_TEMP_FILE = /\/\.dqlite-copy-[^/]*$/;
+/** Matches the suffix of a replicated database's SQLite side files, and of its files that were moved aside, but not a date. */
+const SIDE_FILE_SUFFIX = /(?:\.(?:imported|deleted)-(?!20\d\d[01]\d[0-3]\d)[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
+const PUBLISHER_TEMP_FILE = /\/\.dqlite-copy-[\da-f]{8}(?:-[\da-f]{4}){3}-[^/]*$/;
 
 export interface Glob {
   /** The directory before the first wildcard, without symbolic links. */
@@ -43,6 +43,8 @@ export const parseGlobs = (
   reserved: reserved.map(file => canonicalPath(path.resolve(file))),
 });
 
+export const MOVED_ROOT_MESSAGE = 'files there are not replicated';
+
 /** Returns an error message if a glob resolves to a different root directory than at startup, when it was parsed in `startCwd`. */
 export function globRootChangeError(
   globs: readonly string[],
@@ -59,7 +61,7 @@ export function globRootChangeError(
     });
     return (
       moved &&
-      `--replicate-files "${moved}" leads to another directory than at the start, and files there are not replicated: restart this machine's supervisor`
+      `--replicate-files "${moved}" leads to another directory than at the start, and ${MOVED_ROOT_MESSAGE}: restart this machine's supervisor`
     );
   } catch (error) {
     return messageOf(error);

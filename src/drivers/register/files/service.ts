@@ -14,10 +14,11 @@ import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
 import type { GlobHistory } from './glob-history.ts';
-import { skipReason, hashOf, listFiles } from './disk.ts';
+import { skipReason, hashOf, isMountedReadOnly, listFiles, yieldIfDue } from './disk.ts';
 import { advanceImport, unmarkOtherGlobs, type FileImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
-import { FileSession, skippedFileConcerns } from './session.ts';
+import { RepairGate } from './repair.ts';
+import { concernFor, FileSession, reportsUnreplicatedFiles, skippedFileConcerns } from './session.ts';
 import { findStalePath, type ReadKind } from './staleness.ts';
 import { filesDatabaseOf } from './store.ts';
 import type { FileChange, PendingChange } from './uploader.ts';
@@ -31,6 +32,10 @@ const REPORT_WAIT_AFTER_MS = 1000;
 const POLL_THROTTLE_FACTOR = 3;
 const RETRY_MS = 50;
 const AUTH_TIMEOUT_MS = 10_000;
+/** How long a tool without `--repair` can delay a start. It may be a long-running job that only coincides with a failover. */
+const TOOL_HOLD_MS = 10_000;
+const NOT_ACTIVE = { code: 'EROFS', message: 'the application is not running on this machine' };
+const REPAIRING: Concern = { severity: 'problem', message: 'the start is waiting for a command of "dqlite-node exec"' };
 
 /** The value of DQLITE_REPLICATE_SERVICE. The hook must send `token` first on each connection. */
 export interface ServiceSettings extends GlobSettings {
@@ -41,8 +46,10 @@ export interface ServiceSettings extends GlobSettings {
 /** A request from the hook. `begin` announces a change, and `commit` completes it. `begun` is the id of the `begin` message. */
 export interface HookRequest extends FileChange {
   readonly id: number;
-  /** A `ReadKind` step changes nothing. It asks whether the local path is up to date. */
-  readonly step: 'begin' | 'commit' | ReadKind;
+  /** A `ReadKind` step changes nothing. It asks whether the local path is up to date. `exec --repair` sends the last two. */
+  readonly step: 'begin' | 'commit' | ReadKind | 'repair' | 'repaired';
+  /** Set if the sender is not part of an instance. */
+  readonly isTool?: boolean;
   readonly begun?: number | undefined;
 }
 
@@ -56,6 +63,8 @@ export interface ServiceOptions extends FileImportOptions {
   readonly node: FileImportOptions['node'] & { readonly directory: string };
   readonly record: GlobHistory;
   readonly connect: (database: string, epoch?: string) => Promise<Client>;
+  /** See `Supervisor.seekLease`. */
+  readonly seekLease: () => boolean;
   report(text: string): void;
   /** Called with the current problems and warnings for `status` whenever they may have changed. */
   changed(concerns: readonly Concern[]): void;
@@ -63,6 +72,7 @@ export interface ServiceOptions extends FileImportOptions {
 
 export class FileService {
   awaitsFirstImport = true;
+  readonly repairs: RepairGate = new RepairGate();
   readonly #globs: FileGlobs;
   readonly #token = randomBytes(16).toString('hex');
   readonly #server = net.createServer({ noDelay: true }, socket => this.#authenticate(socket));
@@ -88,9 +98,8 @@ export class FileService {
 
   #reportConcerns(): void {
     const waiting: Concern = { severity: 'obstacle', message: `waiting for ${this.#waitReason}` };
-    this.#options!.changed(
-      this.#waitReason === undefined ? (this.#session?.concerns ?? this.#standbyConcerns) : [waiting],
-    );
+    const concerns = this.#waitReason === undefined ? (this.#session?.concerns ?? this.#standbyConcerns) : [waiting];
+    this.#options!.changed(this.repairs.isOpen ? [REPAIRING, ...concerns] : concerns);
   }
 
   /** Starts listening on a loopback port, and resolves with the value for DQLITE_REPLICATE_SERVICE. */
@@ -117,12 +126,7 @@ export class FileService {
         const client = (this.#client ??= await options.connect(database));
         const waitsFor = await advanceImport({ database, client, globs, record, wasWaiting }, options);
         wasWaiting = waitsFor !== undefined;
-        if (waitsFor === undefined) {
-          const local = [...(await listFiles(globs)).values()];
-          this.#standbyConcerns = skippedFileConcerns(
-            new Map(local.map(({ file, stats }) => [file, skipReason(stats)])),
-          );
-        }
+        if (waitsFor === undefined) this.#standbyConcerns = await this.#checkStandbyFiles(client);
         this.#waitReason = waitsFor;
       } catch (error) {
         wasWaiting = true;
@@ -141,6 +145,25 @@ export class FileService {
       clearInterval(timer);
     }
     await this.#client?.close({ timeoutMs: 0 });
+  }
+
+  async #checkStandbyFiles(client: Client): Promise<Concern[]> {
+    const local = [...(await listFiles(this.#globs)).values()];
+    const readOnly: string[] = [];
+    for (const { file, stats } of local) {
+      await yieldIfDue();
+      if (stats.isFile() && isMountedReadOnly(file) && (await findStalePath(client, this.#globs, file, 'content')))
+        readOnly.push(file);
+    }
+    return [
+      ...skippedFileConcerns(new Map(local.map(({ file, stats }) => [file, skipReason(stats)]))),
+      ...concernFor(
+        'problem',
+        readOnly,
+        "files that differ from the cluster's are mounted read-only",
+        '. Mount them writable, or declare them with --local',
+      ),
+    ];
   }
 
   /** Checks out the files for a new instance, and commits their changes under its epoch until `signal` aborts. */
@@ -163,6 +186,7 @@ export class FileService {
       this.#standbyConcerns = skippedFileConcerns(session.uploader.skippedPaths);
       this.#reportConcerns();
     });
+    await this.repairs.delayStart(signal);
     this.#reportConcerns();
     return session;
   }
@@ -192,24 +216,44 @@ export class FileService {
     try {
       if (this.#client === undefined) throw new Error('the supervisor is not connected to the cluster yet');
       const stale = await findStalePath(this.#client, this.#globs, file, kind);
-      const message = `${stale === file ? 'it' : stale} is out of date on this standby. Run the command on the active machine`;
+      const message = `${stale === file ? 'it' : stale} is out of date on this standby. Run the command on the active machine, or with --repair if there is none`;
       return stale === undefined ? {} : { error: { code: 'ESTALE', message } };
     } catch (error) {
       return { error: { code: 'EIO', message: messageOf(error) } };
     }
   }
 
+  async #commitRepair(session: FileSession | undefined): Promise<Omit<HookReply, 'id'>> {
+    if (session === undefined || session !== this.#session) return { error: NOT_ACTIVE };
+    await session.scan(true);
+    const concern = session.concerns.find(reportsUnreplicatedFiles);
+    return concern === undefined ? {} : { error: { code: 'EIO', message: concern.message } };
+  }
+
   #serve(socket: net.Socket): void {
     const holds = new Map<number, { readonly session: FileSession; readonly hold: PendingChange }>();
-    const answer = async ({ id, step, begun = 0, paths, kind }: HookRequest): Promise<HookReply> => {
+    const closed = new AbortController();
+    const enterRepair = (holdMs: number): Promise<void> =>
+      this.repairs.enter(closed.signal, holdMs, () => this.#options?.seekLease() === true);
+    let repairSession: FileSession | undefined;
+    const answer = async ({ id, step, begun = 0, paths, kind, isTool }: HookRequest): Promise<HookReply> => {
+      if (step === 'repair') {
+        await enterRepair(Infinity);
+        repairSession = this.#session;
+        return repairSession === undefined ? { id, error: NOT_ACTIVE } : { id };
+      }
+      if (step === 'repaired') return { id, ...(await this.#commitRepair(repairSession)) };
+      if (step === 'begin' && isTool === true && this.#session === undefined) {
+        await enterRepair(TOOL_HOLD_MS);
+        closed.signal.throwIfAborted();
+      }
       if (step !== 'begin' && step !== 'commit') return { id, ...(await this.#checkRead(paths[0]!, step)) };
       const held = holds.get(begun);
       holds.delete(begun);
       held?.session.uploader.release(held.hold);
       const session = this.#session;
       // Also reject a change that began under an earlier instance, because the restart may have overwritten its file.
-      if (session === undefined || (held !== undefined && held.session !== session))
-        return { id, error: { code: 'EROFS', message: 'the application is not running on this machine' } };
+      if (session === undefined || (held !== undefined && held.session !== session)) return { id, error: NOT_ACTIVE };
       try {
         if (step === 'begin') holds.set(id, { session, hold: session.uploader.beginChange({ paths, kind }) });
         else await session.uploader.commit({ paths, kind }, held?.hold);
@@ -226,6 +270,7 @@ export class FileService {
       .on('line', line => void respond(line).catch(() => socket.destroy()))
       .on('error', () => {});
     socket.on('close', () => {
+      closed.abort();
       for (const { session, hold } of holds.values()) session.uploader.abandonChange(hold);
     });
   }

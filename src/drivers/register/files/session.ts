@@ -10,7 +10,7 @@ import { isTransient } from '../first-start.ts';
 import { formatList } from '../replication-check.ts';
 import { MAX_FILE_BYTES, unlessMissing, type SkipReason } from './disk.ts';
 import { isImported, unmarkOtherGlobs } from './first-import.ts';
-import type { FileGlobs } from './globs.ts';
+import { MOVED_ROOT_MESSAGE, type FileGlobs } from './globs.ts';
 import { checkOutFiles } from './checkout.ts';
 import { FileStore, FilesDiverged } from './store.ts';
 import { FileUploader } from './uploader.ts';
@@ -20,13 +20,23 @@ const SCAN_INTERVAL_MS = 1000;
 /** The pause between scans is at least this multiple of the time that a scan keeps the event loop busy. */
 const SCAN_THROTTLE_FACTOR = 5;
 
-const concernFor = (severity: Concern['severity'], items: readonly string[], text: string, advice = ''): Concern[] =>
-  items.length === 0 ? [] : [{ severity, message: `${text}: ${formatList(items)}${advice}` }];
+export const concernFor = (
+  severity: Concern['severity'],
+  items: readonly string[],
+  text: string,
+  advice = '',
+): Concern[] => (items.length === 0 ? [] : [{ severity, message: `${text}: ${formatList(items)}${advice}` }]);
 
 const SKIP_MESSAGES: Readonly<Record<SkipReason, string>> = {
   size: `files over ${MAX_FILE_BYTES / 2 ** 20} MiB are not replicated. Move these away, or declare them with --local`,
   link: "symbolic links are not replicated. Declare these with --local. For a link to a directory, add 'LINK/**' to --replicate-files or --local",
 };
+
+const FAILURE_MESSAGE = 'files cannot be replicated';
+
+/** Whether a concern reports files that only its machine has. It tests the text, which older supervisors send too. */
+export const reportsUnreplicatedFiles = ({ message }: Concern): boolean =>
+  [FAILURE_MESSAGE, MOVED_ROOT_MESSAGE, ...Object.values(SKIP_MESSAGES)].some(text => message.includes(text));
 
 /** Returns the concerns for files that cannot be replicated. `flaws` maps each path to the reason. */
 export const skippedFileConcerns = (flaws: ReadonlyMap<string, SkipReason | undefined>): Concern[] =>
@@ -57,6 +67,7 @@ export class FileSession {
   /** Whether the store must be reopened, because the outcome of a failed request is unknown. */
   #mustReopenStore = true;
   #lastStoreTask: Promise<unknown> = Promise.resolve();
+  #lastScan: Promise<void> = Promise.resolve();
   #movedAside: readonly string[] = [];
   #isHashFileCompact = false;
   #failure: unknown = undefined;
@@ -74,12 +85,14 @@ export class FileSession {
   }
 
   get concerns(): Concern[] {
-    const { skippedPaths, unmatchedGlobs } = this.uploader;
+    const { skippedPaths, unmatchedGlobs, heldBack } = this.uploader;
     return [
+      ...concernFor('problem', this.#failure === undefined ? [] : [messageOf(this.#failure)], FAILURE_MESSAGE),
       ...concernFor(
         'problem',
-        this.#failure === undefined ? [] : [messageOf(this.#failure)],
-        'files cannot be replicated',
+        [...heldBack].map(([file, reason]) => `${file} (${reason})`).toSorted(),
+        FAILURE_MESSAGE,
+        '. A failover loses their latest changes. Fix the cause, or declare them with --local',
       ),
       ...skippedFileConcerns(skippedPaths),
       ...concernFor(
@@ -126,7 +139,11 @@ export class FileSession {
   }
 
   /** Commits changes that the hook did not report. Never rejects: a failure is reported through `concerns`. */
-  async scan(isLast: boolean): Promise<void> {
+  scan(isLast: boolean): Promise<void> {
+    return (this.#lastScan = this.#lastScan.then(() => this.#scan(isLast)));
+  }
+
+  async #scan(isLast: boolean): Promise<void> {
     try {
       await this.uploader.scan(isLast);
       this.#failure = undefined;
@@ -139,12 +156,15 @@ export class FileSession {
   }
 
   async #keepScanning(): Promise<never> {
-    for (let pauseMs = SCAN_INTERVAL_MS; ;) {
+    for (let pauseMs = SCAN_INTERVAL_MS, previousMs = 0; ;) {
       await sleep(pauseMs, undefined, { signal: this.#options.signal });
       const { active } = performance.eventLoopUtilization();
       await this.scan(false);
       // Measure event loop time, not elapsed time, so that waiting for a leader does not make scans less frequent.
-      pauseMs = Math.max(SCAN_INTERVAL_MS, SCAN_THROTTLE_FACTOR * (performance.eventLoopUtilization().active - active));
+      const busyMs = performance.eventLoopUtilization().active - active;
+      // Throttle only a lasting cost, so that one large commit does not delay the next.
+      pauseMs = Math.max(SCAN_INTERVAL_MS, SCAN_THROTTLE_FACTOR * Math.min(busyMs, previousMs));
+      previousMs = busyMs;
     }
   }
 

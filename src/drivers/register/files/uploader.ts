@@ -1,18 +1,17 @@
 /**
- * Commits changes to local files while the application runs. The hook and the scan report only paths. This class reads their
+ * Commits changes to local files while the application runs. The hook reports only paths. This class reads their
  * current content, one batch at a time, so the cluster never regresses to an older version.
  */
 
+import fs from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { FileCapture, isReplicable, readImage, type FileImage } from './capture.ts';
 import {
-  findLocalFile,
+  entryOf,
+  isFragmentOf,
   skipReason,
-  hasLinkedParent,
-  fileIdOf,
-  hasStableTimestamp,
   listFiles,
-  readEntry,
   statSignatureOf,
   statsOf,
   yieldIfDue,
@@ -20,13 +19,14 @@ import {
   type SkipReason,
 } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
+import { heldBackPaths, withParents } from './held-back.ts';
 import { FilesDiverged, type FileStore } from './store.ts';
 
-/** How long the scan ignores a truncated file that is still open. Limited because the application may never close it. */
+/** How long the scan ignores a new file that is still open. Limited because the application may never close it. */
 const MAX_OPEN_STREAM_MS = 10_000;
 /** How long a commit waits for a concurrent call that is overwriting the same file. */
 const OVERWRITE_WAIT_MS = 250;
-/** A file that keeps changing is uploaded anyway after this many consecutive scans. */
+/** Changes wait for a scan that finds no further change, but at most for this many scans. */
 const MAX_UNSTABLE_SCANS = 3;
 
 /** The change that one `node:fs` call makes to its paths. */
@@ -48,40 +48,54 @@ export interface PendingChange extends FileChange {
 }
 
 interface CommitRequest extends PendingChange {
-  readonly isScan: boolean;
   resolve(): void;
   reject(error: unknown): void;
 }
 
 interface PathState {
-  /** The file's id (see `fileIdOf`), or undefined if the path is missing or is a symbolic link. */
-  readonly identity: string | undefined;
+  readonly exists: boolean;
   /** The file's signature, or undefined if the file is too recent for an equal signature to prove that it is unchanged. */
   readonly signature: string | undefined;
   readonly reasonSkipped: SkipReason | undefined;
+  readonly readMs: number;
+  /** Whether the scan found the stored content, so that no call has shown it to be complete. */
+  readonly mayBeFragment: boolean;
 }
 
-/** Runs `work` on the store, and retries it after a transient error. */
+/** The result of comparing a path with the cluster's version. */
+interface Difference {
+  readonly state: PathState;
+  readonly changes: ReadonlyMap<string, FileEntry | undefined>;
+}
+
+/** Runs `work` on the store after all earlier work, and retries it after a transient error. */
 export type WithStore = <T>(work: (store: FileStore) => Promise<T>) => Promise<T>;
 
 const affectsPath = ({ paths, kind }: FileChange, file: string): boolean =>
   paths.some(item => (kind === 'tree' ? isWithin(file, item) : item === file));
 
+const isRename = ({ paths, kind }: FileChange): boolean => kind === 'tree' && paths.length === 2;
+
 export class FileUploader {
   /** The paths that cannot be replicated. */
   readonly skippedPaths: Map<string, SkipReason> = new Map();
+  /** The files and directories whose changes the scan cannot commit, each with the reason. */
+  heldBack: ReadonlyMap<string, string> = new Map();
   /** The globs that matched no file in the last periodic scan. */
   unmatchedGlobs: readonly string[] = [];
   readonly #globs: FileGlobs;
   readonly #withStore: WithStore;
   readonly #onCommitted: (hashes: readonly string[]) => void;
   readonly #openChanges = new Set<PendingChange>();
-  /** For each path, the signature of the local file when it was last committed. */
-  readonly #signatures = new Map<string, string>();
-  /** For each path, the identity of the local file when it was last committed. */
-  readonly #fileIds = new Map<string, string>();
-  /** For each path that the last scan found changed: its signature, and the number of consecutive scans that saw it change. */
-  #changedInLastScan = new Map<string, { readonly signature: string; readonly scans: number }>();
+  /** The paths to which renames have moved the files of a call in progress. */
+  readonly #movedPaths = new WeakMap<PendingChange, string[]>();
+  /** For each path, the local file as it was last committed. */
+  readonly #states = new Map<string, PathState>();
+  /** The calls that have overlapped the current scan. They commit their paths themselves, possibly in a newer state. */
+  #callsDuringScan: Set<FileChange> | undefined = undefined;
+  /** The signatures of the paths that the last scan found changed. */
+  #changedInLastScan = new Map<string, string>();
+  #unstableScans = 0;
   readonly #pathByEntry = new WeakMap<FileEntry, string | undefined>();
   /** For each glob root, the device id of its file system. */
   readonly #deviceByRoot = new Map<string, number>();
@@ -99,7 +113,9 @@ export class FileUploader {
   /** Must be called before a change, so that the scan does not commit half of it. */
   beginChange(change: FileChange): PendingChange {
     const hold = { ...change, startMs: performance.now() };
-    if (change.kind !== 'open') this.#openChanges.add(hold);
+    if (change.kind === 'open') return hold;
+    this.#openChanges.add(hold);
+    this.#callsDuringScan?.add(hold);
     return hold;
   }
 
@@ -116,45 +132,100 @@ export class FileUploader {
 
   /** Resolves when the cluster has the current content of the paths, or a newer version. */
   commit(change: FileChange, hold?: PendingChange): Promise<void> {
-    return this.#enqueueCommit(change, hold?.startMs ?? Infinity, false);
-  }
-
-  #enqueueCommit(change: FileChange, startMs: number, isScan: boolean): Promise<void> {
+    if (isRename(change)) this.#followRename(change.paths[0]!, change.paths[1]!);
+    const paths = [...change.paths, ...((hold && this.#movedPaths.get(hold)) ?? [])];
     return new Promise((resolve, reject) => {
-      this.#queue.push({ ...change, startMs, isScan, resolve, reject });
+      const request = { kind: change.kind, paths, startMs: hold?.startMs ?? Infinity, resolve, reject };
+      this.#queue.push(request);
+      this.#callsDuringScan?.add(request);
       if (!this.#isBusy) void this.#processQueue();
     });
   }
 
-  /** Commits changes that the hook has not reported. Unless `isLast` is set, a file must first be stable across two scans. */
+  #followRename(from: string, to: string): void {
+    for (const hold of this.#openChanges) {
+      // A stream reports the current path of its descriptor.
+      if (hold.kind === 'stream' || isRename(hold)) continue;
+      const known = this.#movedPaths.get(hold) ?? [];
+      const moved = [...hold.paths, ...known]
+        .filter(file => isWithin(file, from))
+        .map(file => to + file.slice(from.length));
+      this.#movedPaths.set(hold, [...new Set([...known, ...moved])]);
+    }
+  }
+
+  /**
+   * Commits the changes that the hook has not reported, in one transaction. Unless `isLast` is set, it may leave them to one of
+   * the next scans, because a changing file may be half written. Scans must not overlap.
+   */
   async scan(isLast: boolean): Promise<void> {
     const globs = this.#globs;
-    for (const hold of isLast ? [] : this.#openChanges)
-      if (hold.kind === 'stream' && performance.now() - hold.startMs > MAX_OPEN_STREAM_MS) this.release(hold);
-    const local = await listFiles(globs);
-    const signatures = new Map([...local].map(([file, { stats }]) => [file, statSignatureOf(stats)]));
-    const stored = await this.#withStore(store => this.#storedPaths(store, '/'));
-    for (const file of [...stored, ...this.skippedPaths.keys()]) if (!local.has(file)) signatures.set(file, 'missing');
-    const before = this.#changedInLastScan;
-    this.#changedInLastScan = new Map();
-    const paths = [];
-    const changed = [...signatures].filter(([file, signature]) => signature !== this.#signatures.get(file));
-    const isStable = (file: string): boolean => signatures.get(file) === before.get(file)?.signature;
-    const areAllStable = changed.every(([file]) => isStable(file));
-    for (const [file, signature] of changed) {
-      const isMissing = signature === 'missing';
-      const scans = isMissing && !isStable(file) ? 1 : (before.get(file)?.scans ?? 1);
-      // A changing file may be half written. A missing file may have been renamed, so it waits until all files are stable.
-      const isDue = isLast || (isMissing ? areAllStable : isStable(file)) || scans >= MAX_UNSTABLE_SCANS;
-      if (isDue) paths.push(file);
-      this.#changedInLastScan.set(file, { signature, scans: isDue ? 1 : scans + 1 });
+    const { stored, overwritten } = await this.#withStore(async store => {
+      const files = this.#expireStreams(store, isLast);
+      this.#callsDuringScan = new Set(this.#pendingChanges);
+      return { stored: await this.#storedPaths(store, '/'), overwritten: files };
+    });
+    try {
+      const capture = new FileCapture(globs, file => !this.#mayScan(file));
+      await capture.list();
+      const changed = new Map<string, string>();
+      for (const file of new Set([...capture.listing.keys(), ...stored, ...this.skippedPaths.keys()])) {
+        const signature = statSignatureOf(capture.listing.get(file)?.stats);
+        if (signature !== this.#states.get(file)?.signature && this.#mayScan(file)) changed.set(file, signature);
+      }
+      const isStable = [...changed].every(([file, signature]) => signature === this.#changedInLastScan.get(file));
+      const isDue = isLast || isStable || ++this.#unstableScans >= MAX_UNSTABLE_SCANS;
+      this.#changedInLastScan = changed;
+      const matched = new Set(
+        [...capture.listing.values()].flatMap(item => (item.stats.isFile() ? globs.entriesOf(item.file) : [])),
+      );
+      // Skip this for the scan at startup, when the application may not have created its files yet.
+      if (!isLast) this.unmatchedGlobs = globs.entries.filter(entry => !matched.has(entry));
+      if (isDue && changed.size > 0) await capture.read([...changed.keys()], !isLast);
+      const held = await this.#withStore(store => this.#commitCapture(store, capture));
+      if (!isDue) return;
+      for (const file of overwritten) held.set(file, 'was truncated, and has not been closed or synced');
+      this.heldBack = held;
+      if (capture.busy.size === 0) this.#unstableScans = 0;
+    } finally {
+      this.#callsDuringScan = undefined;
     }
-    const matched = new Set(
-      [...local.values()].flatMap(item => (item.stats.isFile() ? globs.entriesOf(item.file) : [])),
+  }
+
+  /** Hands files that stay open over to the scan, except those that are overwriting a complete version. Returns the latter. */
+  #expireStreams(store: FileStore, isLast: boolean): string[] {
+    const overwritten: string[] = [];
+    for (const hold of this.#openChanges) {
+      if (hold.kind !== 'stream' || performance.now() - hold.startMs <= MAX_OPEN_STREAM_MS) continue;
+      const file = hold.paths[0]!;
+      const hasContent = (store.entries.get(this.#globs.clusterNameOf(file, false) ?? '')?.size ?? 0) > 0;
+      const isStoredSince = (this.#states.get(file)?.readMs ?? 0) > hold.startMs;
+      if (hasContent && !isStoredSince && fs.existsSync(file)) overwritten.push(file);
+      else if (!isLast) this.release(hold);
+    }
+    return overwritten;
+  }
+
+  /** Returns the paths that were held back. */
+  async #commitCapture(store: FileStore, capture: FileCapture): Promise<Map<string, string>> {
+    const { roots } = this.#globs;
+    for (const root of roots) await this.#checkRoot(store, root);
+    let held = heldBackPaths(capture, roots);
+    const isHeld = (file: string): boolean => withParents(file).some(parent => held.has(parent));
+    const differences = new Map<string, Difference>();
+    for (const [file, image] of capture.images) {
+      await yieldIfDue();
+      if (isHeld(file) || !this.#mayScan(file)) continue;
+      const content = isReplicable(image.found) ? capture.contentOf(image.found) : undefined;
+      differences.set(file, await this.#stageDifference(store, file, { ...image, content }, true));
+    }
+    // Reading the contents can reveal more busy or unreadable files.
+    held = heldBackPaths(capture, roots);
+    await this.#commitDifferences(
+      store,
+      [...differences].filter(([file]) => !isHeld(file)),
     );
-    // Skip this for the scan at startup, when the application may not have created its files yet.
-    if (!isLast) this.unmatchedGlobs = globs.entries.filter(entry => !matched.has(entry));
-    await this.#enqueueCommit({ paths, kind: 'entry' }, Infinity, true);
+    return held;
   }
 
   async #processQueue(): Promise<void> {
@@ -182,55 +253,37 @@ export class FileUploader {
   }
 
   async #upload(store: FileStore, requests: readonly CommitRequest[]): Promise<void> {
-    const changes = new Map<string, FileEntry | undefined>();
-    const outcomes = new Map<string, PathState>();
-    const calls = requests.filter(({ isScan }) => !isScan);
-    let reported = await this.#pathsAffectedBy(store, calls);
-    const scanned = requests.flatMap(({ paths, isScan }) => (isScan ? paths : []));
-    if (calls.length < requests.length)
-      for (const root of this.#globs.roots) if (!reported.has(root)) await this.#checkRoot(store, root);
-    for (let files = new Set([...reported.keys(), ...scanned]); files.size > 0; files = new Set(reported.keys())) {
+    const differences = new Map<string, Difference>();
+    for (let reported = await this.#pathsAffectedBy(store, requests); reported.size > 0;) {
       const fresh: string[] = [];
-      for (const file of files) {
+      for (const [file, startMs] of reported) {
         await yieldIfDue();
         const endMs = performance.now() + OVERWRITE_WAIT_MS;
-        while (reported.has(file) && this.#isBeingOverwritten(file, reported.get(file)!) && performance.now() < endMs)
-          await sleep(1);
-        if (!reported.has(file) && (!this.#mayScan(file) || this.#hasJustVanished(file))) continue;
-        const outcome = await this.#stageDifference(store, file, changes);
-        if (!outcomes.has(file) || !outcome.identity !== !outcomes.get(file)!.identity) fresh.push(file);
-        outcomes.set(file, outcome);
+        while (this.#isBeingOverwritten(file, startMs) && performance.now() < endMs) await sleep(1);
+        const before = differences.get(file);
+        const difference = await this.#stageDifference(store, file, readImage(this.#globs, file), false);
+        if (before === undefined || before.state.exists !== difference.state.exists) fresh.push(file);
+        differences.set(file, difference);
       }
       // A concurrent rename may have moved these files. Its source and target must be committed together.
       const renames = this.#pendingChanges.filter(
-        item => item.paths.length === 2 && fresh.some(file => affectsPath(item, file)),
+        item => isRename(item) && fresh.some(file => affectsPath(item, file)),
       );
       reported = await this.#pathsAffectedBy(store, renames);
     }
-    this.#renameOversized(store, outcomes, changes);
-    await store.commit(changes);
-    this.#onCommitted([...changes.values()].flatMap(entry => entry?.hash ?? []));
-    for (const [file, { identity, signature, reasonSkipped }] of outcomes) {
-      if (identity === undefined) this.#fileIds.delete(file);
-      else this.#fileIds.set(file, identity);
-      if (reasonSkipped === undefined) this.skippedPaths.delete(file);
-      else this.skippedPaths.set(file, reasonSkipped);
-      if (signature !== undefined) this.#signatures.set(file, signature);
-    }
+    this.#callsDuringScan?.add({ kind: 'entry', paths: [...differences.keys()] });
+    await this.#commitDifferences(store, [...differences]);
   }
 
-  /** If an oversized file was renamed, moves its last replicated version to the new name, unless that name is already stored. */
-  #renameOversized(
-    store: FileStore,
-    outcomes: Map<string, PathState>,
-    changes: Map<string, FileEntry | undefined>,
-  ): void {
-    for (const [file, { identity, reasonSkipped }] of outcomes) {
-      const name = reasonSkipped === 'size' ? this.#globs.clusterNameOf(file, false) : undefined;
-      if (name === undefined || store.entries.has(name)) continue;
-      const source = [...outcomes.keys()].find(other => this.#fileIds.get(other) === identity);
-      const row = source === undefined ? undefined : store.entries.get(this.#globs.clusterNameOf(source, false) ?? '');
-      if (row?.hash) changes.set(name, { ...row, name });
+  async #commitDifferences(store: FileStore, differences: readonly [string, Difference][]): Promise<void> {
+    const changes = new Map(differences.flatMap(([, difference]) => [...difference.changes]));
+    await store.commit(changes);
+    this.#onCommitted([...changes.values()].flatMap(entry => entry?.hash ?? []));
+    for (const [file, { state }] of differences) {
+      if (state.exists) this.#states.set(file, state);
+      else this.#states.delete(file);
+      if (state.reasonSkipped === undefined) this.skippedPaths.delete(file);
+      else this.skippedPaths.set(file, state.reasonSkipped);
     }
   }
 
@@ -265,9 +318,10 @@ export class FileUploader {
       if (!isStored(file)) paths.add(file);
     if (kind !== 'tree' || !(statsOf(top)?.isDirectory() === true || isStored(top) || globs.isAboveRoot(top))) return;
     for (const [file, { stats }] of await listFiles(globs, top))
-      if (this.#signatures.get(file) !== statSignatureOf(stats)) paths.add(file);
+      if (this.#states.get(file)?.signature !== statSignatureOf(stats)) paths.add(file);
+    for (const file of this.skippedPaths.keys()) if (isWithin(file, top)) paths.add(file);
     for (const file of await this.#storedPaths(store, top))
-      if (this.#signatures.get(file) !== statSignatureOf(statsOf(file))) paths.add(file);
+      if (this.#states.get(file)?.signature !== statSignatureOf(statsOf(file))) paths.add(file);
   }
 
   async #storedPaths(store: FileStore, top: string): Promise<string[]> {
@@ -283,34 +337,38 @@ export class FileUploader {
     return paths;
   }
 
-  /** Compares a local path with the cluster's version, and adds any difference to `changes`. */
+  /** Compares a local path with the cluster's version, and stages its content. */
   async #stageDifference(
     store: FileStore,
     file: string,
-    changes: Map<string, FileEntry | undefined>,
-  ): Promise<PathState> {
+    { found, isSettled, content }: FileImage,
+    isScan: boolean,
+  ): Promise<Difference> {
+    const before = this.#states.get(file);
+    const readMs = performance.now();
     // Forget the signature first: a commit that reports an error may still take effect, which would make it wrong.
-    this.#signatures.delete(file);
-    const found = hasLinkedParent(file) ? undefined : findLocalFile(this.#globs, file);
-    const signature = found !== undefined && hasStableTimestamp(found.stats) ? statSignatureOf(found.stats) : undefined;
+    if (before !== undefined) this.#states.set(file, { ...before, signature: undefined });
     const reasonSkipped = found && skipReason(found.stats);
-    // Drop earlier results for this path, because one commit may compare it twice.
-    for (const isDirectory of [false, true]) changes.delete(this.#globs.clusterNameOf(file, isDirectory) ?? '');
-    if (reasonSkipped === 'size') return { identity: fileIdOf(found?.stats), signature, reasonSkipped };
-    const { entry, content } =
-      (found !== undefined && reasonSkipped === undefined ? readEntry(found) : undefined) ?? {};
-    for (const isDirectory of [false, true]) {
-      const name = this.#globs.clusterNameOf(file, isDirectory);
-      const stored = name === undefined ? undefined : store.entries.get(name);
-      if (stored !== undefined && (stored.hash === null) === isDirectory && name !== entry?.name)
-        changes.set(name!, undefined);
+    const entry = found && (content !== undefined || found.stats.isDirectory()) ? entryOf(found, content) : undefined;
+    const stored = found && store.entries.get(found.name);
+    const changes = new Map<string, FileEntry | undefined>();
+    if (reasonSkipped === 'size') {
+      if (stored !== undefined && before?.mayBeFragment === true && isFragmentOf(found!, stored))
+        changes.set(stored.name, undefined);
+    } else {
+      for (const isDirectory of [false, true]) {
+        const old = store.entries.get(this.#globs.clusterNameOf(file, isDirectory) ?? '');
+        if (old !== undefined && (old.hash === null) === isDirectory && old.name !== entry?.name)
+          changes.set(old.name, undefined);
+      }
     }
-    if (entry === undefined) return { identity: undefined, signature: reasonSkipped && signature, reasonSkipped };
-    const stored = store.entries.get(entry.name);
-    if (stored?.hash !== entry.hash || stored.mode !== entry.mode || stored.modifiedMs !== entry.modifiedMs)
+    if (entry && (stored?.hash !== entry.hash || stored.mode !== entry.mode || stored.modifiedMs !== entry.modifiedMs))
       changes.set(entry.name, entry);
-    if (content !== undefined) await store.stage(entry.hash!, content);
-    return { identity: fileIdOf(found?.stats), signature, reasonSkipped };
+    if (content !== undefined) await store.stage(entry!.hash!, content);
+    const signature = isSettled ? statSignatureOf(found?.stats) : undefined;
+    const mayBeFragment =
+      isScan && entry !== undefined && (stored?.hash !== entry.hash || before?.mayBeFragment === true);
+    return { changes, state: { exists: found !== undefined, signature, reasonSkipped, readMs, mayBeFragment } };
   }
 
   /** Whether another call is writing the file. Streams opened before `sinceMs` are ignored: one may be waiting for this commit. */
@@ -321,18 +379,14 @@ export class FileUploader {
     );
   }
 
-  /** Whether the file vanished after the scan listed it. It may have been renamed, and the scan does not know the new name yet. */
-  #hasJustVanished(file: string): boolean {
-    return this.#changedInLastScan.get(file)?.signature !== 'missing' && statsOf(file) === undefined;
-  }
-
   /** Whether the scan may commit the file. It skips files with a pending call, so that a rename commits in one transaction. */
   #mayScan(file: string): boolean {
-    return !this.#pendingChanges.some(change => affectsPath(change, file));
+    for (const change of this.#callsDuringScan ?? []) if (affectsPath(change, file)) return false;
+    return true;
   }
 
   /** The `node:fs` calls that have begun and will be committed after the current commit. */
   get #pendingChanges(): PendingChange[] {
-    return [...this.#openChanges, ...[...this.#retryQueue, ...this.#queue].filter(({ isScan }) => !isScan)];
+    return [...this.#openChanges, ...this.#retryQueue, ...this.#queue];
   }
 }

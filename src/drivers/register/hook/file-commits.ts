@@ -104,6 +104,7 @@ class FileCommitter {
   /** The descriptors that are open for writing. Any of them may be renamed to a replicated path. */
   readonly #descriptors = new Map<number, OpenFileState>();
   readonly #patchedPrototypes = new WeakSet<object>();
+  readonly #isTool = process.env['DQLITE_INSTANCE'] === undefined;
   #link: SupervisorLink | undefined = undefined;
   /** Set during a `node:fs` call. These functions call each other, and only the outermost call commits. */
   #isInsideFsCall = false;
@@ -134,7 +135,7 @@ class FileCommitter {
     for (const name of WRITE_FUNCTIONS) patch(name, ([descriptor]) => this.#planWrite(descriptor));
     patch('close', ([descriptor]) => this.#planClose(descriptor));
     // Check reads only outside the application. Its own files are always current, but a tool under `exec` may run on a standby.
-    if (process.env['DQLITE_INSTANCE'] === undefined) {
+    if (this.#isTool) {
       for (const [kind, ...names] of READ_FUNCTIONS)
         for (const name of names) patch(name, values => this.#checkRead(name, kind, values), true);
       this.#patch(fs, 'existsSync', 'sync', values => this.#checkRead('exists', 'presence', values), true);
@@ -202,7 +203,7 @@ class FileCommitter {
 
   /** Announces a change to the supervisor and returns the message id. Throws if this machine must not change the files. */
   #announceChange(name: string, change: FileChange): number {
-    const reply = this.#supervisorLink.call({ ...change, step: 'begin' });
+    const reply = this.#supervisorLink.call({ ...change, step: 'begin', isTool: this.#isTool });
     if (reply.error !== undefined) throw fsErrorFromReply(reply, name, change)!;
     return reply.id;
   }

@@ -1,0 +1,31 @@
+/**
+ * Marks a published copy, so that it is recognized after a restore has replaced the data directory. The mark replaces the
+ * library version in the header, which SQLite never reads and every writer resets. A duplicate of the file does not match it.
+ */
+
+import { createHash } from 'node:crypto';
+import fs from 'node:fs';
+import { headerOf } from './fingerprint.ts';
+import { hasContent, type ReplicatedFile } from './patterns.ts';
+
+const MARK_OFFSET = 96;
+const MARK_BYTES = 4;
+
+function markOf({ database, file }: ReplicatedFile): Buffer {
+  const { ino } = fs.statSync(file, { bigint: true });
+  return createHash('sha256').update(`${ino} ${database}`).digest().subarray(0, MARK_BYTES);
+}
+
+export function markCopy(copy: ReplicatedFile): void {
+  if (!hasContent(copy.file)) return;
+  const descriptor = fs.openSync(copy.file, 'r+');
+  try {
+    fs.writeSync(descriptor, markOf(copy), 0, MARK_BYTES, MARK_OFFSET);
+    fs.fsyncSync(descriptor);
+  } finally {
+    fs.closeSync(descriptor);
+  }
+}
+
+export const isMarkedCopy = (copy: ReplicatedFile): boolean =>
+  hasContent(copy.file) && headerOf(copy.file).subarray(MARK_OFFSET).equals(markOf(copy));
