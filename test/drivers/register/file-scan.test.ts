@@ -10,6 +10,7 @@ import { connect } from '../../../src/client/index.ts';
 import { checkOutFiles } from '../../../src/drivers/register/files/checkout.ts';
 import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
 import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';
+import { checkStandbyFiles } from '../../../src/drivers/register/files/staleness.ts';
 import { createTables, FileStore } from '../../../src/drivers/register/files/store.ts';
 import { FileUploader, type FileChange } from '../../../src/drivers/register/files/uploader.ts';
 import { ReplicatedFiles } from '../../../src/drivers/register/patterns.ts';
@@ -215,6 +216,16 @@ test('the checkout overwrites a mounted file in place, and keeps its local versi
   assert.equal(fs.readFileSync(disk.at('settings'), 'utf8'), 'new');
   const aside = path.join(disk.nodeDirectory, fs.readdirSync(disk.nodeDirectory)[0]!, disk.at('settings'));
   assert.equal(fs.readFileSync(aside, 'utf8'), 'edited here');
+});
+
+test('a standby reports an outdated file that is mounted read-only', async t => {
+  const { disk, client } = await start(t, { current: 'new', outdated: 'new' });
+  fs.writeFileSync(disk.at('outdated'), 'old');
+  assert.deepEqual(await checkStandbyFiles(client, disk.globs('x')), []);
+  t.mock.method(fs, 'accessSync', () => assert.fail(Object.assign(new Error('read-only'), { code: 'EROFS' })));
+  const [concern] = await checkStandbyFiles(client, disk.globs('x'));
+  assert.equal(concern?.severity, 'problem');
+  assert.match(concern.message, /mounted read-only: \S*outdated\. /);
 });
 
 test('a write is committed under its new name if it is renamed meanwhile', async t => {

@@ -9,6 +9,7 @@ import { FileCatalog } from '../../../src/drivers/register/catalog.ts';
 import { fingerprintOf } from '../../../src/drivers/register/fingerprint.ts';
 import { importFiles, publishFiles, ReplicatedFiles, type FilesOptions } from '../../../src/drivers/register/index.ts';
 import Database from '../../../src/drivers/sync/index.ts';
+import { fullTest } from '../../support/gate.ts';
 import { freePorts } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
@@ -242,7 +243,7 @@ test('a database file on another machine does not bring back a deleted database'
   assert.deepEqual(await cluster.run('ada.db', 'SELECT name FROM sqlite_schema'), []);
 });
 
-test("a restored cluster imports no leftover copy, but a user's duplicate of one", async t => {
+fullTest("a restored cluster imports no leftover copy, but a user's duplicate of one", async t => {
   await using lost = await start(t);
   await using restored = await start(t);
   await importFiles(restored.machine(['*.db']));

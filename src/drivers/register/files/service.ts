@@ -14,12 +14,12 @@ import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
 import type { GlobHistory } from './glob-history.ts';
-import { skipReason, hashOf, isMountedReadOnly, listFiles, yieldIfDue } from './disk.ts';
+import { hashOf } from './disk.ts';
 import { advanceImport, unmarkOtherGlobs, type FileImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
 import { RepairGate } from './repair.ts';
-import { concernFor, FileSession, reportsUnreplicatedFiles, skippedFileConcerns } from './session.ts';
-import { findStalePath, type ReadKind } from './staleness.ts';
+import { FileSession, reportsUnreplicatedFiles, skippedFileConcerns } from './session.ts';
+import { checkStandbyFiles, findStalePath, type ReadKind } from './staleness.ts';
 import { filesDatabaseOf } from './store.ts';
 import type { FileChange, PendingChange } from './uploader.ts';
 
@@ -126,7 +126,7 @@ export class FileService {
         const client = (this.#client ??= await options.connect(database));
         const waitsFor = await advanceImport({ database, client, globs, record, wasWaiting }, options);
         wasWaiting = waitsFor !== undefined;
-        if (waitsFor === undefined) this.#standbyConcerns = await this.#checkStandbyFiles(client);
+        if (waitsFor === undefined) this.#standbyConcerns = await checkStandbyFiles(client, globs);
         this.#waitReason = waitsFor;
       } catch (error) {
         wasWaiting = true;
@@ -145,25 +145,6 @@ export class FileService {
       clearInterval(timer);
     }
     await this.#client?.close({ timeoutMs: 0 });
-  }
-
-  async #checkStandbyFiles(client: Client): Promise<Concern[]> {
-    const local = [...(await listFiles(this.#globs)).values()];
-    const readOnly: string[] = [];
-    for (const { file, stats } of local) {
-      await yieldIfDue();
-      if (stats.isFile() && isMountedReadOnly(file) && (await findStalePath(client, this.#globs, file, 'content')))
-        readOnly.push(file);
-    }
-    return [
-      ...skippedFileConcerns(new Map(local.map(({ file, stats }) => [file, skipReason(stats)]))),
-      ...concernFor(
-        'problem',
-        readOnly,
-        "files that differ from the cluster's are mounted read-only",
-        '. Mount them writable, or declare them with --local',
-      ),
-    ];
   }
 
   /** Checks out the files for a new instance, and commits their changes under its epoch until `signal` aborts. */

@@ -1,9 +1,11 @@
-/** Compares what a tool reads on a standby with the cluster's files. A standby's files are updated only when it takes over. */
+/** Compares a standby's files with the cluster's. They are updated only when it takes over. */
 
 import path from 'node:path';
 import type { Client } from '../../../client/index.ts';
-import { findLocalFile, listFiles, readEntry, skipReason } from './disk.ts';
+import type { Concern } from '../../../protocol/lease/index.ts';
+import { findLocalFile, listFiles, readEntry, skipReason, isMountedReadOnly, yieldIfDue } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
+import { concernFor, skippedFileConcerns } from './session.ts';
 import { readEntries, unlessNoTables } from './store.ts';
 
 /** What a call reads: whether the path exists, its content, the names in the directory, or everything below it. */
@@ -31,4 +33,24 @@ export async function findStalePath(
     if (kind === 'presence' || kind === 'names') return typeof hash !== 'string';
     return skipReason(local.stats) !== undefined || readEntry(local)?.entry.hash !== hash;
   });
+}
+
+/** Reports the files that cannot be replicated, and those that a takeover could not update. */
+export async function checkStandbyFiles(client: Client, globs: FileGlobs): Promise<Concern[]> {
+  const local = [...(await listFiles(globs)).values()];
+  const readOnly: string[] = [];
+  for (const { file, stats } of local) {
+    await yieldIfDue();
+    if (stats.isFile() && isMountedReadOnly(file) && (await findStalePath(client, globs, file, 'content')))
+      readOnly.push(file);
+  }
+  return [
+    ...skippedFileConcerns(new Map(local.map(({ file, stats }) => [file, skipReason(stats)]))),
+    ...concernFor(
+      'problem',
+      readOnly,
+      "files that differ from the cluster's are mounted read-only",
+      '. Mount them writable, or declare them with --local',
+    ),
+  ];
 }
