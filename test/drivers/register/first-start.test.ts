@@ -9,6 +9,7 @@ import { FileCatalog } from '../../../src/drivers/register/catalog.ts';
 import { fingerprintOf } from '../../../src/drivers/register/fingerprint.ts';
 import { importFiles, publishFiles, ReplicatedFiles, type FilesOptions } from '../../../src/drivers/register/index.ts';
 import Database from '../../../src/drivers/sync/index.ts';
+import { fullTest } from '../../support/gate.ts';
 import { freePorts } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
@@ -240,4 +241,25 @@ test('a database file on another machine does not bring back a deleted database'
   for (const machine of [stopped, unrecorded]) await cluster.publish(machine);
   assert.match(listed().join(' '), /^bob.db,eve.db bob.db,eve.db ada.db.deleted-\w{8},bob.db,eve.db$/);
   assert.deepEqual(await cluster.run('ada.db', 'SELECT name FROM sqlite_schema'), []);
+});
+
+fullTest("a restored cluster imports no leftover copy, but a user's duplicate of one", async t => {
+  await using lost = await start(t);
+  await using restored = await start(t);
+  await importFiles(restored.machine(['*.db']));
+  for (const name of ['later', 'wanted']) fs.writeFileSync(lost.at(`0/${name}.db`), fileWith(name));
+  await lost.publish(lost.machine(['*.db']));
+  fs.renameSync(lost.at('0/later.db'), restored.at('0/later.db'));
+  fs.copyFileSync(lost.at('0/wanted.db'), restored.at('0/wanted.db'));
+  await importFiles(restored.machine(['*.db']));
+  assert.deepEqual(await restored.run('later.db', 'SELECT name FROM sqlite_schema'), []);
+  assert.deepEqual(await restored.run('wanted.db', 'SELECT a FROM t'), ['wanted']);
+  const aside = fs.readdirSync(restored.at('0')).find(name => name.startsWith('later.db.deleted-'));
+  assert.deepEqual(valuesIn(restored.at(`0/${aside}`)), ['later']);
+
+  // A first start imports even the copy itself.
+  await using fresh = await start(t);
+  fs.renameSync(lost.at('0/wanted.db'), fresh.at('0/wanted.db'));
+  await importFiles(fresh.machine(['*.db']));
+  assert.deepEqual(await fresh.run('wanted.db', 'SELECT a FROM t'), ['wanted']);
 });
