@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { IMPORT_HELP } from '../../src/cli/shell/import-command.ts';
 import { run } from '../support/child.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
 
@@ -31,6 +32,9 @@ test('every command in the documentation uses only existing options', async t =>
   for (const [name, options] of used) {
     const { stdout: help } = await run(t, process.execPath, [MAIN, name, '--help']);
     assert.ok(help.startsWith(`dqlite-node ${name}`), name);
-    for (const [option, where] of options) assert.match(help, new RegExp(`(^|[\\s[|,])${option}\\b`, 'm'), where);
+    for (const [option, where] of options) {
+      const known = where.includes('".import ') ? [help, ...IMPORT_HELP].join('\n') : help;
+      assert.match(known, new RegExp(`(^|[\\s[|,])${option}\\b`, 'm'), where);
+    }
   }
 });
