@@ -12,8 +12,9 @@ const MARK_OFFSET = 96;
 const MARK_BYTES = 4;
 
 function markOf({ database, file }: ReplicatedFile): Buffer {
-  const { ino } = fs.statSync(file, { bigint: true });
-  return createHash('sha256').update(`${ino} ${database}`).digest().subarray(0, MARK_BYTES);
+  // The inode number alone is not enough, because a new file often reuses that of a deleted one.
+  const { ino, birthtimeNs } = fs.statSync(file, { bigint: true });
+  return createHash('sha256').update(`${ino} ${birthtimeNs} ${database}`).digest().subarray(0, MARK_BYTES);
 }
 
 export function markCopy(copy: ReplicatedFile): void {
