@@ -44,6 +44,12 @@ async function start(t: TestContext, files: Record<string, string>) {
   return { disk, client, store, uploader, hooks, scanThrice, held };
 }
 
+/** The clock is never reset, because the node's time must not go backward. */
+function advanceClock(ms: number): void {
+  const now = performance.now.bind(performance);
+  performance.now = () => now() + ms;
+}
+
 /** Runs `write` before each call of a function, like a concurrent program. Returns a function that ends this. */
 function interleave(t: TestContext, name: 'lstatSync' | 'openSync', write: (file: unknown) => void): () => void {
   const original = fs[name];
@@ -172,9 +178,7 @@ test('a slow stream never replaces a complete file, and leaves no fragment if it
   }
   await commit('synced');
   fs.appendFileSync(disk.at('synced'), ' more');
-  const now = performance.now.bind(performance);
-  // Never reset the clock, because the node's time must not go backward.
-  performance.now = () => now() + 11_000;
+  advanceClock(11_000);
   await scanThrice();
   assert.deepEqual(await stored(client), { complete: 'complete', synced: 'half more', direct: 'half', part: 'half' });
   assert.deepEqual(held(), ['complete']);
@@ -254,4 +258,58 @@ test("a user's file is replicated even if its name resembles an internal one", t
     [...users, ...internal].filter(name => globs.clusterNameOf(disk.at(name), false)),
     users,
   );
+});
+
+test('a journal that becomes too large keeps its acknowledged records', async t => {
+  const { disk, client, uploader } = await start(t, {});
+  for (const name of ['journal', 'replaced']) {
+    fs.writeFileSync(disk.at(name), 'synced');
+    await uploader.commit({ kind: 'entry', paths: [disk.at(name)] });
+  }
+  fs.appendFileSync(disk.at('journal'), ' more');
+  fs.writeFileSync(disk.at('replaced'), 'half of another file');
+  await uploader.scan(true);
+  for (const name of ['journal', 'replaced']) fs.truncateSync(disk.at(name), MAX_FILE_BYTES + 1);
+  await uploader.scan(true);
+  assert.deepEqual(await stored(client), { journal: 'synced more' });
+});
+
+test('a log that is opened with "w" is replicated after five minutes', async t => {
+  const { disk, client, uploader, scanThrice, held } = await start(t, { log: 'first run' });
+  uploader.beginChange({ kind: 'stream', paths: [disk.at('log')] });
+  fs.writeFileSync(disk.at('log'), 'second run');
+  advanceClock(240_000);
+  await scanThrice();
+  assert.deepEqual([await stored(client), held()], [{ log: 'first run' }, ['log']]);
+  advanceClock(61_000);
+  await scanThrice();
+  assert.deepEqual([await stored(client), held()], [{ log: 'second run' }, []]);
+});
+
+for (const kind of ['stream', 'content'] as const) {
+  test(`the fragment of a dead writer is held back until another program changes it (${kind})`, async t => {
+    const { disk, client, uploader, scanThrice, held } = await start(t, { settings: 'complete' });
+    const hold = uploader.beginChange({ kind, paths: [disk.at('settings')] });
+    fs.writeFileSync(disk.at('settings'), 'half');
+    uploader.abandonChange(hold);
+    advanceClock(301_000);
+    await scanThrice();
+    assert.deepEqual([await stored(client), held()], [{ settings: 'complete' }, ['settings']]);
+    fs.writeFileSync(disk.at('settings'), 'repaired');
+    await scanThrice();
+    assert.deepEqual([await stored(client), held()], [{ settings: 'repaired' }, []]);
+  });
+}
+
+test('a file that another program moves into a held-back directory stays stored under its old name', async t => {
+  const files = { 'inbox/a': 'acknowledged', 'git/HEAD': 'head', 'git/objects/pack': 'pack' };
+  const { disk, client, uploader, held } = await start(t, { ...files, deleted: 'deleted' });
+  fs.truncateSync(disk.at('git/objects/pack'), MAX_FILE_BYTES + 1);
+  disk.rename('inbox', 'git/inbox');
+  fs.rmSync(disk.at('deleted'));
+  await uploader.scan(true);
+  assert.deepEqual([await stored(client), held()], [files, ['git', 'inbox']]);
+  fs.rmSync(disk.at('git/objects/pack'));
+  await uploader.scan(true);
+  assert.deepEqual([await stored(client), held()], [{ 'git/inbox/a': 'acknowledged', 'git/HEAD': 'head' }, []]);
 });

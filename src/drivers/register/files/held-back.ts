@@ -2,7 +2,7 @@
 
 import path from 'node:path';
 import type { FileCapture } from './capture.ts';
-import { skipReason } from './disk.ts';
+import { skipReason, type FileEntry } from './disk.ts';
 
 /** The names that identify a Git repository, and a LevelDB or RocksDB database. */
 const STORE_MARKERS = [
@@ -32,4 +32,22 @@ export function heldBackPaths(
     if (store !== undefined) held.set(store, `${path.relative(store, file)} is too large`);
   }
   return held;
+}
+
+/** Returns the missing paths whose files seem to have moved to a held-back path. Deleting them would lose both names. */
+export function sourcesOfHeldFiles(
+  { images }: FileCapture,
+  isHeld: (file: string) => boolean,
+  storedAt: (file: string) => FileEntry | undefined,
+): string[] {
+  const isMissing = (file: string): boolean => images.has(file) && images.get(file)!.found === undefined;
+  const heldVersions = new Set<string>();
+  for (const [file, { found }] of images)
+    if (found !== undefined && isHeld(file)) heldVersions.add(`${found.stats.size} ${Math.round(found.stats.mtimeMs)}`);
+  return [...images.keys()].flatMap(file => {
+    const stored = isMissing(file) && !isHeld(file) ? storedAt(file) : undefined;
+    return stored && heldVersions.has(`${stored.size} ${stored.modifiedMs}`)
+      ? withParents(file).findLast(isMissing)!
+      : [];
+  });
 }

@@ -9,6 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { FileCapture, isReplicable, readImage, type FileImage } from './capture.ts';
 import {
   entryOf,
+  hashOf,
   isFragmentOf,
   skipReason,
   listFiles,
@@ -19,11 +20,13 @@ import {
   type SkipReason,
 } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
-import { heldBackPaths, withParents } from './held-back.ts';
+import { heldBackPaths, sourcesOfHeldFiles, withParents } from './held-back.ts';
 import { FilesDiverged, type FileStore } from './store.ts';
 
 /** How long the scan ignores a new file that is still open. Limited because the application may never close it. */
 const MAX_OPEN_STREAM_MS = 10_000;
+/** The same for a file with stored content. It equals the default `requestTimeout` of `node:http`, which ends any upload. */
+const MAX_OVERWRITE_MS = 300_000;
 /** How long a commit waits for a concurrent call that is overwriting the same file. */
 const OVERWRITE_WAIT_MS = 250;
 /** Changes wait for a scan that finds no further change, but at most for this many scans. */
@@ -58,7 +61,7 @@ interface PathState {
   readonly signature: string | undefined;
   readonly reasonSkipped: SkipReason | undefined;
   readonly readMs: number;
-  /** Whether the scan found the stored content, so that no call has shown it to be complete. */
+  /** Whether only the scan has stored this content, including its beginning, so that none of it was acknowledged. */
   readonly mayBeFragment: boolean;
 }
 
@@ -76,6 +79,17 @@ const affectsPath = ({ paths, kind }: FileChange, file: string): boolean =>
 
 const isRename = ({ paths, kind }: FileChange): boolean => kind === 'tree' && paths.length === 2;
 
+const startsWith = (content: Buffer, stored: FileEntry | undefined): boolean =>
+  stored !== undefined && stored.size > 0 && hashOf(content.subarray(0, stored.size)) === stored.hash;
+
+function signatureAt(file: string): string {
+  try {
+    return statSignatureOf(statsOf(file));
+  } catch {
+    return 'unreadable';
+  }
+}
+
 export class FileUploader {
   /** The paths that cannot be replicated. */
   readonly skippedPaths: Map<string, SkipReason> = new Map();
@@ -89,6 +103,8 @@ export class FileUploader {
   readonly #openChanges = new Set<PendingChange>();
   /** The paths to which renames have moved the files of a call in progress. */
   readonly #movedPaths = new WeakMap<PendingChange, string[]>();
+  /** For each change whose process has died, the signature of the file that it left. */
+  readonly #abandoned = new WeakMap<PendingChange, string>();
   /** For each path, the local file as it was last committed. */
   readonly #states = new Map<string, PathState>();
   /** The calls that have overlapped the current scan. They commit their paths themselves, possibly in a newer state. */
@@ -125,9 +141,9 @@ export class FileUploader {
 
   /** Must be called if a process dies during a change. Scans keep skipping the partial file for now, so it is not committed. */
   abandonChange(hold: PendingChange): void {
-    if (hold.kind === 'stream') return;
-    this.release(hold);
-    if (hold.kind === 'content') this.beginChange({ ...hold, kind: 'stream' });
+    if (hold.kind !== 'stream') this.release(hold);
+    const stream = hold.kind === 'content' ? this.beginChange({ ...hold, kind: 'stream' }) : hold;
+    this.#abandoned.set(stream, signatureAt(hold.paths[0]!));
   }
 
   /** Resolves when the cluster has the current content of the paths, or a newer version. */
@@ -200,7 +216,10 @@ export class FileUploader {
       const file = hold.paths[0]!;
       const hasContent = (store.entries.get(this.#globs.clusterNameOf(file, false) ?? '')?.size ?? 0) > 0;
       const isStoredSince = (this.#states.get(file)?.readMs ?? 0) > hold.startMs;
-      if (hasContent && !isStoredSince && fs.existsSync(file)) overwritten.push(file);
+      const left = this.#abandoned.get(hold);
+      const isUnfinished =
+        left === undefined ? performance.now() - hold.startMs <= MAX_OVERWRITE_MS : left === signatureAt(file);
+      if (hasContent && isUnfinished && !isStoredSince && fs.existsSync(file)) overwritten.push(file);
       else if (!isLast) this.release(hold);
     }
     return overwritten;
@@ -221,6 +240,10 @@ export class FileUploader {
     }
     // Reading the contents can reveal more busy or unreadable files.
     held = heldBackPaths(capture, roots);
+    const storedAt = (file: string): FileEntry | undefined =>
+      store.entries.get(this.#globs.clusterNameOf(file, false) ?? '');
+    for (const source of sourcesOfHeldFiles(capture, isHeld, storedAt))
+      held.set(source, 'was moved to a path that is held back');
     await this.#commitDifferences(
       store,
       [...differences].filter(([file]) => !isHeld(file)),
@@ -367,7 +390,9 @@ export class FileUploader {
     if (content !== undefined) await store.stage(entry!.hash!, content);
     const signature = isSettled ? statSignatureOf(found?.stats) : undefined;
     const mayBeFragment =
-      isScan && entry !== undefined && (stored?.hash !== entry.hash || before?.mayBeFragment === true);
+      isScan &&
+      content !== undefined &&
+      (before?.mayBeFragment === true || (stored?.hash !== entry!.hash && !startsWith(content, stored)));
     return { changes, state: { exists: found !== undefined, signature, reasonSkipped, readMs, mayBeFragment } };
   }
 
