@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask, execute, httpNode, results, valuesOf } from '../../support/http/http.ts';
+import { HranaClient } from '../../support/http/websocket.ts';
 
 const FAMILY = `CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child (id REFERENCES parent ON DELETE CASCADE);
   INSERT INTO parent VALUES (1), (2); INSERT INTO child VALUES (1), (2)`;
@@ -45,6 +46,30 @@ for (const [where, maxFastWriteMs] of [
     assert.equal(await script(address, `DELETE FROM child; ${DROP}`), 'ok');
   });
 }
+
+test('a script on a runner guards its DROP TABLE, and no other statement', async t => {
+  const cluster = await TestCluster.start(t, 1, { http, engine: { maxFastWriteMs: 1 } });
+  const address = (await cluster.leader()).node.httpAddress!;
+  await script(address, `${FAMILY}; CREATE TABLE other (a)`);
+  await script(address, OFF);
+  const begin = `BEGIN;
+    WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 900000) INSERT INTO other SELECT max(i) FROM n; SELECT 1`;
+  assert.match(await script(address, `${begin}; INSERT INTO other VALUES (1); ${DROP}; COMMIT`), REJECTED);
+  assert.equal(await script(address, `${begin}; DROP TABLE other; DELETE FROM parent WHERE id = 1; COMMIT`), 'ok');
+  assert.equal(await children(address), '2');
+});
+
+test('the guard applies to the streams of a WebSocket', async t => {
+  const address = await httpNode(t);
+  await script(address, FAMILY);
+  const client = new HranaClient(t, address);
+  await client.send({ type: 'hello' });
+  await client.next();
+  for (const id of [1, 2]) await client.ask({ type: 'open_stream', stream_id: id });
+  await client.ask({ ...execute(OFF), stream_id: 1 });
+  assert.match(JSON.stringify(await client.ask({ ...execute(DROP), stream_id: 2 })), REJECTED);
+  for (const id of [1, 2]) await client.ask({ type: 'close_stream', stream_id: id });
+});
 
 test('the guard applies to one credential and database, and only to an unused setting', async t => {
   const [ada, bob] = ['a'.repeat(32), 'b'.repeat(32)];

@@ -172,8 +172,10 @@ export class HostedTransaction {
     const { clock } = this.#host;
     const endMs = clock.monotonicMs() + SLICE_MS;
     const script = new ScriptRecorder();
+    // DROP TABLE runs alone, because its foreign key guard can differ from that of its neighbors.
     const isPlainWrite = (offset: number): boolean =>
-      PLAIN_KINDS.has(statementKind(job.sql, offset)) || isMaintenance(job.sql, offset);
+      PLAIN_KINDS.has(statementKind(job.sql, offset)) ||
+      (isMaintenance(job.sql, offset) && statementName(job.sql, offset) !== 'DROP TABLE');
     clock.wallMs = first.wallMs;
     const mayContinue = first.mode === 'script' && isPlainWrite(first.offset);
     for (let action = first, count = 1; ; count++) {
