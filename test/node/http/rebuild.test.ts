@@ -59,6 +59,18 @@ test('a script on a runner guards its DROP TABLE, and no other statement', async
   assert.equal(await children(address), '2');
 });
 
+test('storing an idempotency key does not count as a write that uses the setting', async t => {
+  const address = await httpNode(t);
+  for (const [database, sql, expected] of [
+    ['one', OFF, REJECTED],
+    ['two', `${OFF}; INSERT INTO parent VALUES (3)`, /^ok$/],
+  ] as const) {
+    await script(address, FAMILY, database);
+    await ask(address, `/${database}/execute`, { body: JSON.stringify({ sql }), headers: { 'idempotency-key': 'a' } });
+    assert.match(await script(address, DROP, database), expected);
+  }
+});
+
 test('the guard applies to the streams of a WebSocket', async t => {
   const address = await httpNode(t);
   await script(address, FAMILY);

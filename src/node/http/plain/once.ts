@@ -8,7 +8,7 @@ import type { IncomingMessage } from 'node:http';
 import type { Clock } from '../../../base/host/index.ts';
 import { SqlError, type BoundValue } from '../../../core/engine/index.ts';
 import { DEFAULT_KEY_RETENTION_SECONDS, missingPermissionError, ONCE_SQL } from '../../../client/coordination/index.ts';
-import { decodeUtf8, encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
+import { decodeUtf8, encodeUtf8, isBytes, ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
 import type { JsonBody } from '../body.ts';
 import { HttpFailure, failureOf, MisdirectedRequest, invalidRequest } from '../failure.ts';
@@ -77,7 +77,7 @@ async function runOrReplay(sql: JsonSqlRunner, request: IdempotentRequest, outpu
   }
   const start = writer.offset;
   await queryRows(sql, ONCE_SQL.forget);
-  await sql[endpoint](fields, output);
+  await sql.runKeyed(() => sql[endpoint](fields, output));
   await queryRows(sql, ONCE_SQL.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
   await queryRows(sql, ONCE_SQL.keepRequest, key, await fingerprintOf(request));
 }
@@ -114,7 +114,7 @@ async function fingerprintOf({ endpoint, fields, json, clock }: IdempotentReques
   const slicer = new TimeSlicer(clock);
   const hash = createHash('sha256').update(endpoint);
   const add = (value: BoundValue): void => {
-    const bytes = value instanceof Uint8Array ? value : Buffer.from(String(value));
+    const bytes = isBytes(value) ? value : Buffer.from(String(value));
     hash.update(` ${value === null ? 'null' : typeof value} ${bytes.length} `).update(bytes);
   };
   for (const item of endpoint === 'batch' ? listField(fields, 'statements') : [fields]) {

@@ -47,6 +47,15 @@ export class JsonSqlRunner {
     return this.#requireCommitted(() => this.queryInTransaction(statement, output));
   }
 
+  /** Runs a request inside the transaction that stores its idempotency key. */
+  async runKeyed(request: () => Promise<void>): Promise<void> {
+    const { client } = this.#session;
+    const { writes } = client.transaction;
+    await request();
+    // Committing only the key must not count as a write that has used `PRAGMA foreign_keys=OFF`.
+    if (client.transaction.writes === writes) client.lostPragma = undefined;
+  }
+
   /** Runs one statement inside a transaction that the caller manages. */
   queryInTransaction(statement: unknown, output: JsonOutput): Promise<void> {
     const fields = statementOf(statement);
