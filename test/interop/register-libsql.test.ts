@@ -49,9 +49,12 @@ test('the driver hook redirects @libsql/client for replicated paths', { skip }, 
     fs.statSync('data/app.db');
     local.exec("SELECT 'attach'; ATTACH DATABASE 'data/app.db' AS literal");
     local.prepare('ATTACH :file AS named').run({ file: 'file:data/app.db?mode=rw' });
+    local.prepare('ATTACH :file AS bare').run({ __proto__: null, file: 'data/app.db' });
+    class Source { #file = 'data/app.db'; schema = 'instance'; get file() { return this.#file; } }
+    local.prepare('ATTACH :file AS :schema').run(new Source());
     local.prepare('ATTACH ? AS other').run(['other.db']);
     local.exec('CREATE TABLE other.t (a)');
-    for (const schema of ['literal', 'named']) {
+    for (const schema of ['literal', 'named', 'bare', 'instance']) {
       assert.deepEqual(local.prepare('SELECT count(*) FROM ' + schema + '.t').raw().get(), [3]);
       assert.throws(() => local.exec('CREATE TABLE ' + schema + '.lost (a)'), { code: 'SQLITE_READONLY' });
     }

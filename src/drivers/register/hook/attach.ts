@@ -60,11 +60,21 @@ function checkSql(manager: DatabaseFileManager, sql: string): CheckedSql {
   return result;
 }
 
-function mapStrings(value: unknown, check: FileNameCheck): unknown {
+/** Returns the property names under which a driver may look up the named parameters of the SQL. */
+const parameterKeysOf = (sql: string): string[] =>
+  wordsOf(sql).flatMap(({ kind, text }) => (kind === 'variable' ? [text, text.slice(1)] : []));
+
+/** Checks the strings in parameters. `keys` finds getters and inherited properties, which some drivers bind. */
+function mapStrings(value: unknown, check: FileNameCheck, keys: readonly string[]): unknown {
   if (typeof value === 'string') return check(value);
-  if (Array.isArray(value)) return value.map(item => mapStrings(item, check));
-  if (value?.constructor !== Object) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, mapStrings(item, check)]));
+  if (Array.isArray(value)) return value.map(item => mapStrings(item, check, keys));
+  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return value;
+  const named = value as Readonly<Record<string, unknown>>;
+  const names = [...Object.keys(named), ...keys.filter(key => named[key] !== undefined)];
+  const given = names.map(name => named[name]);
+  const checked = given.map(item => (typeof item === 'string' ? check(item) : item));
+  if (checked.every((item, i) => Object.is(item, given[i]))) return value;
+  return Object.fromEntries(names.map((name, i) => [name, checked[i]]));
 }
 
 function wrapMethods(target: object, names: readonly string[], wrapper: (original: Method) => Method): void {
@@ -82,13 +92,15 @@ export function guardSql(manager: DatabaseFileManager, Database: Class, Real: Cl
       const [given, ...rest] = values;
       if (implementationOf(this) !== Real || typeof given !== 'string' || !/\b(?:attach|vacuum)\b/i.test(given))
         return original.apply(this, values);
-      const { sql, check = name => name, rechecks: again } = checkSql(manager, given);
+      const { sql, check, rechecks: again } = checkSql(manager, given);
+      const checked = (parameters: unknown[]): unknown[] =>
+        check === undefined ? parameters : (mapStrings(parameters, check, parameterKeysOf(sql)) as unknown[]);
       const withCheck = (method: Method): Method =>
         function (...parameters) {
           for (const checkAgain of again) checkAgain();
-          return method.apply(this, mapStrings(parameters, check) as unknown[]);
+          return method.apply(this, checked(parameters));
         };
-      const result = original.call(this, sql, ...(mapStrings(rest, check) as unknown[]));
+      const result = original.call(this, sql, ...checked(rest));
       if (result !== this && typeof result === 'object' && result !== null)
         wrapMethods(result, PARAMETER_METHODS, withCheck);
       return result;
