@@ -3,6 +3,7 @@
  * the filter, so a listener can continue in the middle of a step on another node.
  */
 
+import { isBytes } from '../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../pages/index.ts';
 import { byPrimaryKey, changedTables, diffRows, valuesOf } from '../row-diff/index.ts';
 import type {
@@ -164,7 +165,7 @@ function groupByTable(rows: readonly RowDelta[], { before, after }: FeedStep): T
 
 /** Copies a blob that may be a view of a page, which is reused after its version is released. Larger blobs are already copies. */
 const copyIfPageView = (value: FieldValue): FieldValue =>
-  value instanceof Uint8Array && value.length <= PAGE_SIZE ? new Uint8Array(value) : value;
+  isBytes(value) && value.length <= PAGE_SIZE ? new Uint8Array(value) : value;
 
 const detachValues = (row: DiffRow | undefined): FeedValue[] | undefined =>
   row && valuesOf(row).map((value, column) => row.large?.values[column] ?? copyIfPageView(value));

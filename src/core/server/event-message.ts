@@ -2,7 +2,7 @@
 
 import { LargeValue, memoize, slicesOfValue } from '../feed/index.ts';
 import type { FeedEvent, FeedValue, DiffTable, TableChanges, FieldValue } from '../feed/index.ts';
-import { encodeUtf8, pad8, WORD_SIZE, ByteWriter } from '../../base/lib/bytes.ts';
+import { encodeUtf8, pad8, WORD_SIZE, isBytes, ByteWriter } from '../../base/lib/bytes.ts';
 import { beginRow, encodeResponse, setColumnType, valueType, writeColumns } from '../../protocol/wire/index.ts';
 import { writeRowsEnd, writeValue, type EventHeader, type WireValue } from '../../protocol/wire/index.ts';
 
@@ -134,8 +134,7 @@ const encodeTableChanges = memoize(({ before, after, changes }: TableChanges) =>
   return out.finish();
 });
 
-const lengthOf = (value: FeedValue): number =>
-  typeof value === 'string' || value instanceof Uint8Array ? value.length : 0;
+const lengthOf = (value: FeedValue): number => (typeof value === 'string' || isBytes(value) ? value.length : 0);
 
 const isLarge = (value: FeedValue): value is LargeContent =>
   value instanceof LargeValue || lengthOf(value) > SLICE_BYTES;

@@ -1,5 +1,6 @@
 /** Runs requests on the leader, locally or by forwarding them. Retries requests that had no effect. */
 
+import { isBytes } from '../../../base/lib/bytes.ts';
 import { sleep, type Clock, type Net, type Timer } from '../../../base/host/index.ts';
 import { SqlError, type Engine } from '../../../core/engine/index.ts';
 import type { RaftPeer } from '../../../core/raft/index.ts';
@@ -112,7 +113,7 @@ export class LeaderRouter {
           endMs = clock.monotonicMs() + limitMs;
         } else if (!(error instanceof MisdirectedRequest || isUnknown) || exchange.isForwarded) throw error;
       }
-      if (!(body instanceof Uint8Array) && body.readableDidRead) throw uploadInterruptedError();
+      if (!isBytes(body) && body.readableDidRead) throw uploadInterruptedError();
       if (clock.monotonicMs() > endMs) throw noLeaderError();
       await sleep(clock, RETRY_MS);
     }

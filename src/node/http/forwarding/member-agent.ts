@@ -4,7 +4,7 @@ import http from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { Host } from '../../../base/host/index.ts';
 import type { Connection, ConnectionHandlers } from '../../../base/host/types.ts';
-import { DecodeError, ByteWriter } from '../../../base/lib/bytes.ts';
+import { DecodeError, isBytes, ByteWriter } from '../../../base/lib/bytes.ts';
 import {
   decodeResponse,
   encodeRequest,
@@ -170,7 +170,7 @@ export function sendToMember(
   if (peer !== undefined) forwardedHeaders[PEER_HEADER] = peer;
   const record = lostPragma?.encode();
   if (record !== undefined) forwardedHeaders[LOST_PRAGMA_HEADER] = record;
-  if (body instanceof Uint8Array) forwardedHeaders['content-length'] = body.length;
+  if (isBytes(body)) forwardedHeaders['content-length'] = body.length;
   return new Promise((resolve, reject) => {
     const sent = http.request({ agent, host: address, method, path: url, headers: forwardedHeaders, signal });
     sent.on('response', response => {
@@ -183,7 +183,7 @@ export function sendToMember(
       else if (error instanceof HttpUnsupported) reject(error);
       else reject(new LeaderLost(address));
     });
-    if (body instanceof Uint8Array) sent.end(body);
+    if (isBytes(body)) sent.end(body);
     // Do not consume the body until the connection is established, because a retry needs the whole body.
     else sent.once('socket', () => body.pipe(sent));
   });

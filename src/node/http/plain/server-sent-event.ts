@@ -2,7 +2,7 @@
 
 import { LargeValue, memoize, slicesOfValue } from '../../../core/feed/index.ts';
 import type { FeedEvent, FeedValue, DiffTable, TableChanges } from '../../../core/feed/index.ts';
-import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
+import { encodeUtf8, isBytes, ByteWriter } from '../../../base/lib/bytes.ts';
 import { writeAscii, writeJson, writeReal } from '../../../base/lib/json-text.ts';
 
 /** The slice size for large values. It is a multiple of 3, so that base64 slices need no padding between them. */
@@ -18,7 +18,7 @@ class ServerSentEvent {
   largeBytes = 0;
 
   add(piece: TextChunk): void {
-    if (piece instanceof Uint8Array) return this.writer.raw(piece);
+    if (isBytes(piece)) return this.writer.raw(piece);
     this.finish().pieces.push(piece);
     this.writer = new ByteWriter(1024);
     this.largeBytes += piece.large.length;
@@ -48,7 +48,7 @@ export const encodeEvent: (event: FeedEvent) => Pick<ServerSentEvent, 'pieces' |
 
 export function* expandChunks(pieces: readonly TextChunk[]): Generator<Uint8Array, void> {
   for (const piece of pieces) {
-    if (piece instanceof Uint8Array) yield piece;
+    if (isBytes(piece)) yield piece;
     else for (const slice of slicesOfValue(piece.large, SLICE_BYTES)) yield encodeSlice(slice);
   }
 }
