@@ -1,7 +1,7 @@
 /** The programs in docs/guides/lxd.md and docs/guides/embedding.md work as printed. */
 
 import assert from 'node:assert/strict';
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -36,12 +36,11 @@ function program(t: TestContext, name: string, replacements: Readonly<Record<str
     assert.ok(text.includes(from), from);
     text = text.replace(from, () => to);
   }
-  // Inside `dist`, so that the package name resolves to this package.
-  const folder = path.join(ROOT, 'dist/programs');
-  mkdirSync(folder, { recursive: true });
+  // Inside `dist`, so that the package name resolves to this package. The compatibility test may run this file at the same time.
+  const folder = mkdtempSync(path.join(ROOT, 'dist/programs-'));
   const file = path.join(folder, name);
   writeFileSync(file, text);
-  t.after(() => rmSync(file));
+  t.after(() => rmSync(folder, { recursive: true }));
   return file;
 }
 
