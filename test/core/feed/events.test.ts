@@ -235,8 +235,9 @@ test('a change feed resumes on a database that was unloaded for inactivity', asy
   const other = await connect({ servers: [node.address], database: 'other' });
   await other.exec('CREATE TABLE t (x)');
   await until(async () => {
-    await other.exec('INSERT INTO t VALUES (1)');
+    // The write comes second, because it starts a snapshot, which keeps every database loaded until it ends.
     node.host.clock.leap(11_000);
+    await other.exec('INSERT INTO t VALUES (1)');
     return !node.engine.databases.has('app');
   }, 'the database is dormant');
   await other.close();
