@@ -99,7 +99,7 @@ test("an idle listener's position keeps advancing, and a position from the futur
     await db.exec('INSERT INTO t (n) VALUES (1)');
     const token = await db.token();
     assert.deepEqual([(await next(feed)).position, world.scheduler.nowMs > 10_000], [token, true]);
-    assert.equal((await next(db.changes({ after: `${token}000` }))).reset, true);
+    assert.equal((await next(db.changes({ after: token.replace('_', '000_') }))).reset, true);
   }));
 
 test('a change feed listener switches to another node if its node cannot read the page file', () =>

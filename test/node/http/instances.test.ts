@@ -143,7 +143,7 @@ test('a local read with a read token sees the write that issued the token', asyn
 
   // The leader runs statements that the local replica cannot.
   await assertLeader(leader, near, 'SELECT last_insert_rowid() AS session', local(''));
-  await assertLeader(leader, near, `${sql} WHERE 'forged'`, local(`${tokenOf(created)}000`));
+  await assertLeader(leader, near, `${sql} WHERE 'forged'`, local(tokenOf(created).replace('_', '000_')));
   await assertLeader(leader, near, `${sql} WHERE 'usual'`, {});
   assert.match((await post(near, '/app/query', { sql }, { 'dqlite-reads': 'near' })).text, /must be local or leader/);
   const headers = local('');
@@ -178,7 +178,10 @@ for (const event of ['the leader is lost', 'its node stops']) {
     const address = follower.node.httpAddress!;
     const created = await post(address, '/app/execute', { sql: 'CREATE TABLE t (a); INSERT INTO t VALUES (7)' });
     await cluster.caughtUp();
-    const headers = { 'dqlite-reads': 'local', 'dqlite-seen': `${String(created.headers['dqlite-seen'])}000` };
+    const headers = {
+      'dqlite-reads': 'local',
+      'dqlite-seen': String(created.headers['dqlite-seen']).replace('_', '000_'),
+    };
     const read = post(address, '/app/query', { sql: 'SELECT a FROM t' }, headers);
     await until(() => isWaiting, 'the read waits');
     if (event === 'its node stops') await follower.stop();
