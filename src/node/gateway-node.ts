@@ -13,6 +13,7 @@ import { rejectConnection } from './connection-set.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import type { HttpEndpoint } from './http-endpoint.ts';
 import type { Replica } from '../core/replica/index.ts';
+import { HIDDEN_DETAILS, mayReadDetails, redactReport, redactVerification } from './report/redaction.ts';
 import type { Reporter } from './report/reporter.ts';
 
 /** Whether a node receives the Raft log, that is, whether it is a voter or a standby. */
@@ -62,7 +63,8 @@ export function asGatewayNode(
     receivesLog: id => receivesLog(raft, id),
     hasAckedThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => replica.identity.id,
-    report: () => toJson(reporter.report()),
+    report: user =>
+      toJson(mayReadDetails(engine.permissions, user) ? reporter.report() : redactReport(reporter.report())),
     changeMembership: (change, finished) => replica.changeMembership(change, finished),
     transfer: (target, finished) => replica.transferLeadership(target, finished),
     peerConnected: (connection, peer, cluster) => {
@@ -103,11 +105,13 @@ export function asGatewayNode(
         ({ sqliteCode, message }: DqliteError) => finished({ code: sqliteCode!, message }),
       );
     },
-    verifyArchive: finished => {
+    verifyArchive: (user, finished) => {
       if (archiver === undefined) return finished(undefined, 'this node has no archive: start it with --archive');
+      const hasDetails = mayReadDetails(engine.permissions, user);
       archiver.verify().then(
-        proof => finished(toJson(proof), ''),
-        (error: unknown) => finished(undefined, messageOf(error)),
+        proof => finished(toJson(hasDetails ? proof : redactVerification(proof)), ''),
+        (error: unknown) =>
+          finished(undefined, hasDetails ? messageOf(error) : `the archive could not be verified: ${HIDDEN_DETAILS}`),
       );
     },
     weight: options.weight ?? 0n,

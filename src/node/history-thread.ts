@@ -14,7 +14,8 @@ import type {
   RestorePointMethods,
 } from '../recovery/point-in-time/restore-point-tasks.ts';
 import type { NodeParts } from './directory/open-directory.ts';
-import type { HistoryReader } from './http/index.ts';
+import { HistoryQueue } from './history-queue.ts';
+import type { HistoryCaller, HistoryReader } from './http/index.ts';
 
 /** The worker's module. It is referenced by URL instead of imported, because it imports the node's code. */
 const WORKER_PROGRAM = {
@@ -24,7 +25,6 @@ const WORKER_PROGRAM = {
 };
 
 const IDLE_TIMEOUT_MS = 60_000;
-const MAX_PENDING_QUERIES = 100;
 /** A query needs free memory of `MEMORY_PER_DATABASE_BYTE` times the size of the databases, capped at this amount. */
 const MAX_REQUIRED_FREE_BYTES = 192 * 1024 * 1024;
 const MEMORY_PER_DATABASE_BYTE = 2.5;
@@ -52,6 +52,7 @@ export class HistoryThread implements HistoryReader {
   /** Another way to specify `#restorePoint`, usually its last log index. A query for it needs no new restore. */
   #restorePointAlias: RestorePointText | undefined = undefined;
   readonly #progressListeners = new Set<OnProgress>();
+  readonly #queue = new HistoryQueue(() => this.#stop('the request was canceled'));
   #idleTimer: Timer | undefined = undefined;
 
   constructor(parts: NodeParts, identity: ClusterIdentity, archive: PlaceOptions) {
@@ -62,19 +63,37 @@ export class HistoryThread implements HistoryReader {
 
   /**
    * Resolves with the result as JSON. The thread holds one restore point at a time, so a query for a different one
-   * aborts running queries. Rejects with DqliteError.
+   * waits for the running queries. Rejects with DqliteError, or with the error of `caller.authorize`.
    */
-  async runTask(at: RestorePointText | undefined, task: RestorePointTask, onProgress: OnProgress): Promise<string> {
-    if (at !== undefined && at !== this.#restorePoint && at !== this.#restorePointAlias) {
-      if (this.#restorePoint !== undefined)
-        this.#stop('another request is reading a different restore point: try again');
+  runTask(at: RestorePointText | undefined, task: RestorePointTask, caller: HistoryCaller): Promise<string> {
+    return this.#queue.add({
+      user: caller.user,
+      signal: caller.signal,
+      isWrite: task.kind === 'undo' || (task.kind === 'revert' && !task.isPreview),
+      canShare: () => this.#restorePoint === undefined || !this.#needsRestore(at),
+      run: () => this.#run(at, task, caller),
+    });
+  }
+
+  #needsRestore(at: RestorePointText | undefined): boolean {
+    return at !== undefined && at !== this.#restorePoint && at !== this.#restorePointAlias;
+  }
+
+  async #run(
+    at: RestorePointText | undefined,
+    task: RestorePointTask,
+    { authorize, onProgress }: HistoryCaller,
+  ): Promise<string> {
+    const historyLimit = authorize();
+    if (this.#needsRestore(at)) {
+      if (this.#restorePoint !== undefined) this.#stop('');
       this.#checkMemory();
       this.#restorePoint = at;
     }
     return this.#callWorker(at === undefined && task.kind !== 'changes', async (rpc, ...source) => {
-      this.#progressListeners.add(onProgress);
+      if (at !== undefined) this.#progressListeners.add(onProgress);
       const result = await rpc
-        .call('ask', task, at, ...source)
+        .call('ask', { ...task, historyLimit }, at, ...source)
         .finally(() => this.#progressListeners.delete(onProgress));
       if (this.#worker?.rpc === rpc) this.#restorePointAlias = result.at;
       return result.json;
@@ -100,12 +119,6 @@ export class HistoryThread implements HistoryReader {
     checksMemory: boolean,
     call: (rpc: WorkerRpc, source: HistorySource, hasKeyCallback: boolean) => Promise<T>,
   ): Promise<T> {
-    if ((this.#worker?.rpc.pendingCount ?? 0) >= MAX_PENDING_QUERIES) {
-      throw new DqliteError(
-        'CONFIGURATION',
-        `${MAX_PENDING_QUERIES} historical queries are running or waiting: try again later`,
-      );
-    }
     if (this.#worker === undefined && checksMemory) this.#checkMemory();
     this.#idleTimer?.cancel();
     const { encryption, raft, options } = this.#parts;
@@ -118,7 +131,9 @@ export class HistoryThread implements HistoryReader {
   }
 
   close(): void {
-    this.#stop('the node is shutting down');
+    const reason = 'the node is shutting down';
+    this.#queue.rejectWaiting(new DqliteError('CLOSED', reason));
+    this.#stop(reason);
   }
 
   /** Throws DqliteError if the node is too close to its memory limit. */

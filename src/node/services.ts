@@ -9,7 +9,6 @@ import type { Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
-import { toJson } from '../base/lib/json.ts';
 import { Peers } from '../core/peers/index.ts';
 import { ClusterIdentity, ExcludedPeers, FollowerMonitor, Replica } from '../core/replica/index.ts';
 import type { ReplicaEvent, ReplicaOptions } from '../core/replica/index.ts';
@@ -114,7 +113,8 @@ export async function createServices(
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
       metrics: process => metricsText(reporter, durations, process),
-      status: async () => toJson(await reporter.status()),
+      status: () => reporter.statusViews(),
+      knowsPermissions: () => receivesLog(raft, raft.id) || !parts.encryption.report.isOn,
       metricHistory: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
       events: after => (logger instanceof EventJournal ? logger.eventsAfter(after) : '[]'),
       administration: () => gateway,

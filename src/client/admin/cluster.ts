@@ -281,6 +281,8 @@ export class Cluster {
 
   /** Grants a permission, replacing the client's previous one for the same scope (one database, or all). */
   async grant({ client, name, database, right }: Grant, options?: CallOptions): Promise<ClusterPermissions> {
+    if (database === '')
+      throw new DqliteError('USAGE', 'the database name is empty: omit it to grant the permission on all databases');
     return this.#requestPermissions({ kind: 'grant', client, name, database, right }, options);
   }
 

@@ -1,7 +1,7 @@
 export type { BootstrapArchive } from './bootstrap.ts';
 export { sendWitnessSync, fetchCommitIndex, anyKnowsLeader, fetchMembers } from './dial.ts';
 export { isNodeRunningAt, reportOf, surveyCluster } from './survey.ts';
-export { clusterStatus } from './status.ts';
+export { clusterStatus, deriveStatus } from './status.ts';
 export { writesText } from './write-availability.ts';
 export type {
   ClusterFinding,

@@ -16,7 +16,7 @@ export async function clusterStatus(
   return deriveStatus(await surveyCluster(host, servers, localReport));
 }
 
-/** Derives the cluster's status from the replies of a survey. Exported for tests. */
+/** Derives the cluster's status from the replies of a survey. */
 export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
   const ranked = replies.toSorted(compareBestInformedFirst);
   const source = ranked.find(({ members = [] }) => members.length > 0);

@@ -175,6 +175,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#maintenance.start();
   }
 
+  get appliedIndex(): number {
+    return this.#appliedIndex;
+  }
+
   get isLeading(): boolean {
     return this.#state === 'leading';
   }
@@ -471,7 +475,6 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     database.changedIndex = index;
     this.receipts.add(database.key, index, command.receipts);
     const obstacle = database.apply(command);
-    if (obstacle === 'shrink' && database.isEmpty) this.statistics.drop(database.key);
     this.dropIfUnused(database);
     return obstacle;
   }
@@ -482,8 +485,15 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.receipts.add(key, index, command.receipts);
     // The command may have deleted the database.
     const database = obstacle === 'shrink' ? this.catalog.tryOpen(key) : undefined;
+    if (obstacle === 'shrink' && (database?.isEmpty ?? this.catalog.sizeWithPartsOf(key) === 1))
+      this.#deletionCommitted(key);
     if (database !== undefined) this.dropIfUnused(database);
     return obstacle;
+  }
+
+  #deletionCommitted(key: string): void {
+    this.changedDatabases.addDeletion(key, this.#appliedIndex);
+    this.statistics.drop(key);
   }
 
   #newDatabase(key: string): ReplicatedDatabase {
@@ -492,6 +502,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     database.changedIndex = this.#appliedIndex;
     database.store.mayShrink = this.#mayShrink;
     if (this.#isHandingOver) database.lock.pause('handover');
+    database.changes.listen({
+      committed: ({ batch }) => {
+        if (batch.shrinks && database.committedBytes === 0) this.#deletionCommitted(key);
+      },
+    });
     if (key === PERMISSIONS_DATABASE) database.changes.listen({ committed: () => this.permissions.reload() });
     if (key === EPOCHS_DATABASE) database.changes.listen({ committed: () => this.epochs.reload() });
     return database;
@@ -530,6 +545,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       this.dropIfUnused(database);
     }
     for (const { key } of this.catalog.sizes()) if (!keys.has(key)) this.catalog.dropDormant(key);
+    // The snapshot may have skipped a deletion, after which a name belongs to another tenant.
+    if (this.permissions.state.isOn) this.statistics.reset();
     for (const key of this.statistics.databases.keys()) if (!keys.has(key)) this.statistics.drop(key);
   }
 

@@ -10,6 +10,7 @@ export type { Parameters, BoundValue } from './rows/json/parameters.ts';
 export type { StatementDescription } from './rows/form.ts';
 export { delimiters, jsonBeforeRows, type RowStyle, type ValueStyle } from './rows/json/rows.ts';
 export * from './failure.ts';
+export { historyLimitOf, isHistoryOpen, type HistoryLimit } from './history-access.ts';
 export type { LiveSubscriber, LiveSubscription } from './live/live-queries.ts';
 export type { LostPragma } from './lost-pragmas.ts';
 export { LongWrite } from './session/long-write.ts';

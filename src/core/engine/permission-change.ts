@@ -3,6 +3,7 @@
 import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import type { Engine } from './engine.ts';
+import { GRANT_INDEXES_TABLE_SQL, recordGrantSql } from './grant-indexes.ts';
 import type { DoneCallback } from './interfaces.ts';
 import { type PermissionGrant } from './permissions.ts';
 import { writeAsNode } from './system-write.ts';
@@ -21,19 +22,22 @@ export const PERMISSION_TABLES_SQL: string = `
 
 /** Calls `finished` when the change is committed and in force on this node, or with an error. Names must not contain NUL. */
 export function changePermissions(engine: Engine, change: PermissionChange, finished: DoneCallback): void {
-  writeAsNode(engine, PERMISSIONS_DATABASE, `${PERMISSION_TABLES_SQL} ${statementOf(change)}`, finished);
+  const sql = `${PERMISSION_TABLES_SQL} ${GRANT_INDEXES_TABLE_SQL} ${statementsOf(change, engine.appliedIndex)}`;
+  writeAsNode(engine, PERMISSIONS_DATABASE, sql, finished);
 }
 
-function statementOf(change: PermissionChange): string {
+function statementsOf(change: PermissionChange, index: number): string {
   switch (change.kind) {
     case 'grant': {
       const { client, database, right, name } = change;
-      return `REPLACE INTO grants VALUES (${[client, database, right, name].map(quoteText).join(', ')})`;
+      const values = [client, database, right, name].map(quoteText).join(', ');
+      return `${recordGrantSql(client, database, index)} REPLACE INTO grants VALUES (${values})`;
     }
     case 'revoke': {
       const { client, database } = change;
       const only = database === undefined ? '' : ` AND database = ${quoteText(database)}`;
-      return `DELETE FROM grants WHERE client = ${quoteText(client)}${only}`;
+      const where = `WHERE client = ${quoteText(client)}${only}`;
+      return `DELETE FROM grants ${where}; DELETE FROM grant_indexes ${where}`;
     }
     case 'enforce':
       return change.isOn ? 'REPLACE INTO enforced VALUES (1)' : 'DELETE FROM enforced';

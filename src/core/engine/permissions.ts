@@ -11,6 +11,7 @@ import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes
 import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabaseError } from './failure.ts';
+import { grantId, readGrantIndexes, type GrantIndexes, type HistoryPermission } from './grant-indexes.ts';
 import { queryAsText } from './system-database.ts';
 import { bytesToKey, keyToBytes } from './text/sql-text.ts';
 import type { EngineBase } from './interfaces.ts';
@@ -68,6 +69,7 @@ export class Permissions {
   #state = NOT_ENFORCED;
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
+  #grantIndexes: GrantIndexes = new Map();
   readonly #fingerprints = new Map<string, string>();
   #frozenKeys: ReadonlySet<string> = new Set();
 
@@ -123,6 +125,16 @@ export class Permissions {
     return levels === undefined ? PERMISSION_LEVEL.none : Math.max(levels.get(key) ?? 0, levels.get('') ?? 0);
   }
 
+  /** Returns the log index of the oldest grant that gives a client a permission: 0 if it is unknown, Infinity without a grant. */
+  grantIndexOf(client: string, key: string, right: HistoryPermission): number {
+    const needed = key.startsWith(FILES_PREFIX) ? 'owner' : right;
+    const indexOf = (holder: string, scope: string): number =>
+      (this.#levels.get(holder)?.get(scope) ?? 0) < PERMISSION_LEVEL[needed]
+        ? Infinity
+        : (this.#grantIndexes.get(grantId(holder, scope))?.[needed] ?? 0);
+    return Math.min(indexOf(client, key), indexOf(client, ''), indexOf(EVERYBODY, key), indexOf(EVERYBODY, ''));
+  }
+
   /** Returns the error for a client that lacks a permission on a database, or undefined. */
   refusal(client: string, key: string, right: PermissionLevel): SqlError | undefined {
     return this.levelOf(client, key) >= PERMISSION_LEVEL[right] ? undefined : accessDenied(key, right);
@@ -168,6 +180,7 @@ export class Permissions {
     this.#engine.guard(() => {
       try {
         this.#frozenKeys = readFrozen(this.#engine.sqlite, database);
+        this.#grantIndexes = readGrantIndexes(this.#engine.sqlite, database);
         this.#setState(readGrants(this.#engine.sqlite, database));
       } catch (error) {
         if (!(error instanceof SqlError)) throw error;

@@ -2,6 +2,7 @@
 
 import { formatPosition, type FeedPosition } from '../../protocol/feed-position.ts';
 import { Queue } from '../../base/lib/queue.ts';
+import type { HistoryLimit } from '../engine/index.ts';
 import { emptyEvent, type FeedEvent } from './events.ts';
 import type { FeedPart } from './parts.ts';
 import type { TableFilter } from './table-filter.ts';
@@ -18,6 +19,7 @@ export interface FeedReplayTask {
   readonly inside: { readonly to: number; readonly parts: number } | undefined;
   readonly term: number | undefined;
   readonly last: number;
+  readonly historyLimit: HistoryLimit | undefined;
 }
 
 /** A node runs at most this many replays at once. Further listeners wait. */
@@ -56,7 +58,7 @@ export class ArchiveReplay {
   /** `wake` is called when a read from the archive ends, so that the caller can call `next` again. */
   constructor(
     read: ReadArchive,
-    task: Pick<FeedReplayTask, 'id' | 'database' | 'tables' | 'last'>,
+    task: Pick<FeedReplayTask, 'id' | 'database' | 'tables' | 'last' | 'historyLimit'>,
     listener: { readonly after: FeedPosition; readonly filter: TableFilter; readonly clusterId: string | undefined },
     wake: () => void,
   ) {

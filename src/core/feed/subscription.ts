@@ -1,6 +1,6 @@
 /** The subscription of one listener. It queues no events: it stays at a version, and advances when its connection has room. */
 
-import { keyToBytes, SqlError } from '../engine/index.ts';
+import { historyLimitOf, isHistoryOpen, keyToBytes, SqlError, type HistoryLimit } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { parsePosition, type FeedPosition } from '../../protocol/feed-position.ts';
@@ -61,6 +61,7 @@ export class FeedSubscription implements FeedListener {
   #hasReplayFailed = false;
   /** The last position from a replay. The archive has confirmed its term, which this node may not know. */
   #replayedPosition: string | undefined = undefined;
+  #checkedPermissions: object | undefined = undefined;
   #hasSent = false;
   #isInsideStep = false;
   /** The time since which the listener has not been reading; Infinity while it reads. */
@@ -117,7 +118,23 @@ export class FeedSubscription implements FeedListener {
   #isPermitted(): boolean {
     const rejection = this.#owner.node.engine.permissions.refusal(this.#request.user, this.#request.key, 'read');
     if (rejection !== undefined) this.end(rejection);
+    else this.#restartIfHistoryClosed();
     return !this.#isClosed;
+  }
+
+  get #historyLimit(): HistoryLimit | undefined {
+    return historyLimitOf(this.#owner.node.engine, this.#request.user, this.#request.key, 'read');
+  }
+
+  /** Restarts a listener that is behind, if a change of the permissions has closed the versions that it has not read yet. */
+  #restartIfHistoryClosed(): void {
+    const { state } = this.#owner.node.engine.permissions;
+    if (state === this.#checkedPermissions) return;
+    this.#checkedPermissions = state;
+    const isBehind = (this.#version?.next ?? this.#step ?? this.#replay) !== undefined;
+    if (!isBehind) return;
+    const position = this.#position === undefined ? undefined : parsePosition(this.#position);
+    if ((position?.index ?? 0) < (this.#historyLimit?.closedBefore ?? 0)) this.releaseVersions();
   }
 
   #start(): void {
@@ -152,13 +169,15 @@ export class FeedSubscription implements FeedListener {
     return applied >= index || this.#owner.awaitedEntries.isLost(index, this.#connectedMs);
   }
 
-  /** Whether a position belongs to this cluster's log, and to the listener's tables. Undefined if only the archive knows. */
+  /** Whether a position is in this cluster's log, fits the listener's tables, and is open to it. Undefined if only the archive knows. */
   #isPositionValid(position: FeedPosition): boolean | undefined {
     const { node } = this.#owner;
     const { inside, term } = position;
     const index = lastIndexOf(position);
     if (isFromOtherCluster(position, node.clusterId()) || index > node.appliedIndex()) return false;
     if (inside !== undefined && inside.filter !== this.#filter.hash) return false;
+    const limit = this.#historyLimit;
+    if (!isHistoryOpen(limit, position.index)) return position.index < limit!.closedBefore ? false : undefined;
     if (term === undefined) return true;
     return this.#owner.terms.matches(index, term) ?? (this.#position === this.#replayedPosition ? true : undefined);
   }
@@ -173,7 +192,7 @@ export class FeedSubscription implements FeedListener {
     const id = this.#owner.beginReplay(this);
     if (id === undefined) return false;
     const { key, tables } = this.#request;
-    const task = { id, database: decodeUtf8(keyToBytes(key)), tables, last };
+    const task = { id, database: decodeUtf8(keyToBytes(key)), tables, last, historyLimit: this.#historyLimit };
     const listener = { after, filter: this.#filter, clusterId: node.clusterId() };
     this.#replay = new ArchiveReplay(node.readArchive!, task, listener, () => this.wake());
     return true;

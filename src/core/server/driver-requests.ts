@@ -6,7 +6,15 @@
 import { outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import { bytesToKey, nameError, noDatabaseError, Session, SqlError } from '../engine/index.ts';
+import {
+  bytesToKey,
+  historyLimitOf,
+  isHistoryOpen,
+  nameError,
+  noDatabaseError,
+  Session,
+  SqlError,
+} from '../engine/index.ts';
 import type { Engine, Upload } from '../engine/index.ts';
 import type { GatewayNode, Respond } from './gateway-node.ts';
 
@@ -50,7 +58,10 @@ function handleOutcome(
     // Fail while writes are rejected: an entry may survive a restart even though its disk write failed.
     const rejection = error ?? engine.writeRejection();
     if (rejection !== undefined) return respond(rejection);
-    const found = engine.receipts.find(database.key, request, request.since);
+    const stored = engine.receipts.find(database.key, request, request.since);
+    // A receipt can contain rows of a deleted database with the same name.
+    const limit = historyLimitOf(engine, session.user, database.key, 'read');
+    const found = typeof stored === 'string' || isHistoryOpen(limit, stored.index - 1) ? stored : 'forgotten';
     const response = { kind: 'outcome', index: node.commitIndex() } as const;
     if (typeof found === 'string')
       return respond({ ...response, state: outcomeState[found], tail: 0, response: new Uint8Array() });

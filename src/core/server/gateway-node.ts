@@ -89,10 +89,10 @@ export interface GatewayNode {
   addLocalReader(): () => void;
   /** Handles FOUND, the request that bootstraps a cluster (wire spec section 3.17). */
   handleBootstrap(question: number, finished: (rejection?: RequestFailure) => void): void;
-  /** Returns the state of this node, and what it knows of its cluster, as JSON. */
-  report(): string;
+  /** Returns the state of this node, and what it knows of its cluster, as JSON for the client `user`. */
+  report(user: string): string;
   /** Verifies the archive against the databases. Calls back with the result as JSON, or with an error message. */
-  verifyArchive(finished: (json: string | undefined, error: string) => void): void;
+  verifyArchive(user: string, finished: (json: string | undefined, error: string) => void): void;
   weight: bigint;
   readonly failureDomain: bigint;
   /** Whether a double-quoted name that matches no column counts as a string literal. Clients can override this. */

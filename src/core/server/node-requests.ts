@@ -18,7 +18,15 @@ import {
 } from '../../base/lib/sqlite-codes.ts';
 import { statisticsFilterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
-import { accessDenied, bytesToKey, reportStatistics, SqlError, MEMBER_IDENTITY } from '../engine/index.ts';
+import {
+  accessDenied,
+  bytesToKey,
+  historyLimitOf,
+  isHistoryOpen,
+  reportStatistics,
+  SqlError,
+  MEMBER_IDENTITY,
+} from '../engine/index.ts';
 import type { RaftEntry, RaftErrorCode } from '../raft/index.ts';
 import { decodeCommand, framesSize } from '../disk-format/index.ts';
 import type { GatewayNode, Requester, RequestFailure, Respond } from './gateway-node.ts';
@@ -145,7 +153,7 @@ function dispatchRequest(
         respond({ kind: 'empty' });
       });
     case 'report':
-      return respond({ kind: 'report', json: node.report() });
+      return respond({ kind: 'report', json: node.report(requester.user) });
     case 'databases':
       return node.engine.whenCurrent(() => handleListDatabases(node, requester, respond));
     case 'statistics':
@@ -153,7 +161,7 @@ function dispatchRequest(
     case 'log':
       return node.engine.whenCurrent(() => handleLog(request, node, requester, respond), bytesToKey(request.name));
     case 'prove':
-      return node.verifyArchive((json, error) => {
+      return node.verifyArchive(requester.user, (json, error) => {
         if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
         else respond({ kind: 'report', json });
       });
@@ -253,7 +261,8 @@ function handleLog(
   if (rejection !== undefined) return respond(rejection);
   const committed = node.commitIndex();
   const isSameHistory = index <= committed && (node.clusterId() ?? cluster) === cluster;
-  const reading = isSameHistory ? node.readLog?.({ index, term }, committed, MAX_LOG_BYTES) : undefined;
+  const isOpen = isHistoryOpen(historyLimitOf(node.engine, user, key, 'owner'), index);
+  const reading = isSameHistory && isOpen ? node.readLog?.({ index, term }, committed, MAX_LOG_BYTES) : undefined;
   if (reading === undefined) {
     return respond({ code: SQLITE_NOTFOUND, message: `the log does not continue entry ${index} of term ${term}` });
   }

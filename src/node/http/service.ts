@@ -5,10 +5,13 @@ import { performance } from 'node:perf_hooks';
 import type { Duplex } from 'node:stream';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
+import { toJson } from '../../base/lib/json.ts';
+import type { ClusterStatus } from '../../client/cluster/index.ts';
 import { nameError, noDatabaseError } from '../../core/engine/index.ts';
 import type { ChangeFeeds } from '../../core/feed/index.ts';
 import type { Connection, Logger } from '../../base/host/types.ts';
 import type { ProtocolHandler } from '../../core/server/index.ts';
+import { mayReadDetails } from '../report/redaction.ts';
 import { forwardedUser, peerOf, type HttpAuthenticator } from './access.ts';
 import { withJsonBody, HttpMemoryBudget } from './body.ts';
 import { BufferedOutput } from './buffered.ts';
@@ -46,14 +49,19 @@ export interface HttpNode extends AdminNode, FollowerNode {
   readonly historyReader: HistoryReader | undefined;
   /** Returns the metrics of this node in Prometheus' text format. */
   metrics(process: ProcessMetrics): Promise<string>;
-  /** Resolves with the state of the whole cluster as JSON. */
-  status(): Promise<string>;
+  /** Resolves with the state of the whole cluster, with and without the text that can name a database. */
+  status(): Promise<{ readonly full: ClusterStatus; readonly redacted: ClusterStatus }>;
+  /** False if the cluster may have permissions that this node does not receive, because it is a spare. */
+  knowsPermissions(): boolean;
   readonly feeds: ChangeFeeds;
   readonly disk: { readonly isHung: boolean };
 }
 
 const READY_TIMEOUT_MS = 2000;
 const HRANA_VERSIONS = ['v2', 'v3'];
+
+/** Whether the cluster is known not to enforce permissions. */
+const isUnrestricted = ({ leader, rights }: ClusterStatus): boolean => leader !== undefined && !rights.isOn;
 
 export class HttpService {
   readonly sockets: HranaSocketServer;
@@ -67,7 +75,7 @@ export class HttpService {
   readonly #forwardedStreams = new Set<ConnectionStream>();
   readonly #feedClients = new Set<HttpExchange>();
   readonly #adminRoutes: AdminRoutes;
-  readonly #fetchStatus: () => Promise<string>;
+  readonly #fetchStatus: HttpNode['status'];
   readonly #followerReads: FollowerReads;
 
   /** `baseUrl` is the public URL of this node, if one is configured. */
@@ -180,9 +188,7 @@ export class HttpService {
           return this.#router.run(exchange, { body, runLocally, isRetryable: () => !allowsWrites(fields) });
         });
       case 'POST past':
-        return withJsonBody(exchange, this.#memory, ({ fields }) =>
-          handleHistory(exchange, engine, this.#node.historyReader, first, fields),
-        );
+        return this.#serveHistory(exchange, first);
       case 'POST execute':
         return this.#servePlainJson(exchange, first, 'execute');
       case 'POST batch':
@@ -225,10 +231,28 @@ export class HttpService {
       case 'metrics':
         return this.#node.metrics(processMetrics()).then(text => send(text, 'text/plain; version=0.0.4'));
       case 'status':
-        return this.#fetchStatus().then(status => send(status, 'application/json'));
+        return this.#serveStatus(exchange);
       default:
         return HRANA_VERSIONS.includes(name) ? send('') : undefined;
     }
+  }
+
+  async #serveStatus(exchange: HttpExchange): Promise<void> {
+    const node = this.#node;
+    const { full, redacted } = await this.#fetchStatus();
+    const hasDetails = node.knowsPermissions()
+      ? mayReadDetails(node.engine.permissions, exchange.user)
+      : isUnrestricted(full);
+    sendText(exchange, 200, toJson(hasDetails ? full : redacted), 'application/json');
+  }
+
+  #serveHistory(exchange: HttpExchange, database: string): Promise<void> {
+    const { engine, historyReader } = this.#node;
+    return withJsonBody(exchange, this.#memory, async ({ fields }) => {
+      if (!this.#node.knowsPermissions() && !isUnrestricted((await this.#fetchStatus()).full))
+        throw new HttpFailure('NOT_READY', 'a spare cannot check permissions: send the request to a voter or a standby', 503);
+      await handleHistory(exchange, engine, historyReader, database, fields);
+    });
   }
 
   /** Reports whether a write would succeed now. */

@@ -11,6 +11,7 @@ import type { Leases } from '../../core/server/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
 import { configuredWitness } from '../witness.ts';
+import { redactReport } from './redaction.ts';
 import type { StorageMonitor } from './storage.ts';
 
 interface ReportedNode extends NodeParts {
@@ -75,6 +76,14 @@ export class Reporter {
   async status(): Promise<ClusterStatus> {
     const { clusterStatus } = await import('../../client/cluster/index.ts');
     return clusterStatus(this.#node.host, this.#node.options.join ?? [], this.report());
+  }
+
+  /** Like `status`, with a second version for clients that may not read all databases. */
+  async statusViews(): Promise<{ readonly full: ClusterStatus; readonly redacted: ClusterStatus }> {
+    const { deriveStatus, surveyCluster } = await import('../../client/cluster/index.ts');
+    const replies = await surveyCluster(this.#node.host, this.#node.options.join ?? [], this.report());
+    const redacted = replies.map(reply => (reply.report ? { ...reply, report: redactReport(reply.report) } : reply));
+    return { full: deriveStatus(replies), redacted: deriveStatus(redacted) };
   }
 
   metrics(): NodeMetrics {

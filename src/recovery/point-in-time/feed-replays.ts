@@ -7,6 +7,7 @@ import type { ArchivedPart, ReplayBatch, ReplayEnd, FeedReplayTask } from '../..
 import { realClock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { PageHints } from '../../core/row-diff/index.ts';
+import type { HistoryGuard } from './history-guard.ts';
 import { spoolOptionsFor } from './history.ts';
 import { locateArchive, type PastOptions } from './locate.ts';
 
@@ -20,7 +21,8 @@ export class FeedReplays {
   readonly #openReplays = new Map<number, AsyncGenerator<ArchivedPart, ReplayEnd>>();
 
   /** Rejects with DqliteError. */
-  async next(options: PastOptions, task: FeedReplayTask): Promise<ReplayBatch> {
+  async next(options: PastOptions, task: FeedReplayTask, guard: HistoryGuard): Promise<ReplayBatch> {
+    if (!this.#openReplays.has(task.id)) await guard.check(task.after);
     const replay = this.#openReplays.get(task.id) ?? replayFeed(options, task);
     this.#openReplays.delete(task.id);
     const parts: ArchivedPart[] = [];

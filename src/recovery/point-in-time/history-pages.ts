@@ -2,6 +2,7 @@
 
 import { toJsonValue, type EntryRow, type HistoryEntry } from '../index.ts';
 import type { HistoryTask, RowsTask } from './restore-point-tasks.ts';
+import type { HistoryGuard } from './history-guard.ts';
 import { historyWindows, type PastEntry } from './history.ts';
 import type { PastOptions } from './locate.ts';
 
@@ -21,18 +22,20 @@ export function rowJson({ table, kind, key, before, after }: EntryRow): object {
   return { table, kind, key: plain(key), before: plain(before), after: plain(after) };
 }
 
-export async function historyPage(options: PastOptions, task: HistoryTask): Promise<string> {
+export async function historyPage(options: PastOptions, task: HistoryTask, guard: HistoryGuard): Promise<string> {
   const { database, before, since, limit } = task;
   const filter = { ...task, since: typeof since === 'string' ? new Date(since) : since };
   const found: HistoryEntry[] = [];
   const page = (next: number | null): string => JSON.stringify({ entries: found.map(entryJson), next });
   let examined = 0;
   for await (const window of historyWindows({ ...options, at: before && before - 1 }, database, filter)) {
-    for (const entry of window.entries) {
+    const isOpen = await guard.filterFrom(window.oldestCommit);
+    for (const entry of window.entries.filter(isOpen)) {
       // An abandoned entry ends the pagination, because its entry number cannot be used as a cursor.
       if (found.length === limit) return page(entry.isAbandoned ? null : entry.entry + 1);
       found.push(entry);
     }
+    if (!isOpen(window.oldestCommit)) break;
     const isDone = found.length === limit && window.nextLarge !== undefined;
     if (isDone || (examined += window.examinedCount) >= MAX_EXAMINED_COMMITS)
       return page(window.oldestCommit.isAbandoned ? null : window.oldestCommit.entry);

@@ -173,6 +173,6 @@ function readOnlyNode(engine: Engine, clock: Clock, index: number, message: stri
     clientIdentified: () => {},
     addLocalReader: () => () => {},
     handleBootstrap: (_question, finished) => finished({ code: SQLITE_READONLY, message }),
-    verifyArchive: finished => finished(undefined, message),
+    verifyArchive: (_user, finished) => finished(undefined, message),
   };
 }

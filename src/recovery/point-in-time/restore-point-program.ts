@@ -1,8 +1,11 @@
 /** The worker thread that holds a restore point and answers queries about it (`node/history-thread.ts`). */
 
 import { Rpc, type ThreadMain } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { Change } from '../archive/index.ts';
 import { firstRows } from '../index.ts';
 import { FeedReplays } from './feed-replays.ts';
+import { HistoryGuard, type CheckedRanges } from './history-guard.ts';
 import { historyPage, rowsPage } from './history-pages.ts';
 import { openEntry, type PastEntry } from './history.ts';
 import type { PastOptions, PastPlace } from './locate.ts';
@@ -41,47 +44,72 @@ export const main: ThreadMain = (port, { clock }) => {
     queue = result.catch(() => {});
     return result;
   };
-  const answer = async (task: RestorePointTask, options: PastOptions): Promise<string> => {
+  const answer = async (task: RestorePointTask, options: PastOptions, guard: HistoryGuard): Promise<string> => {
     const { database } = task;
-    if (task.kind === 'changes') return JSON.stringify(await latestChanges(options, database));
-    if (task.kind === 'history') return enqueue(() => historyPage(options, task));
-    if (task.kind === 'rows') return enqueue(() => withEntry(options, task, entry => rowsPage(entry, task)));
-    if (task.kind === 'revert') return enqueue(() => withEntry(options, task, entry => runRevertTask(entry, task)));
-    opened ??= openPast({ ...options, onProgress });
+    if (task.kind === 'changes') return JSON.stringify(await latestChanges(options, database, guard));
+    if (task.kind === 'history') return enqueue(() => historyPage(options, task, guard));
+    if (task.kind === 'rows') return enqueue(() => withEntry(options, task, guard, entry => rowsPage(entry, task)));
+    if (task.kind === 'revert')
+      return enqueue(() => withEntry(options, task, guard, entry => runRevertTask(entry, task)));
+    opened ??= openPast({ ...options, onProgress }).catch((error: unknown) => {
+      // The archive may have the restore point by the next request.
+      opened = undefined;
+      throw error;
+    });
     const past = await opened;
     restored = restorePointText(past.at);
-    const point = { entry: past.entry, ...(restored !== past.entry && { at: restored }) };
-    switch (task.kind) {
-      case 'read': {
-        const { host, servers } = past.access(database);
-        return JSON.stringify(await firstRows(host, servers, database, task.sql));
-      }
-      case 'compare': {
-        const changes = await past.changesSince(database);
-        const { differences, notes, refusal } = await past.preview(database, task);
-        return JSON.stringify({ ...point, changes, tables: differences, ...(notes.length > 0 && { notes }), refusal });
-      }
-      case 'undo':
-        return JSON.stringify({ ...point, notes: await past.undo(database, task) });
-    }
+    await guard.check(past.at);
+    return runAtRestorePoint(past, task);
   };
+  const checked: CheckedRanges = new Map();
   const replays = new FeedReplays();
   const withKeys = (options: ArchiveSourceOptions, hasCallback: boolean): PastOptions =>
     hasCallback ? { ...options, archive: { ...options.archive, keys: () => node.call('keys') } } : options;
   return node.serve<RestorePointMethods<ArchiveSourceOptions>>({
     async ask(task, point, options, hasKeyCallback) {
       const at = typeof point === 'string' ? new Date(point) : point;
-      return { json: await answer(task, { ...withKeys(options, hasKeyCallback), at }), at: restored };
+      const source = { ...withKeys(options, hasKeyCallback), at };
+      const guard = new HistoryGuard(source, task.database, task.historyLimit, checked);
+      return { json: await answer(task, source, guard), at: restored };
     },
-    replay: (task, options, hasKeyCallback) => replays.next(withKeys(options, hasKeyCallback), task),
+    replay(task, options, hasKeyCallback) {
+      const source = withKeys(options, hasKeyCallback);
+      return replays.next(source, task, new HistoryGuard(source, task.database, task.historyLimit, checked));
+    },
   });
 };
+
+async function runAtRestorePoint(
+  past: Past,
+  task: Extract<RestorePointTask, { kind: 'read' | 'compare' | 'undo' }>,
+): Promise<string> {
+  const { database } = task;
+  // The error that `Past` throws lists the other databases.
+  if (!past.databases.includes(database))
+    throw new DqliteError('CONFIGURATION', `database "${database}" did not exist at the restore point`);
+  const point = { entry: past.entry, ...(past.at !== past.entry && { at: restorePointText(past.at) }) };
+  switch (task.kind) {
+    case 'read': {
+      const { host, servers } = past.access(database);
+      return JSON.stringify(await firstRows(host, servers, database, task.sql));
+    }
+    case 'compare': {
+      const changes = await past.changesSince(database);
+      const { differences, notes, refusal } = await past.preview(database, task);
+      return JSON.stringify({ ...point, changes, tables: differences, ...(notes.length > 0 && { notes }), refusal });
+    }
+    case 'undo':
+      return JSON.stringify({ ...point, notes: await past.undo(database, task) });
+  }
+}
 
 async function withEntry(
   options: PastOptions,
   { database, entry }: { readonly database: string; readonly entry: number },
+  guard: HistoryGuard,
   use: (entry: PastEntry) => Promise<string>,
 ): Promise<string> {
+  await guard.check(Math.max(0, entry - 1));
   const opened = await openEntry(options, database, entry);
   return use(opened).finally(() => opened.close());
 }
@@ -93,11 +121,9 @@ async function runRevertTask(opened: PastEntry, task: RevertTask): Promise<strin
   return JSON.stringify({ entry, tables: differences, ...(notes.length > 0 && { notes }), refusal });
 }
 
-async function latestChanges(options: PastOptions, database: string): Promise<object[]> {
-  const found: object[] = [];
-  for await (const { entry, timeMs, pages } of listChanges(options, database)) {
-    found.push({ entry, at: new Date(timeMs).toISOString(), pages });
-    if (found.length === MAX_CHANGES) break;
-  }
-  return found;
+async function latestChanges(options: PastOptions, database: string, guard: HistoryGuard): Promise<object[]> {
+  const found: Change[] = [];
+  for await (const change of listChanges(options, database)) if (found.push(change) === MAX_CHANGES) break;
+  const open = found.length === 0 ? [] : found.filter(await guard.filterFrom(found.at(-1)!));
+  return open.map(({ entry, timeMs, pages }) => ({ entry, at: new Date(timeMs).toISOString(), pages }));
 }

@@ -1,6 +1,7 @@
 /** The point-in-time tasks that a node sends to its restore point thread, and the RPC interfaces between the two. */
 
 import type { S3Keys } from '../../base/host/index.ts';
+import type { HistoryLimit } from '../../core/engine/index.ts';
 import type { FeedReplayTask, ReplayBatch } from '../../core/feed/index.ts';
 import type { RevertOptions, UndoOptions } from '../index.ts';
 
@@ -57,7 +58,7 @@ export interface RestoreProgress {
 export interface RestorePointMethods<Options> {
   /** Runs a task. `at` in the result identifies the restore point (`Past.at`), if one has been opened. */
   ask(
-    task: RestorePointTask,
+    task: RestorePointTask & { readonly historyLimit: HistoryLimit | undefined },
     at: RestorePointText | undefined,
     options: Options,
     hasKeyCallback: boolean,

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import type { PermissionLevel } from '../../../src/core/engine/index.ts';
+import { historyLimitOf, NODE_IDENTITY, type PermissionLevel } from '../../../src/core/engine/index.ts';
 import type { WireRequest } from '../../../src/protocol/wire/index.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { requests } from '../../support/client/connection.ts';
@@ -343,5 +343,16 @@ test('a client with read permission cannot change the database, and one with wri
     assert.deepEqual(ofOwners(), before, `what ${user === ANN ? 'a reader' : 'a writer'} has left`);
   }
   assert.ok(writes > 0, 'the writer could write');
+  world.close();
+});
+
+test('a grant that an earlier version has stored keeps all history, even if it is granted again', async () => {
+  const world = await limited();
+  const stored = `DROP TABLE grant_indexes; REPLACE INTO grants VALUES ('${ANN}', 'x', 'owner', '')`;
+  assert.equal(world.exec(world.connect('dqlite-node-rights', NODE_IDENTITY), stored).kind, 'result');
+  assert.equal(historyLimitOf(world.engine, ANN, 'x', 'owner'), undefined);
+  for (const client of [ANN, BOB]) await grant(world, client, 'owner', 'x');
+  assert.equal(historyLimitOf(world.engine, ANN, 'x', 'owner'), undefined);
+  assert.notEqual(historyLimitOf(world.engine, BOB, 'x', 'owner'), undefined);
   world.close();
 });

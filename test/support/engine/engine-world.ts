@@ -277,7 +277,7 @@ export class EngineWorld implements Replicator {
       report: () => '{}',
       weight: 0n,
       failureDomain: 0n,
-      verifyArchive: finished => finished(undefined, 'no archive'),
+      verifyArchive: (_user, finished) => finished(undefined, 'no archive'),
       doubleQuotedStrings: true,
     };
     engine.start(this);

@@ -21,10 +21,10 @@ export class HranaClient {
   #wake: () => void = () => {};
   #last = 0;
 
-  constructor(t: Scope, address: string, protocols: string[] = ['hrana2', 'hrana3']) {
+  constructor(t: Scope, address: string, protocols: string[] = ['hrana2', 'hrana3'], database = 'app') {
     const agent = new http.Agent();
     const options = { agent, autoPong: true, maxPayload: 1e9, perMessageDeflate: false, handshakeTimeout: 10_000 };
-    this.socket = new WebSocket(`ws://${address}/app`, protocols, options);
+    this.socket = new WebSocket(`ws://${address}/${database}`, protocols, options);
     this.socket.on('message', data => {
       this.#messages.push(JSON.parse(data.toString()) as Message);
       this.#wake();

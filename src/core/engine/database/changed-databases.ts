@@ -7,6 +7,7 @@ export class ChangedDatabases {
   /** Changes up to this log index are not recorded. */
   horizonIndex = 0;
   readonly #lastIndexByKey = new Map<string, number>();
+  readonly #lastDeletionByKey = new Map<string, number>();
   readonly #listeners = new Set<(key: string) => void>();
   readonly #catalog: { readonly count: number };
 
@@ -21,9 +22,20 @@ export class ChangedDatabases {
     for (const listener of this.#listeners) listener(key);
   }
 
+  /** Must be called after `add`, if that command deleted the database. */
+  addDeletion(key: string, index: number): void {
+    this.#lastDeletionByKey.set(key, index);
+  }
+
+  /** Returns the last entry after `horizonIndex` that deleted a database, even if its name is in use again. */
+  lastDeletionOf(key: string): number | undefined {
+    return this.#lastDeletionByKey.get(key);
+  }
+
   /** Must be called after the databases were restored from a snapshot that ends at `index`. */
   resetTo(index: number): void {
     this.#lastIndexByKey.clear();
+    this.#lastDeletionByKey.clear();
     this.horizonIndex = index;
   }
 

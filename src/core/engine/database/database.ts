@@ -264,13 +264,15 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /** Schedules a proposal of the newest version. */
   #scheduleProposal(): void {
-    if (this.store.openBatchPages * PAGE_SIZE >= BATCH_BYTES) {
-      const batch = this.store.seal();
-      this.#sealedBatches.push(batch);
-      this.#sealedBytes += batch.pages.length * PAGE_SIZE;
-      if (this.#sealedBytes > MAX_SEALED_BYTES) this.lock.pause('backlog');
-    }
+    if (this.store.openBatchPages * PAGE_SIZE >= BATCH_BYTES) this.#sealBatch();
     this.#engine.proposer.add(this);
+  }
+
+  #sealBatch(): void {
+    const batch = this.store.seal();
+    this.#sealedBatches.push(batch);
+    this.#sealedBytes += batch.pages.length * PAGE_SIZE;
+    if (this.#sealedBytes > MAX_SEALED_BYTES) this.lock.pause('backlog');
   }
 
   /**
@@ -466,6 +468,8 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /** Publishes a deletion marker (one page whose size field is 0) and returns its version. The caller holds the write lock. */
   deleteContent(): number {
     this.changes.publish(this.#deletionWriteSet());
+    // A later write in the same batch would hide the deletion (design rules, "Access to history").
+    if (this.store.hasOpenBatch) this.#sealBatch();
     for (const session of this.sessions) session.databaseDeleted();
     return this.store.newest;
   }

@@ -115,7 +115,7 @@ export class CommittedReceipts {
   }
 
   /** Returns the receipt of a request sent after entry `since` was committed. `forgotten` means that the outcome is unknown. */
-  find(database: string, { writer, sequence }: RequestTag, since: number): LoggedReceipt | 'absent' | 'forgotten' {
+  find(database: string, { writer, sequence }: RequestTag, since: number): StoredReceipt | 'absent' | 'forgotten' {
     const stored = this.#byWriter.get(writer);
     if (stored?.database !== database) return since >= this.#horizonIndex ? 'absent' : 'forgotten';
     if (stored.sequence === sequence) return stored;

@@ -50,7 +50,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   readonly #mustExist: boolean;
   readonly #epoch: Epoch | undefined;
   /** The identity that the client's permissions are granted to. */
-  readonly #user: string;
+  readonly user: string;
   readonly peer: string | undefined;
   /**
    * SQL strings by statement id. A new statement gets the lowest free id (wire spec section 5.1). Compilation is
@@ -89,7 +89,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.#isReadOnly = isReader;
     this.#mustExist = mustExist;
     this.#epoch = epoch;
-    this.#user = user;
+    this.user = user;
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#permissionLevel);
     this.client.prefersOptimistic = prefersOptimistic;
     if (isHttp) this.client.lostPragma = engine.lostPragmas.of(user, database.key);
@@ -287,7 +287,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   get #permissionLevel(): number {
-    const level = this.#engine.permissions.sessionLevelOf(this.#user, this.#database.key);
+    const level = this.#engine.permissions.sessionLevelOf(this.user, this.#database.key);
     return this.#isReadOnly ? Math.min(level, PERMISSION_LEVEL.read) : level;
   }
 

@@ -1,6 +1,6 @@
 /** Historical queries and undo. Reading the archive is slow, so the response starts with progress lines. */
 
-import type { Engine } from '../../../core/engine/index.ts';
+import { historyLimitOf, type Engine, type HistoryLimit } from '../../../core/engine/index.ts';
 import { parseRestorePoint, realClock, formatLocalTime } from '../../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type {
@@ -18,35 +18,49 @@ const CLOCK_SKEW_MS = 5 * 60_000;
 const [DEFAULT_ENTRIES, MAX_ENTRIES] = [30, 500];
 const [DEFAULT_ROWS, MAX_ROWS] = [100, 1000];
 
+export interface HistoryCaller {
+  readonly user: string;
+  /** Aborts when the caller has left. */
+  readonly signal: AbortSignal;
+  /** Called when the task starts, because permissions can change while it waits. Throws SqlError. */
+  readonly authorize: () => HistoryLimit | undefined;
+  readonly onProgress: (progress: RestoreProgress) => void;
+}
+
 export interface HistoryReader {
   /** Runs a task on the archive. Resolves with the result as JSON, or rejects with DqliteError. */
-  runTask(
-    at: RestorePointText | undefined,
-    task: RestorePointTask,
-    onProgress: (progress: RestoreProgress) => void,
-  ): Promise<string>;
+  runTask(at: RestorePointText | undefined, task: RestorePointTask, caller: HistoryCaller): Promise<string>;
 }
 
 /** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
 export async function handleHistory(
   { user, response }: HttpExchange,
-  { permissions }: Engine,
+  engine: Engine,
   reader: HistoryReader | undefined,
   database: string,
   fields: JsonFields,
 ): Promise<void> {
   const task = parseTask(database, fields);
-  permissions.check(user, databaseKey(database), ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner');
+  const key = databaseKey(database);
+  const right = ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner';
+  const authorize = (): HistoryLimit | undefined => {
+    engine.permissions.check(user, key, right);
+    return historyLimitOf(engine, user, key, right);
+  };
+  authorize();
   if (reader === undefined) {
     throw new HttpFailure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
   }
   const at = ['read', 'compare', 'undo'].includes(task.kind) ? restorePointField(fields, 'at') : undefined;
   const resolvedTime = typeof at === 'string' ? `,"at":"${formatLocalTime(new Date(at))}"` : '';
   response.writeHead(200, { 'content-type': 'application/x-ndjson' });
+  const left = new AbortController();
+  if (response.destroyed) left.abort();
+  response.once('close', () => left.abort());
+  const onProgress = ({ entry, last }: RestoreProgress): void =>
+    void response.write(`{"restored":${entry},"of":${last}}\n`);
   try {
-    const answer = await reader.runTask(at, task, ({ entry, last }) =>
-      response.write(`{"restored":${entry},"of":${last}}\n`),
-    );
+    const answer = await reader.runTask(at, task, { user, signal: left.signal, authorize, onProgress });
     response.end(`{"result":${answer}${resolvedTime}}\n`);
   } catch (error) {
     // Hints are written for the command line, so replace `--at` with the JSON field.

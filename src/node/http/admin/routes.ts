@@ -3,6 +3,7 @@
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import { statisticsFilterError, type StatisticsFilter } from '../../../base/lib/statement-statistics.ts';
 import { SqlError, ActivityMonitor, reportStatistics, type Engine } from '../../../core/engine/index.ts';
+import { mayReadDetails, redactApplication } from '../../report/redaction.ts';
 import { HttpFailure, invalidRequest } from '../failure.ts';
 import { changeMembers, authorize, type AdministeredNode } from './membership.ts';
 import { withJsonBody, type HttpMemoryBudget } from '../body.ts';
@@ -121,8 +122,10 @@ async function handleDatabases(exchange: HttpExchange, engine: Engine): Promise<
 }
 
 /** Lists the applications that `dqlite-node run` supervises. */
-function handleApplications(exchange: HttpExchange, { leases }: AdministeredNode): void {
-  sendText(exchange, 200, JSON.stringify(leases!.status() ?? []), 'application/json');
+function handleApplications(exchange: HttpExchange, { leases, engine }: AdministeredNode): void {
+  const all = leases!.status() ?? [];
+  const visible = mayReadDetails(engine.permissions, exchange.user) ? all : all.map(redactApplication);
+  sendText(exchange, 200, JSON.stringify(visible), 'application/json');
 }
 
 /** Starts moving an application, and responds without waiting for the move. Rejects with HttpFailure or SqlError. */

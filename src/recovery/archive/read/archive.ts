@@ -12,7 +12,7 @@ import { readClusterRecord } from '../cluster-record.ts';
 import { inThreadRunner } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
-import { changesBetween, type Change, type DatabaseSelector } from './changes.ts';
+import { changesBetween, lastDeletionOrGap, type Change, type DatabaseSelector } from './changes.ts';
 import { newestExtent } from './clusters.ts';
 import { entryAtTime, MAX_CLOCK_SKEW_MS } from './restore-points.ts';
 import type { SpoolOptions } from './page-spool.ts';
@@ -190,6 +190,15 @@ export class Archive {
     for await (const change of (await this.#openPredecessor(from)).changesAfter(point, database)) {
       if (change.entry <= from.entry) yield change;
     }
+  }
+
+  /** Returns the first index from `after` on such that the archive has all later entries up to `last`, and none deletes the database. */
+  async undeletedSince(database: string, after: LogIndex, last: LogIndex, lastTimeline?: number): Promise<LogIndex> {
+    const [archive, timeline] = await this.#findArchiveAndTimeline(last, lastTimeline);
+    const first = await lastDeletionOrGap(archive.reader, timeline, after, last, database);
+    const from = first > after ? await archive.#predecessorContinuedBy(timeline) : undefined;
+    if (from?.entry !== first) return first;
+    return (await archive.#openPredecessor(from)).undeletedSince(database, after, first, from.timeline);
   }
 
   async spans(): Promise<{ spans: Span[]; abandoned: AbandonedHistory[] }> {

@@ -3,7 +3,7 @@
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { Queue } from '../../../base/lib/queue.ts';
-import { headerPageCount } from '../../../core/pages/index.ts';
+import { headerPageCount, rawPageCount } from '../../../core/pages/index.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import { commitTimeLookup, databaseKey, pageNumbersOf, tryDecodeFrames, type Chunk } from '../format/chunk.ts';
 import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
@@ -48,6 +48,8 @@ export interface ArchivedCommit {
 interface ArchivedCommand extends ArchivedCommit {
   readonly isFirst: boolean;
   readonly isLast: boolean;
+  /** An index cannot distinguish a deletion from another command that leaves one page, and thus no table. Both count there. */
+  readonly isDeletion: boolean;
 }
 
 /** Each listing spans more of the log than the previous listing, up to about this many objects. */
@@ -102,13 +104,32 @@ export async function startOfTransaction(
   throw new DqliteError('DAMAGED', `${reader.objects.name} is missing the start of the transaction at entry ${last}`);
 }
 
+/** Searches from `last` back to `after` for a deletion or a missing entry. Returns that entry, or else `after`. */
+export async function lastDeletionOrGap(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  after: LogIndex,
+  last: LogIndex,
+  database: string,
+): Promise<LogIndex> {
+  const commands = commandsBetween(reader, timeline, after, last, toNamePredicate(database));
+  for (;;) {
+    const { done, value } = await commands.next();
+    if (done === true) return value;
+    if (!value.isDeletion) continue;
+    await commands.return(value.entry);
+    return value.entry;
+  }
+}
+
+/** Returns the newest entry that it has not read, which is `after` unless the log has a gap. */
 async function* commandsBetween(
   reader: ArchiveReader,
   timeline: Timeline,
   after: LogIndex,
   last: LogIndex,
   isWanted: NamePredicate,
-): AsyncGenerator<ArchivedCommand> {
+): AsyncGenerator<ArchivedCommand, LogIndex> {
   let [end, reach] = [last, 0];
   const retry = reader.createRetrier(() => end);
   while (end > after) {
@@ -120,7 +141,7 @@ async function* commandsBetween(
       ).toReversed();
       const gap = listed.findIndex((slice, i) => slice.last !== (i === 0 ? end : listed[i - 1]!.first - 1));
       const slices = gap === -1 ? listed : listed.slice(0, gap);
-      if (slices.length === 0) return;
+      if (slices.length === 0) break;
       reach = Math.floor(
         (end + 1 - slices.at(-1)!.first) * Math.min(LISTING_GROWTH, MAX_LISTED_OBJECTS / slices.length),
       );
@@ -135,6 +156,7 @@ async function* commandsBetween(
       await retry(error);
     }
   }
+  return end;
 }
 
 const estimateReadBytes = ({ object }: LogObjectSlice): number =>
@@ -180,6 +202,7 @@ function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }:
       pageNumbers,
       isFirst: pagesBefore === 0,
       isLast,
+      isDeletion: command.count === 1 && command.firstPageIndex === 0 && rawPageCount(command.pageData(0)) === 0,
     });
   }
   return commands;
@@ -202,6 +225,7 @@ function commandsInTable(
       pageNumbers: source === undefined ? pages : allPageNumbers(size),
       isFirst,
       isLast,
+      isDeletion: size === 1,
     };
   });
 }

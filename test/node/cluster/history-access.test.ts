@@ -1,0 +1,132 @@
+/** Who can read the history of a deleted database whose name is in use again. */
+
+import assert from 'node:assert/strict';
+import { rmSync } from 'node:fs';
+import { test } from 'node:test';
+import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
+import { EXTENSION_ID, feature } from '../../../src/protocol/wire/index.ts';
+import { openPast } from '../../../src/recovery/point-in-time/index.ts';
+import { requests } from '../../support/client/connection.ts';
+import type { TestCluster } from '../../support/cluster/cluster.ts';
+import { DELETE_DATABASE, Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
+
+const CLOSED = /no right to read this part of the history/;
+const tagOf = (marker: string): { writer: bigint; sequence: number } => ({
+  writer: BigInt(marker.length),
+  sequence: 1,
+});
+const OPEN = [requests.client(EXTENSION_ID, feature.receipts), requests.open('shop')];
+const ALL_ROUTES = ['read', 'compare', 'changes', 'history', 'rows', 'revert', 'feed', 'log', 'receipt'];
+
+/** One database named `shop`. `entry` inserted its row, and `position` precedes that entry. */
+interface Life {
+  readonly marker: string;
+  readonly entry: number;
+  readonly position: string;
+}
+
+/** Deletes `shop`, and creates it again in the same request. */
+async function newLife(cluster: TestCluster, writer: Tenant, marker: string): Promise<Life> {
+  await writer.wire([...OPEN, requests.execSql(`${DELETE_DATABASE}; CREATE TABLE ${marker} (a)`)]);
+  const feed = (await cluster.client('shop')).changes();
+  const { position } = (await feed.next()).value!;
+  await feed.return();
+  const tag = { kind: 'tag', ...tagOf(marker) } as const;
+  await writer.wire([...OPEN, tag, requests.querySql(`INSERT INTO ${marker} VALUES ('${marker}') RETURNING a`)]);
+  return { marker, position, entry: writer.member.node.metrics().commitIndex };
+}
+
+/** Returns the routes by which a client learns something about a life. */
+async function routesTo(
+  cluster: TestCluster,
+  tenant: Tenant,
+  { marker, entry, position }: Life,
+  routes = ALL_ROUTES,
+): Promise<string[]> {
+  const past = (body: object): Promise<string> => tenant.http('/shop/past', body);
+  const probes: Record<string, () => Promise<string>> = {
+    read: () => past({ at: entry, sql: 'SELECT name FROM sqlite_schema' }),
+    compare: () => past({ at: entry, do: 'compare', tables: ['unknown'] }),
+    changes: async () => (await past({ do: 'changes' })).replace(`"entry":${entry},`, marker),
+    history: () => past({ do: 'history' }),
+    rows: () => past({ do: 'rows', entry }),
+    revert: () => past({ do: 'compare', entry }),
+    async feed() {
+      const feed = (await cluster.client('shop', { secret: tenant.secret })).changes({ after: position });
+      for await (const event of feed) if (event.reset || event.changes.length > 0) return JSON.stringify(event);
+ return '';
+    },
+    async log() {
+      const { cluster: id = '', term = 0 } = await tenant.member.node.status();
+      return tenant.wire([{ kind: 'log', cluster: id, index: entry - 1, term, name: encodeUtf8('shop') }]);
+    },
+    receipt: () => tenant.wire([...OPEN, { kind: 'outcome', ...tagOf(marker), since: 0 }]),
+  };
+  const responses = await Promise.all(routes.map(route => probes[route]!()));
+  return routes.filter((_, i) => responses[i]!.includes(marker));
+}
+
+test('a grant reaches the history of a database, but not of one that was deleted before the grant', async t => {
+  const cluster = await tenantCluster(t);
+  const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
+  const raised = await new Tenant(cluster, 'raised').grant('read', 'shop');
+  const old = await newLife(cluster, former, 'old_life');
+  const current = await newLife(cluster, former, 'current_life');
+  const next = await new Tenant(cluster, 'next').grant('owner', 'shop');
+  const everywhere = await new Tenant(cluster, 'everywhere').grant('owner');
+  const admin = await new Tenant(cluster, 'admin').grant('admin');
+  for (const tenant of [former, raised]) await tenant.grant('owner', 'shop');
+  assert.doesNotMatch(await next.http('/statements'), /old_life/);
+
+  assert.deepEqual(await routesTo(cluster, next, current), ALL_ROUTES);
+  for (const tenant of [next, everywhere]) assert.deepEqual(await routesTo(cluster, tenant, old), []);
+  for (const tenant of [former, admin]) assert.deepEqual(await routesTo(cluster, tenant, old), ALL_ROUTES);
+  assert.deepEqual(await routesTo(cluster, raised, old), ['read', 'compare', 'changes', 'feed', 'receipt']);
+  assert.match(await next.http('/shop/past', { do: 'undo', at: old.entry }), CLOSED);
+  assert.match(await next.http('/shop/past', { do: 'undo', entry: old.entry }), CLOSED);
+  await raised.revoke();
+  assert.deepEqual(await routesTo(cluster, await raised.grant('owner', 'shop'), old), []);
+
+  // The node remembers only this deletion, so it must find the earlier one in the archive.
+  await next.wire([...OPEN, requests.execSql(DELETE_DATABASE)]);
+  assert.deepEqual(await routesTo(cluster, next, old), []);
+  assert.deepEqual(await routesTo(cluster, next, current, ['feed', 'history']), ['feed', 'history']);
+  assert.match(await next.http('/shop/past', { do: 'undo', at: current.entry }), /"result"/);
+  assert.match(await next.http('/shop/read', { sql: 'SELECT a FROM current_life' }), /^200 [^]*current_life/);
+});
+
+test('a restored cluster finds the deletion in the archive of its origin', async t => {
+  const cluster = await tenantCluster(t);
+  const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
+  const old = await newLife(cluster, former, 'old_life');
+  const current = await newLife(cluster, former, 'current_life');
+  const { member } = former;
+  const past = await openPast({ servers: cluster.servers, secret: cluster.secret, at: current.entry });
+  await member.stop();
+  rmSync(member.directory, { recursive: true });
+  await past.saveDirectory(member.directory, member.address).finally(() => past.close());
+  await member.start();
+  const next = await new Tenant(cluster, 'next').grant('owner', 'shop');
+  const routes = ['read', 'history', 'rows'];
+  assert.deepEqual(await routesTo(cluster, next, old, routes), []);
+  assert.deepEqual(await routesTo(cluster, former, old, routes), routes);
+  assert.deepEqual(await routesTo(cluster, next, current, ['history', 'rows']), ['history', 'rows']);
+});
+
+test('concurrent requests for different restore points all succeed', async t => {
+  const cluster = await tenantCluster(t);
+  const tenant = await new Tenant(cluster, 'former').grant('owner', 'shop');
+  const { entry } = await newLife(cluster, tenant, 'item');
+  const [undone, read] = await Promise.all([
+    tenant.http('/shop/past', { at: entry - 1, do: 'undo', tables: ['item'] }),
+    tenant.http('/shop/past', { at: entry, sql: 'SELECT a FROM item' }),
+  ]);
+  assert.match(undone, /"result"/);
+  assert.match(read, /"rows":\[\["item"\]\]/);
+});
+
+test('rejects a grant on an empty database name', async t => {
+  const { admin } = await tenantCluster(t);
+  await assert.rejects(admin.grant({ client: 'shared', right: 'owner', database: '' }), { code: 'USAGE' });
+  assert.deepEqual((await admin.permissions()).grants, []);
+});
