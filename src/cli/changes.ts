@@ -3,6 +3,7 @@
 import { countWithNoun } from '../base/lib/counted.ts';
 import { listChanges, listHistory } from '../recovery/point-in-time/index.ts';
 import type { Change, HistoryEntry, PastOptions } from '../recovery/point-in-time/index.ts';
+import { printLine } from './print.ts';
 
 /** The number of changes to list, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;
@@ -21,22 +22,22 @@ export async function showChanges(
   for await (const change of changes) {
     if (count === 0) {
       newest = change;
-      console.log(`changes to ${subject}, newest first:`);
+      printLine(`changes to ${subject}, newest first:`);
     }
     if (count === DEFAULT_COUNT) {
-      console.log(`For earlier changes, add ${option} ${change.isAbandoned ? isoTime(change.timeMs) : change.entry}.`);
+      printLine(`For earlier changes, add ${option} ${change.isAbandoned ? isoTime(change.timeMs) : change.entry}.`);
       break;
     }
     count++;
     const rows = tables === undefined ? '' : `; ${rowCountsText(change as HistoryEntry)}`;
-    console.log(`  entry ${change.entry}, ${isoTime(change.timeMs)}: ${countWithNoun(change.pages, 'page')}${rows}`);
+    printLine(`  entry ${change.entry}, ${isoTime(change.timeMs)}: ${countWithNoun(change.pages, 'page')}${rows}`);
   }
   if (newest === undefined) {
-    console.log(`the archive has no changes to ${subject} up to that point`);
+    printLine(`the archive has no changes to ${subject} up to that point`);
     return 1;
   }
   const { entry, timeMs, isAbandoned } = newest;
-  console.log(
+  printLine(
     isAbandoned
       ? `These entry numbers belong to an earlier timeline, so specify a time instead: ${option} ${isoTime(timeMs - 1)} is the state before entry ${entry}.`
       : `To get the state before a change, use the previous entry: ${option} ${entry - 1} is the state before entry ${entry}.`,

@@ -3,6 +3,7 @@
 import { FileError } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { VERSION } from '../base/lib/version.ts';
+import { escapeControls } from './shell/width.ts';
 import { didYouMean, HelpRequest, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node: dqlite (replicated SQLite) for Node.js
@@ -118,9 +119,11 @@ export async function runCommandLine(args: string[]): Promise<void> {
     process.exitCode = await main(args);
   } catch (error) {
     if (error instanceof DqliteError) {
-      console.error(`dqlite-node: ${error.message}${error.hint === undefined ? '' : `\n  hint: ${error.hint}`}`);
+      console.error(
+        escapeControls(`dqlite-node: ${error.message}${error.hint === undefined ? '' : `\n  hint: ${error.hint}`}`),
+      );
     } else if (error instanceof FileError) {
-      console.error(`dqlite-node: ${error.message}`);
+      console.error(escapeControls(`dqlite-node: ${error.message}`));
     } else {
       console.error(error);
     }

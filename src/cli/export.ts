@@ -5,6 +5,7 @@ import { exportDatabase, exportMatching, type ExportedDatabase } from '../recove
 import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, runOnMatchingDatabases } from './match.ts';
 import { flag, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
+import { printLine } from './print.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -47,6 +48,6 @@ export async function run(args: string[]): Promise<number> {
   const pages = await withProgress('exporting', onProgress =>
     exportDatabase({ host, servers, database, path, force, onProgress }),
   );
-  console.log(`${database}: ${pages} pages written to ${path}`);
+  printLine(`${database}: ${pages} pages written to ${path}`);
   return 0;
 }

@@ -8,6 +8,7 @@ import {
   withRestoreProgress,
 } from './archive-reader.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
+import { printLine } from './print.ts';
 import { atOption } from './restore-point.ts';
 import { text, optionsHelp, parseArguments } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -39,13 +40,13 @@ export async function run(args: string[]): Promise<number> {
   const isCurrent = (values.at ?? values.from ?? values.cluster) === undefined;
   const entry = isCurrent ? await forkInstantly(database, target) : undefined;
   if (entry !== undefined) {
-    console.log(`copied ${database} to ${as} as of entry ${entry}`);
+    printLine(`copied ${database} to ${as} as of entry ${entry}`);
     return 0;
   }
   const past = await openRestorePoint(restorePointOptionsOf(values, at));
   try {
     await withRestoreProgress(past, () => past.fork(database, as));
-    console.log(`copied ${database} to ${as} as of entry ${past.entry}`);
+    printLine(`copied ${database} to ${as} as of entry ${past.entry}`);
     return 0;
   } finally {
     await past.close();

@@ -9,10 +9,12 @@ import { restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.
 import { rowCountsText, isoTime } from './changes.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
+import { printLine, printNotice } from './print.ts';
 import { restorePointOption } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments } from './options.ts';
 import { withProgress } from './progress.ts';
 import { writeLine } from './shell/io.ts';
+import { onOneLine } from './shell/width.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -67,7 +69,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 function warnOfArchiveLag(entry = 0): void {
-  console.error(`the archive is behind, so commits after entry ${entry} are missing: "dqlite-node status" shows why`);
+  printNotice(`the archive is behind, so commits after entry ${entry} are missing: "dqlite-node status" shows why`);
 }
 
 async function showCommits(
@@ -79,16 +81,14 @@ async function showCommits(
   let [count, isFirst] = [0, true];
   const subject = typeof database === 'string' ? database : `databases that match "${database.match}"`;
   const showNext = ({ isAbandoned, timeMs, entry }: Change): void =>
-    (isJson ? console.error : console.log)(
-      `For earlier commits, add --until ${isAbandoned ? isoTime(timeMs) : entry}.`,
-    );
+    (isJson ? printNotice : printLine)(`For earlier commits, add --until ${isAbandoned ? isoTime(timeMs) : entry}.`);
   for await (const { entries, absentTables, oldestCommit, nextLarge } of windowsWithProgress(
     options,
     database,
     filter,
   )) {
     for (const name of isFirst && typeof database === 'string' ? absentTables : []) {
-      console.error(`${subject} has no table "${name}" at this point: searching for a dropped table of that name`);
+      printNotice(`${subject} has no table "${name}" at this point: searching for a dropped table of that name`);
     }
     isFirst = false;
     const showsAll = isJson || filter.tables !== undefined;
@@ -97,12 +97,12 @@ async function showCommits(
       const earlier = entry.isAbandoned ? ' (earlier timeline)' : '';
       const where = entry.database === undefined ? '' : `, ${entry.database}`;
       const text = `entry ${entry.entry}${earlier}, ${isoTime(entry.timeMs)}${where}: ${rowCountsText(entry)}`;
-      if (!(await writeLine(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
+      if (!(await writeLine(isJson ? JSON.stringify(entryJson(entry)) : onOneLine(text)))) return;
     }
     if (count === limit && nextLarge !== undefined) return showNext(nextLarge);
-    if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${isoTime(oldestCommit.timeMs)}`);
+    if (process.stderr.isTTY && entries.length === 0) printNotice(`searched back to ${isoTime(oldestCommit.timeMs)}`);
   }
-  if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}`);
+  if (count === 0 && !isJson) printLine(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}`);
 }
 
 /** Yields the history in windows (batches of commits), and shows a progress bar while each one is computed. */
@@ -152,12 +152,12 @@ async function showRows(
         hidden = row.table;
         continue;
       }
-      if (count++ === limit) return (isJson ? console.error : console.log)('For all rows, add --limit 0.');
-      if (!(await writeLine(isJson ? JSON.stringify(rowJson(row)) : rowText(row)))) return;
+      if (count++ === limit) return (isJson ? printNotice : printLine)('For all rows, add --limit 0.');
+      if (!(await writeLine(isJson ? JSON.stringify(rowJson(row)) : onOneLine(rowText(row))))) return;
     }
     if (count > 0 || isJson) return;
-    if (hidden === undefined) console.log(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);
-    else console.log(`entry ${entry} changed only helper tables: add --table ${hidden}`);
+    if (hidden === undefined) printLine(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);
+    else printLine(`entry ${entry} changed only helper tables: add --table ${hidden}`);
   } finally {
     await opened.close();
   }

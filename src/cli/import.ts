@@ -9,6 +9,7 @@ import type { ImportResult, DatabaseImportOptions } from '../recovery/index.ts';
 import { openSource, type SourceFiles } from '../recovery/source/index.ts';
 import { addressOption, clusterTargetOf, CONNECTION_OPTIONS, clientProtectionOf } from './connection-options.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
+import { printLine } from './print.ts';
 import { startTemporaryNode } from './temporary-node.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -70,8 +71,8 @@ export async function run(args: string[]): Promise<number> {
     }
     const target = { host, servers, database };
     const { tables, rows, notes } = await importFile(files, { ...modes, target, sourceName: path.basename(file) });
-    console.log(`${database}: ${countWithNoun(tables, 'table')} with ${rows} rows imported from ${file}`);
-    for (const note of notes) console.log(`note: ${note}`);
+    printLine(`${database}: ${countWithNoun(tables, 'table')} with ${rows} rows imported from ${file}`);
+    for (const note of notes) printLine(`note: ${note}`);
     return 0;
   } finally {
     await stopNode?.();

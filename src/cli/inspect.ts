@@ -7,6 +7,7 @@ import { assessDirectory, dumpDatabase, surveyDirectory } from '../recovery/inde
 import type { DirectoryDumpOptions, EntryReport } from '../recovery/index.ts';
 import { entryText, inspectText, zeroedPagesText } from './inspect-text.ts';
 import { flag, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
+import { printLine } from './print.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -71,7 +72,7 @@ async function runDump(options: Omit<DirectoryDumpOptions, 'host' | 'onProgress'
       onProgress: (work, done, total) => update(done, total, `${work} ${formatBytes(done)}`),
     }),
   );
-  console.log(`${options.database} as of entry ${index}: ${pages} pages written to ${options.path}`);
+  printLine(`${options.database} as of entry ${index}: ${pages} pages written to ${options.path}`);
   if (zeroed.length > 0) console.log(zeroedPagesText(zeroed));
   return 0;
 }

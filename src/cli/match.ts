@@ -4,6 +4,7 @@ import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { DatabasesError, type EachOptions } from '../client/index.ts';
 import { integer, text, type OptionValues, type OptionTable } from './options.ts';
+import { printLine, printNotice } from './print.ts';
 import { withProgress } from './progress.ts';
 import { UsageError } from './usage.ts';
 
@@ -58,11 +59,11 @@ export async function runOnMatchingDatabases<T>(
         signal: controller.signal,
         onProgress: ({ database, result, done, total }) => {
           for (const line of result === undefined ? [] : task.formatResult(result))
-            printAboveProgress(console.log, `${database}: ${line}`);
+            printAboveProgress(printLine, `${database}: ${line}`);
           update(done, total, `${done} of ${total}`);
           if (process.stderr.isTTY || performance.now() - lineMs < PROGRESS_LINE_INTERVAL_MS) return;
           lineMs = performance.now();
-          console.error(`${task.title}: ${done} of ${total}`);
+          printNotice(`${task.title}: ${done} of ${total}`);
         },
       }),
     );
@@ -70,7 +71,7 @@ export async function runOnMatchingDatabases<T>(
       const hint = 'names are case-sensitive: "dqlite-node cluster databases" lists those that you may read';
       throw new DqliteError('CONFIGURATION', `no database matches "${match}"`, { hint });
     }
-    console.error(task.summary([...results.values()]));
+    printNotice(task.summary([...results.values()]));
     return 0;
   } catch (error) {
     if (error instanceof DatabasesError) printFailures(error, task.resumeHint);
@@ -82,12 +83,12 @@ export async function runOnMatchingDatabases<T>(
 }
 
 function printFailures({ failed, remaining }: DatabasesError, resume: string): void {
-  for (const { database, error } of failed) console.error(`failed: ${database}: ${messageOf(error)}`);
+  for (const { database, error } of failed) printNotice(`failed: ${database}: ${messageOf(error)}`);
   const hints = new Set(failed.flatMap(({ error }) => (error instanceof DqliteError && error.hint) || []));
-  for (const hint of hints) console.error(`  hint: ${hint}`);
+  for (const hint of hints) printNotice(`  hint: ${hint}`);
   const counts = [
     ...(failed.length > 0 ? [`${countWithNoun(failed.length, 'database')} failed`] : []),
     ...(remaining.length > 0 ? [`${countWithNoun(remaining.length, 'database')} did not finish`] : []),
   ];
-  console.error(`dqlite-node: ${counts.join(', and ')}: ${resume}`);
+  printNotice(`dqlite-node: ${counts.join(', and ')}: ${resume}`);
 }

@@ -7,6 +7,7 @@ import { isProblem } from '../client/internal.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, printAboveProgress, runOnMatchingDatabases } from './match.ts';
 import { flag, repeated, text, optionsHelp, parseArguments, type OptionValues } from './options.ts';
+import { printNotice } from './print.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -95,7 +96,7 @@ function migrateMatching(
 ): Promise<number> {
   const { baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
   const warning = (message: string, database: string): void =>
-    printAboveProgress(console.error, `dqlite-node: warning: ${database}: ${message}`);
+    printAboveProgress(printNotice, `dqlite-node: warning: ${database}: ${message}`);
   const [present, past] = baseline ? ['mark migrations in', 'Marked migrations in'] : ['migrate', 'Migrated'];
   return runOnMatchingDatabases<string[]>(values, {
     title: 'migrating',

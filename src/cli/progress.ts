@@ -1,6 +1,7 @@
 /** Draws a progress bar on stderr if stderr is a terminal. */
 
 import { formatBytes } from '../base/lib/bytes-text.ts';
+import { onOneLine } from './shell/width.ts';
 
 const REDRAW_INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
@@ -23,7 +24,7 @@ export async function withProgress<T>(title: string, work: (update: ProgressCall
     const bar = '#'.repeat(filled) + '.'.repeat(BAR_WIDTH - filled);
     const percent = String(Math.floor(part * 100)).padStart(3);
     const line = `${title} [${bar}] ${percent}% ${detail ?? formatBytes(done)}`;
-    process.stderr.write(`\r${line.slice(0, (process.stderr.columns ?? 80) - 1)}\u001B[K`);
+    process.stderr.write(`\r${onOneLine(line).slice(0, (process.stderr.columns ?? 80) - 1)}\u001B[K`);
   };
   try {
     return await work(update);

@@ -2,6 +2,7 @@
 
 import { statSync } from 'node:fs';
 import { nodejsHost } from '../base/host/index.ts';
+import { commandText } from '../base/lib/command-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { checkDirectoryIsFree, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
@@ -10,12 +11,11 @@ import type { PastOptions, PlaceOptions, Span } from '../recovery/point-in-time/
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { openRestorePoint, withRestoreProgress } from './archive-reader.ts';
 import { showChanges, isoTime } from './changes.ts';
-import { commandText } from './command-text.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { nonEmptyVariable } from './environment.ts';
+import { printLine } from './print.ts';
 import { atOption } from './restore-point.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
-import { onOneLine } from './shell/width.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -61,7 +61,7 @@ export async function run(args: string[]): Promise<number> {
     const { databases, entry } = past;
     if (dir !== undefined) {
       await withRestoreProgress(past, () => past.saveDirectory(dir, address!));
-      console.log(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
+      printLine(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
       console.log(startInstructions(dir, address!, options.secretFile));
       return 0;
     }
@@ -70,7 +70,7 @@ export async function run(args: string[]): Promise<number> {
       database === undefined
         ? await withRestoreProgress(past, () => past.saveAll(target, { force }))
         : [{ database, file: target }];
-    for (const one of saved) console.log(onOneLine(`${one.database} as of entry ${entry}: written to ${one.file}`));
+    for (const one of saved) printLine(`${one.database} as of entry ${entry}: written to ${one.file}`);
     return 0;
   } finally {
     await past.close();

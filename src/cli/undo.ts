@@ -1,5 +1,6 @@
 /** `dqlite-node undo`: reverts one commit, or rolls back tables or a whole database in a running cluster. */
 
+import { commandText } from '../base/lib/command-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { openEntry } from '../recovery/point-in-time/index.ts';
@@ -12,9 +13,9 @@ import {
   withRestoreProgress,
 } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
-import { commandText, withOptionValue } from './command-text.ts';
 import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
+import { printLine } from './print.ts';
 import { restorePointOption, parsedTargetText } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -66,7 +67,7 @@ export async function run(args: string[]): Promise<number> {
     if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   }
   const interpretation = parsedTargetText(to);
-  if (interpretation !== undefined) console.log(interpretation);
+  if (interpretation !== undefined) printLine(interpretation);
   try {
     if (values.find === true) return await showChanges(restorePointOptionsOf(values, to), database, '--to', tables);
     if (entry !== undefined) {
@@ -103,34 +104,34 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
   const preview = await past.preview(database, options);
   const { differences, notes } = preview;
   const shown = new Set<string>();
-  console.log(`Undo ${database} to entry ${past.entry}:`);
+  printLine(`Undo ${database} to entry ${past.entry}:`);
   showPreviewOrThrow(preview, missing);
   const name = tables?.join(', ') ?? database;
   if (differences.length === 0) {
     const verdict = missing ? 'is missing' : notes.length > 0 ? 'can be restored' : 'has changed';
-    console.log(`  nothing ${verdict} in ${name}`);
+    printLine(`  nothing ${verdict} in ${name}`);
     showNotes(notes, shown);
     return 0;
   }
   showNotes(notes, shown);
   if (missing && differences.every(({ state, removed }) => state === 'same' && removed === 0)) {
-    console.log(`${name}: no rows can be restored; nothing was changed.`);
+    printLine(`${name}: no rows can be restored; nothing was changed.`);
     return 0;
   }
   if (tables === undefined) {
     const changes = countWithNoun(await past.changesSince(database), 'later change');
-    console.log(`${changes} to ${database} will be reverted.`);
+    printLine(`${changes} to ${database} will be reverted.`);
   } else if (!missing && differences.some(({ added, changed }) => added + changed > 0)) {
     const hasDeleted = differences.some(({ removed }) => removed > 0);
-    if (hasDeleted) console.log('To keep existing rows and restore only the deleted ones, add --missing.');
+    if (hasDeleted) printLine('To keep existing rows and restore only the deleted ones, add --missing.');
     else if (differences.some(({ added }) => added > 0))
-      console.log('To revert one commit and keep later writes, use --entry.');
+      printLine('To revert one commit and keep later writes, use --entry.');
   }
   if (!(await confirmUndo(command))) return 1;
   showNotes(await withRestoreProgress(past, () => past.undo(database, options)), shown);
   const except = shown.size > 0 ? ', except as noted' : '';
-  if (missing) console.log(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
-  else console.log(`Restored ${name} to entry ${past.entry}${except}.`);
+  if (missing) printLine(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
+  else printLine(`Restored ${name} to entry ${past.entry}${except}.`);
   return 0;
 }
 
@@ -144,23 +145,23 @@ async function revert(
   const preview = await commit.preview(options);
   const { differences, notes } = preview;
   const shown = new Set<string>();
-  console.log(`Revert entry ${commit.entry} of ${database}:`);
+  printLine(`Revert entry ${commit.entry} of ${database}:`);
   showPreviewOrThrow(preview, false);
-  if (differences.length === 0) console.log('  no rows are left to revert');
+  if (differences.length === 0) printLine('  no rows are left to revert');
   showNotes(notes, shown);
   if (differences.every(({ added, removed, changed }) => added + removed + changed === 0)) {
-    if (differences.length > 0) console.log('No rows can be reverted; nothing was changed.');
+    if (differences.length > 0) printLine('No rows can be reverted; nothing was changed.');
     return 0;
   }
   if (!(await confirmUndo(command))) return 1;
   showNotes(await commit.revert(options), shown);
-  console.log(`Reverted entry ${commit.entry}${shown.size > 0 ? ', except as noted' : ''}.`);
+  printLine(`Reverted entry ${commit.entry}${shown.size > 0 ? ', except as noted' : ''}.`);
   return 0;
 }
 
 /** Prints what would change. Throws DqliteError CONFIGURATION if the change is not allowed. */
 function showPreviewOrThrow({ differences, refusal }: Awaited<ReturnType<Past['preview']>>, missing: boolean): void {
-  for (const difference of differences) console.log(`  ${differenceText(difference, missing)}`);
+  for (const difference of differences) printLine(`  ${differenceText(difference, missing)}`);
   if (refusal === undefined) return;
   throw new DqliteError('CONFIGURATION', `${refusal.message}; nothing was changed`, { hint: refusal.hint });
 }
@@ -169,14 +170,14 @@ function showNotes(notes: readonly string[], shown: Set<string>): void {
   for (const note of notes) {
     // Compare reused-key warnings without their row lists, which can change between the preview and the undo.
     const identity = / would refer to (.*? may have been reused)/.exec(note)?.[1] ?? note;
-    if (!shown.has(identity)) console.log(`note: ${withFlagNames(note)}`);
+    if (!shown.has(identity)) printLine(`note: ${withFlagNames(note)}`);
     shown.add(identity);
   }
 }
 
 async function confirmUndo(command: string | undefined): Promise<boolean> {
   if (command === undefined || (await askConfirmation(`to confirm, run: ${command}`))) return true;
-  console.log(`Nothing was changed. To run this undo later: ${command}`);
+  printLine(`Nothing was changed. To run this undo later: ${command}`);
   return false;
 }
 
@@ -207,4 +208,12 @@ function differenceText(difference: TableDifference, missing: boolean): string {
     ...(conflicts ? [`${countWithNoun(conflicts, 'conflict')} will be skipped`] : []),
   ];
   return `${table}: ${parts.join(', ')}`;
+}
+
+/** Returns the arguments with the value of one option replaced. */
+function withOptionValue(args: readonly string[], option: string, value: string): string[] {
+  return args.map((word, position) => {
+    if (word.startsWith(`${option}=`)) return `${option}=${value}`;
+    return args[position - 1] === option ? value : word;
+  });
 }

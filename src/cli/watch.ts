@@ -5,6 +5,7 @@ import { checkDatabaseExists, AS_STORED } from '../client/internal.ts';
 import { feedOptionsError } from '../protocol/feed-position.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseArguments } from './options.ts';
+import { printNotice } from './print.ts';
 import { writeLine } from './shell/io.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -44,12 +45,12 @@ export async function run(args: string[]): Promise<number> {
 /** Warns of unknown names, because a misspelled table would otherwise look like a table without changes. */
 async function warnOfMissingTables(db: Client, database: string, tables: readonly string[]): Promise<void> {
   const absent = await checkDatabaseExists(db.cluster, database);
-  if (absent !== undefined) return console.error(`${absent.message} (${absent.hint}): waiting for it to be created`);
+  if (absent !== undefined) return printNotice(`${absent.message} (${absent.hint}): waiting for it to be created`);
   for (const name of tables) {
     const table = await db.sql<{ root: number }>`
       SELECT rootpage AS root FROM sqlite_schema WHERE type IN ('table', 'view') AND name = ${name} COLLATE NOCASE`.first();
-    if (table === undefined) console.error(`${database} has no table "${name}": waiting for it to be created`);
-    else if (table.root === 0) console.error(`"${name}" is a view or a virtual table, so it has no changes`);
+    if (table === undefined) printNotice(`${database} has no table "${name}": waiting for it to be created`);
+    else if (table.root === 0) printNotice(`"${name}" is a view or a virtual table, so it has no changes`);
   }
 }
 

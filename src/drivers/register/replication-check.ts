@@ -10,8 +10,8 @@ import {
   otherProcessIds,
   type ListeningSocket,
 } from '../../base/host/processes.ts';
+import { shellQuote } from '../../base/lib/command-text.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
-import { shellQuote } from '../sync/replicated/options.ts';
 import { hookRequireFlag } from './environment.ts';
 import { HookReports } from './evidence.ts';
 import { headerOf } from './fingerprint.ts';

@@ -1,5 +1,6 @@
 /** Decides whether a node may bootstrap an empty cluster, given the clusters in its archive location (design rules, "Bootstrap"). */
 
+import { argumentText } from '../../base/lib/command-text.ts';
 import { listClusterIds, listClusters, openArchiveLocation, shortId } from '../../recovery/archive/index.ts';
 import type { ArchivedCluster, ArchiveOptions } from '../../recovery/archive/index.ts';
 import { waitAtMost, type Host, type Logger, type ObjectStore } from '../../base/host/index.ts';
@@ -150,7 +151,7 @@ function remedyHint(
   obstacles: readonly ArchivedCluster[],
   isAutomatic: boolean,
 ): string {
-  const command = `"dqlite-node restore --from ${location} --cluster ${shortId(likely.cluster)} --dir DIRECTORY --address ADDRESS"`;
+  const command = `"dqlite-node restore --from ${argumentText(location)} --cluster ${shortId(likely.cluster)} --dir DIRECTORY --address ADDRESS"`;
   const automatic = isAutomatic ? '' : 'start the nodes with --auto-restore (archive.autoRestore), or ';
   return (
     `to restore the data, ${automatic}run ${command} on one stopped node. To start empty, use another archive ` +

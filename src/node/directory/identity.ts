@@ -9,6 +9,7 @@
 import type { Logger, Random } from '../../base/host/types.ts';
 import { knownSpelling } from '../../base/lib/address-text.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
+import { commandText } from '../../base/lib/command-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Configuration, ServerId } from '../../core/raft/index.ts';
 import { witnessLocationOf } from '../../core/replica/index.ts';
@@ -151,8 +152,7 @@ function addressChangeHint(
       `without --id. Its data is preserved. Otherwise start it with --address ${former.address}`
     );
   }
-  const path = /\s/.test(directory) ? `"${directory}"` : directory;
-  const recover = `dqlite-node recover --dir ${path} --member ${former.id},${address},voter`;
+  const recover = commandText(['recover', '--dir', directory, '--member', `${former.id},${address},voter`]);
   if (length > 1 && hasWitness) {
     // Do not suggest `recover`: the other node has probably taken over, and its writes would be discarded.
     return (

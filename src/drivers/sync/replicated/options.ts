@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { commandText } from '../../../base/lib/command-text.ts';
 import { readEnvAddresses, readEnvStrict, readEnvOptional, type Environment } from '../../../base/lib/environment.ts';
 import { withoutQuotes } from '../../../base/lib/user-text.ts';
 import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
@@ -110,14 +111,12 @@ export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, en
   return options;
 }
 
-export const shellQuote = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
-
 /** Returns the command that imports a file. It omits the secret, which the command reads from the environment. */
 export function importCommandOf(options: ThreadNodeOptions, database: string, file: string): string {
   const { address, directory, join = [address], secretFile } = options;
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   const words = ['--dir', directory, '--address', address, '-s', join.join(), ...secret, database, file];
-  return `dqlite-node import ${words.map(word => (/^[\w./:,@%+-]+$/.test(word) ? word : shellQuote(word))).join(' ')}`;
+  return commandText(['import', ...words]);
 }
 
 export const DEFAULT_DIRECTORY = 'dqlite-data';
