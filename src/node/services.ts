@@ -108,8 +108,7 @@ export async function createServices(
   const feeds = new ChangeFeeds(asFeedNode(parts, replica));
   const http = new HttpEndpoint(
     {
-      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica },
-      disk: replica.disk,
+      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica, disk: replica.disk },
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
       metrics: process => metricsText(reporter, durations, process),

@@ -250,7 +250,11 @@ export class HttpService {
     const { engine, historyReader } = this.#node;
     return withJsonBody(exchange, this.#memory, async ({ fields }) => {
       if (!this.#node.knowsPermissions() && !isUnrestricted((await this.#fetchStatus()).full))
-        throw new HttpFailure('NOT_READY', 'a spare cannot check permissions: send the request to a voter or a standby', 503);
+        throw new HttpFailure(
+          'NOT_READY',
+          'a spare cannot check permissions: send the request to a voter or a standby',
+          503,
+        );
       await handleHistory(exchange, engine, historyReader, database, fields);
     });
   }

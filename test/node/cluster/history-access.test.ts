@@ -9,6 +9,7 @@ import { openPast } from '../../../src/recovery/point-in-time/index.ts';
 import { requests } from '../../support/client/connection.ts';
 import type { TestCluster } from '../../support/cluster/cluster.ts';
 import { DELETE_DATABASE, Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
+import { fullTest } from '../../support/gate.ts';
 
 const CLOSED = /no right to read this part of the history/;
 const tagOf = (marker: string): { writer: bigint; sequence: number } => ({
@@ -54,7 +55,7 @@ async function routesTo(
     async feed() {
       const feed = (await cluster.client('shop', { secret: tenant.secret })).changes({ after: position });
       for await (const event of feed) if (event.reset || event.changes.length > 0) return JSON.stringify(event);
- return '';
+      return '';
     },
     async log() {
       const { cluster: id = '', term = 0 } = await tenant.member.node.status();
@@ -95,7 +96,7 @@ test('a grant reaches the history of a database, but not of one that was deleted
   assert.match(await next.http('/shop/read', { sql: 'SELECT a FROM current_life' }), /^200 [^]*current_life/);
 });
 
-test('a restored cluster finds the deletion in the archive of its origin', async t => {
+fullTest('a restored cluster finds the deletion in the archive of its origin', async t => {
   const cluster = await tenantCluster(t);
   const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
   const old = await newLife(cluster, former, 'old_life');
@@ -113,7 +114,7 @@ test('a restored cluster finds the deletion in the archive of its origin', async
   assert.deepEqual(await routesTo(cluster, next, current, ['history', 'rows']), ['history', 'rows']);
 });
 
-test('concurrent requests for different restore points all succeed', async t => {
+fullTest('concurrent requests for different restore points all succeed', async t => {
   const cluster = await tenantCluster(t);
   const tenant = await new Tenant(cluster, 'former').grant('owner', 'shop');
   const { entry } = await newLife(cluster, tenant, 'item');
