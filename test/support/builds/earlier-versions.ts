@@ -17,6 +17,7 @@ export const RELEASES = [
   { version: '0.8.0', commit: 'bca6b291' },
   { version: '0.9.1', commit: 'ffe4da09' },
   { version: '0.9.2', commit: 'acede9bc' },
+  { version: '0.10.0', commit: '2ac1f4c5' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
