@@ -43,11 +43,13 @@ export {
   type ServerDescription,
   type StatisticsOptions,
 } from './admin/cluster.ts';
+export type { EraseOptions, Erasure, UnreachedMember } from './admin/erasure.ts';
 export type { DatabaseChanges } from '../protocol/feed-position.ts';
 export {
   Databases,
   type ConnectManyOptions,
   type DatabaseChangesOptions,
+  type DeleteOptions,
   type MigrateManyOptions,
 } from './databases/databases.ts';
 export { DatabasesError, type DatabaseFailure, type DatabaseProgress, type EachOptions } from './databases/each.ts';

@@ -27,6 +27,7 @@ export async function startArchiver(
   });
   replica.whenApplied(index => archiver.onApplied(index));
   replica.firstIndexForArchive = () => archiver.firstNeededIndex;
+  replica.eraser.isArchived = index => archiver.pollEntry(index);
   replica.identity.mayCreateId = () => archiver.hasQueriedMembers;
   encryption.onRenewed = () => archiver.secretsChanged();
   archiver.start();
@@ -64,6 +65,9 @@ function asArchivedNode(parts: NodeParts, replica: Replica, report: () => NodeRe
     },
     get appliedIndex() {
       return replica.appliedIndex;
+    },
+    get erasedIndex() {
+      return engine.permissions.erasures.lastIndex;
     },
     saveProvisionalId: id => identity.saveProvisionalId(id),
     confirmLeadership: () => new Promise(resolve => replica.confirmLeadership(resolve)),

@@ -93,6 +93,7 @@ export function asGatewayNode(
       ];
     },
     freezeObstacle: () => freezeObstacleOf(raft),
+    erasureRequests: replica.erasureRequests,
     witness: replica.witness,
     clientIdentified: id => joiner?.onClientNonce(id),
     addLocalReader: () => replica.addLocalReader(),

@@ -193,6 +193,7 @@ function createReplica(
     ...timingOf(options),
     peers: handler => createPeers(parts, identity, silenceMs, handler),
     identity,
+    idFile: parts.idFile,
     witness: {
       file: parts.idFile,
       open: location => openWitness(parts, location),

@@ -98,7 +98,19 @@ export interface NodeReport {
   readonly limits?: Readonly<Record<string, number>> | undefined;
   /** The warnings and problems that the node has detected. Undefined for versions before 0.7.0, which do not check. */
   readonly findings?: readonly Finding[] | undefined;
+  /** Undefined for versions before 0.11.0, which do not erase. */
+  readonly erasure?: ErasureReport | undefined;
   readonly metrics: NodeMetrics;
+}
+
+/** How far a node has removed erased databases from its files. */
+export interface ErasureReport {
+  /** The erasures up to this log index are complete. */
+  readonly entry: number;
+  /** Why a later erasure is not complete. */
+  readonly waitsFor?: string | undefined;
+  /** The damaged or unexpected files that the last erasure has left in the data directory. */
+  readonly setAside: readonly string[];
 }
 
 export interface ArchiveReport {

@@ -185,6 +185,8 @@ export class ModelNode implements ArchivedNode {
     });
   }
 
+  readonly erasedIndex = 0;
+
   pinDatabases(): ReturnType<ArchivedNode['pinDatabases']> {
     const { model } = this.#world.workload;
     if (this.appliedIndex !== this.#world.lastIndex || model.parts.size > 0) return undefined;

@@ -15,6 +15,7 @@ import { expectKind, WireConnection, type WireReply, type ReplyOf } from '../tra
 import { ROLES, type LeaderFinder, type LeaderWaitOptions } from '../transport/leader.ts';
 import type { CallOptions } from '../types.ts';
 import { DumpReader } from './dump.ts';
+import { eraseDatabase, type EraseOptions, type Erasure, type ErasureTransport } from './erasure.ts';
 import { supportsReports, requestReport } from './requests.ts';
 import { parseFrozenDatabases, parsePermissions, parseJsonReply } from './permissions.ts';
 import type { ClusterPermissions, Grant } from './permissions.ts';
@@ -319,6 +320,21 @@ export class Cluster {
   /** Returns the names of the frozen databases, including deleted ones, sorted. */
   frozen(options?: CallOptions): Promise<string[]> {
     return this.#requestFreezeChange(undefined, options);
+  }
+
+  /**
+   * Deletes a database, revokes the grants on its name, and closes its history to all but administrators. Resolves when the members
+   * that it reaches have removed the data from their files (docs/guides/tenants.md). It also erases a database that is already
+   * deleted. Requires `admin`.
+   */
+  erase(database: string, options: EraseOptions = {}): Promise<Erasure> {
+    const transport: ErasureTransport = {
+      clock: this.#host.clock,
+      requestChange: (change, call) => this.#requestJson({ kind: 'rights', change }, 'cannot erase databases', call),
+      requestReport: (address, call) => this.#withConnection(address, requestReport, call),
+      servers: call => this.servers(call),
+    };
+    return eraseDatabase(transport, database, options);
   }
 
   /** @deprecated Use `bootstrap`. */

@@ -1,9 +1,11 @@
 /** The public API of a client for many databases. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { databaseWatchError, type DatabaseChanges } from '../../protocol/feed-position.ts';
 import { feature, type WireRequest } from '../../protocol/wire/index.ts';
 import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
+import type { EraseOptions, Erasure } from '../admin/erasure.ts';
 import { abortableGenerator } from '../changes/feed.ts';
 import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
 import { Client, type SharedResources } from '../client.ts';
@@ -33,6 +35,11 @@ export interface MigrateManyOptions extends EachOptions<string[]>, Omit<MigrateO
   readonly applying?: ((name: string, database: string) => void) | undefined;
   /** As in `MigrateOptions`, but called only for the first database that causes each message. */
   readonly warning?: ((message: string, database: string) => void) | undefined;
+}
+
+export interface DeleteOptions extends EraseOptions {
+  /** Whether to remove the data from the members' files too, as `Cluster.erase` does. */
+  readonly erase?: boolean | undefined;
 }
 
 const DEFAULT_TOTAL_CONNECTIONS = 128;
@@ -151,6 +158,34 @@ export class Databases implements AsyncDisposable {
         },
       }),
     );
+  }
+
+  /**
+   * Deletes a database. Without `erase`, its grants remain, its data stays in the members' files until they are compacted, and the
+   * call rejects with SQLITE_CANTOPEN if the database does not exist.
+   *
+   *     const { unreached, archives } = await tenants.delete('tenant-42', { erase: true });
+   */
+  delete(database: string, options: DeleteOptions & { readonly erase: true }): Promise<Erasure>;
+  delete(database: string, options?: DeleteOptions): Promise<Erasure | undefined>;
+  async delete(
+    database: string,
+    { erase = false, signal, timeoutMs, onWait, ...unknown }: DeleteOptions = {},
+  ): Promise<Erasure | undefined> {
+    this.#checkOpen();
+    if (!isDatabaseName(database)) throwUsageError('delete() requires a database name, such as "tenant-1"');
+    if (typeof erase !== 'boolean') throwUsageError(`erase must be true or false, not ${String(erase)}`);
+    for (const name of Object.keys(unknown)) throwUsageError(`delete() does not accept the option "${name}"`);
+    if (erase) return this.cluster.erase(database, { signal, timeoutMs, onWait });
+    // Older versions of C dqlite silently ignore the pragma. They also reject `create: false`.
+    const db = this.get(database, { create: false });
+    try {
+      await db.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT', [], { signal, timeoutMs });
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_READONLY_FROZEN) throw error;
+      await this.cluster.deleteFrozen(database, { signal, timeoutMs });
+    }
+    return undefined;
   }
 
   /** Closes the idle connections of all databases. See `releaseHotReloadedClient` in `index.ts`. @internal */

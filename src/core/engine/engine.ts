@@ -265,6 +265,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     for (const { store } of this.databases.values()) store.mayShrink = mayShrink;
   }
 
+  get mayShrink(): boolean {
+    return this.#mayShrink;
+  }
+
   /** Whether all members that receive the log can apply parts of transactions (design rules, "Large transactions"). */
   set acceptsParts(acceptsParts: boolean) {
     this.pool.limits.maxUnsplitPages = acceptsParts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);

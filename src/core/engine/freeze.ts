@@ -20,7 +20,7 @@ export interface FreezeChange {
   readonly frozen: string;
 }
 
-const FREEZE_TABLES_SQL = `${PERMISSION_TABLES_SQL} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
+export const FREEZE_TABLES_SQL: string = `${PERMISSION_TABLES_SQL} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
 
 /** Freezes, unfreezes or deletes a database. If set, `obstacle` is why a future leader might ignore a freeze. */
 export function runFreezeCommand(
@@ -45,6 +45,8 @@ export function runFreezeCommand(
   if (kind === 'deleteFrozen') {
     return isFrozen ? writeInNextTurn(engine, key, 'PRAGMA delete_database', finished) : reject('is not frozen');
   }
+  // The erasure would unfreeze the name when it ends.
+  if (engine.permissions.erasures.undeletedKeys.has(key)) return reject('is being erased');
   if (isFrozen) return drainWrites(engine, key, finished);
   if (isSystemDatabase(key)) return reject('belongs to the cluster, and cannot be frozen');
   if (engine.catalog.find(key)?.isEmpty !== false) return reject('does not exist', SQLITE_CANTOPEN);
@@ -58,7 +60,7 @@ export function runFreezeCommand(
 }
 
 /** Waits for the writes that passed their permission check before the freeze. */
-function drainWrites(engine: Engine, key: string, finished: DoneCallback): void {
+export function drainWrites(engine: Engine, key: string, finished: DoneCallback): void {
   writeInNextTurn(engine, key, '', error => {
     const database = engine.databases.get(key);
     if (error !== undefined || database === undefined) finished(error);
@@ -67,7 +69,7 @@ function drainWrites(engine: Engine, key: string, finished: DoneCallback): void 
 }
 
 /** Writes in a later event loop turn, because the caller may be in a commit callback, which must not start a transaction. */
-function writeInNextTurn(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
+export function writeInNextTurn(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const start = (): void => {
     const error = engine.writeRejection() ?? catchSqlError(() => writeAsNode(engine, key, sql, finished));
     if (error instanceof SqlError) finished(error);

@@ -4,6 +4,7 @@ export { ReplicatedDatabase } from './database/database.ts';
 export { commandError, nameError } from './database/catalog.ts';
 export { advanceEpoch } from './epoch-change.ts';
 export { Engine } from './engine.ts';
+export { ErasureRequests } from './erasure-change.ts';
 export type { LeadershipCallback, ProposedCommand, IncompatibilityKind, Replicator } from './interfaces.ts';
 export { executionRequest, type ResponseSink, type ExecutionMode, type RowSource } from './request.ts';
 export type { Parameters, BoundValue } from './rows/json/parameters.ts';

@@ -10,6 +10,7 @@ import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
+import { Erasures } from './erasures.ts';
 import { noDatabaseError } from './failure.ts';
 import { queryAsText } from './system-database.ts';
 import { bytesToKey, keyToBytes } from './text/sql-text.ts';
@@ -64,6 +65,7 @@ const NOT_ENFORCED: PermissionState = { isOn: false, grants: [] };
 const MEMBERS_ONLY: PermissionState = { isOn: true, grants: [] };
 
 export class Permissions {
+  readonly erasures: Erasures;
   readonly #engine: PermissionEngine;
   #state = NOT_ENFORCED;
   /** Each client's levels, by database key. */
@@ -73,6 +75,7 @@ export class Permissions {
 
   constructor(engine: PermissionEngine) {
     this.#engine = engine;
+    this.erasures = new Erasures(engine);
   }
 
   get state(): PermissionState {
@@ -86,6 +89,11 @@ export class Permissions {
 
   isFrozen(key: string): boolean {
     return this.#frozenKeys.has(key);
+  }
+
+  /** See `Erasures.indexOf`. Only administrators may read a name's history before this log index. */
+  erasedIndexOf(key: string): number {
+    return this.erasures.indexOf(key);
   }
 
   /** Like `levelOf`, but a frozen database can only be read. */
@@ -161,12 +169,14 @@ export class Permissions {
   reload(): void {
     const database = this.#engine.databases.get(PERMISSIONS_DATABASE);
     if (database === undefined || database.isEmpty) {
+      this.erasures.reload();
       this.#frozenKeys = new Set();
       if (this.#state !== NOT_ENFORCED) this.#setState(NOT_ENFORCED);
       return;
     }
     this.#engine.guard(() => {
       try {
+        this.erasures.reload();
         this.#frozenKeys = readFrozen(this.#engine.sqlite, database);
         this.#setState(readGrants(this.#engine.sqlite, database));
       } catch (error) {

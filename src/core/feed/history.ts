@@ -78,12 +78,12 @@ export class RecentVersions {
     version.replacedAtMs = this.#clock.monotonicMs();
     this.#versions.push(version);
     this.#bytes += version.bytes;
-    while (this.#bytes > this.maxBytes) this.#dropOldest();
+    while (this.#bytes > this.maxBytes) this.#drop(this.#versions.shift()!);
   }
 
   expire(): void {
     const beforeMs = this.#clock.monotonicMs() - this.#maxMs;
-    while ((this.#versions.peek()?.replacedAtMs ?? Infinity) < beforeMs) this.#dropOldest();
+    while ((this.#versions.peek()?.replacedAtMs ?? Infinity) < beforeMs) this.#drop(this.#versions.shift()!);
   }
 
   /** Forgets the versions of a history that has closed. */
@@ -94,8 +94,15 @@ export class RecentVersions {
     }
   }
 
-  #dropOldest(): void {
-    const version = this.#versions.shift()!;
+  /** Drops the versions of a history before `end`, although they are recent. */
+  dropBefore(history: VersionHistory, end: number): void {
+    for (const version of this.#versions.drain()) {
+      if (version.history === history && version.pin.version < end) this.#drop(version);
+      else this.#versions.push(version);
+    }
+  }
+
+  #drop(version: RetainedVersion): void {
     this.#bytes -= version.bytes;
     version.isRecent = false;
     if (version.listenerCount === 0) version.history.remove(version);
@@ -142,6 +149,10 @@ export class VersionHistory implements ChangeListener {
     if (batch.hasSpilled) this.#hasNewSchema = true;
     const index = this.database.changedIndex;
     if (!this.#owner.isInstalling) this.#append(index, index);
+  }
+
+  erased(version: number): void {
+    this.#owner.recentVersions.dropBefore(this, version);
   }
 
   schemaForgotten(): void {

@@ -40,6 +40,22 @@ export function isQuarantined(name: string): boolean {
   );
 }
 
+/** Startup keeps an incomplete write under this prefix. */
+export const TORN_PREFIX = 'torn-';
+
+/** Returns whether a file or directory holds data that this node, or C dqlite (`corrupt-`), has moved out of the log. */
+export function isSetAside(name: string): boolean {
+  return [DAMAGED_PREFIX, UNEXPECTED_PREFIX, TORN_PREFIX, 'corrupt-'].some(prefix => name.startsWith(prefix));
+}
+
+/** Returns the kind of a closed segment or snapshot, also an unfinished one, if it has data that entry `index` may have deleted. */
+export function kindOfOldFile(name: string, index: number): 'segment' | 'snapshot' | 'temporary' | undefined {
+  const parsed = parseFileName(name);
+  if (parsed?.kind === 'temporary') return kindOfOldFile(parsed.of, index) && 'temporary';
+  if (parsed?.kind === 'closed') return parsed.first <= index ? 'segment' : undefined;
+  return parsed?.kind === 'snapshot' && parsed.index < index ? 'snapshot' : undefined;
+}
+
 /** Returns whether the node may have created the file. Other names are never touched: they may be broken links or hung mounts. */
 export function isManagedFile(name: string): boolean {
   return isLoadedAtStartup(name) || isQuarantined(name) || name.startsWith('dqlite-node-');

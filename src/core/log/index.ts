@@ -7,6 +7,8 @@ export {
   isLogFile,
   isWrittenInPlace,
   isLoadedAtStartup,
+  isSetAside,
+  kindOfOldFile,
   PAGE_FILE,
   PAGES_SUSPECT_FILE,
   UNFINISHED_FILE,
@@ -16,6 +18,7 @@ export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { LogRetention } from './retention.ts';
 export { SegmentLayout } from './segment-layout.ts';
 export { SegmentReader } from './segment-reader.ts';
+export { SlotWipe } from './slot-wipe.ts';
 export { DatabaseSizes, findLastIncompatibleEntry } from './obstacles.ts';
 export {
   discardingSink,

@@ -20,12 +20,11 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { LogIndex, Term } from '../raft/index.ts';
 import { damageError } from './damage.ts';
 import { lowestFirstIndex } from './segment-preparer.ts';
-import { DAMAGED_PREFIX } from './file-names.ts';
+import { DAMAGED_PREFIX, TORN_PREFIX } from './file-names.ts';
 import { runScan } from './segment-reader.ts';
 import { SegmentLayout } from './segment-layout.ts';
 import { removeNewestFirst } from './truncation.ts';
 
-const TORN_PREFIX = 'torn-';
 const COPY_CHUNK_BYTES = 256 * 1024;
 
 /** The file name of a closed segment, and the index range that the name states. */

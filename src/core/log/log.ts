@@ -19,7 +19,7 @@ import { FileError, isOutOfResources } from '../../base/host/types.ts';
 import type { DirectoryLock, FileErrorCode, Files } from '../../base/host/types.ts';
 import { encodeConfiguration } from '../raft/index.ts';
 import type { Configuration, RaftEntry, LogIndex, LoadedState, ServerId, Term } from '../raft/index.ts';
-import type { StoredDatabase } from '../pages/index.ts';
+import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
 import { dataChecksum, CHECKSUM_SLICE_BYTES } from './segment-writer.ts';
 import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-directory.ts';
 import { hasSameEntries, type SegmentLoader } from './load-segments.ts';
@@ -228,6 +228,18 @@ export class Log {
   /** The databases of the newest snapshot, if it is a root file and the page file is open. */
   get storedDatabases(): readonly StoredDatabase[] | undefined {
     return this.#snapshot && this.#snapshots.databasesOf(this.#snapshot);
+  }
+
+  /** The versions that the root files refer to. */
+  get rootVersions(): StoredVersion[] {
+    return this.#snapshots.roots.versions;
+  }
+
+  /** Lists the directory, with the root files whose slots are still protected. The removal of any other file is durable. */
+  async listFiles(): Promise<string[]> {
+    const names = await this.#files.list(this.#options.directory);
+    await this.#files.syncDirectory(this.#options.directory);
+    return [...new Set([...names, ...this.#snapshots.roots.names])];
   }
 
   /** Makes the next start verify all pages. Rejects with `FileError`. */
@@ -547,11 +559,16 @@ export class Log {
     if (this.#snapshot !== undefined && !(await this.#isSnapshotIntact(this.#snapshot))) return;
     const sizeOf = (index: LogIndex): number => this.#segmentOf(index).locate(index).size;
     // Entries are removed in whole segments, so round `after` up to the end of its segment.
-    const end = after < this.#firstIndex ? after : this.#segmentOf(after).lastIndex;
+    const end = this.segmentEndOf(after);
     const kept = { ...retention, after: end };
     const snapshotIndex = this.#snapshot?.index ?? 0;
     const first = firstRetainedIndex(snapshotIndex, kept, this.#firstIndex, sizeOf);
     await this.#removeSegmentsBefore(Math.max(first, Math.min(this.lastLostIndex, snapshotIndex) + 1));
+  }
+
+  /** Returns the last index of the segment that holds an entry, or `index` if the entry has been removed. */
+  segmentEndOf(index: LogIndex): LogIndex {
+    return index < this.#firstIndex ? index : this.#segmentOf(index).lastIndex;
   }
 
   /** Whether an entry can be removed without another snapshot. */

@@ -2,7 +2,14 @@
 
 import { FileError, type File, type Files } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { DamagedSlotError, PAGE_SIZE, PageFile, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import {
+  DamagedSlotError,
+  PAGE_SIZE,
+  PageFile,
+  type StoredDatabase,
+  type StoredVersion,
+  type SweepObserver,
+} from '../pages/index.ts';
 import { PAGE_FILE } from './file-names.ts';
 import { readSlots, readTable, readTablePages } from './stored-content.ts';
 
@@ -101,6 +108,11 @@ export class PageStorage {
     if (this.file.slots.count > 1) await this.#file.read(new Uint8Array(PAGE_SIZE), PAGE_SIZE).catch(() => {});
   }
 
+  /** Reads consecutive slots without verifying them. Rejects with `FileError`. */
+  async readUnchecked(target: Uint8Array, firstSlot: number): Promise<void> {
+    await this.#file.read(target, firstSlot * PAGE_SIZE);
+  }
+
   /** Returns whether the open file is still at its path, where the next startup looks for it. Rejects with `FileError`. */
   async isAtPath(): Promise<boolean> {
     this.isDetached = !(await this.#file.isInPlace());
@@ -118,10 +130,10 @@ export class PageStorage {
   // The following methods reject with `DamagedSlotError` or `FileError`. Only one of them may run at a time.
 
   /** Finds the free slots, unless `isCanceled` returns true first. */
-  async sweep(isCanceled: () => boolean): Promise<void> {
+  async sweep(isCanceled: () => boolean, observer?: SweepObserver): Promise<void> {
     const { slots } = this.file;
     this.isSweepWanted = false;
-    const sweep = slots.sweep();
+    const sweep = slots.sweep(observer);
     try {
       for (let step = sweep.next(); step.done !== true && !isCanceled();) {
         step = sweep.next(await this.#readUnlessDamaged(...step.value));
@@ -147,9 +159,7 @@ export class PageStorage {
   /** Returns some of the free slots at the end of the file to the file system. Returns whether there were any. */
   trim(): boolean {
     const { file, slots } = this.file;
-    if (!slots.trim(MAX_TRIM_SLOTS)) return false;
-    file.truncate(slots.count * PAGE_SIZE);
-    return true;
+    return slots.trim(MAX_TRIM_SLOTS, count => file.truncate(count * PAGE_SIZE));
   }
 
   /**

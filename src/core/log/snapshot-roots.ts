@@ -3,7 +3,7 @@
  * protected from before it gets its final name until its removal is durable.
  */
 
-import type { StoredDatabase } from '../pages/index.ts';
+import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
 import type { PageStorage } from './page-storage.ts';
 
 export class SnapshotRoots {
@@ -19,6 +19,10 @@ export class SnapshotRoots {
 
   get names(): string[] {
     return [...this.#roots.keys()];
+  }
+
+  get versions(): StoredVersion[] {
+    return [...this.#roots.values()].flat().map(({ stored }) => stored);
   }
 
   get(name: string): readonly StoredDatabase[] | undefined {

@@ -108,6 +108,10 @@ export class SnapshotStore {
     return this.#roots?.pages;
   }
 
+  get roots(): Pick<SnapshotRoots, 'names' | 'versions'> {
+    return this.#roots ?? { names: [], versions: [] };
+  }
+
   /** Returns the databases of a snapshot, or undefined if it is not a root file or the page file is not open. */
   databasesOf(snapshot: SnapshotFileName): readonly StoredDatabase[] | undefined {
     return this.#roots?.get(dataFileOf(snapshot));

@@ -17,7 +17,7 @@ export { SharedPages } from './shared-pages.ts';
 export { SharedPageTable, type HeldVersion, type TableNotice } from './shared-table.ts';
 export { attachPool, shareVersion, type SharedVersion } from './shared-version.ts';
 export { PAGE_SIZE } from './slabs.ts';
-export type { SharedSlotState } from './slots.ts';
+export type { SharedSlotState, SweepObserver } from './slots.ts';
 export { PartialMirrorTable } from './partial-mirror-table.ts';
 export type { Pin, SqlitePages } from './sqlite-pages.ts';
 export {

@@ -133,6 +133,15 @@ export class PageStore implements SqlitePages {
     return this.#bases.count > 1;
   }
 
+  /** The bases of all versions that can be read. */
+  get bases(): StoredVersion[] {
+    return this.#bases.all;
+  }
+
+  hasPinBefore(version: number): boolean {
+    return this.#images.oldestPin < version;
+  }
+
   /** Whether versions were published since the last seal. */
   get hasOpenBatch(): boolean {
     return this.#newest !== this.#sealedVersion;
@@ -506,6 +515,10 @@ class StoredBases {
 
   get count(): number {
     return this.#bases.length;
+  }
+
+  get all(): StoredVersion[] {
+    return this.#bases.map(({ stored }) => stored);
   }
 
   at(version: number): StoredBase {

@@ -33,6 +33,14 @@ export interface SharedSlotState {
   readonly batches: Int32Array;
 }
 
+/** Takes part in a sweep. */
+export interface SweepObserver {
+  /** Receives the slots below `count` that retained versions refer to. The set is valid only during the call. */
+  marked(referenced: PageSet, count: number): void;
+  /** Returns free slots that nobody may take before the next sweep. */
+  withhold(isFree: (slot: number) => boolean): Int32Array;
+}
+
 const BATCH_PENDING = -1;
 /** Each batch is an eighth as large as all earlier ones together, so this many are enough for the largest file. */
 const MAX_BATCHES = 256;
@@ -167,7 +175,7 @@ export class SlotAllocator {
    * Finds the free slots. Yields the location of each page table in use; the caller resumes it with the table's content, or
    * with undefined if that is unreadable. No other sweep and no `trim` may run meanwhile.
    */
-  *sweep(): Generator<readonly [slot: number, checksum: number], void, Int32Array | undefined> {
+  *sweep(observer?: SweepObserver): Generator<readonly [slot: number, checksum: number], void, Int32Array | undefined> {
     // A version created during the sweep can use only slots that this sweep marks or that these claims can take.
     const versions = this.retained;
     const own = this.openClaim();
@@ -188,6 +196,8 @@ export class SlotAllocator {
         else for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
       }
     }
+    used.deleteAbove(own.firstNew - 1);
+    observer?.marked(used, own.firstNew);
     // Mark reserved slots only after the tables: a reserved slot can be a table, which the loop above must not skip.
     for (const reservation of reservations) {
       for (const [group, bits] of reservation) {
@@ -195,7 +205,7 @@ export class SlotAllocator {
       }
     }
     this.#protectUnreadable(used, unreadable);
-    this.#finishSweep(used, claims, own.firstNew);
+    this.#finishSweep(used, claims, own.firstNew, observer);
   }
 
   /**
@@ -212,7 +222,12 @@ export class SlotAllocator {
     this.#unreadableTables = unreadable;
   }
 
-  #finishSweep(used: PageSet, claims: readonly SharedSlotState[], countAtStart: number): void {
+  #finishSweep(
+    used: PageSet,
+    claims: readonly SharedSlotState[],
+    countAtStart: number,
+    observer: SweepObserver | undefined,
+  ): void {
     const { count } = this;
     const listsInUse = new Set([...this.#claims].map(({ free }) => free));
     let firstNew = countAtStart;
@@ -223,6 +238,7 @@ export class SlotAllocator {
       if (!markBatchesUsed(claim, used)) firstNew = Math.min(firstNew, claim.firstNew);
     }
     used.deleteAbove(firstNew - 1);
+    for (const slot of observer?.withhold(each => each < firstNew && !used.has(each)) ?? []) used.add(slot);
     const slots = allocateSharedWords(firstNew - used.size);
     used.listMissing(slots);
     this.#free = { slots, next: allocateSharedWords(1) };
@@ -231,14 +247,15 @@ export class SlotAllocator {
     if (claims.length > 1 || this.#claims.size > 0) this.hasGarbage = true;
   }
 
-  /** Removes up to `maxSlots` free slots from the end of the file. Returns whether the caller should truncate it. */
-  trim(maxSlots: number): boolean {
+  /** Removes up to `maxSlots` free slots from the end of the file. Returns whether there were any. If `truncate` throws, they stay. */
+  trim(maxSlots: number, truncate: (count: number) => void): boolean {
     if (this.#claims.size > 0) return false;
     const { slots, next } = this.#free;
     const { count, freeCount } = this;
     let trimmed = 0;
     while (trimmed < Math.min(maxSlots, freeCount) && slots[slots.length - 1 - trimmed] === count - 1 - trimmed)
       trimmed++;
+    if (trimmed > 0) truncate(count - trimmed);
     this.#free = { slots: slots.subarray(0, slots.length - trimmed), next };
     Atomics.sub(this.#slotCount, 0, trimmed);
     return trimmed > 0;

@@ -60,6 +60,8 @@ export class RaftState {
    * snapshot's index, because any entry before it may have shrunk a database.
    */
   lastShrinkIndex: LogIndex;
+  /** The sender of the last AppendEntries, if it runs dqlite-node. Only such a member sends a cluster identity. */
+  lastDqliteNodeLeader: ServerId | undefined = undefined;
   /** Whether a log write has failed. Nothing is appended until writing works again. */
   storeFailed = false;
   /** The latest demotion of a voter that lost entries. Cleared once this node has tried to promote that member again. */

@@ -398,6 +398,8 @@ export class Leader {
       if (role === 'spare' && this.#promotion?.server !== id) continue;
       const progress = new PeerProgress({ id, address }, core.log.lastIndex + 1);
       progress.lastReplyMs = core.nowMs;
+      // Otherwise no database could be deleted between a failover and the return of the previous leader.
+      if (id === core.lastDqliteNodeLeader) progress.isLegacyVersion = false;
       // Earlier leaders may have appended entries that shrink a database before this member received the log, and C dqlite
       // 1.11.1 cannot apply those. Voters are exempt: they caught up before their promotion.
       const known = findServer(core.configurations.committed, id)?.role ?? 'spare';

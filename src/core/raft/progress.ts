@@ -91,7 +91,7 @@ export class PeerProgress {
    * version, so it gets only entries that every version can apply.
    */
   isVersionKnown = false;
-  /** Whether the member runs C dqlite 1.11.1, whose AppendEntriesResult has 24 bytes; undefined until it replies. */
+  /** Whether the member runs C dqlite 1.11.1, whose AppendEntriesResult has 24 bytes; undefined if that is not known. */
   isLegacyVersion: boolean | undefined = undefined;
   /** Entries up to this index may shrink a database: earlier leaders appended them before this member received the log. */
   maybeShrunkIndex: LogIndex = 0;

@@ -473,6 +473,7 @@ export class Raft {
         this.#election.onRequestVoteResult(from, message);
         return;
       case 'appendEntries':
+        core.lastDqliteNodeLeader = from.isSameCluster === true ? from.id : undefined;
         this.#follower.onAppendEntries(from, message);
         return;
       case 'readProbe':

@@ -23,6 +23,7 @@ export class IncomingSnapshots {
   readonly #loop: RaftLoop;
   readonly #warnings: PeerWarnings;
   readonly #receivedSnapshots: ReceivedSnapshot[] = [];
+  readonly #unfinished = new Set<SnapshotKey>();
   /** Whether the core wants the snapshot that was just offered. */
   #isOfferAccepted = false;
   /** The last snapshot that this node could not store. */
@@ -58,6 +59,12 @@ export class IncomingSnapshots {
     return [{ kind: 'snapshot-not-stored', severity: 'problem', message }];
   }
 
+  /** Whether a snapshot that precedes this entry is being received, or waits for the core's decision. */
+  hasAnyBefore(end: LogIndex): boolean {
+    const received = this.#receivedSnapshots.map(({ snapshot }) => snapshot);
+    return [...this.#unfinished, ...received].some(({ index }) => index < end);
+  }
+
   /** Called by the loop, during `offer`, if the core wants the snapshot. */
   accept(): void {
     this.#isOfferAccepted = true;
@@ -72,9 +79,11 @@ export class IncomingSnapshots {
     const fileFor = (start: Uint8Array): Promise<ReceivedSnapshot> =>
       (file ??= log.receiveSnapshot(meta, size, { isShared: omitsSharedPages(start), checksSpace: true }));
     let isOver = false;
+    this.#unfinished.add(meta);
     const giveUp = (error: unknown): void => {
       if (isOver) return;
       isOver = true;
+      this.#unfinished.delete(meta);
       if (error !== undefined) {
         const fields = { from: from.address, index: lastIndex, error: messageOf(error) };
         logger.warn(fields, 'a snapshot could not be received');
@@ -99,6 +108,7 @@ export class IncomingSnapshots {
           const received = await fileFor(new Uint8Array(0));
           await received.finish();
           isOver = true;
+          this.#unfinished.delete(meta);
           this.#receivedSnapshots.push(received);
           this.#loop.guardedStep({ kind: 'snapshotReceived', from, message });
         } catch (error) {

@@ -107,6 +107,15 @@ export class PageMaintenance {
       .finally(() => (this.#running = undefined));
   }
 
+  /** Runs `work` between two tasks. */
+  async runExclusively<T>(work: () => Promise<T>): Promise<T> {
+    while (this.#running !== undefined) await this.#running;
+    const result = work();
+    const ended = (): void => (this.#running = undefined);
+    this.#running = result.then(ended, ended);
+    return result;
+  }
+
   /**
    * Waits for the running task and verifies any suspect page. If a damaged page made the node fail, marks the page file as
    * suspect, or the node would fail at the same entry after every restart. Never rejects.

@@ -6,13 +6,14 @@
  * `write-recovery.ts` handles a disk that rejects writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
  * receives them, `page-maintenance.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
  * `raft-requests.ts` keeps requests to the core until they are finished. `disk-monitor.ts` watches the disk, `step-down.ts`
- * makes an unfit leader give way, and `witness/` drives failover between two voters.
+ * makes an unfit leader give way, `eraser.ts` removes erased databases from the files, and `witness/`
+ * drives failover between two voters.
  */
 
 import type { BackgroundTasks } from '../../base/host/index.ts';
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
-import { leadershipLost } from '../engine/index.ts';
+import { ErasureRequests, leadershipLost } from '../engine/index.ts';
 import type { Engine, LeadershipCallback, ProposedCommand, Replicator } from '../engine/index.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import { PeerWarnings, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
@@ -41,10 +42,12 @@ import { Applier } from './applier.ts';
 import { readOldEntries, sendSnapshot } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
 import { DiskMonitor } from './disk-monitor.ts';
+import { Eraser } from './eraser.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import { RaftRequests, type FinishCallback } from './raft-requests.ts';
 import type { FollowerMonitor } from './followers.ts';
 import { FileMonitor } from './file-monitor.ts';
+import type { IdFile } from './id-file.ts';
 import { IncomingSnapshots } from './incoming-snapshots.ts';
 import { MemberLookups, type ReadMembers } from './member-lookups.ts';
 import { LeaderMonitor } from './leader-monitor.ts';
@@ -66,6 +69,7 @@ export interface ReplicaOptions extends SnapshotOptions {
   /** Creates the connections to the other members, which call back into `received` and the related methods. */
   readonly peers: (replica: Replica) => Peers;
   readonly identity: ClusterIdentity;
+  readonly idFile: IdFile;
   readonly witness: WitnessOptions;
   /** Watches the other members while this node leads. */
   readonly followers: FollowerMonitor;
@@ -104,6 +108,8 @@ export class Replica implements Replicator, RaftLoop {
   readonly tasks: BackgroundTasks;
   readonly witness: WitnessDriver;
   readonly disk: DiskMonitor;
+  readonly eraser: Eraser;
+  readonly erasureRequests: ErasureRequests;
   readonly #options: ReplicaOptions;
   readonly #peers: Peers;
   readonly #writer: LogWriter;
@@ -188,6 +194,19 @@ export class Replica implements Replicator, RaftLoop {
     this.#fileMonitor = new FileMonitor(this);
     this.#incomingSnapshots = new IncomingSnapshots(this, this.#warnings);
     this.#memberLookups = new MemberLookups(this, options.readMembers);
+    this.erasureRequests = new ErasureRequests(engine, () => this.appliedIndex);
+    this.eraser = this.#createEraser();
+  }
+
+  #createEraser(): Eraser {
+    return new Eraser(this, {
+      applier: this.#applier,
+      snapshots: this.#snapshots,
+      incomingSnapshots: this.#incomingSnapshots,
+      pageMaintenance: this.#pageMaintenance,
+      followers: this.#options.followers,
+      idFile: this.#options.idFile,
+    });
   }
 
   get isStopped(): boolean {
@@ -229,7 +248,7 @@ export class Replica implements Replicator, RaftLoop {
 
   /** The current problems with the data directory, for health reports. */
   get storageFindings(): Finding[] {
-    return [...this.disk.findings, ...this.#fileMonitor.findings, ...this.#incomingSnapshots.findings];
+    return [this.disk, this.#fileMonitor, this.#incomingSnapshots, this.eraser].flatMap(({ findings }) => findings);
   }
 
   get deltaMetrics(): Peers['deltaMetrics'] {
@@ -377,6 +396,7 @@ export class Replica implements Replicator, RaftLoop {
     await this.#writer.idle();
     await this.#writeRecovery.idle();
     await this.#writer.pendingSnapshot;
+    await this.eraser.stop();
     await this.disk.stop();
     await this.#fileMonitor.stop();
     await this.#pageMaintenance?.stop(this.#hasFailed);
@@ -425,6 +445,8 @@ export class Replica implements Replicator, RaftLoop {
       if (this.#snapshots.hasPendingWork) this.#snapshots.takeIfDue();
       this.#pageMaintenance?.tick();
       this.#fileMonitor.tick();
+      this.erasureRequests.tick();
+      this.eraser.tick();
       this.guard(() => this.witness.tick());
       this.#scheduleTick();
     };

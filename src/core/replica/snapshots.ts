@@ -81,6 +81,8 @@ export class SnapshotManager {
   #failure: { readonly count: number; readonly message: string; readonly atMs: number } | undefined = undefined;
   /** How many more snapshots to take even without new entries (see `replaceAll`). */
   #forcedSnapshots = 0;
+  /** Whether the snapshot that `takeAnother` has requested is still to be written. */
+  isAnotherDue = false;
   /** The first entry that the archive needed when entries were last removed. */
   #lastArchiveIndex: LogIndex = 0;
   #nextArchivedRemovalMs = 0;
@@ -130,11 +132,33 @@ export class SnapshotManager {
     this.#forcedSnapshots = KEPT_SNAPSHOTS;
   }
 
+  /** Takes a snapshot without the usual pause, also if there is no new entry. */
+  takeAnother(): void {
+    this.isAnotherDue = true;
+    this.takeIfDue();
+  }
+
+  /** Settles when the running snapshot or removal of entries has ended. */
+  get pendingWrite(): Promise<void> | undefined {
+    return this.#writer.pendingSnapshot;
+  }
+
+  /** Starts to remove the segments up to `last` that a snapshot covers. Returns false if other work on the log must end first. */
+  tryRemoveUpTo(last: LogIndex): boolean {
+    if (this.#writer.pendingSnapshot !== undefined || !this.#writer.allowsSnapshot) return false;
+    const retention = this.#retention;
+    const after = Math.max(retention.after ?? 0, last);
+    const from = Math.max(retention.from ?? Infinity, last + 1);
+    this.#writer.pendingSnapshot = this.#removeEntries({ ...retention, after, from });
+    return true;
+  }
+
   /** Whether a snapshot may become due without any new entry. */
   get hasPendingWork(): boolean {
     return (
       this.hasIncompatibleEntry ||
       this.#forcedSnapshots > 0 ||
+      this.isAnotherDue ||
       this.#isRepairDue ||
       this.#isRetryDue ||
       this.#isArchivedRemovalDue
@@ -183,6 +207,7 @@ export class SnapshotManager {
       return;
     }
     const isReplacing =
+      this.isAnotherDue ||
       this.#isRepairDue ||
       this.#isRetryDue ||
       (this.#forcedSnapshots > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#cleanupPausedUntilMs);
@@ -240,6 +265,7 @@ export class SnapshotManager {
     const configurationIndex = raft.committedConfigurationIndex;
     const startMs = clock.monotonicMs();
     const logBytesBefore = this.#logBytesSinceSnapshot;
+    const wasRequested = this.isAnotherDue;
     this.#hasTurn = false;
     const wasFullSnapshot = log.storedDatabases === undefined;
     this.#forcedSnapshots = Math.max(0, this.#forcedSnapshots - 1);
@@ -250,6 +276,7 @@ export class SnapshotManager {
       this.#lastArchiveIndex = needed;
       this.#lastSnapshotIndex = index;
       this.#failure = undefined;
+      if (wasRequested) this.isAnotherDue = false;
       this.#loop.step({ kind: 'snapshotTaken', snapshot, firstIndex: log.firstIndex });
       this.#logBytesSinceSnapshot -= logBytesBefore;
       logger.info({ index, bytes: content.size, ms: Math.round(clock.monotonicMs() - startMs) }, 'snapshot taken');
@@ -299,12 +326,12 @@ export class SnapshotManager {
   }
 
   /** Removes the unneeded entries that the last snapshot covers, including incompatible ones. Never rejects. */
-  async #removeEntries(): Promise<void> {
+  async #removeEntries(retention: LogRetention = this.#retention): Promise<void> {
     const { clock, log, logger } = this.#loop;
     const startMs = clock.monotonicMs();
     try {
       const needed = this.#loop.firstIndexForArchive() ?? 0;
-      await log.removeEntries(this.#retention);
+      await log.removeEntries(retention);
       this.#lastArchiveIndex = needed;
       this.#loop.step({ kind: 'snapshotTaken', snapshot: log.snapshot!, firstIndex: log.firstIndex });
     } catch (error) {

@@ -1,6 +1,6 @@
 /** The interface through which client connections use their node. */
 
-import type { Engine } from '../engine/index.ts';
+import type { Engine, ErasureRequests } from '../engine/index.ts';
 import type { ChangeFeeds } from '../feed/index.ts';
 import type { Clock, Connection } from '../../base/host/types.ts';
 import type { ByteWriter } from '../../base/lib/bytes.ts';
@@ -41,6 +41,8 @@ export interface GatewayNode {
   readonly feeds?: ChangeFeeds;
   /** The handler of application leases. Undefined if the node cannot supervise applications. */
   readonly leases?: Leases;
+  /** Undefined if the node serves a restore point. */
+  readonly erasureRequests?: ErasureRequests;
   readonly clock: Clock;
   /** The response buffer that all connections share. Send its content in the same event loop turn that wrote it. */
   readonly writer: ByteWriter;

@@ -5,6 +5,7 @@
 
 import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import {
+  bytesToKey,
   runFreezeCommand,
   changePermissions,
   EVERYBODY,
@@ -12,6 +13,7 @@ import {
   MEMBER_IDENTITY,
   nameError,
   PERMISSIONS,
+  SqlError,
   type FreezeChange,
   type PermissionGrant,
   type PermissionChange,
@@ -33,18 +35,20 @@ const MAX_GRANTS = 10_000;
  */
 export function handlePermissions(
   text: string,
-  node: Pick<GatewayNode, 'engine' | 'permissionObstacles' | 'freezeObstacle'>,
+  node: Pick<GatewayNode, 'engine' | 'appliedIndex' | 'erasureRequests' | 'permissionObstacles' | 'freezeObstacle'>,
   user: string,
   finished: (answer: string | RequestFailure) => void,
 ): void {
   const { engine } = node;
   const { permissions } = engine;
-  const list = (): void => finished(JSON.stringify({ ...permissions.state, frozen: permissions.frozen }));
+  const list = (): void =>
+    finished(JSON.stringify({ ...permissions.state, entry: node.appliedIndex(), frozen: permissions.frozen }));
   const changed = (error: RequestFailure | undefined): void => (error === undefined ? list() : finished(error));
   if (text === '') return list();
   let parsed: PermissionChange | FreezeChange;
   try {
     const fields = (JSON.parse(text) ?? {}) as Record<string, unknown>;
+    if (fields['kind'] === 'erase') return handleErasure(fields, node.erasureRequests, finished);
     parsed = parseFreezeChange(fields) ?? parsePermissionChange(fields);
   } catch (error) {
     return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
@@ -70,10 +74,28 @@ export function handlePermissions(
 function parseFreezeChange({ kind, frozen }: Record<string, unknown>): FreezeChange | undefined {
   const known = FREEZE_KINDS.find(each => each === kind);
   if (known === undefined) return undefined;
-  if (typeof frozen !== 'string' || /\0/.test(frozen)) throw new Error('invalid database name');
-  const problem = nameError(encodeUtf8(frozen));
+  return { kind: known, frozen: parseDatabaseName(frozen) };
+}
+
+function parseDatabaseName(name: unknown): string {
+  if (typeof name !== 'string' || /\0/.test(name)) throw new Error('invalid database name');
+  const problem = nameError(encodeUtf8(name));
   if (problem !== undefined) throw new Error(problem);
-  return { kind: known, frozen };
+  return name;
+}
+
+/** Starts an erasure. Throws an Error if the request is invalid. */
+function handleErasure(
+  { database, notBefore }: Record<string, unknown>,
+  requests: GatewayNode['erasureRequests'],
+  finished: (answer: string | RequestFailure) => void,
+): void {
+  if (requests === undefined) throw new Error('a restore point cannot be erased');
+  if (typeof notBefore !== 'number') throw new Error('"notBefore" must be a log index');
+  requests.erase(bytesToKey(encodeUtf8(parseDatabaseName(database))), notBefore).then(
+    entry => finished(JSON.stringify({ entry })),
+    (error: unknown) => finished(error instanceof SqlError ? error : { code: SQLITE_ERROR, message: messageOf(error) }),
+  );
 }
 
 /** Parses a permission change. Throws an Error if it is invalid. */

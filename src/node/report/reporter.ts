@@ -67,6 +67,7 @@ export class Reporter {
       uptimeMs: Math.round(nowMs - this.#startMs),
       limits: dataLimitsOf(engine),
       findings: findingsOf(this.#node),
+      erasure: replica.eraser.report,
       metrics: this.metrics(),
     };
   }

@@ -59,6 +59,8 @@ export interface ArchivedNode {
   queryMembers(): Promise<readonly MemberArchiveInfo[]>;
   /** The last entry that this node has committed and applied. */
   readonly appliedIndex: LogIndex;
+  /** The log index of the newest erasure, or 0. */
+  readonly erasedIndex: LogIndex;
   readonly log: Pick<Log, 'firstIndex' | 'lastIndex' | 'snapshot' | 'readEntries' | 'openSnapshot' | 'bytesAfter'>;
   termAt(index: LogIndex): Term | undefined;
   /** Requests a snapshot at this index or later. */

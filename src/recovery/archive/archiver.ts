@@ -36,6 +36,8 @@ const OVERDUE_MS = MINUTE_MS;
 /** How often a follower looks up the archive's last entry: while it has unarchived entries (busy), and otherwise (idle). */
 const BUSY_END_CHECK_MS = OVERDUE_MS / 2;
 const IDLE_END_CHECK_MS = 10 * MINUTE_MS;
+/** The same interval while an erasure waits for the archive. */
+const POLLED_END_CHECK_MS = 1000;
 /** If the archive stays ahead of a writing node for this long, the node reports an error instead of waiting to catch up. */
 const MAX_ARCHIVE_AHEAD_MS = 2 * MINUTE_MS;
 /** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
@@ -77,6 +79,7 @@ export class Archiver {
   /** The term in which this node has been writing as leader or deputy. */
   #writerTerm: Term | undefined = undefined;
   #lastEndCheckMs = -Infinity;
+  #polledIndex: LogIndex = 0;
   /** When this node last noticed that objects had disappeared. */
   #lastObjectLossMs = -Infinity;
   #archiveAheadSinceMs: number | undefined = undefined;
@@ -128,6 +131,15 @@ export class Archiver {
     return this.#isDrained
       ? undefined
       : this.#backlog.firstIndexToKeep(this.#clusterTasks?.writer.lastArchivedIndex ?? 0);
+  }
+
+  /** Returns whether the archive is known to reach this entry. Until it is, a follower checks more often. */
+  pollEntry(index: LogIndex): boolean {
+    if (index > this.#polledIndex) {
+      this.#polledIndex = index;
+      this.#wake();
+    }
+    return (this.#clusterTasks?.writer.lastArchivedIndex ?? 0) >= index;
   }
 
   /** Whether this node has queried the members since the current leader was elected. */
@@ -338,6 +350,7 @@ export class Archiver {
     if (writer.isArchiveEndStale) return 0;
     if (this.#isWriter)
       return writer.lastArchivedIndex === node.appliedIndex && this.#writerTerm === node.term ? Infinity : 0;
+    if (writer.lastArchivedIndex! < this.#polledIndex) return this.#lastEndCheckMs + POLLED_END_CHECK_MS;
     return (
       this.#lastEndCheckMs + (writer.lastArchivedIndex! < node.appliedIndex ? BUSY_END_CHECK_MS : IDLE_END_CHECK_MS)
     );

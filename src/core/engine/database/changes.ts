@@ -23,6 +23,8 @@ export interface ChangeListener {
   schemaForgotten?(): void;
   /** A snapshot that ends at `index` was installed. The changes that the installation caused must not be attributed to an earlier entry. */
   restored?(index: number): void;
+  /** The versions before this one are being erased, and should be released as soon as possible. */
+  erased?(version: number): void;
 }
 
 export class ChangeHub {
@@ -81,6 +83,10 @@ export class ChangeHub {
 
   restored(index: number): void {
     for (const listener of this.#listeners) listener.restored?.(index);
+  }
+
+  erased(version: number): void {
+    for (const listener of this.#listeners) listener.erased?.(version);
   }
 
   #commitAndNotify(commit: () => PageBatch): PageBatch {

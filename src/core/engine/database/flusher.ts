@@ -89,7 +89,7 @@ export class Flusher {
     try {
       await new Promise<void>(resolve => clock.defer(resolve));
       for (const database of [...catalog.active.values()]) {
-        if (catalog.active.get(database.key) === database) await this.#flushAndRelease(new DatabaseImage(database));
+        if (catalog.active.get(database.key) === database) await this.flushAndRelease(new DatabaseImage(database));
       }
     } catch (error) {
       if (!this.#isStopped) this.#engine.logError('changed pages stay in memory because the page file failed', error);
@@ -98,7 +98,7 @@ export class Flusher {
     this.#isFlushingAll = false;
   }
 
-  #flushAndRelease(image: DatabaseImage, moved?: readonly number[]): Promise<StoredVersion> {
+  flushAndRelease(image: DatabaseImage, moved?: readonly number[]): Promise<StoredVersion> {
     return this.flush(image, moved).finally(() => image.release());
   }
 
@@ -175,7 +175,7 @@ export class Flusher {
       }
       const database = moved.length === 0 ? undefined : catalog.find(key);
       if (database === undefined) continue;
-      await this.#flushAndRelease(new DatabaseImage(database), moved);
+      await this.flushAndRelease(new DatabaseImage(database), moved);
       count += moved.length;
     }
     return count;

@@ -292,7 +292,8 @@ export class ArchiveMaintenance {
     const isGap = gap !== undefined && nowMs - sinceMs! >= GAP_CONFIRMATION_MS;
     if (isGap) logger.warn(gap, 'entries are missing from the archive: writing a new base snapshot');
     else if (gap !== undefined) this.#suspectedGap = { first: gap.first, sinceMs: sinceMs! };
-    if (isGap || isSnapshotDue(basis, clock.wallMs(), days)) this.#wantedSnapshotIndex = node.appliedIndex;
+    if (isGap || isSnapshotDue(basis, clock.wallMs(), days, node.erasedIndex))
+      this.#wantedSnapshotIndex = node.appliedIndex;
   }
 
   async #uploadSnapshot({ timeline, reader: { run }, key }: CycleContext): Promise<void> {

@@ -326,9 +326,14 @@ const DAILY_SNAPSHOT_LOG_RATIO = 1 / 8;
 /**
  * A snapshot is due when the log since the last snapshot is larger than that snapshot, as stored in the archive. This
  * bounds restore time. Retention can remove only objects that precede a snapshot, so one is also due daily if that is
- * cheap, and otherwise once per retention period. Daily snapshots can take eight times the space of the log.
+ * cheap or follows an erasure, and otherwise once per retention period. Daily snapshots can take eight times the space of the log.
  */
-export function isSnapshotDue({ snapshot, chain }: SnapshotAndLog, nowMs: number, days: number): boolean {
+export function isSnapshotDue(
+  { snapshot, chain }: SnapshotAndLog,
+  nowMs: number,
+  days: number,
+  erasedIndex: number,
+): boolean {
   if (chain.length === 0) return false;
   const size = snapshot?.size ?? 0;
   const logBytes = chain.reduce(
@@ -338,5 +343,8 @@ export function isSnapshotDue({ snapshot, chain }: SnapshotAndLog, nowMs: number
   if (logBytes >= Math.max(MIN_LOG_BYTES, size) || chain.length >= MAX_LOG_OBJECTS) return true;
   // A future timestamp comes from a wrong clock, and must not postpone the next snapshot indefinitely.
   const ageMs = Math.abs(nowMs - (snapshot?.timeMs ?? chain[0]!.object.fromMs));
-  return ageMs >= (size <= SMALL_SNAPSHOT_BYTES || logBytes >= DAILY_SNAPSHOT_LOG_RATIO * size ? 1 : days) * DAY_MS;
+  const isCheap = size <= SMALL_SNAPSHOT_BYTES || logBytes >= DAILY_SNAPSHOT_LOG_RATIO * size;
+  // An object that begins before the snapshot and ends after it stays as long as the snapshot does.
+  const keepsErasedData = chain[0]!.object.first <= erasedIndex;
+  return ageMs >= (isCheap || keepsErasedData ? 1 : days) * DAY_MS;
 }
