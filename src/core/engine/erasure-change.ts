@@ -13,6 +13,7 @@ import type { Engine } from './engine.ts';
 import { ERASURE_TABLES_SQL } from './erasures.ts';
 import { cannotShrinkError } from './failure.ts';
 import { drainWrites, FREEZE_TABLES_SQL, writeInNextTurn } from './freeze.ts';
+import { GRANT_INDEXES_TABLE_SQL } from './grant-indexes.ts';
 import type { DoneCallback } from './interfaces.ts';
 import { isSystemDatabase } from './permissions.ts';
 import { keyToBytes } from './text/sql-text.ts';
@@ -91,9 +92,10 @@ export class ErasureRequests {
 }
 
 function beginningSql(name: string): string {
-  return `${FREEZE_TABLES_SQL} ${ERASURE_TABLES_SQL}
+  return `${FREEZE_TABLES_SQL} ${ERASURE_TABLES_SQL} ${GRANT_INDEXES_TABLE_SQL}
     INSERT OR IGNORE INTO erasing VALUES (${name}, ${name} IN frozen);
     REPLACE INTO frozen VALUES (${name});
+    DELETE FROM grant_indexes WHERE database = ${name};
     DELETE FROM grants WHERE database = ${name}`;
 }
 

@@ -13,7 +13,7 @@ const hide = (text: string | undefined): string | undefined => text && HIDDEN_DE
 
 /** Keeps the kind and severity of each problem, so that all clients agree on the cluster's health. */
 export function redactReport(report: NodeReport): NodeReport {
-  const { archive, pageDamage, findings, applications } = report;
+  const { archive, erasure, pageDamage, findings, applications } = report;
   return {
     ...report,
     archive: archive && {
@@ -22,6 +22,7 @@ export function redactReport(report: NodeReport): NodeReport {
       upkeepProblem: hide(archive.upkeepProblem),
       proof: archive.proof && redactVerification(archive.proof),
     },
+    erasure: erasure && { ...erasure, waitsFor: hide(erasure.waitsFor), setAside: [] },
     pageDamage: hide(pageDamage),
     findings: findings?.map(finding => ({ ...finding, message: `${finding.kind} (${HIDDEN_DETAILS})` })),
     applications: applications?.map(redactApplication),

@@ -96,6 +96,19 @@ test('a grant reaches the history of a database, but not of one that was deleted
   assert.match(await next.http('/shop/read', { sql: 'SELECT a FROM current_life' }), /^200 [^]*current_life/);
 });
 
+test('an erasure closes the history even to an older grant, but not to administrators', async t => {
+  const cluster = await tenantCluster(t);
+  const everywhere = await new Tenant(cluster, 'everywhere').grant('owner');
+  const admin = await new Tenant(cluster, 'admin').grant('admin');
+  const old = await newLife(cluster, everywhere, 'old_life');
+  await cluster.admin.erase('shop');
+  const current = await newLife(cluster, everywhere, 'current_life');
+  const routes = ['changes', 'history', 'rows', 'feed'];
+  assert.deepEqual(await routesTo(cluster, everywhere, old), []);
+  assert.deepEqual(await routesTo(cluster, everywhere, current, routes), routes);
+  assert.deepEqual(await routesTo(cluster, admin, old, routes), routes);
+});
+
 fullTest('a restored cluster finds the deletion in the archive of its origin', async t => {
   const cluster = await tenantCluster(t);
   const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
