@@ -96,7 +96,7 @@ test('a grant reaches the history of a database, but not of one that was deleted
   assert.match(await next.http('/shop/read', { sql: 'SELECT a FROM current_life' }), /^200 [^]*current_life/);
 });
 
-test('an erasure closes the history even to an older grant, but not to administrators', async t => {
+fullTest('an erasure closes the history even to an older grant, but not to administrators', async t => {
   const cluster = await tenantCluster(t);
   const everywhere = await new Tenant(cluster, 'everywhere').grant('owner');
   const admin = await new Tenant(cluster, 'admin').grant('admin');
