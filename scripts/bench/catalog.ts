@@ -5,6 +5,7 @@ import { archiveMonths } from './archive-months.ts';
 import { backup } from './backup.ts';
 import { changes } from './changes.ts';
 import { embedded } from './embedded.ts';
+import { erasure } from './erasure.ts';
 import { failover } from './failover.ts';
 import { history } from './history.ts';
 import { cold, forks, large, maintenance, many } from './large.ts';
@@ -44,6 +45,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   many,
   cold,
   fork: forks,
+  erasure,
   backup,
   history,
   'archive-bucket': archiveBucket,

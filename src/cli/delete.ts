@@ -1,22 +1,30 @@
 /** `dqlite-node delete`: deletes a database from a running cluster. */
 
+import type { Clock } from '../base/host/types.ts';
 import { formatBytes } from '../base/lib/bytes-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
+import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
+import type { Cluster } from '../client/index.ts';
 import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
+import { erase } from './erase.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
+import { printLine, printNotice } from './print.ts';
 import { SqlSession } from './shell/session.ts';
 import { positionalArguments } from './usage.ts';
 
-const OPTIONS = { yes: flag`do not ask for confirmation`, ...CONNECTION_OPTIONS };
+const OPTIONS = { erase: flag`also revoke its grants, and remove its data from the members' files`, yes: flag`do not ask for confirmation`, ...CONNECTION_OPTIONS };
 
-export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [--yes]
+export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [--erase] [--yes]
 
 Deletes a database from all nodes, after asking for confirmation. Clients that are still connected see an empty database,
 and their next write recreates it. If the cluster has an archive, the data stays restorable for the retention period.
 The name of a frozen database stays frozen, so no client can recreate it.
+
+--erase needs the admin permission, and closes the database's history to all other clients. It waits until no log, snapshot
+or page file of a reachable member contains the data, and lists what it has not reached. It also erases a database that is
+already deleted. If you interrupt it, the members continue.
 
 ${optionsHelp(OPTIONS)}`;
 
@@ -27,30 +35,49 @@ export async function run(args: string[]): Promise<number> {
   const access = new LeaderAccess(host, servers);
   const { address } = await access.cluster.leader();
   const absent = await checkDatabaseExists(access.cluster, database);
-  if (absent !== undefined) throw absent;
+  if (absent !== undefined && values.erase !== true) throw absent;
+  if (absent !== undefined) printNotice(`Check the name: ${absent.message}, so only earlier data can be erased.`);
   // Ignore errors, because C dqlite cannot list its databases.
   const listed = (await access.cluster.databases().catch(() => [])).find(({ name }) => name === database);
   if (values.yes !== true) {
     const size = listed === undefined ? '' : ` (${formatBytes(listed.bytes)})`;
-    console.log(`The database ${database}${size} will be deleted from the cluster at ${address}.`);
+    printLine(`The database ${database}${size} will be ${values.erase === true ? 'erased' : 'deleted'} from the cluster at ${address}.`);
     if (!(await askConfirmation())) {
       console.log('Nothing was changed.');
       return 1;
     }
   }
+  if (values.erase === true) await erase(access.cluster, database);
+  else await deleteDatabase(access, host.clock, database, listed !== undefined);
+  return 0;
+}
+
+async function deleteDatabase(access: LeaderAccess, clock: Clock, database: string, isListed: boolean): Promise<void> {
   const { signal } = new AbortController();
-  const session = await SqlSession.open(access, host.clock, database, () => signal);
+  const session = await SqlSession.open(access, clock, database, () => signal);
   try {
     await session.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
-    if (listed === undefined) await checkDeleted(session, database);
+    if (!isListed) await checkDeleted(session, database);
   } catch (error) {
     if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_READONLY_FROZEN) throw error;
     await access.cluster.deleteFrozen(database);
   } finally {
     session.close();
   }
-  console.log(`Deleted ${database}.`);
-  return 0;
+  printLine(`Deleted ${database}.`);
+  await mentionGrants(access.cluster, database);
+}
+
+async function mentionGrants(cluster: Cluster, database: string): Promise<void> {
+  const notice = 'The grants on this name remain, and apply to its next database';
+  try {
+    const grants = (await cluster.permissions()).grants.filter(grant => grant.database === database);
+    const list = grants.map(({ client, name = client, right }) => `${name} (${right})`).join(', ');
+    if (grants.length > 0) printNotice(`${notice}: ${list}. Remove them with "cluster revoke", or with --erase.`);
+  } catch (error) {
+    // The deletion has succeeded. C dqlite has no grants, and only administrators can list them.
+    if (error instanceof DqliteError && error.sqliteCode === SQLITE_PERM) printNotice(`${notice}.`);
+  }
 }
 
 /** Throws if the database still has a schema. Older versions of C dqlite silently ignore `PRAGMA delete_database`. */

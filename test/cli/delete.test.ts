@@ -3,6 +3,8 @@ import { test } from 'node:test';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { until } from '../support/wait.ts';
+import { filesContaining } from '../support/file-search.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 
 test('delete removes one database, and only after confirmation', async t => {
   const { dqliteNode } = new CommandLine(t);
@@ -21,4 +23,26 @@ test('delete removes one database, and only after confirmation', async t => {
   const deleted = await dqliteNode('delete', '-s', address, 'shop', '--yes');
   assert.deepEqual([deleted.code, deleted.stdout, deleted.stderr], [0, 'Deleted shop.\n', '']);
   await until(async () => (await names()) === 'keep ', 'only the other database is listed');
+});
+
+test('delete mentions the grants that remain, and --erase revokes them and names the archive', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const cluster = await TestCluster.start(t, 1, { archive: { to: temporaryDirectory(t), days: 7 } });
+  const { address, directory } = cluster.members[0]!;
+  await (await cluster.client('shop')).exec("CREATE TABLE t AS SELECT 'a-private-remark'");
+  await cluster.admin.grant({ client: 'shared', name: 'ada', database: 'shop', right: 'read' });
+
+  const deleted = await dqliteNode('delete', '-s', address, 'shop', '--yes');
+  assert.equal(deleted.stdout, 'Deleted shop.\n');
+  assert.match(deleted.stderr, /grants on this name remain.*: ada \(read\)/);
+  const unconfirmed = await dqliteNode('delete', '-s', address, 'shop', '--erase');
+  assert.deepEqual([unconfirmed.code, (await cluster.admin.permissions()).grants.length], [1, 1]);
+
+  const { code, stdout, stderr } = await dqliteNode('delete', '-s', address, 'shop', '--erase', '--yes');
+  assert.equal(code, 0);
+  assert.match(stderr, /has no database "shop"/);
+  assert.match(stdout, /^Erased shop, up to entry \d+, from 127/);
+  const days = (Date.parse(/last copy by ([\d-]+)\./.exec(stdout)![1]!) - Date.now()) / 86_400_000;
+  assert.ok(days > 7.9 && days <= 9, stdout);
+  assert.deepEqual([filesContaining(directory, 'a-private-remark'), (await cluster.admin.permissions()).grants], [[], []]);
 });

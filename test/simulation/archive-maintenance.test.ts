@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, randomBytes } from '../../src/recovery/archive/archived-node.ts';
 import { parseChunkName, parseMergedName, parseBaseSnapshotName } from '../../src/recovery/archive/format/names.ts';
 import { nextRetentionRecord, retentionRecords } from '../../src/recovery/archive/maintenance/retention-record.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
@@ -389,5 +389,28 @@ test('a base snapshot dated by a clock that was set back does not cause earlier 
       world.paths('state').some(path => parseBaseSnapshotName(`${path.split('/')[2]}/`)!.timeMs < world.promisedFromMs),
     );
     await world.assertRestores(oldest!);
+  });
+});
+
+test('one base snapshot follows the erasures of a day on an idle cluster, and their entries expire on time', async () => {
+  const days = 4;
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, days, oddities: 0, hasInlineThreads: true });
+  const node = world.nodes[0]!;
+  // A smaller snapshot would be written daily anyway.
+  const pages = Array.from({ length: 1100 }, () => randomBytes(world.random, 4096));
+  world.workload.model.databases.set('large', pages);
+  node.pinDatabases = () => undefined;
+  const bases = (): Set<number> => new Set(world.paths('state').map(path => parseBaseSnapshotName(`${path.split('/')[2]}/`)!.index));
+  await world.run(async () => {
+    await commitEach(world, 1, 26 * HOUR_MS);
+    assert.equal(bases().size, 1);
+    for (let i = 0; i < 3; i++) {
+      await commitEach(world, 2, HOUR_MS);
+      node.erasedIndex = world.lastIndex - 1;
+    }
+    await world.sleep(2 * DAY_MS);
+    assert.equal(bases().size, 2);
+    await world.sleep(days * DAY_MS);
+    assert.deepEqual([...bases(), ...world.paths('log'), ...world.paths('merged')], [world.lastIndex]);
   });
 });

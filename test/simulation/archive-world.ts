@@ -68,6 +68,7 @@ export class ModelNode implements ArchivedNode {
   readonly id: bigint;
   readonly name: string;
   readonly clusterId: string = CLUSTER;
+  erasedIndex = 0;
   readonly provisionalId = undefined;
   restoredFrom: RestoredFrom | undefined = undefined;
   readonly log: ArchivedNode['log'];
@@ -184,8 +185,6 @@ export class ModelNode implements ArchivedNode {
       };
     });
   }
-
-  readonly erasedIndex = 0;
 
   pinDatabases(): ReturnType<ArchivedNode['pinDatabases']> {
     const { model } = this.#world.workload;

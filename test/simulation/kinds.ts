@@ -7,6 +7,7 @@ import { DEFAULT_LIVENESS_ROUNDS, simulateLiveness } from './liveness/simulation
 import { DEFAULT_LOSSES, simulateRecovery } from './recovery-simulation.ts';
 import { DEFAULT_STEPS, simulate } from './simulation.ts';
 import { DEFAULT_SUPERVISION_FAULTS, simulateSupervision } from './supervision/simulation.ts';
+import { DEFAULT_TENANT_STEPS, simulateTenants } from './tenants/simulation.ts';
 import { DEFAULT_WITNESS_FAULTS, simulateWitness } from './witness/simulation.ts';
 
 interface RunResult {
@@ -41,5 +42,6 @@ export const SIMULATIONS: Readonly<Record<string, SimulationKind>> = {
     steps: DEFAULT_SUPERVISION_FAULTS,
     description: 'faults under dqlite-node run',
   },
+  tenants: { run: simulateTenants, steps: DEFAULT_TENANT_STEPS, description: "steps of each tenant's life" },
   witness: { run: simulateWitness, steps: DEFAULT_WITNESS_FAULTS, description: 'faults of two voters and a witness' },
 };

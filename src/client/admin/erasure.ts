@@ -9,8 +9,8 @@ import type { CallOptions } from '../types.ts';
 import { parseJsonReply } from './permissions.ts';
 
 export interface EraseOptions extends CallOptions {
-  /** Called whenever a member reports a new reason why it has not finished. */
-  readonly onWait?: ((address: string, reason: string) => void) | undefined;
+  /** Called whenever a member reports a new reason why it has not finished, and with undefined when its wait ends. */
+  readonly onWait?: ((address: string, reason: string | undefined) => void) | undefined;
 }
 
 /** A member that may still store the data of an erased database. */
@@ -185,6 +185,7 @@ class ErasureCall {
       this.#waits.set(address, reason);
       if (reason !== previous.get(address)) this.#onWait?.(address, reason);
     }
+    for (const address of previous.keys()) if (!this.#waits.has(address)) this.#onWait?.(address, undefined);
   }
 }
 

@@ -108,7 +108,7 @@ export class Eraser {
   }
 
   async #runRound(index: LogIndex): Promise<void> {
-    const { engine, log, logger } = this.#loop;
+    const { engine, log, logger, raft } = this.#loop;
     const { idFile, incomingSnapshots } = this.#parts;
     const keys = new Set(engine.permissions.erasures.keysAfter(this.#erasedIndex!));
     await this.#releaseOldVersions(keys);
@@ -123,7 +123,7 @@ export class Eraser {
       await this.#waitForOldPages(log.pages, keys);
       await this.#wipe(log.pages);
     }
-    await idFile.write(idFile.self!, { [ERASED_KEY]: String(index) });
+    await idFile.write(idFile.self ?? { id: raft.id, address: raft.address }, { [ERASED_KEY]: String(index) });
     this.#finishRound(index, names);
     logger.info({ index }, 'erased databases were removed from the data directory');
   }

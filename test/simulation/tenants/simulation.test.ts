@@ -1,0 +1,75 @@
+/** A few runs of the tenant simulation, and failures at each step of an erasure. `npm run sim -- --kind tenants` runs more. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { randomStreamFor, SimulatedObjectStore } from '../../../src/base/simulation/index.ts';
+import { LeaderAccess } from '../../../src/client/internal.ts';
+import type { ClusterWorld } from '../cluster-world.ts';
+import { clientOf, feedWorld } from '../feed-simulation.ts';
+import { markerOf, markersOn } from './disk-search.ts';
+import { simulateTenants } from './simulation.ts';
+
+for (const seed of [3, 5]) {
+  test(`erased tenants leave no data, and the others keep theirs, under random faults (seed ${seed})`, async () => {
+    const { failure, counts } = await simulateTenants({ seed });
+    assert.equal(failure, undefined, `npm run sim -- --kind tenants --seed ${seed}: ${failure?.stack}`);
+    assert.ok(counts['clean disks']! > 0, JSON.stringify(counts));
+  });
+}
+
+function play(world: ClusterWorld, scenario: () => Promise<void>): Promise<void> {
+  const run = async (): Promise<void> => {
+    await world.found();
+    await clientOf(world).exec(`CREATE TABLE t AS SELECT '${markerOf(1)}' AS v`);
+    await world.answered(scenario(), 'the scenario', 300_000);
+  };
+  return world.scheduler.run(Promise.race([run(), world.violation]));
+}
+
+const isStored = ({ members }: ClusterWorld): boolean =>
+  members.some(member => member.isRunning && markersOn(member, randomStreamFor(1, 'disk')).length > 0);
+
+for (const commits of [1, 2, 3]) {
+  test(`the next leader finishes an erasure whose caller and leader die after commit ${commits}`, () => {
+    const world = feedWorld({});
+    return play(world, async () => {
+      const leader = world.leader()!;
+      const last = leader.node!.metrics().commitIndex + commits;
+      const ending = new AbortController();
+      const aborted = assert.rejects(world.cluster.erase('app', { signal: ending.signal }), { code: 'ABORTED' });
+      while (leader.node!.metrics().commitIndex < last) await world.sleep(0.05);
+      leader.end('crash');
+      ending.abort();
+      await aborted;
+      while (isStored(world)) await world.sleep(500);
+      assert.deepEqual(await world.cluster.frozen(), []);
+    });
+  });
+}
+
+test("a request that arrives again spares the name's next owner", () => {
+  const world = feedWorld({});
+  return play(world, async () => {
+    const connection = await new LeaderAccess(world.clientHost, world.servers).connect();
+    const notBefore = world.leader()!.node!.metrics().appliedIndex;
+    const request = { kind: 'rights', change: JSON.stringify({ kind: 'erase', database: 'app', notBefore }) } as const;
+    const first = await connection.call(request);
+    await clientOf(world).exec('CREATE TABLE t AS SELECT 2 AS v');
+    assert.deepEqual(await connection.call(request), first);
+    assert.equal((await clientOf(world).sql`SELECT * FROM t`).length, 1);
+  });
+});
+
+test('an erasure waits for an archive that is down, and status says so', () => {
+  const objects = new SimulatedObjectStore(randomStreamFor(1, 'objects'));
+  const world = feedWorld({ objects });
+  return play(world, async () => {
+    objects.faults = { failureRate: 1, listLagMs: 0 };
+    await assert.rejects(world.cluster.erase('app', { timeoutMs: 65_000 }), { code: 'TIMEOUT', message: /pending.*archive/ });
+    const { findings } = await world.leader()!.node!.status();
+    assert.ok(isStored(world) && findings.some(({ kind }) => kind === 'erasure-pending'));
+    objects.faults = { failureRate: 0, listLagMs: 0 };
+    while (isStored(world)) await world.sleep(2000);
+    assert.equal((await world.cluster.verifyArchive()).defect, undefined);
+  });
+});
