@@ -11,6 +11,7 @@ import { LeaderAccess, type ClientHost } from '../client/internal.ts';
 import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
 import { resolveClient, parsePermission, permissionsTable, enforcementText } from './permissions.ts';
+import { quotasTable, runQuota } from './quota.ts';
 import {
   describeServers,
   listDatabases,
@@ -43,6 +44,8 @@ Commands:
   freeze DATABASE          make a database reject all writes, for example to move it to another cluster
   unfreeze DATABASE        make it accept writes again
   frozen                   list the frozen databases
+  quota PATTERN SIZE|off   limit the size of each matching database, as in: quota 'tenant-*' 500MB
+  quotas                   list the quotas
   permissions [on|off]     list client permissions, or turn their enforcement on or off
   grant CLIENT PERMISSION [DATABASE]
                            grant read, write or owner on a database (default: on all), or admin on the cluster
@@ -69,6 +72,8 @@ const SUBCOMMAND_ARGUMENTS: Readonly<Record<string, string>> = {
   freeze: 'DATABASE',
   unfreeze: 'DATABASE',
   frozen: '',
+  quota: 'PATTERN SIZE|off',
+  quotas: '',
   permissions: '[on|off]',
   grant: 'CLIENT PERMISSION [DATABASE]',
   revoke: 'CLIENT [DATABASE]',
@@ -153,6 +158,12 @@ async function runSubcommand(
       break;
     case 'frozen':
       await printTable(mode, { columns: ['name'], rows: (await cluster.frozen()).map(name => [name]) });
+      break;
+    case 'quota':
+      await runQuota(cluster, first!, second!);
+      break;
+    case 'quotas':
+      await printTable(mode, await quotasTable(cluster, mode === 'box'));
       break;
     case 'permissions': {
       if (first !== undefined && first !== 'on' && first !== 'off') {

@@ -31,10 +31,15 @@ function parseWithUnit(text: string, units: Readonly<Record<string, number>>, ba
 
 /** Returns a size in bytes. Throws UsageError. */
 export function sizeOption(name: string, text: string): number {
+  return parseSize(`--${name}`, text);
+}
+
+/** Like `sizeOption`, for any argument. `what` names it in the error. */
+export function parseSize(what: string, text: string): number {
   // Round up, so that a tiny size does not become 0, which disables a limit.
   const bytes = Math.ceil(parseWithUnit(text, BYTES_PER_UNIT, 1));
   if (Number.isSafeInteger(bytes)) return bytes;
-  throw new UsageError(`--${name} must be a size such as 500MB or 2GiB, or a number of bytes, not "${text}"`);
+  throw new UsageError(`${what} must be a size such as 500MB or 2GiB, or a number of bytes, not "${text}"`);
 }
 
 /** Returns a duration in the unit of the option's suffix; undefined if the option is missing. Throws UsageError. */

@@ -60,6 +60,7 @@ export type { PoolState } from './pool/pool.ts';
 export { Query } from './query/query.ts';
 export { real, type Real } from './values/real.ts';
 export type { ClusterPermissions, Grant, Permission } from './admin/permissions.ts';
+export type { Quota } from './admin/quotas.ts';
 export { Statement } from './query/statement.ts';
 export type { Trace } from './tracing/trace.ts';
 export { Reserved, Transaction } from './transactions/transaction.ts';

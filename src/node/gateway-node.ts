@@ -19,11 +19,12 @@ import type { Reporter } from './report/reporter.ts';
 export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
-function freezeObstacleOf(raft: Raft): string | undefined {
+/** Returns why a future leader might not support a feature. `failure` is what such a leader would do. */
+function obstacleOf(raft: Raft, feature: 'supportsFreezing' | 'supportsQuotas', failure: string): string | undefined {
   for (const { id, address, role } of raft.configuration.servers) {
-    const freezes = id === raft.id || role === 'spare' || raft.progress?.get(id)?.supportsFreezing;
-    if (freezes === undefined) return `${address} has not responded to this leader: start it or remove it`;
-    if (!freezes) return `${address} runs a version that would accept writes to it: upgrade all members`;
+    const isSupported = id === raft.id || role === 'spare' || raft.progress?.get(id)?.[feature];
+    if (isSupported === undefined) return `${address} has not responded to this leader: start it or remove it`;
+    if (!isSupported) return `${address} runs a version that would ${failure}: upgrade all members`;
   }
   return undefined;
 }
@@ -92,7 +93,8 @@ export function asGatewayNode(
         ),
       ];
     },
-    freezeObstacle: () => freezeObstacleOf(raft),
+    freezeObstacle: () => obstacleOf(raft, 'supportsFreezing', 'accept writes to it'),
+    quotaObstacle: () => obstacleOf(raft, 'supportsQuotas', 'ignore it'),
     witness: replica.witness,
     clientIdentified: id => joiner?.onClientNonce(id),
     addLocalReader: () => replica.addLocalReader(),

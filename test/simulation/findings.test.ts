@@ -41,6 +41,19 @@ test('reports a member that does not enforce freezing only while a database is f
     assert.equal(await findingsOf(world, leader), '');
   }));
 
+test('a member that ignores quotas is reported, and prevents setting a quota but not removing one', () =>
+  withPair(async (world, leader) => {
+    const { cluster } = new LeaderAccess(world.clientHost, [leader.address]);
+    await cluster.setQuota('a', 1e6);
+    assert.equal(await findingsOf(world, leader), '');
+    const [progress] = leader.replica!.raft.progress!.values();
+    Object.defineProperty(progress, 'supportsQuotas', { get: () => false, set() {} });
+    assert.match(await findingsOf(world, leader), /^warning quota-not-enforced: /);
+    await assert.rejects(cluster.setQuota('b', 1e6), /runs a version that would ignore it/);
+    await cluster.removeQuota('a');
+    assert.equal(await findingsOf(world, leader), '');
+  }));
+
 test('reports a data directory that cannot be checked for 8 s', t =>
   withPair(async (world, leader) => {
     const { mock } = t.mock.method(leader.host.files, 'stamps', () => Promise.reject(new Error('bad disk')));

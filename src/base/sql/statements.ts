@@ -5,7 +5,7 @@
  */
 
 import { toAsciiUpper } from './quote.ts';
-import { tokenAt, type Token } from './tokens.ts';
+import { tokenAt, tokensOf, type Token } from './tokens.ts';
 
 /**
  * The state of the scanner that finds the end of a statement, as in SQLite's `sqlite3_complete` (complete.c). The first semicolon
@@ -175,6 +175,10 @@ class StatementScanner {
     }
   }
 
+  get verb(): string {
+    return this.#verb;
+  }
+
   result(): StatementInfo {
     const isRead = READ_VERBS.has(this.#verb);
     return {
@@ -217,4 +221,17 @@ export function scanSql(sql: string): ScannedSql {
   }
   if (scan !== undefined) statements.push(scan.result());
   return { statements, end };
+}
+
+const NON_ADDING_VERBS: ReadonlySet<string> = new Set(['BEGIN', 'DELETE', 'DROP', 'VACUUM']);
+
+/** Returns whether a statement that takes the write lock can add data, other than through its triggers. */
+export function addsData(sql: string): boolean {
+  const scanner = new StatementScanner(sql);
+  for (const token of tokensOf(sql)) {
+    if (token.kind === 'semicolon') continue;
+    scanner.addToken(token);
+    if (scanner.verb !== 'WITH') break;
+  }
+  return !NON_ADDING_VERBS.has(scanner.verb);
 }

@@ -18,6 +18,7 @@ import { DumpReader } from './dump.ts';
 import { supportsReports, requestReport } from './requests.ts';
 import { parseFrozenDatabases, parsePermissions, parseJsonReply } from './permissions.ts';
 import type { ClusterPermissions, Grant } from './permissions.ts';
+import { parseQuotas, type Quota } from './quotas.ts';
 
 export interface ClusterSettings extends LeaderWaitOptions {
   readonly connectTimeoutMs: number;
@@ -46,6 +47,8 @@ export interface DatabaseSummary {
   readonly name: string;
   /** The size, including free pages that VACUUM would remove. */
   readonly bytes: number;
+  /** The database's quota, if it has one, and the size that counts against it. */
+  readonly quota?: { readonly bytes: number; readonly usedBytes: number };
 }
 
 /** One of a database's files: the main file, or the write-ahead log, which may be empty. */
@@ -321,6 +324,24 @@ export class Cluster {
     return this.#requestFreezeChange(undefined, options);
   }
 
+  /**
+   * Limits the size of each database that matches `pattern`, including later ones. Writes that need more space fail with
+   * SQLITE_FULL. If several patterns match, the most specific applies. This method, `removeQuota` and `quotas` require `admin`.
+   */
+  async setQuota(pattern: string, bytes: number, options?: CallOptions): Promise<void> {
+    await this.#requestQuotas({ kind: 'setQuota', pattern, bytes }, options);
+  }
+
+  /** Removes the quota that was set with exactly this pattern, if any. */
+  async removeQuota(pattern: string, options?: CallOptions): Promise<void> {
+    await this.#requestQuotas({ kind: 'removeQuota', pattern }, options);
+  }
+
+  /** Returns the quotas, sorted by pattern. `databases` returns the usage. */
+  quotas(options?: CallOptions): Promise<Quota[]> {
+    return this.#requestQuotas(undefined, options);
+  }
+
   /** @deprecated Use `bootstrap`. */
   found(options?: BootstrapOptions): Promise<boolean> {
     return this.bootstrap(options);
@@ -352,6 +373,13 @@ export class Cluster {
     throw new DqliteError('UNSUPPORTED', `the leader ${unsupportedText}: it runs an older version`, {
       hint: 'upgrade all members',
     });
+  }
+
+  async #requestQuotas(change: object | undefined, options: CallOptions | undefined): Promise<Quota[]> {
+    // Check for support first, as for a freeze.
+    if (change !== undefined) await this.quotas(options);
+    const text = change === undefined ? '' : JSON.stringify(change);
+    return parseQuotas(await this.#requestJson({ kind: 'rights', change: text }, 'does not support quotas', options));
   }
 
   async #requestPermissions(change: object | undefined, options: CallOptions | undefined): Promise<ClusterPermissions> {

@@ -491,6 +491,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     // Start at the applied index, because an earlier entry may have deleted a database with this name.
     database.changedIndex = this.#appliedIndex;
     database.store.mayShrink = this.#mayShrink;
+    this.permissions.quotas.attach(database);
     if (this.#isHandingOver) database.lock.pause('handover');
     if (key === PERMISSIONS_DATABASE) database.changes.listen({ committed: () => this.permissions.reload() });
     if (key === EPOCHS_DATABASE) database.changes.listen({ committed: () => this.epochs.reload() });

@@ -11,6 +11,7 @@ import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes
 import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabaseError } from './failure.ts';
+import { Quotas, readQuotas } from './quotas.ts';
 import { queryAsText } from './system-database.ts';
 import { bytesToKey, keyToBytes } from './text/sql-text.ts';
 import type { EngineBase } from './interfaces.ts';
@@ -64,6 +65,7 @@ const NOT_ENFORCED: PermissionState = { isOn: false, grants: [] };
 const MEMBERS_ONLY: PermissionState = { isOn: true, grants: [] };
 
 export class Permissions {
+  readonly quotas: Quotas = new Quotas();
   readonly #engine: PermissionEngine;
   #state = NOT_ENFORCED;
   /** Each client's levels, by database key. */
@@ -161,12 +163,14 @@ export class Permissions {
   reload(): void {
     const database = this.#engine.databases.get(PERMISSIONS_DATABASE);
     if (database === undefined || database.isEmpty) {
+      this.quotas.rules = [];
       this.#frozenKeys = new Set();
       if (this.#state !== NOT_ENFORCED) this.#setState(NOT_ENFORCED);
       return;
     }
     this.#engine.guard(() => {
       try {
+        this.quotas.rules = readQuotas(this.#engine.sqlite, database);
         this.#frozenKeys = readFrozen(this.#engine.sqlite, database);
         this.#setState(readGrants(this.#engine.sqlite, database));
       } catch (error) {

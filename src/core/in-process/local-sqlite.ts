@@ -256,7 +256,11 @@ export class InProcessReplica implements CacheHolder {
   }
 
   /** Ends the transaction. `written` contains the pages that SQLite has committed. */
-  end(): { readonly written: PackedPages | undefined; readonly counters: ClientCounters | undefined } {
+  end(): {
+    readonly written: PackedPages | undefined;
+    readonly onlyDeletes: boolean;
+    readonly counters: ClientCounters | undefined;
+  } {
     const connection = this.#connection!;
     let counters: ClientCounters | undefined;
     if (connection.sqlite.broken === undefined) {
@@ -265,7 +269,7 @@ export class InProcessReplica implements CacheHolder {
       const { lastInsertId, changes, totalChanges } = connection;
       counters = { lastInsertId, changes, totalChanges };
     }
-    return { written: this.#pages.endTransaction(), counters };
+    return { written: this.#pages.endTransaction(), onlyDeletes: connection.file.onlyDeletes, counters };
   }
 
   releasePages(): void {

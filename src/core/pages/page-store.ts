@@ -27,6 +27,7 @@ import { ImageChains } from './image-chains.ts';
 import type { VersionPin } from './nodes.ts';
 import { COLD_IMAGE, type PageLimits, type PageMapping, type PagePool } from './page-pool.ts';
 import { PageSet } from './page-set.ts';
+import type { PageQuota } from './quota.ts';
 import { shareVersion, type SharedVersion } from './shared-version.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 import { EMPTY_STORED_VERSION, type StoredVersion } from './stored-version.ts';
@@ -80,6 +81,7 @@ export class PageStore implements SqlitePages {
   /** The pins of each open hold. The first pin in each array is on the held version. */
   readonly #holds = new Set<VersionPin[]>();
   mayShrink = true;
+  quota: () => PageQuota | undefined = () => undefined;
 
   /** Creates a database with one committed version: `shared`, or a new one-page database (raft and disk spec section 4.4). */
   constructor(pool: PagePool, shared?: SharedVersion) {

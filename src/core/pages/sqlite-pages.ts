@@ -1,6 +1,7 @@
 /** The interface between SQLite's VFS and a database's pages. Like SQLite's own pager, it hides where a page is. */
 
 import type { PageLimits } from './page-pool.ts';
+import type { PageQuota } from './quota.ts';
 import type { WriteSet } from './write-set.ts';
 
 /** Keeps a version readable. */
@@ -17,6 +18,8 @@ export interface SqlitePages {
   readonly mayShrink: boolean;
   /** Returns whether the database may have this many pages. */
   allowsSize(size: number): boolean;
+  /** Returns the limits for the next transaction, if the database has a quota. */
+  quota?(): PageQuota | undefined;
   /** Returns the size in pages. */
   sizeAt(version: number): number;
   /**

@@ -11,6 +11,7 @@
  * - Bit 4: the member's databases are damaged, so it asks the leader for a snapshot ("Repair").
  * - Bit 5: the member accepts page deltas. `peers` sets this bit; the core never does ("Page deltas").
  * - Bit 12: as a leader, the member rejects clients of old epochs ("Fencing").
+ * - Bit 13: as a leader, the member enforces quotas ("Quotas").
  * - Bit 15: as a leader, the member rejects writes to frozen databases ("Frozen databases").
  * - Bits 16-17: the state of the member's disk. Bits 18-31: its latency in milliseconds, or 0 if unknown ("Slow disks").
  */
@@ -30,6 +31,7 @@ const IS_DAMAGED = 16n;
 const ACCEPTS_DELTAS = 32n;
 const ACCEPTS_SHARED_PAGES = 1n << 9n;
 const SUPPORTS_FENCING = 1n << 12n;
+const SUPPORTS_QUOTAS = 1n << 13n;
 const SUPPORTS_FREEZING = 1n << 15n;
 const DISK_STATE_SHIFT = 16n;
 const DISK_STATE_MASK = 3n;
@@ -50,6 +52,7 @@ export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, 
     ACCEPTS_FORKS |
     ACCEPTS_SHARED_PAGES |
     SUPPORTS_FENCING |
+    SUPPORTS_QUOTAS |
     SUPPORTS_FREEZING |
     requests;
   return (DQLITE_NODE_SIGNATURE << SIGNATURE_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
@@ -91,6 +94,10 @@ export function acceptsDeltas(features: bigint | undefined): boolean {
 
 export function supportsFencing(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & SUPPORTS_FENCING) !== 0n;
+}
+
+export function supportsQuotas(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & SUPPORTS_QUOTAS) !== 0n;
 }
 
 export function supportsFreezing(features: bigint | undefined): boolean {

@@ -21,6 +21,7 @@ import {
   electionTimeoutOf,
   supportsFencing,
   supportsFreezing,
+  supportsQuotas,
   hasPageFile,
   isDamaged,
   UNMEASURED_DISK,
@@ -102,6 +103,8 @@ export class PeerProgress {
   hasPageFile: boolean | undefined = undefined;
   /** Whether the member enforces fencing when it leads; undefined before the first reply. */
   supportsFencing: boolean | undefined = undefined;
+  /** Whether the member enforces quotas when it leads; undefined before the first reply. */
+  supportsQuotas: boolean | undefined = undefined;
   /** Whether the member rejects writes to frozen databases when it leads; undefined before the first reply. */
   supportsFreezing: boolean | undefined = undefined;
   /** Whether the member wants each commit announced immediately, because clients read its local replica. */
@@ -190,6 +193,7 @@ export class PeerProgress {
     this.disk = diskReportOf(features);
     this.hasPageFile = hasPageFile(features);
     this.supportsFencing = supportsFencing(features);
+    this.supportsQuotas = supportsQuotas(features);
     this.supportsFreezing = supportsFreezing(features);
     this.wantsCommitAnnouncements = wantsCommitAnnouncements(features);
     return true;

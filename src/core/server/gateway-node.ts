@@ -83,6 +83,8 @@ export interface GatewayNode {
   permissionObstacles(): Promise<readonly string[]>;
   /** Returns why a future leader might accept writes to a frozen database, or undefined. */
   freezeObstacle?(): string | undefined;
+  /** Returns why a future leader might ignore a quota, or undefined. */
+  quotaObstacle?(): string | undefined;
   /** Called when a client has sent CLIENT with this id. */
   clientIdentified(id: bigint): void;
   /** Registers a client that uses local reads. The returned function must be called once, when the client disconnects. */

@@ -2,7 +2,7 @@
 
 import { readLeaseRequest, type LeaseRequest } from '../../protocol/lease/index.ts';
 import { unreachable } from '../../base/lib/assert.ts';
-import { decodeUtf8, ByteWriter } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import { messageOf, DqliteError } from '../../base/lib/errors.ts';
 import {
   DQLITE_PARSE,
@@ -18,7 +18,14 @@ import {
 } from '../../base/lib/sqlite-codes.ts';
 import { statisticsFilterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
-import { accessDenied, bytesToKey, reportStatistics, SqlError, MEMBER_IDENTITY } from '../engine/index.ts';
+import {
+  describeDatabases,
+  accessDenied,
+  bytesToKey,
+  reportStatistics,
+  SqlError,
+  MEMBER_IDENTITY,
+} from '../engine/index.ts';
 import type { RaftEntry, RaftErrorCode } from '../raft/index.ts';
 import { decodeCommand, framesSize } from '../disk-format/index.ts';
 import type { GatewayNode, Requester, RequestFailure, Respond } from './gateway-node.ts';
@@ -233,7 +240,7 @@ function handleStatistics(json: string, node: GatewayNode, { user }: Requester, 
 
 /** Lists the databases that the client may read, as JSON. */
 function handleListDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
-  const readable = engine.databasesReadableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
+  const readable = describeDatabases(engine, user);
   engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }
 

@@ -7,6 +7,9 @@ import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import {
   runFreezeCommand,
   changePermissions,
+  changeQuota,
+  parseQuotaChange,
+  type QuotaChange,
   EVERYBODY,
   FREEZE_KINDS,
   MEMBER_IDENTITY,
@@ -33,23 +36,25 @@ const MAX_GRANTS = 10_000;
  */
 export function handlePermissions(
   text: string,
-  node: Pick<GatewayNode, 'engine' | 'permissionObstacles' | 'freezeObstacle'>,
+  node: Pick<GatewayNode, 'engine' | 'permissionObstacles' | 'freezeObstacle' | 'quotaObstacle'>,
   user: string,
   finished: (answer: string | RequestFailure) => void,
 ): void {
   const { engine } = node;
   const { permissions } = engine;
-  const list = (): void => finished(JSON.stringify({ ...permissions.state, frozen: permissions.frozen }));
+  const list = (): void =>
+    finished(JSON.stringify({ ...permissions.state, frozen: permissions.frozen, quotas: permissions.quotas.rules }));
   const changed = (error: RequestFailure | undefined): void => (error === undefined ? list() : finished(error));
   if (text === '') return list();
-  let parsed: PermissionChange | FreezeChange;
+  let parsed: PermissionChange | FreezeChange | QuotaChange;
   try {
     const fields = (JSON.parse(text) ?? {}) as Record<string, unknown>;
-    parsed = parseFreezeChange(fields) ?? parsePermissionChange(fields);
+    parsed = parseFreezeChange(fields) ?? parseQuotaChange(fields) ?? parsePermissionChange(fields);
   } catch (error) {
     return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
   }
   if ('frozen' in parsed) return runFreezeCommand(engine, parsed, node.freezeObstacle?.(), changed);
+  if ('pattern' in parsed) return changeQuota(engine, parsed, node.quotaObstacle?.(), changed);
   const change = parsed;
   const apply = (): void => {
     const rejection = permissionChangeError(change, permissions.state, user);

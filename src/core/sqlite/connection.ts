@@ -430,6 +430,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   /** Runs internal SQL, without authorization and without results. */
   execute(sql: string): void {
+    // Internal SQL adds no data, but can begin a write transaction.
+    this.file.recordWrite(false);
     const { sqlite } = this;
     this.activate();
     sqlite.resetDeadline();

@@ -8,7 +8,13 @@ export { ReadSet, type ReadDependencies } from './read-set.ts';
 export { Heap } from './internals/heap.ts';
 export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
 export { CANNOT_SHRINK_MESSAGE, type MainFile, type VersionSelector } from './main-file.ts';
-export { databasesFullMessage, LEGACY_MEMBER_TEXT, pageFileError, transactionSizeError } from './size-limits.ts';
+export {
+  databasesFullMessage,
+  LEGACY_MEMBER_TEXT,
+  pageFileError,
+  quotaError,
+  transactionSizeError,
+} from './size-limits.ts';
 export * from './internals/value-layout.ts';
 export type { StatementCost } from './statement.ts';
 export { withStubFunctions } from './stub-functions.ts';

@@ -10,7 +10,7 @@
  *    its `pin`. Those writes cannot be published.
  */
 
-import { headerError, isUtf16, schemaCookie, rawPageCount } from '../pages/index.ts';
+import { exceedsQuota, spaceUsage, headerError, isUtf16, schemaCookie, rawPageCount } from '../pages/index.ts';
 import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 import type { PageSource } from './page-source.ts';
 
@@ -36,6 +36,8 @@ export class MainFile {
   writeSet: WriteSet | undefined = undefined;
   /** Whether a write of this transaction was rejected. SQLite then rolls back, and the VFS ignores its further page writes. */
   hasRejectedWrite = false;
+  /** Whether no statement of the current or last write transaction can add data (design rules, "Quotas"). */
+  onlyDeletes = false;
   /** The version that this connection has published; 0 if none. The engine resets it before a statement. */
   published = 0;
   /**
@@ -96,6 +98,22 @@ export class MainFile {
     if (problem !== undefined) return `${problem}: this statement would make the database unreadable`;
     const shrinks = rawPageCount(heap, page) < this.store.sizeAt(this.version);
     return shrinks && !this.store.mayShrink ? CANNOT_SHRINK_MESSAGE : undefined;
+  }
+
+  /** Must be called before a statement that may write to this file. */
+  recordWrite(addsData: boolean): void {
+    this.onlyDeletes = !addsData && (this.onlyDeletes || this.writeSet === undefined);
+  }
+
+  /** Returns the error message if the quota forbids writing the page that starts at `at`. Page 1 holds the usage at the commit. */
+  quotaRejection(page: number, source: Uint8Array, at: number): string | undefined {
+    const quota = this.store.quota?.();
+    if (quota === undefined) return undefined;
+    const isExceeded =
+      page === 1
+        ? exceedsQuota(quota, spaceUsage(rawPageCount(source, at), source.subarray(at), this.onlyDeletes))
+        : page > quota.maxSize;
+    return isExceeded ? quota.message : undefined;
   }
 
   /**

@@ -2,7 +2,15 @@
 
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_FULL, SQLITE_IOERR_READ } from '../../base/lib/sqlite-codes.ts';
-import { DamagedSlotError, PAGE_SIZE, type PageLimits, type WriteSet } from '../pages/index.ts';
+import {
+  DamagedSlotError,
+  exceedsQuota,
+  PAGE_SIZE,
+  type PageLimits,
+  type SpaceUsage,
+  type SqlitePages,
+  type WriteSet,
+} from '../pages/index.ts';
 import { SqlError } from './error.ts';
 import { isFileError } from './temp-file.ts';
 
@@ -21,6 +29,12 @@ export function databasesFullMessage({ limits }: { readonly limits: Readonly<Pag
     `the databases on this node would exceed ${limits.maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): ` +
     'delete rows and run VACUUM, or raise the limit on all nodes'
   );
+}
+
+/** Returns an error if the database's quota does not allow this usage. */
+export function quotaError(store: SqlitePages, usage: SpaceUsage): SqlError | undefined {
+  const quota = store.quota?.();
+  return quota !== undefined && exceedsQuota(quota, usage) ? new SqlError(SQLITE_FULL, quota.message) : undefined;
 }
 
 /** Returns an error message if the transaction may not change another page. `maxPages` is the configured limit. */

@@ -1,6 +1,7 @@
 /** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
 
 import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
+import { addsData } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
 import { STMT_MAY_WRITE, STMT_ONLY_TEMPORARY } from './authorizer.ts';
 import {
@@ -24,6 +25,7 @@ const INSTRUCTION_BYTES = 34;
 /** The members of a connection that its statements need. */
 export interface StatementOwner {
   readonly sqlite: Sqlite;
+  readonly file: { recordWrite(addsData: boolean): void };
   /** The statements that were compiled and not finalized. */
   readonly statements: { delete(statement: object): boolean };
   /** Makes callbacks refer to this connection. */
@@ -71,6 +73,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly #readTables: readonly string[];
   #hasSelect: boolean | undefined;
   #hasWhere: boolean | undefined = undefined;
+  #addsData: boolean | undefined = undefined;
   #isRunning = false;
   /** Whether SQLite's statement counters may hold counts that have not been collected yet. */
   #hasCounts = false;
@@ -118,6 +121,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     if (!this.#isRunning) {
       this.#clearCounts();
       this.#isRunning = this.#hasCounts = true;
+      if (this.needsLock) this.connection.file.recordWrite((this.#addsData ??= addsData(this.sql)));
     }
     this.connection.activate();
     return this.stepAgain();

@@ -344,9 +344,9 @@ export class Vfs {
           return SQLITE_OK;
         }
       }
-      const rejection = writeSet.has(page)
-        ? undefined
-        : transactionSizeError(writeSet, store.limits, this.maxTransactionPages);
+      const rejection =
+        file.quotaRejection(page, heap, source) ??
+        (writeSet.has(page) ? undefined : transactionSizeError(writeSet, store.limits, this.maxTransactionPages));
       if (rejection !== undefined) return this.#rejectWrite(file, rejection, SQLITE_FULL);
       writeSet.write(page, heap, source);
       if (page === 1) toStoredForm(writeSet.firstPage!, 0);

@@ -142,6 +142,7 @@ function findingsOf(node: ReportedNode): Finding[] {
     ...node.checks.flatMap(check => check.findings),
     ...abandonedTaskFindings(node),
     ...freezeFindings(node),
+    ...quotaFindings(node),
     ...(heldSpace === undefined ? [] : [heldSpaceFinding(heldSpace)]),
   ];
   if (node.replica.disk.fault?.severity !== 'unsafe-restart') return findings;
@@ -190,6 +191,15 @@ function witnessFindings(
       : `its witness option ${option} differs from the cluster's witness ${state.location}. Unless "dqlite-node cluster witness" has set that one, ` +
         'the option replaces it when this node leads: give both nodes the same option';
   return [{ kind: 'witness-option-ignored', severity: 'warning', message }];
+}
+
+/** Like `freezeFindings`, for quotas. */
+function quotaFindings({ raft, engine }: NodeParts): Finding[] {
+  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.supportsQuotas === false);
+  if (older.length === 0 || engine.permissions.quotas.rules.length === 0) return [];
+  const addresses = older.map(({ address }) => address).join(', ');
+  const message = `a member of an older version would ignore quotas as leader: upgrade or remove ${addresses}`;
+  return [{ kind: 'quota-not-enforced', severity: 'warning', message }];
 }
 
 /** Reports members too old to enforce a freeze. Freezing checks the versions, but such members can join or be promoted later. */

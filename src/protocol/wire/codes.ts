@@ -151,6 +151,9 @@ export const uploadOption = {
   replace: 2,
 } as const;
 
+/** The bits of the optional word after the pages of CHANGES. Older servers ignore that word. */
+export const changesOption = { onlyDeletes: 1 } as const;
+
 /** The options of a COPY response, as bits. */
 export const mirrorOption = {
   /** This message completes an update: once it is applied, the mirror is consistent. */

@@ -10,12 +10,13 @@ import {
   isSchemaEmpty,
   PAGE_SIZE,
   setHeaderPageCount,
+  spaceUsage,
   setSchemaCookie,
   headerPageCount,
 } from '../../pages/index.ts';
 import type { PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
-import { databasesFullMessage, pageFileError, SqlError, catchSqlError } from '../../sqlite/index.ts';
+import { databasesFullMessage, pageFileError, quotaError, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
 import type { EngineBase, DoneCallback, ProposedCommand, IncompatibilityKind } from '../interfaces.ts';
 import type { Permissions } from '../permissions.ts';
@@ -130,6 +131,8 @@ export class ForkManager {
       0,
     );
     if (!store.allowsSize(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFullMessage(store));
+    const rejection = quotaError(store, spaceUsage(size, firstPage));
+    if (rejection !== undefined) throw rejection;
     setHeaderPageCount(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.
     setSchemaCookie(firstPage, store.schemaCookieAt(store.newest) + 1);

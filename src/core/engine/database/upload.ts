@@ -27,6 +27,8 @@ import {
   setHeaderPageCount,
   setFreelist,
   setSchemaCookie,
+  spaceUsage,
+  type SpaceUsage,
   headerPageCount,
   toStoredForm,
   writeFreeTrunk,
@@ -37,7 +39,7 @@ import {
   type PageStore,
   type SharedVersion,
 } from '../../pages/index.ts';
-import { databasesFullMessage, pageFileError, transactionSizeError, SqlError } from '../../sqlite/index.ts';
+import { databasesFullMessage, pageFileError, quotaError, transactionSizeError, SqlError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrinkError, clientClosed, databaseLocked } from '../failure.ts';
 import { checkFileIntegrity } from './file-check.ts';
@@ -85,6 +87,8 @@ export class Upload implements LockOwner {
   /** The newest trunk page of the free list, and the number of free pages. */
   #trunkPage = 0;
   #freePageCount = 0;
+  /** The usage of the complete file, according to its header. */
+  #usage: SpaceUsage | undefined = undefined;
   /** The database, and its version after the chunk that was written last. */
   #lastWritten: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
   #isBusy = false;
@@ -172,7 +176,8 @@ export class Upload implements LockOwner {
       this.isWalMode = isWalMode(chunk);
     }
     const size = this.#receivedPages + chunk.length / PAGE_SIZE;
-    const stated = headerPageCount(this.#heldBackPages.get(1) ?? this.#stagedPages?.firstPage ?? chunk) ?? size;
+    const firstPage = this.#heldBackPages.get(1) ?? this.#stagedPages?.firstPage ?? chunk;
+    const stated = headerPageCount(firstPage) ?? size;
     if (isLast ? stated !== size || !Number.isInteger(size) : stated < size) {
       const present = `it has ${size * PAGE_SIZE} bytes${isLast ? '' : ' or more'}`;
       return invalidFile(
@@ -180,6 +185,7 @@ export class Upload implements LockOwner {
       );
     }
     this.#headerPageCount = stated;
+    this.#usage = spaceUsage(stated, firstPage);
     const { maxBytes, replacesContent } = this.#options;
     if (replacesContent && stated * PAGE_SIZE > maxBytes) {
       const large = `the file is ${stated * PAGE_SIZE} bytes, but the limit for replacing a database is ${maxBytes}`;
@@ -195,7 +201,8 @@ export class Upload implements LockOwner {
     const { store } = database;
     const { replacesContent } = this.#options;
     if (this.#isClosed) return clientClosed();
-    const rejection = this.#options.writeRejection() ?? this.#options.permissionError();
+    const rejection =
+      this.#options.writeRejection() ?? this.#options.permissionError() ?? quotaError(store, this.#usage!);
     if (rejection !== undefined) return rejection;
     if (!store.allowsSize(this.#headerPageCount)) return new SqlError(SQLITE_FULL, databasesFullMessage(store));
     if ((replacesContent ? this.#headerPageCount : size) < store.size && !store.mayShrink) return cannotShrinkError();

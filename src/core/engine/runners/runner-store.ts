@@ -1,7 +1,7 @@
 /** The private page store and the SQLite connection that a write runner creates for each write. */
 
 import type { ThreadHost } from '../../../base/host/types.ts';
-import { attachPool, PageStore } from '../../pages/index.ts';
+import { attachPool, PageStore, spaceUsage } from '../../pages/index.ts';
 import {
   SqlConnection,
   STMT_DELETE_DATABASE,
@@ -23,6 +23,7 @@ export class RunnerStore {
     pool.limits = start.limits;
     this.#store = new PageStore(pool, start.version);
     this.#store.mayShrink = start.mayShrink;
+    this.#store.quota = () => start.quota;
   }
 
   /** Opens a connection that may write to the private store. Throws SqlError. */
@@ -39,8 +40,10 @@ export class RunnerStore {
     const connection = this.#connection;
     const hasChanged = wantsChanges && connection !== undefined && connection.file.published > 0;
     connection?.close();
-    const changed = hasChanged ? this.#store.exportBatch() : undefined;
-    this.#store.pool.slabs.clear();
+    const store = this.#store;
+    const usage = spaceUsage(store.size, store.firstPage(store.newest), connection?.file.onlyDeletes);
+    const changed = hasChanged ? { ...store.exportBatch(), usage } : undefined;
+    store.pool.slabs.clear();
     return changed;
   }
 }

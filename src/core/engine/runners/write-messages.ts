@@ -1,6 +1,13 @@
 /** The messages between a node's main thread and its write runners (worker threads). */
 
-import type { SharedSlotState, PageLimits, StoredChange, PackedPages } from '../../pages/index.ts';
+import type {
+  SharedSlotState,
+  PageLimits,
+  PageQuota,
+  SpaceUsage,
+  StoredChange,
+  PackedPages,
+} from '../../pages/index.ts';
 import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementCost } from '../../sqlite/index.ts';
 import type { StatementDescription } from '../rows/form.ts';
 import type { ScriptCost } from '../statistics/meter.ts';
@@ -33,6 +40,7 @@ export interface WriteBase extends Pick<ReadStart, 'version'> {
   /** The size of all other databases, in pages. */
   readonly otherDatabasePages: number;
   readonly limits: PageLimits;
+  readonly quota: PageQuota | undefined;
 }
 
 export type WriteStart = WriteJob & WriteBase;
@@ -49,7 +57,7 @@ export interface WriteResult {
   /** Undefined if the client gets no rows. */
   readonly rows: Uint8Array | undefined;
   /** Undefined if nothing was changed. With a FAIL clause a failed write can still have changes. */
-  readonly changed: PackedPages | StoredChange | undefined;
+  readonly changed: ((PackedPages | StoredChange) & { readonly usage: SpaceUsage }) | undefined;
   readonly computedMs: number;
   /** The work counters of the last statement. Undefined if it did not compile. */
   readonly work?: StatementCost | undefined;

@@ -2,8 +2,8 @@
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
 import { freePageCount, unpackPages } from '../../pages/index.ts';
-import type { SharedSlotState, WriteSet, PackedPages } from '../../pages/index.ts';
-import { databasesFullMessage, SqlError, catchSqlError } from '../../sqlite/index.ts';
+import type { SharedSlotState, SpaceUsage, WriteSet, PackedPages } from '../../pages/index.ts';
+import { databasesFullMessage, quotaError, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrinkError } from '../failure.ts';
@@ -49,6 +49,7 @@ export class RunnerPages {
       mayShrink: store.mayShrink,
       otherDatabasePages: pool.databasePages - store.size,
       limits: pool.limits,
+      quota: store.quota(),
     };
   }
 
@@ -69,7 +70,7 @@ export class RunnerPages {
 
   /** Makes the runner's changes the newest version, or returns why that is not possible. Needs the write lock. */
   publish(changed: NonNullable<WriteResult['changed']>, rows: Uint8Array | undefined): SqlError | undefined {
-    const rejection = this.#publishRejection('stored' in changed ? changed.stored.size : changed.size, rows);
+    const rejection = this.#publishRejection(changed.usage, rows);
     if (rejection === undefined)
       this.#client.database.changes.publish('stored' in changed ? changed : this.#toWriteSet(changed));
     return rejection;
@@ -84,7 +85,8 @@ export class RunnerPages {
   }
 
   /** Returns why the changes cannot be published, or undefined. Checks again, as conditions can change while the runner works. */
-  #publishRejection(size: number, rows: Uint8Array | undefined): SqlError | undefined {
+  #publishRejection(usage: SpaceUsage, rows: Uint8Array | undefined): SqlError | undefined {
+    const { size } = usage;
     const { database, engine, level } = this.#client;
     const { store } = database;
     const rejection = engine.writeRejection();
@@ -92,7 +94,7 @@ export class RunnerPages {
     if (level < this.#permissionLevel) return engine.permissions.deniedError(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrinkError();
     if (!store.allowsSize(size)) return new SqlError(SQLITE_FULL, databasesFullMessage(store));
-    return unreadLimitError(this.#client, rows);
+    return quotaError(store, usage) ?? unreadLimitError(this.#client, rows);
   }
 
   /** Releases the slots and the version that the runner no longer uses. */

@@ -13,7 +13,7 @@ import {
   SQLITE_NOTADB,
 } from '../../../base/lib/sqlite-codes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStoredForm, type WriteSet } from '../../pages/index.ts';
-import type { WireRequest } from '../../../protocol/wire/index.ts';
+import { changesOption, type WireRequest } from '../../../protocol/wire/index.ts';
 import { databasesFullMessage, transactionSizeError, SqlError, type MainFile } from '../../sqlite/index.ts';
 import { transactionAborted } from '../failure.ts';
 import { PERMISSION_LEVEL } from '../permissions.ts';
@@ -66,6 +66,8 @@ function checkBaseVersion({ database }: ClientState, base: number | undefined, c
 }
 
 function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: number): void {
+  const hasOptions = pages.length % (8 + PAGE_SIZE) === 8;
+  file.onlyDeletes = hasOptions && (pages.at(-8)! & changesOption.onlyDeletes) !== 0;
   const reader = new ByteReader(pages);
   while (reader.remaining >= PAGE_SIZE) {
     const page = reader.safeUint64('page number');
@@ -73,7 +75,9 @@ function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: 
     if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqlError(SQLITE_NOTADB, `invalid page number ${page}`);
     const rejection = page === 1 ? file.validateHeader(content, 0) : undefined;
     if (rejection !== undefined) throw new SqlError(SQLITE_IOERR_WRITE, rejection);
-    const sizeError = set.has(page) ? undefined : transactionSizeError(set, file.store.limits, maxPages);
+    const sizeError =
+      file.quotaRejection(page, content, 0) ??
+      (set.has(page) ? undefined : transactionSizeError(set, file.store.limits, maxPages));
     if (sizeError !== undefined) throw new SqlError(SQLITE_FULL, sizeError);
     set.write(page, content);
     if (page === 1) toStoredForm(set.firstPage!, 0);

@@ -282,14 +282,18 @@ export class LocalConnection {
   }
 
   /** Ends the transaction. Returns the counters, and the changed pages if SQLite has committed. */
-  end(): { readonly written: PackedPages | undefined; readonly counters: ClientCounters } {
+  end(): {
+    readonly written: PackedPages | undefined;
+    readonly onlyDeletes: boolean;
+    readonly counters: ClientCounters;
+  } {
     const before = this.#counters.totalChanges;
     this.wantsForeignKeysOff = false;
     // If an error ended the transaction, its cursors are still open and would keep the old database version pinned.
     for (const cursor of this.#cursors) cursor.detach();
-    const { written, counters } = this.#replica.end();
+    const { counters, ...changes } = this.#replica.end();
     if (counters !== undefined && !this.#hasNewCounters) this.#counters = counters;
-    return { written, counters: { ...this.#counters, totalChanges: this.#counters.totalChanges - before } };
+    return { ...changes, counters: { ...this.#counters, totalChanges: this.#counters.totalChanges - before } };
   }
 
   #runInTransaction<T>(work: (connection: SqlConnection) => T): T {

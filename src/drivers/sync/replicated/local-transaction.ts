@@ -157,9 +157,9 @@ export class LocalTransaction {
     // During an autocommit statement, only a user-defined function can end a transaction. Keep the write lock, because
     // the statement that called the function is still running.
     if (this.#isAutocommit) return;
-    const { written, counters } = this.#endLocally();
+    const { written, onlyDeletes, counters } = this.#endLocally();
     if (written === undefined) this.#handle.call('rollBack', counters, isFailedCommit);
-    else this.#handle.call('commit', { size: written.size, pages: written.pages, ...counters });
+    else this.#handle.call('commit', { size: written.size, pages: written.pages, onlyDeletes, ...counters });
   }
 
   /** Ends the local part of the transaction. The leader's part stays open and keeps the write lock. */

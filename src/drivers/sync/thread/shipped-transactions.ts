@@ -3,6 +3,7 @@
  * Requests are pipelined, because other writers are waiting for the lock.
  */
 
+import { concatParts } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import {
@@ -17,7 +18,7 @@ import {
 } from '../../../client/internal.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import { feature } from '../../../protocol/wire/index.ts';
+import { changesOption, feature } from '../../../protocol/wire/index.ts';
 
 /** The state from which a local transaction starts. */
 export interface ShippedTransactionStart {
@@ -33,6 +34,8 @@ export interface ShippedPages extends ClientCounters {
   readonly size: number;
   /** Each page's 64-bit number, followed by its content. */
   readonly pages: Uint8Array;
+  /** Whether the transaction may use the headroom above a quota. */
+  readonly onlyDeletes?: boolean;
 }
 
 /** About 1 MiB, so that the server can serve other clients between requests. */
@@ -51,8 +54,12 @@ async function requestReadIndex({ connection }: LeaderSession, member: bigint): 
   }
 }
 
-const sendPages = (session: LeaderSession, shipped: ShippedPages, base: number | undefined): Promise<unknown> =>
-  session.connection.call({ kind: 'changes', database: 0, ...shipped, base });
+const ONLY_DELETES_WORD = Uint8Array.of(changesOption.onlyDeletes, 0, 0, 0, 0, 0, 0, 0);
+
+function sendPages(session: LeaderSession, shipped: ShippedPages, base: number | undefined): Promise<unknown> {
+  const pages = shipped.onlyDeletes === true ? concatParts([shipped.pages, ONLY_DELETES_WORD]) : shipped.pages;
+  return session.connection.call({ kind: 'changes', database: 0, ...shipped, pages, base });
+}
 
 /** Waits for all calls to settle, then returns their results or throws the first error. */
 async function awaitAll<T extends readonly unknown[]>(calls: { readonly [I in keyof T]: Promise<T[I]> }): Promise<T> {

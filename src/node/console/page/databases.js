@@ -13,6 +13,7 @@ const PAGE_ROWS = 50;
 
 const COLUMNS = {
   bytes: ['Size', bytes],
+  usage: ['Quota used', (usage, { quota }) => `${percent(usage)} of ${bytes(quota.bytes)}`],
   rate: ['Calls/s', rate],
   busy: ['Busy', percent],
   calls: ['Calls', number],
@@ -59,6 +60,7 @@ async function load() {
   };
   const databases = listed.map(entry => ({
     ...entry,
+    usage: entry.quota && (100 * entry.quota.usedBytes) / entry.quota.bytes,
     ...(lastSample && databaseLoad(entry.name, previous, lastSample)),
   }));
   return { databases: databases.toSorted((a, b) => compareNames(a.name, b.name)), node: report?.node };
@@ -88,9 +90,10 @@ function view({ databases, node }, page) {
   const total = databases.reduce((sum, entry) => sum + entry.bytes, 0);
   const header = (key, text) =>
     sortHeader(text, key !== 'name', key === sort, () => page.redraw(([sort, offset] = [key, 0])));
+  const columns = Object.entries(COLUMNS).filter(([key]) => key !== 'usage' || databases.some(entry => entry.quota));
   const head = [
     header('name', 'Name'),
-    ...Object.entries(COLUMNS).map(([key, [text]]) => header(key, text)),
+    ...columns.map(([key, [text]]) => header(key, text)),
     h('th', { scope: 'col' }, h('span.hidden', {}, 'Pages')),
   ];
   return [
@@ -112,7 +115,10 @@ function view({ databases, node }, page) {
       h(
         'div.rows.grid.list',
         {},
-        tableOf(head, found.slice(offset, offset + PAGE_ROWS).map(row)),
+        tableOf(
+          head,
+          found.slice(offset, offset + PAGE_ROWS).map(entry => row(entry, columns)),
+        ),
         found.length === 0 && h('p.quiet', {}, 'No database matches.'),
       ),
     ),
@@ -134,7 +140,7 @@ function toolbar(count, page) {
   );
 }
 
-function row(entry) {
+function row(entry, columns) {
   const { name: database } = entry;
   const to = (target, text) =>
     h('a', { href: linkTo(target, { database }), 'aria-label': `${text}: ${database}` }, text);
@@ -142,8 +148,8 @@ function row(entry) {
     'tr',
     {},
     h('td', { title: database }, h('a', { href: linkTo('tables', { database }) }, database)),
-    ...Object.entries(COLUMNS).map(([key, [, format]]) =>
-      h(entry[key] ? 'td.number' : 'td.number.quiet', {}, entry[key] === undefined ? '–' : format(entry[key])),
+    ...columns.map(([key, [, format]]) =>
+      h(entry[key] ? 'td.number' : 'td.number.quiet', {}, entry[key] === undefined ? '–' : format(entry[key], entry)),
     ),
     h('td.links', {}, to('statements', 'Statements'), to('sql', 'SQL'), to('history', 'History')),
   );

@@ -28,7 +28,7 @@ function describeChange({ kind, id, role = 0, address, location }, nameOf) {
     case 'witness':
       return location === '' ? 'asked to turn the witness off' : `asked to use the witness ${location}`;
     case 'rights':
-      return 'requested a change to client permissions or frozen databases';
+      return 'requested a change to client permissions, quotas or frozen databases';
     default:
       return `sent ${kind.toUpperCase()}`;
   }

@@ -1,8 +1,13 @@
 /** Serves the administrative requests of the console and of scripts. */
 
-import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import { statisticsFilterError, type StatisticsFilter } from '../../../base/lib/statement-statistics.ts';
-import { SqlError, ActivityMonitor, reportStatistics, type Engine } from '../../../core/engine/index.ts';
+import {
+  describeDatabases,
+  SqlError,
+  ActivityMonitor,
+  reportStatistics,
+  type Engine,
+} from '../../../core/engine/index.ts';
 import { HttpFailure, invalidRequest } from '../failure.ts';
 import { changeMembers, authorize, type AdministeredNode } from './membership.ts';
 import { withJsonBody, type HttpMemoryBudget } from '../body.ts';
@@ -113,9 +118,7 @@ const memberParameterOf = (exchange: HttpExchange): string => searchParamsOf(exc
 /** Lists the databases that the client may read. */
 async function handleDatabases(exchange: HttpExchange, engine: Engine): Promise<void> {
   await new Promise<void>(resolve => engine.whenCurrent(resolve));
-  const readable = engine
-    .databasesReadableBy(exchange.user)
-    .map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
+  const readable = describeDatabases(engine, exchange.user);
   await waitUntilSendable(engine);
   sendText(exchange, 200, JSON.stringify(readable), 'application/json');
 }

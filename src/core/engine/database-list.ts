@@ -1,0 +1,45 @@
+/** Lists the databases for a client, with their sizes and quotas (wire spec section 3.22). */
+
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { PAGE_SIZE, spaceUsage, type StoredVersion } from '../pages/index.ts';
+import { pageFileError, SqlError } from '../sqlite/index.ts';
+import type { Engine } from './engine.ts';
+
+interface ListedDatabase {
+  readonly name: string;
+  readonly bytes: number;
+  readonly quota?: { readonly bytes: number; readonly usedBytes: number };
+}
+
+/** How long one list may block the node with disk reads. The remaining dormant databases count their free pages as used. */
+const MAX_READ_MS = 20;
+
+const usedPagesOfStored = new WeakMap<StoredVersion, number>();
+
+export function describeDatabases(engine: Engine, user: string): ListedDatabase[] {
+  const deadlineMs = engine.clock.monotonicMs() + MAX_READ_MS;
+  return engine.databasesReadableBy(user).map(({ key, name: encodedName, bytes }) => {
+    const name = decodeUtf8(encodedName);
+    const quota = engine.permissions.quotas.bytesOf(name);
+    if (quota === undefined) return { name, bytes };
+    return { name, bytes, quota: { bytes: quota, usedBytes: usedPagesOf(engine, key, deadlineMs) * PAGE_SIZE } };
+  });
+}
+
+/** Returns the committed usage. A dormant database stays dormant. */
+function usedPagesOf({ databases, catalog, clock, pool }: Engine, key: string, deadlineMs: number): number {
+  const store = databases.get(key)?.store;
+  if (store !== undefined) return spaceUsage(store.sizeAt(store.committed), store.firstPage(store.committed)).usedPages;
+  const { stored } = catalog.pagesOf(key)!;
+  if (!usedPagesOfStored.has(stored) && clock.monotonicMs() < deadlineMs) {
+    const firstPage = new Uint8Array(PAGE_SIZE);
+    try {
+      pool.file!.read(stored, 1, firstPage, 0);
+      usedPagesOfStored.set(stored, spaceUsage(stored.size, firstPage).usedPages);
+    } catch (error) {
+      // One damaged database must not fail the whole list.
+      if (!(pageFileError(error) instanceof SqlError)) throw error;
+    }
+  }
+  return usedPagesOfStored.get(stored) ?? stored.size;
+}
