@@ -64,7 +64,7 @@ test('the next leader enforces a quota for every kind of client', async t => {
     limited.map(database => [database.name, database.quota]),
     [
       // `once` has added its table and an index.
-['tenant-1', { ...quota, usedBytes: 16_384 }],
+      ['tenant-1', { ...quota, usedBytes: 16_384 }],
       ['undo-0', quota],
     ],
   );
@@ -74,8 +74,8 @@ test('the next leader enforces a quota for every kind of client', async t => {
 });
 
 test('a quota rejects the pages of the synchronous driver, except those of a delete', async () => {
-// The driver's node outlives the test.
-const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
+  // The driver's node outlives the test.
+  const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
   const address = `127.0.0.1:${await freePort()}`;
   const db = new Database('tenant.db', { address, directory: path.join(directory, 'node') });
   try {
