@@ -95,6 +95,7 @@ export function asGatewayNode(
     },
     freezeObstacle: () => obstacleOf(raft, 'supportsFreezing', 'accept writes to it'),
     quotaObstacle: () => obstacleOf(raft, 'supportsQuotas', 'ignore it'),
+    erasureRequests: replica.erasureRequests,
     witness: replica.witness,
     clientIdentified: id => joiner?.onClientNonce(id),
     addLocalReader: () => replica.addLocalReader(),

@@ -10,6 +10,7 @@ import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
+import { Erasures } from './erasures.ts';
 import { noDatabaseError } from './failure.ts';
 import { Quotas, readQuotas } from './quotas.ts';
 import { queryAsText } from './system-database.ts';
@@ -66,6 +67,7 @@ const MEMBERS_ONLY: PermissionState = { isOn: true, grants: [] };
 
 export class Permissions {
   readonly quotas: Quotas = new Quotas();
+  readonly erasures: Erasures;
   readonly #engine: PermissionEngine;
   #state = NOT_ENFORCED;
   /** Each client's levels, by database key. */
@@ -75,6 +77,7 @@ export class Permissions {
 
   constructor(engine: PermissionEngine) {
     this.#engine = engine;
+    this.erasures = new Erasures(engine);
   }
 
   get state(): PermissionState {
@@ -88,6 +91,11 @@ export class Permissions {
 
   isFrozen(key: string): boolean {
     return this.#frozenKeys.has(key);
+  }
+
+  /** See `Erasures.indexOf`. Only administrators may read a name's history before this log index. */
+  erasedIndexOf(key: string): number {
+    return this.erasures.indexOf(key);
   }
 
   /** Like `levelOf`, but a frozen database can only be read. */
@@ -164,6 +172,7 @@ export class Permissions {
     const database = this.#engine.databases.get(PERMISSIONS_DATABASE);
     if (database === undefined || database.isEmpty) {
       this.quotas.rules = [];
+      this.erasures.reload();
       this.#frozenKeys = new Set();
       if (this.#state !== NOT_ENFORCED) this.#setState(NOT_ENFORCED);
       return;
@@ -171,6 +180,7 @@ export class Permissions {
     this.#engine.guard(() => {
       try {
         this.quotas.rules = readQuotas(this.#engine.sqlite, database);
+        this.erasures.reload();
         this.#frozenKeys = readFrozen(this.#engine.sqlite, database);
         this.#setState(readGrants(this.#engine.sqlite, database));
       } catch (error) {
