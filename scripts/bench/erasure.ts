@@ -40,7 +40,11 @@ export const erasure: Benchmark = {
         const { unreached } = await tenants.delete(name, { erase: true });
         if (unreached.length > 0) throw new Error(`${unreached[0]!.address} was not reached`);
       });
-      table.push([name, number(ms / 1000), number(Math.max(...nodes.map((node, i) => writtenBytes(node) - before[i]!)) / 1e6)]);
+      table.push([
+        name,
+        number(ms / 1000),
+        number(Math.max(...nodes.map((node, i) => writtenBytes(node) - before[i]!)) / 1e6),
+      ]);
     }
     await tenants.close();
     for (const node of nodes) await node.stop();

@@ -14,7 +14,11 @@ import { printLine, printNotice } from './print.ts';
 import { SqlSession } from './shell/session.ts';
 import { positionalArguments } from './usage.ts';
 
-const OPTIONS = { erase: flag`also revoke its grants, and remove its data from the members' files`, yes: flag`do not ask for confirmation`, ...CONNECTION_OPTIONS };
+const OPTIONS = {
+  erase: flag`also revoke its grants, and remove its data from the members' files`,
+  yes: flag`do not ask for confirmation`,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [--erase] [--yes]
 
@@ -41,7 +45,9 @@ export async function run(args: string[]): Promise<number> {
   const listed = (await access.cluster.databases().catch(() => [])).find(({ name }) => name === database);
   if (values.yes !== true) {
     const size = listed === undefined ? '' : ` (${formatBytes(listed.bytes)})`;
-    printLine(`The database ${database}${size} will be ${values.erase === true ? 'erased' : 'deleted'} from the cluster at ${address}.`);
+    printLine(
+      `The database ${database}${size} will be ${values.erase === true ? 'erased' : 'deleted'} from the cluster at ${address}.`,
+    );
     if (!(await askConfirmation())) {
       console.log('Nothing was changed.');
       return 1;

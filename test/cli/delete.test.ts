@@ -44,5 +44,8 @@ test('delete mentions the grants that remain, and --erase revokes them and names
   assert.match(stdout, /^Erased shop, up to entry \d+, from 127/);
   const days = (Date.parse(/last copy by ([\d-]+)\./.exec(stdout)![1]!) - Date.now()) / 86_400_000;
   assert.ok(days > 7.9 && days <= 9, stdout);
-  assert.deepEqual([filesContaining(directory, 'a-private-remark'), (await cluster.admin.permissions()).grants], [[], []]);
+  assert.deepEqual(
+    [filesContaining(directory, 'a-private-remark'), (await cluster.admin.permissions()).grants],
+    [[], []],
+  );
 });

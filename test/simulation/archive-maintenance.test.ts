@@ -400,7 +400,8 @@ test('one base snapshot follows the erasures of a day on an idle cluster, and th
   const pages = Array.from({ length: 1100 }, () => randomBytes(world.random, 4096));
   world.workload.model.databases.set('large', pages);
   node.pinDatabases = () => undefined;
-  const bases = (): Set<number> => new Set(world.paths('state').map(path => parseBaseSnapshotName(`${path.split('/')[2]}/`)!.index));
+  const bases = (): Set<number> =>
+    new Set(world.paths('state').map(path => parseBaseSnapshotName(`${path.split('/')[2]}/`)!.index));
   await world.run(async () => {
     await commitEach(world, 1, 26 * HOUR_MS);
     assert.equal(bases().size, 1);

@@ -22,7 +22,11 @@ const MUTANTS = [
   },
   {
     what: 'the zeros are not synced',
-    patch: { file: 'core/log/slot-wipe', find: "return 'more';\n        await pages.sync();", replace: "return 'more';" },
+    patch: {
+      file: 'core/log/slot-wipe',
+      find: "return 'more';\n        await pages.sync();",
+      replace: "return 'more';",
+    },
     failure: LEFT_IN_PAGES,
   },
   {

@@ -12,6 +12,7 @@ import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { Erasures } from './erasures.ts';
 import { noDatabaseError } from './failure.ts';
+import { Quotas, readQuotas } from './quotas.ts';
 import { queryAsText } from './system-database.ts';
 import { bytesToKey, keyToBytes } from './text/sql-text.ts';
 import type { EngineBase } from './interfaces.ts';
@@ -65,6 +66,7 @@ const NOT_ENFORCED: PermissionState = { isOn: false, grants: [] };
 const MEMBERS_ONLY: PermissionState = { isOn: true, grants: [] };
 
 export class Permissions {
+  readonly quotas: Quotas = new Quotas();
   readonly erasures: Erasures;
   readonly #engine: PermissionEngine;
   #state = NOT_ENFORCED;
@@ -169,6 +171,7 @@ export class Permissions {
   reload(): void {
     const database = this.#engine.databases.get(PERMISSIONS_DATABASE);
     if (database === undefined || database.isEmpty) {
+      this.quotas.rules = [];
       this.erasures.reload();
       this.#frozenKeys = new Set();
       if (this.#state !== NOT_ENFORCED) this.#setState(NOT_ENFORCED);
@@ -176,6 +179,7 @@ export class Permissions {
     }
     this.#engine.guard(() => {
       try {
+        this.quotas.rules = readQuotas(this.#engine.sqlite, database);
         this.erasures.reload();
         this.#frozenKeys = readFrozen(this.#engine.sqlite, database);
         this.#setState(readGrants(this.#engine.sqlite, database));

@@ -8,6 +8,9 @@ import {
   bytesToKey,
   runFreezeCommand,
   changePermissions,
+  changeQuota,
+  parseQuotaChange,
+  type QuotaChange,
   EVERYBODY,
   FREEZE_KINDS,
   MEMBER_IDENTITY,
@@ -35,25 +38,36 @@ const MAX_GRANTS = 10_000;
  */
 export function handlePermissions(
   text: string,
-  node: Pick<GatewayNode, 'engine' | 'appliedIndex' | 'erasureRequests' | 'permissionObstacles' | 'freezeObstacle'>,
+  node: Pick<
+    GatewayNode,
+    'engine' | 'appliedIndex' | 'erasureRequests' | 'permissionObstacles' | 'freezeObstacle' | 'quotaObstacle'
+  >,
   user: string,
   finished: (answer: string | RequestFailure) => void,
 ): void {
   const { engine } = node;
   const { permissions } = engine;
   const list = (): void =>
-    finished(JSON.stringify({ ...permissions.state, entry: node.appliedIndex(), frozen: permissions.frozen }));
+    finished(
+      JSON.stringify({
+        ...permissions.state,
+        entry: node.appliedIndex(),
+        frozen: permissions.frozen,
+        quotas: permissions.quotas.rules,
+      }),
+    );
   const changed = (error: RequestFailure | undefined): void => (error === undefined ? list() : finished(error));
   if (text === '') return list();
-  let parsed: PermissionChange | FreezeChange;
+  let parsed: PermissionChange | FreezeChange | QuotaChange;
   try {
     const fields = (JSON.parse(text) ?? {}) as Record<string, unknown>;
     if (fields['kind'] === 'erase') return handleErasure(fields, node.erasureRequests, finished);
-    parsed = parseFreezeChange(fields) ?? parsePermissionChange(fields);
+    parsed = parseFreezeChange(fields) ?? parseQuotaChange(fields) ?? parsePermissionChange(fields);
   } catch (error) {
     return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
   }
   if ('frozen' in parsed) return runFreezeCommand(engine, parsed, node.freezeObstacle?.(), changed);
+  if ('pattern' in parsed) return changeQuota(engine, parsed, node.quotaObstacle?.(), changed);
   const change = parsed;
   const apply = (): void => {
     const rejection = permissionChangeError(change, permissions.state, user);

@@ -32,7 +32,10 @@ for (const [storage, options] of Object.entries({ memory: {}, 'the page file': P
     const down = await cluster.leader();
     await down.stop();
     const { erased, unreached } = await within(tenants.delete('leaving', { erase: true }), 'the erasure');
-    assert.deepEqual(erased, cluster.running.map(({ address }) => address));
+    assert.deepEqual(
+      erased,
+      cluster.running.map(({ address }) => address),
+    );
     assert.deepEqual(unreached, [{ address: down.address, reason: 'down' }]);
     assert.deepEqual(cluster.running.flatMap(copiesOn), []);
 
@@ -50,7 +53,7 @@ test('stays pending for a reader of the database, but not for other readers or s
   const [cluster, tenants] = await start(t, 1, PAGED);
   const [member] = cluster.members as [Member];
   const db = tenants.get('leaving');
-  const local = await member.node.connect({ database: 'leaving', reads: 'local' });
+  const local = await member.node.connect('leaving', { reads: 'local' });
   t.after(() => local.close());
   await local.sql`SELECT * FROM t`;
   const feed = db.changes({ initial: true });
@@ -74,7 +77,10 @@ test('stays pending for a reader of the database, but not for other readers or s
       const ending = new AbortController();
       const onWait = (_: string, reason = ''): void => void (reason.includes('reading') && ending.abort());
       const pending = { code: 'ABORTED', message: /is deleted, but its erasure is pending.*still reading/ };
-      await assert.rejects(within(cluster.admin.erase('leaving', { signal: ending.signal, onWait }), 'the wait'), pending);
+      await assert.rejects(
+        within(cluster.admin.erase('leaving', { signal: ending.signal, onWait }), 'the wait'),
+        pending,
+      );
     });
     await within(cluster.admin.erase('leaving'), 'the repeated erasure');
     assert.deepEqual(copiesOn(member), []);

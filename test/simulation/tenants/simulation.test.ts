@@ -65,7 +65,10 @@ test('an erasure waits for an archive that is down, and status says so', () => {
   const world = feedWorld({ objects });
   return play(world, async () => {
     objects.faults = { failureRate: 1, listLagMs: 0 };
-    await assert.rejects(world.cluster.erase('app', { timeoutMs: 65_000 }), { code: 'TIMEOUT', message: /pending.*archive/ });
+    await assert.rejects(world.cluster.erase('app', { timeoutMs: 65_000 }), {
+      code: 'TIMEOUT',
+      message: /pending.*archive/,
+    });
     const { findings } = await world.leader()!.node!.status();
     assert.ok(isStored(world) && findings.some(({ kind }) => kind === 'erasure-pending'));
     objects.faults = { failureRate: 0, listLagMs: 0 };
