@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connectMany, type Client, type Databases } from '../../src/client/index.ts';
 import { MAIN } from '../../test/support/paths.ts';
 import { startCluster } from './cluster.ts';
+import { measureNoisyTenant } from './noisy-tenant.ts';
 import { repeat, timed, type Benchmark } from './plan.ts';
 import { output, residentMib, startCpuClocks } from './processes.ts';
 import { number, type CaptionedTable } from './tables.ts';
@@ -17,6 +18,8 @@ const SETUPS: Readonly<Record<string, string>> = {
   cluster: 'three nodes',
   archive: 'three nodes with an archive',
 };
+/** The number of nodes for each workload with a noisy tenant. */
+const NOISY_SETUPS: Readonly<Record<string, number>> = { noisy: 1, 'noisy-cluster': 3 };
 
 const tableSql = (n: number): string =>
   `CREATE TABLE t${n} (id INTEGER PRIMARY KEY, owner INTEGER, body TEXT); CREATE INDEX t${n}_owner ON t${n} (owner);`;
@@ -76,11 +79,18 @@ async function measureSetup(directory: string, setup: string, count: number): Pr
 export const tenants: Benchmark = {
   summary: '--size small databases, used by three application instances',
   defaults: { size: 1000, workloads: ['single'] },
-  workloads: Object.keys(SETUPS),
+  workloads: Object.keys({ ...SETUPS, ...NOISY_SETUPS }),
   limitSeconds: 90,
   async measure(directory, { size, workloads }) {
     const tables = [];
-    for (const setup of workloads) tables.push(await measureSetup(path.join(directory, setup), setup, size));
+    for (const setup of workloads) {
+      const [subdirectory, nodeCount] = [path.join(directory, setup), NOISY_SETUPS[setup]];
+      tables.push(
+        await (nodeCount === undefined
+          ? measureSetup(subdirectory, setup, size)
+          : measureNoisyTenant(subdirectory, size, nodeCount)),
+      );
+    }
     return { tables };
   },
 };
