@@ -412,6 +412,8 @@ test('one base snapshot follows the erasures of a day on an idle cluster, and th
     await world.sleep(2 * DAY_MS);
     assert.equal(bases().size, 2);
     await world.sleep(days * DAY_MS);
-    assert.deepEqual([...bases(), ...world.paths('log'), ...world.paths('merged')], [world.lastIndex]);
+    // The format marker is named like an endless chunk.
+    const chunks = world.paths('log').filter(path => !path.includes(String(Number.MAX_SAFE_INTEGER)));
+    assert.deepEqual([...bases(), ...chunks, ...world.paths('merged')], [world.lastIndex]);
   });
 });

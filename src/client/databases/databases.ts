@@ -180,7 +180,7 @@ export class Databases implements AsyncDisposable {
     // Older versions of C dqlite silently ignore the pragma. They also reject `create: false`.
     const db = this.get(database, { create: false });
     try {
-      await db.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT', [], { signal, timeoutMs });
+      await db.transaction(tx => tx.exec('PRAGMA delete_database'), { mode: 'immediate', signal, timeoutMs });
     } catch (error) {
       if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_READONLY_FROZEN) throw error;
       await this.cluster.deleteFrozen(database, { signal, timeoutMs });

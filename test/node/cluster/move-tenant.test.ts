@@ -111,7 +111,7 @@ test('moving a tenant loses no write, while the old leader is killed and writers
     $DIRECTORY: from.servers.join(),
   };
   const commands = [...GUIDE.slice(GUIDE.indexOf('## Move a tenant')).matchAll(/^npx dqlite-node (.*)$/gm)];
-  assert.equal(commands.length, 5);
+  assert.equal(commands.length, 6);
   for (const [, command] of commands) {
     const args = [...command!.matchAll(/"([^"]*)"|\S+/g)].map(([word, quoted]) => quoted ?? addresses[word] ?? word);
     // The guide says to retry a step that fails. A busy machine can cause an election at any time.
