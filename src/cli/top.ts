@@ -5,6 +5,7 @@ import { MAX_EXPLAINED_STATEMENTS, MAX_STATEMENTS } from '../base/lib/statement-
 import type { StatementStatistics, StatementTotals, StatisticsReport } from '../base/lib/statement-statistics.ts';
 import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { addressOption, CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
+import { matchOption } from './match.ts';
 import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { ShellOutput } from './shell/io.ts';
 import { planLines } from './shell/plan.ts';
@@ -28,6 +29,7 @@ const SORT_ORDERS = {
 } as const;
 
 const OPTIONS = {
+  match: text('PATTERN')`sum each statement over all databases whose name matches, such as 'tenant-*'`,
   sort: choice(
     'KEY',
     Object.keys(SORT_ORDERS) as (keyof typeof SORT_ORDERS)[],
@@ -44,7 +46,7 @@ const OPTIONS = {
   ...CONNECTION_OPTIONS,
 };
 
-export const USAGE: string = `dqlite-node top -s <host:port,...> [database] [--sort KEY] [--limit N] [--plans] [--json]
+export const USAGE: string = `dqlite-node top -s <host:port,...> [database | --match PATTERN] [--sort KEY] [--limit N] [--plans] [--json]
 
 Lists the statements with the most execution time on the leader, in one database or in all that you may read. It
 proposes an index for a statement that scans a table, if SQLite's planner would use it. It never creates one.
@@ -66,6 +68,9 @@ export async function run(args: string[]): Promise<number> {
     numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED_STATEMENTS : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
   const address = values.node === undefined ? undefined : addressOption(values.node, '--node');
   if (values.reset && database !== undefined) throw new UsageError('--reset applies to all databases: remove the name');
+  const match = matchOption(values);
+  if (match !== undefined && (values.reset || database !== undefined))
+    throw new UsageError('--match cannot be combined with a database name or --reset');
   if (values.databases && (sort === 'p99Ms' || sort === 'maxMs')) {
     throw new UsageError(`--sort ${values.sort} cannot be combined with --databases`);
   }
@@ -78,7 +83,7 @@ export async function run(args: string[]): Promise<number> {
     return 0;
   }
   const detail = values.databases ? { limit: 0 } : { limit, explain: limit <= MAX_EXPLAINED_STATEMENTS };
-  const report = await cluster.statementStatistics({ database, sort, address, ...detail });
+  const report = await cluster.statementStatistics({ database, match, sort, address, ...detail });
   if (database !== undefined && report.databases.length === 0) {
     const absent = await checkDatabaseExists(cluster, database);
     if (absent !== undefined) throw absent;
@@ -136,7 +141,9 @@ function statementTable(statements: readonly StatementStatistics[], screenWidth:
   const rows = statements.map((statement, i) => [
     `${i + 1}`,
     ...totalCells(statement).toSpliced(3, 0, timeText(statement.p99Ms)),
-    onOneLine(statement.database),
+    (statement.databaseCount ?? 1) > 1
+      ? countWithNoun(statement.databaseCount!, 'database')
+      : onOneLine(statement.database),
     onOneLine(statement.sql),
   ]);
   return tableLines(['#', ...TOTAL_HEADERS.toSpliced(3, 0, 'P99'), 'DATABASE', 'STATEMENT'], rows, 2, screenWidth);

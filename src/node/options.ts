@@ -135,7 +135,10 @@ export interface NodeOptions extends Protection {
 
   // --- Limits for memory and disk ------------------------------------------------------------------------------------
 
-  /** The maximum number of client connections. Default 10,000. Connections between members do not count. */
+  /**
+   * The maximum number of client connections. Default 10,000. Connections between members do not count. A reserve of up to 256
+   * more admits identities that have fewer than 8.
+   */
   readonly maxConnections?: number | undefined;
   /** The maximum request size in bytes. Default 256 MiB. */
   readonly maxRequestBytes?: number | undefined;

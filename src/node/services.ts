@@ -229,6 +229,7 @@ function createAcceptor({ options, host, encryption }: NodeParts, node: GatewayN
       const { connection } = inbound;
       return new Gateway(inbound, node, legacy, { user: encryption.userOf(connection), peer: connection.peer });
     },
+    userOf: connection => encryption.userOf(connection),
     refusal: connection => encryption.refusal(connection),
     logProtocolError: (peer, reason) => encryption.logRejection(peer, reason),
     rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),

@@ -6,6 +6,7 @@ import { openPast } from '../../src/recovery/point-in-time/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { FakeS3, s3Error } from '../support/archive/fake-s3.ts';
+import { fullTest } from '../support/gate.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
@@ -106,4 +107,18 @@ test('history shows helper tables only on request, and restore counts internal d
   const target = ['--dir', temporaryDirectory(t), '--address', address];
   const { stdout, stderr } = await dqliteNode('restore', '--from', archive, ...target);
   assert.match(stdout, /^entry \d+: 1 database and 1 internal database written to /, stderr);
+});
+
+fullTest('history and undo escape control characters in names', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const cluster = await TestCluster.start(t, 1, { archive: temporaryDirectory(t) });
+  const name = 'x\x1b[31m\ny';
+  const db = await cluster.client(name);
+  await db.exec(`CREATE TABLE "${name}" (a)`);
+  await db.exec(`INSERT INTO "${name}" VALUES (1)`);
+  const entry = (await db.token()).split(/[-_]/)[1]!;
+  for (const args of [['history'], ['undo', '--entry', entry]]) {
+    const { stdout, stderr } = await dqliteNode(...args, '-s', cluster.servers[0]!, name);
+    assert.ok(stdout.includes('x^[[31m^Jy: 1 inserted') && !(stdout + stderr).includes('\x1b'), stdout + stderr);
+  }
 });

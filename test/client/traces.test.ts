@@ -85,6 +85,18 @@ test('each call produces a trace with OpenTelemetry attribute names', async t =>
   );
 });
 
+test('traces hide the values of statements that fail to compile', async t => {
+  const { db } = await startNode(t);
+  const seen = record(t);
+  for (const sql of ['INSERT INTO seat VALUES (1, secret)', "SELECT 'a'b FROM secret WHERE 'c'", 'VACUUM INTO secret'])
+    await assert.rejects(db.query(sql));
+  assert.deepEqual(
+    seen.map(({ name }) => name),
+    ['INSERT seat', 'SELECT', 'VACUUM'],
+  );
+  assert.doesNotMatch(JSON.stringify(seen), /secret/);
+});
+
 test('traces record their parent transaction or call', async t => {
   const { db } = await startNode(t);
   const seen = record(t);

@@ -124,5 +124,16 @@ test('among 10,000 databases, the console finds the slow statement and suggests 
   await page.evaluate('document.querySelector("#changes").click(); document.querySelector("#run").click()');
   await page.shows(/rows? changed in/);
   assert.equal((await indexes()).length, 1);
+
+  for (const name of ['tenant-3', 'tenant-4', 'tenant-10'])
+    await (await cluster.client(name)).query('SELECT 1 AS summed');
+  await page.evaluate('location.hash = "#statements"');
+  await page.shows(/Open a statement for its plan/);
+  await page.evaluate('document.querySelector("[id^=match]").focus()');
+  await page.type('tenant-?');
+  await page.press('Enter');
+  await page.shows(/AS summed\s+2 databases/);
+  await choose(page, 'AS summed');
+  await page.shows(/Statement in 2 databases[^]*The plan is from tenant-[34]/);
   assert.deepEqual(page.complaints, []);
 });

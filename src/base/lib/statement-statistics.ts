@@ -1,5 +1,7 @@
 /** Statement statistics, as a node reports them to clients, the command line and the console. */
 
+import { patternError } from './name-pattern.ts';
+
 /** Totals since `StatisticsReport.since`. */
 export interface StatementTotals {
   /** Executions, including those that failed. */
@@ -30,8 +32,10 @@ export interface DatabaseStatistics extends StatementTotals {
 
 /** The totals of one normalized statement in one database. */
 export interface StatementStatistics extends DatabaseStatistics {
-  /** Identifies the statement and its database. It is the same on every node. */
+  /** Identifies the statement and its database, or its `match` pattern. It is the same on every node. */
   readonly id: string;
+  /** With `match`, the number of databases in the sum. `database` and `explanation` then refer to the one with the most execution time. */
+  readonly databaseCount?: number;
   /** The statement without comments, and with `?` in place of each literal and parameter. */
   readonly sql: string;
   /** The 99th percentile of the execution time. It is at most 19 % too high. */
@@ -69,6 +73,8 @@ export type StatisticsOrder = keyof StatementTotals | 'totalMs' | 'meanMs' | 'p9
 export interface StatisticsFilter {
   /** Only this database. */
   readonly database?: string | undefined;
+  /** Sums each statement over the databases that match this pattern, such as `tenant-*`. */
+  readonly match?: string | undefined;
   /** Only the statement with this `id`. */
   readonly id?: string | undefined;
   /** The metric to sort by, in descending order. The default is `executionMs`. `totalMs` also includes lock and commit waits. */
@@ -84,6 +90,8 @@ export interface StatisticsReport {
   readonly node: string;
   /** When the node started counting, in ISO 8601 format. */
   readonly since: string;
+  /** The filter's pattern, if the statements are sums. */
+  readonly match?: string;
   readonly statements: readonly StatementStatistics[];
   /** All databases that match the filter and have run a statement, including statements that were evicted. */
   readonly databases: readonly DatabaseStatistics[];
@@ -112,12 +120,17 @@ const SORT_ORDERS: readonly StatisticsOrder[] = [
 /** Returns why a filter from a caller or a client is invalid, or undefined. */
 export function statisticsFilterError({
   database,
+  match,
   id,
   sort = 'executionMs',
   limit = DEFAULT_STATEMENT_LIMIT,
   explain = false,
 }: { readonly [Name in keyof StatisticsFilter]: unknown }): string | undefined {
   if (database !== undefined && (typeof database !== 'string' || database === '')) return 'database must be a name';
+  if (match !== undefined) {
+    const error = database === undefined ? patternError(match) : 'database and match cannot be combined';
+    if (error !== undefined) return error;
+  }
   if (id !== undefined && typeof id !== 'string') return 'id must be a string';
   if (!SORT_ORDERS.some(order => order === sort)) return `sort must be one of ${SORT_ORDERS.join(', ')}`;
   if (typeof explain !== 'boolean') return 'explain must be true or false';

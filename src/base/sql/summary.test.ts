@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { summarizeSql, withoutLiterals } from './summary.ts';
+import { summarizeSql } from './summary.ts';
 
 const SUMMARIES: Readonly<Record<string, string>> = {
   'SELECT * FROM user WHERE id = 1': 'SELECT user',
@@ -22,10 +22,4 @@ test('statement summaries contain verbs and tables but no values', () => {
   for (const [sql, summary] of Object.entries(SUMMARIES)) assert.equal(summarizeSql(sql), summary, sql);
   const long = summarizeSql(`SELECT 1 FROM a${' JOIN a_table'.repeat(100)}`);
   assert.ok(long.length <= 255 && long.endsWith(' a_table'), long);
-});
-
-test('a statement summary replaces literals regardless of their content', () => {
-  const sql = `SELECT "name", t1.x, x'0f', -1.5e3 /* it's 5 */ FROM t1 WHERE a = 'it''s; 5' AND b IN (1,2) AND c = ?1`;
-  const without = `SELECT "name", t1.x, ?, -? /* it's 5 */ FROM t1 WHERE a = ? AND b IN (?,?) AND c = ?1`;
-  assert.equal(withoutLiterals(sql), without);
 });

@@ -40,15 +40,3 @@ export function summarizeSql(sql: string): string {
   }
   return summary;
 }
-
-/** Returns the SQL with `?` in place of each string and number. */
-export function withoutLiterals(sql: string): string {
-  let text = '';
-  let from = 0;
-  for (const { kind, start, end } of tokensOf(sql)) {
-    if (kind !== 'string' && kind !== 'number') continue;
-    text += `${sql.slice(from, start)}?`;
-    from = end;
-  }
-  return text + sql.slice(from);
-}

@@ -218,11 +218,15 @@ export class Cluster {
 
   /** Returns totals per normalized statement, in the databases this client may read. Each node counts what it has run since it started. */
   async statementStatistics(options: StatisticsOptions = {}): Promise<StatisticsReport> {
-    const { database, id, sort, limit, explain } = options;
-    const filter = { database, id, sort, limit, explain };
+    const { database, match, id, sort, limit, explain } = options;
+    const filter = { database, match, id, sort, limit, explain };
     const error = statisticsFilterError(filter);
     if (error !== undefined) throw new DqliteError('USAGE', error);
-    return JSON.parse(await this.#requestStatistics(filter, options)) as StatisticsReport;
+    const report = JSON.parse(await this.#requestStatistics(filter, options)) as StatisticsReport;
+    if (report.match === match) return report;
+    throw new DqliteError('UNSUPPORTED', `${report.node} cannot sum statements over databases`, {
+      hint: 'upgrade it to dqlite-node 0.11.0 or later',
+    });
   }
 
   /** Sets a node's statement statistics to zero, for all databases. Requires `admin`. */

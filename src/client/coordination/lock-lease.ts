@@ -2,6 +2,7 @@
 
 import type { Clock, Timer } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { claimAfterMs, LEASE_FRACTIONS, type LockRow } from './lock-table.ts';
 
 const RETRY_MS = 20;
@@ -88,7 +89,11 @@ export class LockLease {
 
   async #renew(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
-    const isOwner = await this.#row.renew(this.#owner, { timeoutMs: this.#leaseMs / 3 }).catch(() => undefined);
+    const isOwner = await this.#row.renew(this.#owner, { timeoutMs: this.#leaseMs / 3 }).catch((error: unknown) => {
+      // Reads must not extend this lease: waiters store their claims in a copy of the database on another cluster.
+      if (error instanceof DqliteError && error.sqliteCode === SQLITE_READONLY_FROZEN)
+        this.#abortAsLost('its database is frozen', { cause: error });
+    });
     if (isOwner === true) this.#onRenewed(sentMs);
     else if (isOwner === false) this.#abortAsLost('another instance now holds it');
     else this.#schedule('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
@@ -105,8 +110,8 @@ export class LockLease {
       this.#extendUntil(sentMs + LEASE_FRACTIONS.afterRead * this.#leaseMs);
   }
 
-  #abortAsLost(reason: string): void {
-    this.abort(new DqliteError('ABORTED', `the lock "${this.#row.name}" was lost: ${reason}`));
+  #abortAsLost(reason: string, options?: { readonly cause: unknown }): void {
+    this.abort(new DqliteError('ABORTED', `the lock "${this.#row.name}" was lost: ${reason}`, options));
   }
 
   #schedule(purpose: 'expiry' | 'renewal' | 'read', timeMs: number, action: () => void): void {

@@ -91,7 +91,7 @@ export class Pool implements LimitedPool {
     this.#admission = new Admission(settings.maxConnections, settings.isLimitExplicit);
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
     this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
-    this.tracer = new CallTracer(settings.database, () => finder.leader);
+    this.tracer = new CallTracer(settings.database, () => finder.leader, !settings.doubleQuotedStrings);
   }
 
   get state(): PoolState {

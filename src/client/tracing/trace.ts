@@ -2,15 +2,17 @@
 
 import { parseAddress } from '../../base/host/index.ts';
 import { isError, DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { isTransactionControl, type StatementInfo } from '../../base/sql/statements.ts';
-import { summarizeSql, withoutLiterals } from '../../base/sql/summary.ts';
+import { summarizeSql } from '../../base/sql/summary.ts';
+import { withoutLiterals } from './query-text.ts';
 
 /** The message on the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. One object per call. */
 export interface Trace {
   /** A name for the span: `SELECT user`, `TRANSACTION app.db` or `CONNECT app.db`. */
   readonly name: string;
   readonly database: string;
-  /** The SQL text, without the values of its parameters. Undefined for a transaction and a connection. */
+  /** The SQL text, with its literals but without parameter values. Undefined for a transaction and a connection. */
   readonly query: string | undefined;
   /** The host of the server that the call last used. Initially the leader's host, if known. */
   readonly serverAddress: string | undefined;
@@ -20,7 +22,7 @@ export interface Trace {
   /**
    * The OpenTelemetry attributes known so far: `db.system.name`, `db.namespace`, `db.query.text`, `db.query.summary`,
    * `db.operation.name`, `db.operation.batch.size`, `db.response.status_code`, `server.address`, `server.port` and
-   * `error.type`. In SQL without parameters, string and number literals are replaced with `?`.
+   * `error.type`. The text has no comments, and `?` in place of each literal and parameter.
    */
   readonly attributes: Readonly<Record<string, string | number>>;
 }
@@ -41,14 +43,14 @@ export class CallTrace implements Trace {
   error?: unknown;
   readonly #baseAttributes: Readonly<Record<string, string | number>>;
 
-  constructor(database: string, server: string | undefined, subject: TraceSubject) {
+  constructor(database: string, server: string | undefined, subject: TraceSubject, strictNames: boolean) {
     this.database = database;
     if (typeof subject === 'string') {
       this.name = `${subject} ${database}`;
       this.query = undefined;
       this.#baseAttributes = { 'db.operation.name': subject };
     } else {
-      this.#baseAttributes = attributesOf(subject);
+      this.#baseAttributes = attributesOf(subject, strictNames);
       const { [SUMMARY_ATTRIBUTE]: summary = `${subject.statements[0]!.verb} ${database}` } = this.#baseAttributes;
       this.name = String(summary);
       this.query = subject.sql;
@@ -64,10 +66,13 @@ export class CallTrace implements Trace {
 
   get attributes(): Readonly<Record<string, string | number>> {
     const { database, serverAddress, serverPort, error } = this;
+    // In a statement that does not compile, any word can be a value.
+    const mayBeInvalid = this.query !== undefined && error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
     return {
       'db.system.name': 'sqlite',
       'db.namespace': database,
       ...this.#baseAttributes,
+      ...(mayBeInvalid ? { [TEXT_ATTRIBUTE]: this.#baseAttributes[SUMMARY_ATTRIBUTE] ?? '?' } : {}),
       ...(serverAddress === undefined ? {} : { 'server.address': serverAddress }),
       ...(serverPort === undefined ? {} : { 'server.port': serverPort }),
       ...(error === undefined ? {} : attributesOfError(error)),
@@ -75,13 +80,18 @@ export class CallTrace implements Trace {
   }
 }
 
+const TEXT_ATTRIBUTE = 'db.query.text';
 const SUMMARY_ATTRIBUTE = 'db.query.summary';
 
-function attributesOf({ sql, statements }: Exclude<TraceSubject, string>): Record<string, string | number> {
-  const summary = summarizeSql(sql);
+function attributesOf(
+  { sql, statements }: Exclude<TraceSubject, string>,
+  strictNames: boolean,
+): Record<string, string | number> {
+  const text = withoutLiterals(sql, strictNames);
+  const summary = summarizeSql(text);
   const count = statements.filter(statement => !isTransactionControl(statement)).length;
   return {
-    'db.query.text': statements.some(({ parameterCount }) => parameterCount > 0) ? sql : withoutLiterals(sql),
+    [TEXT_ATTRIBUTE]: text,
     ...(summary === '' ? {} : { [SUMMARY_ATTRIBUTE]: summary }),
     ...(count > 1 ? { 'db.operation.batch.size': count } : {}),
   };

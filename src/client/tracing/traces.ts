@@ -12,11 +12,13 @@ const connectChannel = tracingChannel('dqlite-node:connect');
 export class CallTracer {
   readonly #database: string;
   readonly #leader: () => string | undefined;
+  readonly #strictNames: boolean;
 
   /** `leader` returns the leader's address, if it is known. */
-  constructor(database: string, leader: () => string | undefined) {
+  constructor(database: string, leader: () => string | undefined, strictNames: boolean) {
     this.#database = database;
     this.#leader = leader;
+    this.#strictNames = strictNames;
   }
 
   /** Traces a statement or script. `run` receives `bound` with the trace attached. */
@@ -73,7 +75,7 @@ export class CallTracer {
   }
 
   #createTrace(subject: TraceSubject): CallTrace {
-    return new CallTrace(this.#database, this.#leader(), subject);
+    return new CallTrace(this.#database, this.#leader(), subject, this.#strictNames);
   }
 }
 

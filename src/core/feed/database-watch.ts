@@ -56,7 +56,7 @@ export class DatabaseWatch {
       position === undefined || isFromOtherCluster(position, node.clusterId()) ? undefined : position;
     this.#notBeforeIndex = this.#startPosition?.index ?? Infinity;
     this.#cleanups = [
-      feeds.addHeartbeatStream(this),
+      feeds.addHeartbeatStream(user, this),
       node.addLocalReader(),
       node.whenApplied(() => this.wake()),
       node.engine.changedDatabases.listen(key => this.#pendingKeys?.add(key)),

@@ -1,5 +1,6 @@
 /** All change feeds of a node. While the cluster has no listener, they run no timer and observe no database. */
 
+import { SharedLimit } from '../../base/lib/shared-limit.ts';
 import { keyToBytes, nameError, SqlError } from '../engine/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { feedOptionsError } from '../../protocol/feed-position.ts';
@@ -47,6 +48,7 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
   readonly #subscriptions = new Set<FeedSubscription>();
   /** The streams other than change feeds, such as live queries and database watches. */
   readonly #heartbeatStreams = new Set<HeartbeatStream>();
+  readonly #limit = new SharedLimit(MAX_LISTENERS);
   /** The subscriptions that can advance, served round-robin. */
   readonly #readyQueue = new Queue<FeedSubscription>();
   /** The subscriptions that wait for this node to catch up. */
@@ -92,8 +94,8 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
   }
 
   /** Returns the error with which to reject a new listener now, or undefined. */
-  admissionError(): SqlError | undefined {
-    const isFull = this.#subscriptions.size + this.#heartbeatStreams.size >= MAX_LISTENERS;
+  admissionError(user: string): SqlError | undefined {
+    const isFull = !this.#limit.admits(user, this.#subscriptions.size + this.#heartbeatStreams.size);
     return isFull ? failoverError(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailableError();
   }
 
@@ -101,11 +103,12 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
   subscribe(request: FeedRequest, sink: FeedSink): FeedSubscription {
     const problem = feedOptionsError(request);
     if (problem !== undefined) throw new SqlError(SQLITE_MISUSE, problem);
-    const rejection = this.admissionError();
+    const rejection = this.admissionError(request.user);
     if (rejection !== undefined) throw rejection;
     const database = this.#watch(request.key, request.user);
     const subscription = new FeedSubscription(this, database, request, sink);
     this.#subscriptions.add(subscription);
+    this.#limit.take(request.user);
     this.#removeLocalReader ??= this.node.addLocalReader();
     if (database.retainRequest === 'none') {
       database.retainRequest = 'sent';
@@ -138,10 +141,13 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
   }
 
   /** Gives a stream other than a change feed the same heartbeats and failover. Returns a function that unregisters the stream. */
-  addHeartbeatStream(stream: HeartbeatStream): () => void {
+  addHeartbeatStream(user: string, stream: HeartbeatStream): () => void {
     this.#heartbeatStreams.add(stream);
+    this.#limit.take(user);
     this.#startObserving();
-    return () => void this.#heartbeatStreams.delete(stream);
+    return () => {
+      if (this.#heartbeatStreams.delete(stream)) this.#limit.release(user);
+    };
   }
 
   #startObserving(): void {
@@ -182,7 +188,8 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
   }
 
   onSubscriptionClosed(subscription: FeedSubscription): void {
-    for (const set of [this.#subscriptions, this.#waitingForLog, this.#replayQueue]) set.delete(subscription);
+    if (this.#subscriptions.delete(subscription)) this.#limit.release(subscription.user);
+    for (const set of [this.#waitingForLog, this.#replayQueue]) set.delete(subscription);
     if (this.#subscriptions.size > 0) return;
     this.#removeLocalReader?.();
     this.#removeLocalReader = undefined;

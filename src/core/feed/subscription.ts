@@ -80,6 +80,10 @@ export class FeedSubscription implements FeedListener {
     this.#leaderCommitAtConnect = node.leaderCommit() ?? 0;
   }
 
+  get user(): string {
+    return this.#request.user;
+  }
+
   wake(): void {
     if (this.#isClosed || this.#isScheduled || this.stalledSinceMs !== Infinity) return;
     this.#isScheduled = true;

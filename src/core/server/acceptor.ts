@@ -1,6 +1,7 @@
 /** Accepts connections up to a limit, and closes them when the node stops. */
 
 import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../../base/host/types.ts';
+import { SharedLimit } from '../../base/lib/shared-limit.ts';
 import { SQLITE_AUTH, SQLITE_BUSY } from '../../base/lib/sqlite-codes.ts';
 import { Multiplexer } from '../../protocol/multiplex/index.ts';
 import type { RequestFailure } from './gateway-node.ts';
@@ -23,6 +24,7 @@ export interface AcceptorOptions {
   readonly rejectingHandler: (inbound: InboundStream, reason: RequestFailure) => ClientHandler;
   /** Returns why a connection must be rejected, such as a bad certificate, or undefined. `maxConnections` is checked separately. */
   readonly refusal: (connection: Connection) => string | undefined;
+  readonly userOf: (connection: Connection) => string;
   /** Called for each connection that is dropped because it does not speak dqlite's protocol. */
   readonly logProtocolError: (peer: string, reason: string) => void;
 }
@@ -52,11 +54,13 @@ export class Acceptor {
   /** The number of multiplexed sockets with accepted channels. Only their channels count as connections. */
   #multiplexedSocketCount = 0;
   #isShuttingDown = false;
+  readonly #limit: SharedLimit;
   readonly #memory: RequestMemory;
   readonly #listeners: Listener[] = [];
 
   constructor(options: AcceptorOptions) {
     this.#options = options;
+    this.#limit = new SharedLimit(options.maxConnections);
     this.#memory = new RequestMemory(options.maxBufferedBytes);
   }
 
@@ -111,7 +115,12 @@ export class Acceptor {
     const { clock, maxRequestBytes, handler, rejectingHandler, logProtocolError } = this.#options;
     const rejection = this.#rejectionOf(connection, siblings?.accepted === 0);
     const counted = rejection === undefined ? siblings : undefined;
-    if (counted !== undefined && counted.accepted++ === 0) this.#multiplexedSocketCount++;
+    const user = this.#options.userOf(connection);
+    if (rejection === undefined) this.#limit.take(user);
+    if (counted !== undefined && counted.accepted++ === 0) {
+      this.#multiplexedSocketCount++;
+      this.#limit.release(user);
+    }
     let isRefused = rejection !== undefined;
     let isPeer = false;
     const inbound = new InboundStream(connection, {
@@ -125,14 +134,19 @@ export class Acceptor {
         isPeer = true;
         this.#switchedCount++;
         if (isRefused) this.#rejectedCount--;
+        else this.#limit.release(user);
         isRefused = false;
       },
       multiplex: socket => this.#multiplex(socket),
       closed: closedInbound => {
         this.#connections.delete(closedInbound);
-        if (counted !== undefined && --counted.accepted === 0) this.#multiplexedSocketCount--;
+        if (counted !== undefined && --counted.accepted === 0) {
+          this.#multiplexedSocketCount--;
+          this.#limit.take(user);
+        }
         if (isRefused) this.#rejectedCount--;
-        if (isPeer) this.#switchedCount--;
+        else if (isPeer) this.#switchedCount--;
+        else this.#limit.release(user);
       },
     });
     this.#connections.add(inbound);
@@ -159,9 +173,9 @@ export class Acceptor {
   #rejectionOf(connection: Connection, replacesSocket: boolean): RequestFailure | undefined {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };
-    const { maxConnections } = this.#options;
-    if (replacesSocket || this.connectionCount - this.#rejectedCount - this.#switchedCount < maxConnections)
-      return undefined;
+    const { maxConnections, userOf } = this.#options;
+    const used = this.connectionCount - this.#rejectedCount - this.#switchedCount;
+    if (replacesSocket || this.#limit.admits(userOf(connection), used)) return undefined;
     return {
       code: SQLITE_BUSY,
       message: `too many connections: this node's limit is ${maxConnections} (maxConnections)`,

@@ -141,7 +141,7 @@ export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
     const problem = databaseWatchError(options);
     if (problem !== undefined) throw new SqlError(SQLITE_MISUSE, `WATCH without a database name: ${problem}`);
     const feeds = feedsOf(node);
-    const rejection = feeds.admissionError();
+    const rejection = feeds.admissionError(user);
     if (rejection !== undefined) throw rejection;
     return connection => new DatabaseWatchSender(connection, feeds, user, options);
   }

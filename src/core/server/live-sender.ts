@@ -52,7 +52,7 @@ export class LiveSender implements ProtocolHandler {
     if (node.feeds === undefined) throw new SqlError(SQLITE_READONLY, 'a restore point has no live queries');
     const problem = nameError(name);
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
-    const rejection = node.feeds.admissionError();
+    const rejection = node.feeds.admissionError(user);
     if (rejection !== undefined) throw rejection;
     const session = node.engine.open(bytesToKey(name), HANDSHAKE_OPTIONS, user, peer);
     return connection => new LiveSender(connection, node, user, session, handshake);
@@ -71,7 +71,7 @@ export class LiveSender implements ProtocolHandler {
     this.#databaseKey = session.client.database.key;
     this.#session = session;
     this.#handshake = handshake;
-    const removeHeartbeat = node.feeds!.addHeartbeatStream({
+    const removeHeartbeat = node.feeds!.addHeartbeatStream(user, {
       heartbeat: () => this.#sendHeartbeat(),
       end: error => this.#endWithError(error),
     });
@@ -113,6 +113,7 @@ export class LiveSender implements ProtocolHandler {
     const token = parseToken(after);
     if (token === undefined && after !== '') throw new DecodeError('the position is not a read token', 0);
     const query: SubscribedQuery = {
+      user: this.#user,
       digest,
       after: token === undefined || isFromOtherCluster(token, this.#node.clusterId()) ? 0 : token.index,
       sinceMs: this.#node.engine.clock.monotonicMs(),

@@ -79,6 +79,9 @@ export const STMT_INTROSPECTS = 16_384;
 /** The statement reads one of `THREAD_LOCAL_TABLES`. */
 export const STMT_THREAD_LOCAL = 32_768;
 
+/** The statement is `PRAGMA secure_delete`, which always returns 0 (design rules, "Secure delete"). */
+export const STMT_SECURE_DELETE = 65_536;
+
 /** The pragma that allows schema edits on a connection. SQLite itself ignores it, like every unknown pragma. */
 const SCHEMA_EDITS_PRAGMA = 'dqlite_writable_schema';
 
@@ -308,6 +311,10 @@ function authorizePragma(name: string, value: string | undefined): Authorization
   if (CHECK_PRAGMAS.has(name)) return ALLOW_CHECK;
   if (name === 'journal_mode') return { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_JOURNAL_MODE };
   if (name === 'delete_database') return { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_DELETE_DATABASE };
+  if (name === 'secure_delete') {
+    const { sqlFlags } = value === undefined ? ALLOW_PRAGMA : ALLOW_STATEFUL;
+    return { decision: SQLITE_OK, sqlFlags: sqlFlags | STMT_SECURE_DELETE };
+  }
   if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return ALLOW_WRITE_PRAGMA;
   // `data_version` values are comparable only within one connection.
   if (name === 'data_version') return ALLOW_STATEFUL;

@@ -31,6 +31,7 @@ import {
   authorizeSchemaEdit,
   isRowChange,
   schemaEditsSetting,
+  STMT_SECURE_DELETE,
 } from './authorizer.ts';
 import {
   ACTION_DELETE,
@@ -129,6 +130,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly #analysis: StatementAnalysis;
   /** Whether internal SQL is running, which bypasses the authorizer. */
   #bypassesAuthorizer = true;
+  #hasSetSecureDelete = false;
   #compiling = false;
   #isCompilingSchemaEdit = false;
   #hasRowidFunction = false;
@@ -342,10 +344,12 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, true);
     sqlite.isTimeLimited = false;
     this.#compiling = false;
-    const pointer = sqlite.heap.uint32(sqlite.outPointer);
+    let pointer = sqlite.heap.uint32(sqlite.outPointer);
     const end = sqlite.heap.uint32(sqlite.outPointer + 4);
     if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.freeLongSql();
     if (code !== SQLITE_OK) throw this.error(code);
+    if ((this.sqlFlags & STMT_SECURE_DELETE) !== 0)
+      pointer = this.#replaceProgram(pointer, 'SELECT 0 AS secure_delete');
     const statement = pointer === 0 ? undefined : new CompiledStatement<SqlConnection>(this, pointer, this.#analysis);
     if (statement !== undefined) {
       this.statements.add(statement);
@@ -353,6 +357,16 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     }
     if ((this.sqlFlags & STMT_INTEGRITY_CHECK) !== 0) this.#resetFullTextCaches();
     return { statement, tail: offset + end - text };
+  }
+
+  /** Frees a statement that was just compiled, and compiles `sql` in its place. The flags stay the same. Throws SqlError. */
+  #replaceProgram(statement: Pointer, sql: string): Pointer {
+    const { sqlite } = this;
+    sqlite.exports.sqlite3_finalize(statement);
+    const text = sqlite.copySqlToHeap(encodeUtf8(sql), 0);
+    const code = sqlite.exports.sqlite3_prepare_v3(this.pointer, text, -1, 0, sqlite.outPointer, 0);
+    if (code !== SQLITE_OK) throw this.error(code);
+    return sqlite.heap.uint32(sqlite.outPointer);
   }
 
   /** Limits the size of values that statements can read or write, in bytes. `maxValueBytes` is always an upper bound. */
@@ -494,6 +508,11 @@ export class SqlConnection implements OpenConnection, StatementOwner {
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
     this.usesRandom ||= (verdict.sqlFlags & STMT_RANDOM) !== 0;
+    if ((verdict.sqlFlags & STMT_SECURE_DELETE) !== 0) {
+      this.#hasSetSecureDelete ||= second !== 0 && this.role === 'session';
+      // The table `pragma_secure_delete` compiles the pragma itself, so its result can only be suppressed.
+      if (this.#hasSetSecureDelete && !this.#compiling) return AUTHORIZER_IGNORE;
+    }
     // Pragma tables read page 1, but go unflagged if only USING or NATURAL JOIN names their columns. Record a full read.
     if (action === ACTION_PRAGMA && !this.#compiling) this.file.recordFullRead();
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a

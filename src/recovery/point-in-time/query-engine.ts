@@ -87,6 +87,7 @@ export class QueryEngine {
       handler: (inbound, legacy) =>
         new Gateway(inbound, node, legacy, { user: MEMBER_IDENTITY, peer: PLACEHOLDER_ADDRESS }),
       rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),
+      userOf: () => MEMBER_IDENTITY,
       refusal: () => undefined,
       logProtocolError: () => {},
     });

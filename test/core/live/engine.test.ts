@@ -17,6 +17,7 @@ const numbers = (count: number): string =>
   `WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < ${count - 1})`;
 
 class Watcher implements LiveSubscriber {
+  readonly user = 'member';
   readonly sql: string;
   readonly subscription: LiveSubscription;
   digest = '';

@@ -64,7 +64,7 @@ test('connections with live queries count toward the limit of listeners', async 
   await connect();
   const feeds = attend.mock.calls[0]!.this as ChangeFeeds;
   attend.mock.restore();
-  for (let i = 1; i < 10_000; i++) feeds.addHeartbeatStream({ heartbeat() {}, end() {} });
+  for (let i = 1; i < 10_000; i++) feeds.addHeartbeatStream('member', { heartbeat() {}, end() {} });
   await fails(connect(), SQLITE_IOERR_NOT_LEADER, /already has 10000 listeners/);
 });
 

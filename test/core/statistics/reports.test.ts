@@ -243,7 +243,13 @@ test('each member reports the statements that it has run, for the databases that
   const [hidden] = (await cluster.admin.statementStatistics({ database: 'private' })).statements;
   assert.deepEqual((await report(`?id=${hidden!.id}&explain`)).statements, []);
   assert.equal((await report(`?id=${statements[0]!.id}`)).statements.length, 1);
+  assert.deepEqual(
+    (await report('?match=*')).statements.map(({ calls, databaseCount }) => [calls, databaseCount]),
+    [[1, 1]],
+  );
   for (const [query, method, status] of [
+    ['?match=', 'GET', 400],
+    ['?match=*&database=app', 'GET', 400],
     ['?database=private', 'GET', 403],
     ['', 'DELETE', 403],
     ['?sort=size', 'GET', 400],
@@ -271,4 +277,27 @@ test('each member reports the statements that it has run, for the databases that
     assert.equal(own.node, follower.address);
     return own.statements.some(({ sql }) => sql === 'SELECT a FROM t');
   }, 'the follower counts a local read');
+});
+
+test('a pattern sums each statement over the matching databases', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const sql = 'SELECT a FROM t';
+  for (const name of ['tenant-1', 'tenant-2', 'other']) {
+    const db = await cluster.client(name);
+    await db.exec('CREATE TABLE t AS SELECT 1 AS a');
+    for (let i = 0; i < 3; i++) await db.query(sql);
+  }
+  const { admin } = cluster;
+  const parts = (await admin.statementStatistics()).statements.filter(
+    one => one.sql === sql && one.database !== 'other',
+  );
+  const match = 'tenant-*';
+  const sum = (await admin.statementStatistics({ match, sort: 'calls', limit: 1 })).statements[0]!;
+  assert.deepEqual(
+    [sum.sql, sum.calls, sum.databaseCount, sum.database, sum.p99Ms],
+    [sql, 6, 2, parts[0]!.database, Math.max(...parts.map(({ maxMs }) => maxMs))],
+  );
+  assert.deepEqual((await admin.statementStatistics({ match, id: sum.id })).statements, [sum]);
+  const { stdout } = await new CommandLine(t).dqliteNode('top', '-s', cluster.servers[0]!, '--match', match, '--plans');
+  assert.match(stdout, /8 calls in 2 databases[^]* 6 .* 2 databases +SELECT a FROM t[^]*SCAN t/);
 });

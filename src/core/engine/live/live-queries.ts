@@ -5,6 +5,7 @@
 
 import { MIB } from '../../../base/lib/bytes.ts';
 import type { Clock } from '../../../base/host/types.ts';
+import { SharedLimit } from '../../../base/lib/shared-limit.ts';
 import { SQLITE_ERROR, SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import type { ParameterTuple } from '../../../protocol/wire/index.ts';
 import { SqlError, catchSqlError } from '../../sqlite/index.ts';
@@ -17,6 +18,8 @@ import { rejectClockUse, runOnMainThread, runOnRunner, type LiveRunEngine, type 
 
 /** The memory limit for all queries and subscriptions. Cached results have a separate limit of the same size. */
 const MAX_MEMORY_BYTES = 32 * MIB;
+/** An identity's share of the reserve above that limit. */
+const SHARE_BYTES = 128 * 1024;
 const QUERY_OVERHEAD_BYTES = 1000;
 const SUBSCRIBER_OVERHEAD_BYTES = 300;
 /** The size limit for a live query's SQL. Every run compiles it on the main thread, which is slow for long statements. */
@@ -34,6 +37,7 @@ export interface LiveEngine extends LiveRunEngine {
 }
 
 export interface LiveSubscriber {
+  readonly user: string;
   /** The digest of the last result that the subscriber received. */
   readonly digest: string;
   /** Delivers the result that `LiveSubscription.next` requested. `rows` is the body of a ROWS message with stored values. */
@@ -90,6 +94,8 @@ export class LiveQueries {
   readonly #runnerQueue = new Set<LiveQuery>();
   #runnerQuery: RunnerQuery | undefined = undefined;
   #isScheduled = false;
+  /** Each subscriber holds the full size of its query, which it can keep alive alone. */
+  readonly #limit = new SharedLimit(MAX_MEMORY_BYTES, SHARE_BYTES);
   #subscriptionBytes = 0;
   #resultBytes = 0;
   completedRuns = 0;
@@ -117,11 +123,12 @@ export class LiveQueries {
     let query = this.#queriesByDatabase.get(database)?.queries.get(key);
     if (query === undefined) rejectClockUse(sql);
     const bytes = SUBSCRIBER_OVERHEAD_BYTES + (query === undefined ? queryBytes(key) : 0);
-    if (this.#subscriptionBytes + bytes > MAX_MEMORY_BYTES) {
+    if (!this.#limit.admits(subscriber.user, this.#subscriptionBytes, bytes)) {
       const message = `the live queries of this node would exceed ${MAX_MEMORY_BYTES} bytes: end some, or use another node`;
       throw new SqlError(SQLITE_NOMEM, message);
     }
     this.#subscriptionBytes += bytes;
+    this.#limit.take(subscriber.user, SUBSCRIBER_OVERHEAD_BYTES + queryBytes(key));
     if (query === undefined) {
       // Copy the bytes, because a view would keep the whole receive buffer alive.
       const request = executionRequest(toSqlSource(new Uint8Array(sql), strictNames), 'query', parameters.copy());
@@ -160,6 +167,7 @@ export class LiveQueries {
     if (!query.subscribers.delete(subscriber)) return;
     query.waiting.delete(subscriber);
     this.#subscriptionBytes -= SUBSCRIBER_OVERHEAD_BYTES;
+    this.#limit.release(subscriber.user, SUBSCRIBER_OVERHEAD_BYTES + queryBytes(query.key));
     if (query.subscribers.size > 0) return;
     this.#invalidate(query);
     this.#subscriptionBytes -= queryBytes(query.key);

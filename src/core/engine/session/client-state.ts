@@ -22,6 +22,7 @@ import {
   type SqlConnection,
   type SqlError,
 } from '../../sqlite/index.ts';
+import { transactionAborted } from '../failure.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { RequestTag } from '../database/receipts.ts';
@@ -91,6 +92,8 @@ export class ClientState implements ClientCounters {
   autoVacuumMode: string | undefined = undefined;
   /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
+  /** Set if the database was frozen when the server aborted the transaction. */
+  #abortingFreeze: SqlError | undefined = undefined;
   /** Every RESULT contains this and `changes`, even after statements that do not set them (wire spec section 5.10). */
   lastInsertId = 0n;
   changes = 0;
@@ -233,6 +236,18 @@ export class ClientState implements ClientCounters {
     return this.#abortCause;
   }
 
+  /** Returns the error for work in an aborted transaction. A freeze keeps its code, by which clients recognize a move. */
+  abortedError(cause: string): SqlError {
+    return this.#abortingFreeze ?? this.freezeError() ?? transactionAborted(cause);
+  }
+
+  /** Returns the error for a write, if the database is frozen. */
+  freezeError(): SqlError | undefined {
+    const { permissions } = this.engine;
+    const { key } = this.database;
+    return permissions.isFrozen(key) ? permissions.deniedError(key, 'write') : undefined;
+  }
+
   get hasConnectionState(): boolean {
     return this.#hasConnectionState;
   }
@@ -341,6 +356,7 @@ export class ClientState implements ClientCounters {
 
   #transactionEnded(abortCause: string | undefined): void {
     this.endOptimistic();
+    this.#abortingFreeze = abortCause === undefined ? undefined : this.freezeError();
     this.longTransaction?.close(abortCause);
     this.record?.drop();
     this.longTransaction = this.record = undefined;
@@ -360,7 +376,7 @@ export class ClientState implements ClientCounters {
 
   /** Accepts statements again, because the client has sent ROLLBACK for the transaction that the server had ended. */
   acknowledgeAbort(): void {
-    this.#abortCause = undefined;
+    this.#abortCause = this.#abortingFreeze = undefined;
   }
 
   releaseLock(): void {

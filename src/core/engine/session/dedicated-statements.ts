@@ -11,7 +11,7 @@ import { isTransactionControl, type StatementKind } from '../../../base/sql/stat
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
 import { catchSqlError, STMT_DELETE_DATABASE, STMT_JOURNAL_MODE, LOCK_SHARED, SqlError } from '../../sqlite/index.ts';
 import type { SqlConnection } from '../../sqlite/index.ts';
-import { emptyStatement, statementCanceled, statementTailError, transactionAborted } from '../failure.ts';
+import { emptyStatement, statementCanceled, statementTailError } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
 import { expectsRows, checkNoTail, type ExecutionRequest } from '../request.ts';
 import { PERMISSION_LEVEL } from '../permissions.ts';
@@ -135,7 +135,7 @@ export class DedicatedStatements implements LockContinuation {
     response.onStatementStart();
     if (client.abortCause !== undefined && mode !== 'prepare') {
       if (kind === 'rollback') return this.#acknowledgeAbort();
-      throw abortedError(client, client.abortCause);
+      throw client.abortedError(client.abortCause);
     }
     if (client.longTransaction !== undefined && !isCachePragma(sql, offset)) {
       this.#movedWrite.movedTransaction.run(kind);
@@ -375,12 +375,4 @@ export class DedicatedStatements implements LockContinuation {
     if (expectsRows(this.#request)) this.#response.deliverRows(emptyRowsMessage(), atOnce);
     else this.#response.succeed(atOnce);
   }
-}
-
-/**
- * Returns the error for a statement in an aborted transaction. On a frozen database it reports the freeze, since a retry cannot
- * succeed.
- */
-function abortedError({ database: { key }, engine: { permissions } }: ClientState, cause: string): SqlError {
-  return permissions.isFrozen(key) ? permissions.deniedError(key, 'write') : transactionAborted(cause);
 }

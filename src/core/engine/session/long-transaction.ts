@@ -7,7 +7,7 @@ import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_BUSY_SNAPSHOT, SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import { catchSqlError, SqlError } from '../../sqlite/index.ts';
 import type { LockOwner } from '../database/write-lock.ts';
-import { notLeader, statementCanceled, transactionAborted } from '../failure.ts';
+import { notLeader, statementCanceled } from '../failure.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import type {
   RunnerTransaction,
@@ -37,7 +37,7 @@ export interface RunnerStep {
 
 export class LongTransaction implements RunnerTransaction {
   readonly pages: RunnerPages;
-  readonly #client: RunnerClient & { readonly holder: LockOwner };
+  readonly #client: RunnerClient & { readonly holder: LockOwner; abortedError(cause: string): SqlError };
   readonly #runners: LongWriteExecutor;
   readonly #record: TransactionRecord;
   readonly #transactionNumber: number;
@@ -55,7 +55,10 @@ export class LongTransaction implements RunnerTransaction {
   #error: SqlError | undefined = undefined;
   #isClosed = false;
 
-  constructor(client: RunnerClient & { readonly holder: LockOwner }, record: TransactionRecord) {
+  constructor(
+    client: RunnerClient & { readonly holder: LockOwner; abortedError(cause: string): SqlError },
+    record: TransactionRecord,
+  ) {
     this.#client = client;
     this.#runners = client.engine.writeRunners!;
     this.#record = record;
@@ -103,7 +106,7 @@ export class LongTransaction implements RunnerTransaction {
   close(cause = 'it has ended'): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#error ??= this.#client.engine.writeRejection() ?? transactionAborted(cause);
+    this.#error ??= this.#client.engine.writeRejection() ?? this.#client.abortedError(cause);
     for (const step of this.#steps.drain()) this.#failLater(step);
     if (this.#currentStep === undefined) return this.#sendNext();
     this.#failLater(this.#currentStep.step);

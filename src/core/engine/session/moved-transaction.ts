@@ -9,7 +9,7 @@ import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_FULL, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
-import { emptyStatement, statementCanceled, transactionAborted } from '../failure.ts';
+import { emptyStatement, statementCanceled } from '../failure.ts';
 import { defaultEngineOptions, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
@@ -312,7 +312,7 @@ export class MovedTransaction {
     this.#resetTransaction(connection, kind, record!.needsBegin, true);
     connection.statistics.invalidate();
     const replaySlice = (): void => {
-      if (client.record !== record) throw transactionAborted(client.abortCause ?? 'it has ended');
+      if (client.record !== record) throw client.abortedError(client.abortCause ?? 'it has ended');
       const startMs = engine.clock.monotonicMs();
       try {
         if (!record!.isComplete) throw new SqlError(SQLITE_FULL, NO_RECORD_MESSAGE);

@@ -358,13 +358,12 @@ export class Session implements DatabaseSession, ConnectionHolder {
       this.#router?.response.endStream(error);
       this.terminate(error);
     } else {
-      const { permissions } = this.#engine;
-      const { key } = this.#database;
-      const error = permissions.isFrozen(key)
-        ? permissions.deniedError(key, 'write')
-        : new SqlError(SQLITE_PERM, PERMISSIONS_CHANGED_MESSAGE);
+      const freeze = client.freezeError();
+      const error = freeze ?? new SqlError(SQLITE_PERM, PERMISSIONS_CHANGED_MESSAGE);
       this.#router?.endLongWrite(error);
-      if (client.ownsWriteLock) this.#abortTransaction(error.message);
+      if (!client.ownsWriteLock) return;
+      if (freeze !== undefined && client.inTransaction) this.#router?.response.endStream(freeze);
+      this.#abortTransaction(error.message);
     }
   }
 
@@ -391,7 +390,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
       return;
     }
     // The connection holds the client's temporary tables or settings, so it must stay open.
-    this.#router?.response.endStream(new SqlError(SQLITE_ABORT_ROLLBACK, cause));
+    this.#router?.response.endStream(client.freezeError() ?? new SqlError(SQLITE_ABORT_ROLLBACK, cause));
     if (!client.rollBack(cause)) this.terminate(new SqlError(SQLITE_ERROR, cause));
   }
 

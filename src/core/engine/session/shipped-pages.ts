@@ -15,7 +15,6 @@ import {
 import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStoredForm, type WriteSet } from '../../pages/index.ts';
 import type { WireRequest } from '../../../protocol/wire/index.ts';
 import { databasesFullMessage, transactionSizeError, SqlError, type MainFile } from '../../sqlite/index.ts';
-import { transactionAborted } from '../failure.ts';
 import { PERMISSION_LEVEL } from '../permissions.ts';
 import type { ClientState } from './client-state.ts';
 
@@ -30,7 +29,7 @@ export function shipPages(
     engine.writeRejection() ??
     (level < PERMISSION_LEVEL.owner ? engine.permissions.deniedError(database.key, 'owner') : undefined);
   if (rejection !== undefined) throw rejection;
-  if (client.abortCause !== undefined) throw transactionAborted(client.abortCause);
+  if (client.abortCause !== undefined) throw client.abortedError(client.abortCause);
   const file = client.openConnection?.file;
   const hasLock = client.ownsWriteLock && client.optimistic === undefined;
   if (

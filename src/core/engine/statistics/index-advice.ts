@@ -7,13 +7,13 @@
  */
 
 import { isBareIdentifier } from '../../../base/sql/keywords.ts';
+import { LIST_ELLIPSIS } from '../../../base/sql/normalize.ts';
 import { foldCase, quoteName, quoteText, unquote } from '../../../base/sql/quote.ts';
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import type { Explanation, IndexAdvice, PlanStep } from '../../../base/lib/statement-statistics.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { cascadeLookups } from './cascade-lookups.ts';
 import { QueryPlanner } from './planner.ts';
-import { LIST_ELLIPSIS } from './normalize.ts';
 
 const SAMPLE_ROWS = 20_000;
 /** Smaller tables get no index advice, because scanning them costs about as much as the request itself. */

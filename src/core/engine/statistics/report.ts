@@ -2,6 +2,7 @@
 
 import { decodeUtf8, encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import { fingerprint } from '../../../base/lib/fingerprint.ts';
+import { nameMatcher } from '../../../base/lib/name-pattern.ts';
 import {
   DEFAULT_STATEMENT_LIMIT,
   type Explanation,
@@ -10,15 +11,17 @@ import {
   type StatisticsOrder,
   type StatisticsReport,
 } from '../../../base/lib/statement-statistics.ts';
+import { TRUNCATED_SUFFIX } from '../../../base/sql/normalize.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { Engine } from '../engine.ts';
 import { isSystemDatabase } from '../permissions.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
-import { NOT_COMPILED_SUFFIX, TRUNCATED_SUFFIX } from './normalize.ts';
+import { NOT_COMPILED_SUFFIX } from './normalize.ts';
 import type { ScanEvidence } from './index-advice.ts';
 import { Totals, type DatabaseEntries, type StatisticsEntry } from './store.ts';
+import { sumStatements, type StatementSum } from './sums.ts';
 
 const EXPLAINABLE_SQL = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 /** The time budget of one report. After it, the remaining statements are not explained. */
@@ -33,21 +36,30 @@ export async function reportStatistics(
   filter: StatisticsFilter,
   node: string,
 ): Promise<StatisticsReport> {
-  const { id, sort = 'executionMs', limit = DEFAULT_STATEMENT_LIMIT } = filter;
-  const readable = readableDatabases(engine, user, filter.database);
+  const { id, match, sort = 'executionMs', limit = DEFAULT_STATEMENT_LIMIT } = filter;
+  const matches = match === undefined ? undefined : nameMatcher(match);
+  const readable = readableDatabases(engine, user, filter.database).filter(({ key }) => matches?.(textOf(key)) ?? true);
   const databases = readable.map(({ key, entries, evictedTotals }) => {
     const totals = evictedTotals === undefined ? new Totals() : new Totals().add(evictedTotals);
     for (const entry of entries.values()) totals.add(entry);
     return Object.assign({ database: textOf(key) }, totals);
   });
   databases.sort((a, b) => b.executionMs - a.executionMs);
-  const ranked = (limit === 0 ? [] : readable)
-    .flatMap(({ entries }) => [...entries.values()])
-    .filter(entry => id === undefined || idOf(entry) === id)
-    .map(entry => ({ entry, value: sortValueOf(entry, sort) }))
+  const listed = limit === 0 ? [] : readable;
+  const sums =
+    match === undefined
+      ? listed.flatMap(({ entries }) => Array.from(entries.values(), entry => ({ entry })))
+      : sumStatements(listed);
+  const ranked = sums
+    .filter(({ entry }) => id === undefined || idOf(entry, match) === id)
+    .map(sum => ({ sum, value: sortValueOf(sum.entry, sort) }))
     .toSorted((a, b) => b.value - a.value)
     .slice(0, limit)
-    .map(({ entry }) => ({ key: entry.database.key, statement: describe(entry), evidence: evidenceOf(entry) }));
+    .map(({ sum }) => ({
+      key: sum.entry.database.key,
+      statement: describe(sum, match),
+      evidence: evidenceOf(sum.entry),
+    }));
   const since = new Date(engine.statistics.sinceMs).toISOString();
   const evicted = readable.reduce((sum, { evictedCount }) => sum + evictedCount, 0);
   const statements: StatementStatistics[] = [];
@@ -60,7 +72,7 @@ export async function reportStatistics(
         explanation: await explanationOf(engine, user, key, endMs, statement.sql, evidence),
       });
   }
-  return { node, since, statements, databases, evicted };
+  return { node, since, ...(match === undefined ? {} : { match }), statements, databases, evicted };
 }
 
 function readableDatabases(
@@ -85,16 +97,17 @@ function sortValueOf(entry: StatisticsEntry, order: StatisticsOrder): number {
   return order === 'meanMs' ? entry.executionMs / entry.calls : entry[order];
 }
 
-function idOf({ database, sharedText }: StatisticsEntry): string {
+function idOf({ database, sharedText }: StatisticsEntry, match: string | undefined): string {
+  const scope = match === undefined ? database.key : bytesToKey(encodeUtf8(match));
   sharedText!.digest ??= fingerprint(keyToBytes(sharedText!.text));
-  const [, ...halves] = fingerprint(keyToBytes(`${sharedText!.digest} ${database.key}`)).split(' ');
+  const [, ...halves] = fingerprint(keyToBytes(`${sharedText!.digest} ${scope}`)).split(' ');
   return halves.map(half => Number(half).toString(16).padStart(8, '0')).join('');
 }
 
-function describe(entry: StatisticsEntry): StatementStatistics {
+function describe({ entry, ...count }: StatementSum, match: string | undefined): StatementStatistics {
   const { database, sharedText, p99Ms, maxMs } = entry;
-  const names = { id: idOf(entry), database: textOf(database.key), sql: textOf(sharedText!.text) };
-  return Object.assign(names, new Totals().add(entry), { p99Ms, maxMs });
+  const names = { id: idOf(entry, match), database: textOf(database.key), sql: textOf(sharedText!.text) };
+  return Object.assign({ ...names, ...count }, new Totals().add(entry), { p99Ms, maxMs });
 }
 
 function evidenceOf(entry: StatisticsEntry): ScanEvidence {

@@ -77,9 +77,20 @@ export class StatisticsEntry extends Totals {
     this.executionMs += ms;
     if (ms > this.maxMs) this.maxMs = ms;
     const bucket = Math.ceil(Math.log2(Math.max(ms, HISTOGRAM_MIN_MS)) * BUCKETS_PER_DOUBLING) | 0;
+    this.#addToBucket(bucket, 1);
+  }
+
+  merge(other: StatisticsEntry): void {
+    this.add(other);
+    this.instructions += other.instructions;
+    this.maxMs = Math.max(this.maxMs, other.maxMs);
+    for (let i = 0; i < other.#histogram.length; i++) this.#addToBucket(other.#firstBucket + i, other.#histogram[i]!);
+  }
+
+  #addToBucket(bucket: number, calls: number): void {
     if (bucket < this.#firstBucket || bucket >= this.#firstBucket + this.#histogram.length)
       this.#extendHistogram(bucket);
-    this.#histogram[bucket - this.#firstBucket]!++;
+    this.#histogram[bucket - this.#firstBucket]! += calls;
   }
 
   #extendHistogram(bucket: number): void {

@@ -42,6 +42,8 @@ const DETAILS = {
 
 /** The selected database, or undefined for all databases. */
 let database;
+/** The pattern of the databases over which each statement is summed. It excludes `database`. */
+let match;
 let sort = DEFAULT_SORT;
 /** The statement whose details are shown. */
 let statementId;
@@ -55,11 +57,12 @@ function pollMs(report) {
 
 function open(values) {
   [database, statementId] = [values.get('database') ?? undefined, values.get('id') ?? undefined];
+  match = (database === undefined && values.get('match')) || undefined;
   sort = Object.hasOwn(COLUMNS, values.get('sort')) ? values.get('sort') : DEFAULT_SORT;
 }
 
 function link() {
-  return { database, sort: sort === DEFAULT_SORT ? undefined : sort, id: statementId };
+  return { database, match, sort: sort === DEFAULT_SORT ? undefined : sort, id: statementId };
 }
 
 function leave() {
@@ -70,7 +73,7 @@ async function load() {
   const query =
     statementId === undefined ? { sort, limit: LIMIT, ...(database && { database }) } : { id: statementId, explain: 1 };
   databases ??= statementId === undefined ? await fetchJson('databases') : [];
-  const report = await fetchJson(`statements?${new URLSearchParams(query)}`);
+  const report = await fetchJson(`statements?${new URLSearchParams({ ...query, ...(match && { match }) })}`);
   const withMean = statement => ({ ...statement, meanMs: statement.executionMs / Math.max(1, statement.calls) });
   return { ...report, statements: report.statements.map(withMean) };
 }
@@ -88,7 +91,7 @@ function listView(report, page) {
   const header = ([key, [text]]) => sortHeader(text, true, key === sort, () => page.refresh((sort = key)));
   const head = [h('th', { scope: 'col' }, 'Statement'), ...Object.entries(COLUMNS).map(header)];
   const rows = report.statements.map(statement => row(statement, totalMs));
-  const choose = name => page.refresh((database = name));
+  const choose = name => page.refresh(([database, match] = [name, undefined]));
   return [
     h(
       'div.intro',
@@ -104,7 +107,10 @@ function listView(report, page) {
     h(
       'section.work',
       { 'aria-label': 'Statement list' },
-      h('div.toolbar', {}, picker({ databases, chosen: database, choose, hasAll: true })),
+      h('div.toolbar', {}, picker({ databases, chosen: database, choose, hasAll: true }), patternField(page)),
+      match !== undefined &&
+        report.match === undefined &&
+        h('p.problem', {}, 'The leader ignores the pattern: upgrade it to 0.11.0 or later.'),
       h(
         'div.rows.grid.list.statements',
         {},
@@ -115,6 +121,22 @@ function listView(report, page) {
   ];
 }
 
+function patternField(page) {
+  return h('input', {
+    // Choosing a database replaces the element, which clears the typed pattern.
+    id: `match-${encodeURIComponent(database ?? '')}`,
+    type: 'search',
+    'aria-label': 'Sum over the databases that match',
+    placeholder: 'Sum over tenant-*',
+    maxlength: '511',
+    value: match ?? '',
+    onchange: ({ target }) => page.refresh(([database, match] = [undefined, target.value || undefined])),
+  });
+}
+
+const databasesOf = statement =>
+  statement.databaseCount > 1 ? counted(statement.databaseCount, 'database') : statement.database;
+
 function row(statement, totalMs) {
   const share = h('small', {}, percent(totalMs === 0 ? 0 : Math.min(100, (100 * statement.executionMs) / totalMs)));
   return h(
@@ -124,7 +146,7 @@ function row(statement, totalMs) {
       'td.statement',
       {},
       h('a', { href: linkTo('statements', { ...link(), id: statement.id }) }, h('code', {}, abbreviate(statement.sql))),
-      h('small', {}, statement.database),
+      h('small', {}, databasesOf(statement)),
     ),
     ...Object.entries(COLUMNS).map(([key, [, format]]) =>
       h(statement[key] ? 'td.number' : 'td.number.quiet', {}, format(statement[key]), key === DEFAULT_SORT && share),
@@ -144,7 +166,18 @@ function detailsView(report) {
   const { database: name, sql, explanation } = statement;
   const metric = ([key, [text, format]]) => fact(text, format(statement[key]));
   return [
-    h('div.intro', {}, back, h('h1', {}, `Statement in ${name}`), h('p.quiet', {}, `Totals ${scope(report)}.`)),
+    h(
+      'div.intro',
+      {},
+      back,
+      h('h1', {}, `Statement in ${databasesOf(statement)}`),
+      h(
+        'p.quiet',
+        {},
+        `Totals ${scope(report)}.`,
+        statement.databaseCount > 1 && ` The plan is from ${name}, where it took the most time.`,
+      ),
+    ),
     h('section.panel', { 'aria-label': 'Statement' }, h('pre', { tabindex: '0' }, sql), editorLink(name, sql)),
     h('dl.figures.many', { 'aria-label': 'Totals' }, ...Object.entries(DETAILS).map(metric)),
     explanation.error !== undefined && h('p.problem', {}, `${capitalize(explanation.error)}.`),

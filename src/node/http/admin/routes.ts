@@ -169,9 +169,10 @@ const BOOLEAN_VALUES: ReadonlyMap<string, boolean> = new Map([
 ]);
 
 async function handleStatements(exchange: HttpExchange, engine: Engine, address: string): Promise<void> {
-  const { database, id, sort, limit, explain } = Object.fromEntries(searchParamsOf(exchange));
+  const { database, match, id, sort, limit, explain } = Object.fromEntries(searchParamsOf(exchange));
   const filter = {
     database,
+    match,
     id,
     sort,
     limit: /^\d+$/.test(limit ?? '') ? Number(limit) : limit,

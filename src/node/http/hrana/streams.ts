@@ -6,6 +6,7 @@
 
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Clock, Timer } from '../../../base/host/types.ts';
+import { SharedLimit } from '../../../base/lib/shared-limit.ts';
 import { HttpFailure } from '../failure.ts';
 import { WRITE_IDLE_TIMEOUT_MS, type HranaStream } from './requests.ts';
 import type { StreamLoss, StreamState } from './loss.ts';
@@ -38,6 +39,7 @@ export class StreamRegistry {
   readonly #signingKey = randomBytes(32);
   readonly #idleStreams = new Map<string, IdleStream>();
   readonly #expiredBatons = new Map<string, StreamState>();
+  readonly #limit = new SharedLimit(MAX_STREAMS);
   #lastSequence = 0;
 
   constructor(node: bigint, clock: Clock) {
@@ -46,8 +48,8 @@ export class StreamRegistry {
   }
 
   /** Throws HttpFailure if a new stream would exceed the limit. */
-  checkStreamLimit({ hasRun }: HranaStream): void {
-    if (!hasRun && this.#idleStreams.size >= MAX_STREAMS) {
+  checkStreamLimit({ hasRun, user }: HranaStream): void {
+    if (!hasRun && !this.#limit.admits(user, this.#idleStreams.size)) {
       throw new HttpFailure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
     }
   }
@@ -58,6 +60,7 @@ export class StreamRegistry {
     const baton = `${name}.${this.#sign(name)}`;
     const kept: IdleStream = { stream, database, interrupt, timer: undefined, onReleased: undefined };
     this.#idleStreams.set(baton, kept);
+    this.#limit.take(stream.user);
     const release = (): void => {
       // The next request has already claimed the stream, or the node is stopping.
       if (!this.#idleStreams.has(baton)) return kept.onReleased?.();
@@ -69,6 +72,7 @@ export class StreamRegistry {
 
   #expire(baton: string, stream: HranaStream): void {
     this.#idleStreams.delete(baton);
+    this.#limit.release(stream.user);
     this.#expiredBatons.set(baton, stream.state);
     for (const oldest of this.#expiredBatons.keys()) {
       if (this.#expiredBatons.size <= MAX_EXPIRED_BATONS) break;
@@ -90,6 +94,7 @@ export class StreamRegistry {
       throw new HttpFailure('BATON_INVALID', 'the baton belongs to another client', 403);
     }
     this.#idleStreams.delete(baton);
+    this.#limit.release(stream.user);
     if (timer !== undefined) timer.cancel();
     else {
       // The previous request is still streaming a cursor, so interrupt it and wait for it to release the stream.
