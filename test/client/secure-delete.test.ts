@@ -14,7 +14,7 @@ test('PRAGMA secure_delete returns 0, but still clears the current pages', async
   }
   assert.deepEqual(await db.query('SELECT * FROM pragma_secure_delete'), []);
   await db.exec('PRAGMA secure_delete = 1');
-await db.exec("CREATE TABLE t (a); INSERT INTO t VALUES ('some deleted text'), ('kept')");
+  await db.exec("CREATE TABLE t (a); INSERT INTO t VALUES ('some deleted text'), ('kept')");
   await db.exec('DELETE FROM t WHERE rowid = 1');
   const bytes = Buffer.concat((await db.cluster.dump(db.database)).map(file => file.content));
   assert.deepEqual([bytes.includes('kept'), bytes.includes('deleted')], [true, false]);
