@@ -19,6 +19,7 @@ import { eraseDatabase, type EraseOptions, type Erasure, type ErasureTransport }
 import { supportsReports, requestReport } from './requests.ts';
 import { parseFrozenDatabases, parsePermissions, parseJsonReply } from './permissions.ts';
 import type { ClusterPermissions, Grant } from './permissions.ts';
+import { parseQuotas, type Quota } from './quotas.ts';
 
 export interface ClusterSettings extends LeaderWaitOptions {
   readonly connectTimeoutMs: number;
@@ -47,6 +48,8 @@ export interface DatabaseSummary {
   readonly name: string;
   /** The size, including free pages that VACUUM would remove. */
   readonly bytes: number;
+  /** The database's quota, if it has one, and the size that counts against it. */
+  readonly quota?: { readonly bytes: number; readonly usedBytes: number };
 }
 
 /** One of a database's files: the main file, or the write-ahead log, which may be empty. */
@@ -219,11 +222,15 @@ export class Cluster {
 
   /** Returns totals per normalized statement, in the databases this client may read. Each node counts what it has run since it started. */
   async statementStatistics(options: StatisticsOptions = {}): Promise<StatisticsReport> {
-    const { database, id, sort, limit, explain } = options;
-    const filter = { database, id, sort, limit, explain };
+    const { database, match, id, sort, limit, explain } = options;
+    const filter = { database, match, id, sort, limit, explain };
     const error = statisticsFilterError(filter);
     if (error !== undefined) throw new DqliteError('USAGE', error);
-    return JSON.parse(await this.#requestStatistics(filter, options)) as StatisticsReport;
+    const report = JSON.parse(await this.#requestStatistics(filter, options)) as StatisticsReport;
+    if (report.match === match) return report;
+    throw new DqliteError('UNSUPPORTED', `${report.node} cannot sum statements over databases`, {
+      hint: 'upgrade it to dqlite-node 0.11.0 or later',
+    });
   }
 
   /** Sets a node's statement statistics to zero, for all databases. Requires `admin`. */
@@ -325,6 +332,24 @@ export class Cluster {
   }
 
   /**
+   * Limits the size of each database that matches `pattern`, including later ones. Writes that need more space fail with
+   * SQLITE_FULL. If several patterns match, the most specific applies. This method, `removeQuota` and `quotas` require `admin`.
+   */
+  async setQuota(pattern: string, bytes: number, options?: CallOptions): Promise<void> {
+    await this.#requestQuotas({ kind: 'setQuota', pattern, bytes }, options);
+  }
+
+  /** Removes the quota that was set with exactly this pattern, if any. */
+  async removeQuota(pattern: string, options?: CallOptions): Promise<void> {
+    await this.#requestQuotas({ kind: 'removeQuota', pattern }, options);
+  }
+
+  /** Returns the quotas, sorted by pattern. `databases` returns the usage. */
+  quotas(options?: CallOptions): Promise<Quota[]> {
+    return this.#requestQuotas(undefined, options);
+  }
+
+  /**
    * Deletes a database, revokes the grants on its name, and closes its history to all but administrators. Resolves when the members
    * that it reaches have removed the data from their files (docs/guides/tenants.md). It also erases a database that is already
    * deleted. Requires `admin`.
@@ -370,6 +395,13 @@ export class Cluster {
     throw new DqliteError('UNSUPPORTED', `the leader ${unsupportedText}: it runs an older version`, {
       hint: 'upgrade all members',
     });
+  }
+
+  async #requestQuotas(change: object | undefined, options: CallOptions | undefined): Promise<Quota[]> {
+    // Check for support first, as for a freeze.
+    if (change !== undefined) await this.quotas(options);
+    const text = change === undefined ? '' : JSON.stringify(change);
+    return parseQuotas(await this.#requestJson({ kind: 'rights', change: text }, 'does not support quotas', options));
   }
 
   async #requestPermissions(change: object | undefined, options: CallOptions | undefined): Promise<ClusterPermissions> {

@@ -505,6 +505,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     // Start at the applied index, because an earlier entry may have deleted a database with this name.
     database.changedIndex = this.#appliedIndex;
     database.store.mayShrink = this.#mayShrink;
+    this.permissions.quotas.attach(database);
     if (this.#isHandingOver) database.lock.pause('handover');
     database.changes.listen({
       committed: ({ batch }) => {

@@ -2,7 +2,7 @@
 
 import { readLeaseRequest, type LeaseRequest } from '../../protocol/lease/index.ts';
 import { unreachable } from '../../base/lib/assert.ts';
-import { decodeUtf8, ByteWriter } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import { messageOf, DqliteError } from '../../base/lib/errors.ts';
 import {
   DQLITE_PARSE,
@@ -23,6 +23,7 @@ import {
   bytesToKey,
   historyLimitOf,
   isHistoryOpen,
+  describeDatabases,
   reportStatistics,
   SqlError,
   MEMBER_IDENTITY,
@@ -241,7 +242,7 @@ function handleStatistics(json: string, node: GatewayNode, { user }: Requester, 
 
 /** Lists the databases that the client may read, as JSON. */
 function handleListDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
-  const readable = engine.databasesReadableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
+  const readable = describeDatabases(engine, user);
   engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }
 

@@ -8,6 +8,7 @@ import {
   nodejsHost,
   parseSecretFile,
 } from '../../../src/base/host/index.ts';
+import type { Net } from '../../../src/base/host/types.ts';
 import type { Permission } from '../../../src/client/index.ts';
 import { protocolVersion, type WireRequest } from '../../../src/protocol/wire/index.ts';
 import { encoded, words } from '../client/connection.ts';
@@ -40,6 +41,7 @@ export class Tenant {
   readonly headers: Readonly<Record<string, string>>;
   /** The member that receives the requests. */
   member: Member;
+  readonly #net: Pick<Net, 'connect'>;
   readonly #cluster: TestCluster;
   readonly #identities: readonly string[];
 
@@ -49,6 +51,7 @@ export class Tenant {
     this.token = tokenOf(name);
     this.headers = { authorization: `Bearer ${this.token}` };
     this.secret = issueClientFile(parseSecretFile(cluster.secret!, 'the test'), name).text;
+    this.#net = createClientHost(nodejsHost(), { secret: this.secret }).net;
     this.#identities = [
       /key:[0-9a-f]{64}/.exec(this.secret)![0],
       `token:${createHash('sha256').update(this.token).digest('hex')}`,
@@ -73,7 +76,7 @@ export class Tenant {
 
   /** Sends requests on a new connection. Resolves once `count` messages have arrived, or the server has closed it. */
   async wire(requests: readonly WireRequest[], count: number = requests.length): Promise<string> {
-    const attach = await createClientHost(nodejsHost(), { secret: this.secret }).net.connect(
+    const attach = await this.#net.connect(
       this.member.address,
       30_000,
     );
