@@ -76,10 +76,7 @@ export class Tenant {
 
   /** Sends requests on a new connection. Resolves once `count` messages have arrived, or the server has closed it. */
   async wire(requests: readonly WireRequest[], count: number = requests.length): Promise<string> {
-    const attach = await this.#net.connect(
-      this.member.address,
-      30_000,
-    );
+    const attach = await this.#net.connect(this.member.address, 30_000);
     let bytes = Buffer.alloc(0);
     let done: () => void;
     const finished = new Promise<void>(resolve => (done = resolve));
