@@ -138,9 +138,3 @@ fullTest('concurrent requests for different restore points all succeed', async t
   assert.match(undone, /"result"/);
   assert.match(read, /"rows":\[\["item"\]\]/);
 });
-
-test('rejects a grant on an empty database name', async t => {
-  const { admin } = await tenantCluster(t);
-  await assert.rejects(admin.grant({ client: 'shared', right: 'owner', database: '' }), { code: 'USAGE' });
-  assert.deepEqual((await admin.permissions()).grants, []);
-});

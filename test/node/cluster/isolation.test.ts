@@ -11,7 +11,7 @@ import { Archiver } from '../../../src/recovery/archive/index.ts';
 import { parameters, requests } from '../../support/client/connection.ts';
 import type { TestCluster } from '../../support/cluster/cluster.ts';
 import { DELETE_DATABASE, Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
-import { IS_GATE } from '../../support/gate.ts';
+import { fullTest } from '../../support/gate.ts';
 import { begin, execute } from '../../support/http/http.ts';
 import { HranaClient } from '../../support/http/websocket.ts';
 
@@ -43,7 +43,7 @@ const STATEMENTS = [
   "VACUUM INTO 'present'",
   'INSERT INTO t VALUES (1)',
   'SELEC',
-].slice(0, IS_GATE ? 1 : undefined);
+];
 
 interface Scene {
   readonly cluster: TestCluster;
@@ -217,7 +217,7 @@ async function assertIsolated(responsesFor: (database: string) => Promise<string
   assert.deepEqual(comparable(PRESENT), comparable(MISSING));
 }
 
-test('no response reveals a database that the client may not read', async t => {
+fullTest('no response reveals a database that the client may not read', async t => {
   const scene = await createScene(t);
   const { cluster, tenant, after } = scene;
   await t.test('wire requests', () => assertIsolated(name => wireResponses(scene, name)));
@@ -251,4 +251,10 @@ test('no response reveals a database that the client may not read', async t => {
     const read = { at: after, sql: 'SELECT * FROM t' };
     assert.match(await tenant.http(`/${PRESENT}/past`, read), /^503 [^]*a spare cannot check permissions/);
   });
+});
+
+test('rejects a grant on an empty database name', async t => {
+  const { admin } = await tenantCluster(t);
+  await assert.rejects(admin.grant({ client: 'shared', right: 'owner', database: '' }), { code: 'USAGE' });
+  assert.deepEqual((await admin.permissions()).grants, []);
 });
