@@ -105,3 +105,13 @@ test('names spares and files that were set aside, and keeps a frozen name frozen
   await assert.rejects(tenants.cluster.erase(''), /must not be empty/);
   await assert.rejects(tenants.delete('staying', { erased: true } as object), /does not accept the option "erased"/);
 });
+
+test('does not confuse a name that starts with a byte order mark with another tenant', async t => {
+  const [, tenants] = await start(t, 1, {});
+  const name = '\uFEFFstaying';
+  await tenants.get(name).exec('CREATE TABLE t (v)');
+  await within(tenants.delete(name, { erase: true }), 'the erasure');
+  assert.deepEqual(await tenants.cluster.frozen(), []);
+  assert.equal((await tenants.get('staying').sql`SELECT 1 FROM t`).length, 4);
+  await assert.rejects(tenants.delete(name), { sqliteName: 'SQLITE_CANTOPEN' });
+});

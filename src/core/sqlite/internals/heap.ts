@@ -67,4 +67,5 @@ export class Heap {
   }
 }
 
-const decoder = new TextDecoder();
+/** A leading U+FEFF is part of the value. Without it, a name would identify another database or table. */
+const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
