@@ -217,6 +217,7 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
       if (rejection === undefined) subscription.heartbeat();
       else subscription.end(rejection);
     }
+    this.#releaseErasedVersions();
     this.comparisons.clear();
     this.recentVersions.expire();
     this.#limitHeldVersions();
@@ -232,6 +233,17 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
     const leaderCommit = this.node.leaderCommit();
     const isStuck = leaderCommit === undefined || (applied === last.applied && applied < last.leaderCommit);
     this.#progress = { applied, leaderCommit: leaderCommit ?? 0, stuckTicks: isStuck ? last.stuckTicks + 1 : 0 };
+  }
+
+  /** A listener that has stopped reading would otherwise block an erasure, and all later ones, for as long as it is connected. */
+  #releaseErasedVersions(): void {
+    const erased = [...this.recentVersions.heldByListeners].filter(({ isErased }) => isErased);
+    if (erased.length === 0) return;
+    const stalledMs = this.node.clock.monotonicMs() - STALL_MS;
+    for (const subscription of this.#subscriptions) {
+      if (subscription.stalledSinceMs <= stalledMs && erased.some(version => subscription.needs(version)))
+        subscription.releaseVersions();
+    }
   }
 
   /** Releases the oldest versions of listeners that keep too much memory or disk space in use. */

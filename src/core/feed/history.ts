@@ -48,6 +48,10 @@ export class RetainedVersion {
     return Math.max(1, this.changed.size + this.truncatedPages) * PAGE_SIZE;
   }
 
+  get isErased(): boolean {
+    return this.pin.version < this.history.erasedBefore;
+  }
+
   retain(): this {
     this.listenerCount++;
     return this;
@@ -94,10 +98,10 @@ export class RecentVersions {
     }
   }
 
-  /** Drops the versions of a history before `end`, although they are recent. */
-  dropBefore(history: VersionHistory, end: number): void {
+  /** Drops the erased versions, although they are recent. */
+  dropErased(): void {
     for (const version of this.#versions.drain()) {
-      if (version.history === history && version.pin.version < end) this.#drop(version);
+      if (version.isErased) this.#drop(version);
       else this.#versions.push(version);
     }
   }
@@ -124,6 +128,8 @@ export class VersionHistory implements ChangeListener {
   readonly #onVersionAdded: () => void;
   /** The newest version. Undefined if the history began during a snapshot install, until the install is complete. */
   newest: RetainedVersion | undefined = undefined;
+  /** An erasure waits for the release of the versions before this one. */
+  erasedBefore = 0;
   #hasNewSchema = false;
 
   /** `onVersionAdded` is called after each new version. */
@@ -152,7 +158,8 @@ export class VersionHistory implements ChangeListener {
   }
 
   erased(version: number): void {
-    this.#owner.recentVersions.dropBefore(this, version);
+    this.erasedBefore = version;
+    this.#owner.recentVersions.dropErased();
   }
 
   schemaForgotten(): void {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { test, type TestContext } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
-import { connect, type Client } from '../../../src/client/index.ts';
+import { administer, connect, type Client } from '../../../src/client/index.ts';
 import { UnreadResponse } from '../../../src/core/engine/index.ts';
 import { VersionComparison } from '../../../src/core/feed/comparison.ts';
 import { ChangeFeeds, type FeedEvent, type FeedRequest } from '../../../src/core/feed/index.ts';
@@ -207,6 +207,16 @@ test('a stalled listener stops pinning an old version in the page file', async t
   await until(() => events.length === 1, 'the feed has started');
   await db.exec('UPDATE t SET body = randomblob(1000000)');
   await until(() => feeds.recentVersions.heldByListeners.size === 0, 'the version is released');
+  read();
+  await until(() => events.at(-1)!.reset, 'the reset');
+});
+
+test('a stalled listener does not block an erasure', async t => {
+  const setup = await start(t, {});
+  await setup.db.exec("CREATE TABLE t AS SELECT 'private' AS body");
+  const { events, read } = listener(setup, {});
+  await until(() => events.length === 1, 'the feed has started');
+  await administer({ servers: [setup.node.node.address] }).erase('app', { timeoutMs: 20_000 });
   read();
   await until(() => events.at(-1)!.reset, 'the reset');
 });
