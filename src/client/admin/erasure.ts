@@ -181,7 +181,7 @@ class ErasureCall {
     this.#waits = new Map();
     for (const { address, state, report } of members) {
       if (state !== 'pending') continue;
-      const reason = report!.erasure!.waitsFor ?? 'it has not begun yet';
+      const reason = waitReasonOf(report!);
       this.#waits.set(address, reason);
       if (reason !== previous.get(address)) this.#onWait?.(address, reason);
     }
@@ -194,6 +194,12 @@ function stateOf({ role, following }: MemberReport, { erasure }: NodeReport, ent
   if (erasure.entry >= entry) return 'erased';
   if (role === 'spare') return 'spare';
   return following?.state === 'gone' ? 'down' : 'pending';
+}
+
+/** A member that cannot write its log does not know of the erasure, so only its findings explain the wait. */
+export function waitReasonOf({ erasure, findings }: Pick<NodeReport, 'erasure' | 'findings'>): string {
+  const problem = findings?.find(({ severity }) => severity !== 'warning');
+  return erasure?.waitsFor ?? problem?.message ?? 'it has not begun yet';
 }
 
 function summarize(entry: number, members: readonly MemberState[], nowMs: number): Erasure {
