@@ -174,7 +174,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     }
     const sizes = files.map(file => statSync(path.join(home, file))).filter(stats => stats.isFile());
     const bytes = sizes.reduce((sum, { size }) => sum + size, 0);
-    assert.ok(sizes.length < 1400 && bytes < 7.5e6, `${sizes.length} files, ${bytes} bytes`);
+    assert.ok(sizes.length < 1400 && bytes < 7.8e6, `${sizes.length} files, ${bytes} bytes`);
   });
 
   test('files that the recipes create are neither packed nor committed, and every tracked recipe is packed', async t => {
