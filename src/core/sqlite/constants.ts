@@ -13,6 +13,7 @@ export const OPEN_JOURNALS: number = 0x800 | 0x2000;
 
 /** The file control operation that SQLite sends on each commit. */
 export const FCNTL_COMMIT_PHASETWO = 22;
+export const FCNTL_SYNC = 21;
 
 /**
  * POWERSAFE_OVERWRITE and ATOMIC4K: SQLite needs no extra protection against torn writes. UNDELETABLE_WHEN_OPEN is omitted

@@ -10,9 +10,10 @@
  *    its `pin`. Those writes cannot be published.
  */
 
-import { exceedsQuota, spaceUsage, headerError, isUtf16, schemaCookie, rawPageCount } from '../pages/index.ts';
+import { spaceUsage, headerError, isUtf16, schemaCookie, rawPageCount } from '../pages/index.ts';
 import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 import type { PageSource } from './page-source.ts';
+import { quotaError } from './size-limits.ts';
 
 /** The version that a connection reads, starting with its next SHARED lock. */
 export type VersionSelector = 'committed' | 'newest' | Pin;
@@ -105,15 +106,15 @@ export class MainFile {
     this.onlyDeletes = !addsData && (this.onlyDeletes || this.writeSet === undefined);
   }
 
-  /** Returns the error message if the quota forbids writing the page that starts at `at`. Page 1 holds the usage at the commit. */
-  quotaRejection(page: number, source: Uint8Array, at: number): string | undefined {
+  /** Returns the error message if a page lies beyond the file size that the quota allows. */
+  growthRejection(page: number): string | undefined {
     const quota = this.store.quota?.();
-    if (quota === undefined) return undefined;
-    const isExceeded =
-      page === 1
-        ? exceedsQuota(quota, spaceUsage(rawPageCount(source, at), source.subarray(at), this.onlyDeletes))
-        : page > quota.maxSize;
-    return isExceeded ? quota.message : undefined;
+    return quota !== undefined && page > quota.maxSize ? quota.message : undefined;
+  }
+
+  /** Returns the error message if the quota forbids a commit with this page 1, which holds the usage. */
+  usageRejection(firstPage: Uint8Array): string | undefined {
+    return quotaError(this.store, spaceUsage(rawPageCount(firstPage), firstPage, this.onlyDeletes))?.message;
   }
 
   /**

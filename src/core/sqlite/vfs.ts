@@ -42,6 +42,7 @@ import type { WriteSet } from '../pages/index.ts';
 import {
   DEVICE_CHARACTERISTICS,
   FCNTL_COMMIT_PHASETWO,
+  FCNTL_SYNC,
   LOCK_NONE,
   LOCK_RESERVED,
   LOCK_SHARED,
@@ -345,7 +346,7 @@ export class Vfs {
         }
       }
       const rejection =
-        file.quotaRejection(page, heap, source) ??
+        file.growthRejection(page) ??
         (writeSet.has(page) ? undefined : transactionSizeError(writeSet, store.limits, this.maxTransactionPages));
       if (rejection !== undefined) return this.#rejectWrite(file, rejection, SQLITE_FULL);
       writeSet.write(page, heap, source);
@@ -354,6 +355,13 @@ export class Vfs {
     } catch (error) {
       return this.#recordFailure(error, SQLITE_IOERR_WRITE);
     }
+  }
+
+  /** Runs after the last page write of a commit, when SQLite can still roll back (design rules, "Quotas"). */
+  #checkUsage(file: MainFile): number {
+    const firstPage = file.hasRejectedWrite ? undefined : file.writeSet?.firstPage;
+    const rejection = firstPage && file.usageRejection(firstPage);
+    return rejection === undefined ? SQLITE_NOTFOUND : this.#rejectWrite(file, rejection, SQLITE_FULL);
   }
 
   #rejectWrite(file: MainFile, cause: string, code: number): number {
@@ -444,9 +452,10 @@ export class Vfs {
     try {
       const fault = this.faultHook?.('control', operation, !(this.#file(pointer) instanceof TempFile));
       if (fault !== undefined) return fault;
-      if (operation !== FCNTL_COMMIT_PHASETWO) return SQLITE_NOTFOUND;
+      if (operation !== FCNTL_SYNC && operation !== FCNTL_COMMIT_PHASETWO) return SQLITE_NOTFOUND;
       const file = this.#file(pointer);
-      return file instanceof TempFile ? SQLITE_NOTFOUND : this.#publish(file);
+      if (file instanceof TempFile) return SQLITE_NOTFOUND;
+      return operation === FCNTL_SYNC ? this.#checkUsage(file) : this.#publish(file);
     } catch (error) {
       return this.#recordFailure(error, SQLITE_IOERR);
     }

@@ -121,6 +121,16 @@ test('a lowered quota applies to a transaction that is open on a runner', async 
   assert.deepEqual(world.query(client, 'SELECT v FROM t'), []);
 });
 
+test('a transaction can roll back to a savepoint at which it exceeded the quota', async t => {
+  const world = await prepare(t);
+  // With a small cache, SQLite writes pages before the commit, so the rollback writes page 1.
+  const start = ['PRAGMA cache_size = 10', 'BEGIN', insert(600_000), 'SAVEPOINT a', insert(400_000), 'ROLLBACK TO a'];
+  assertFull(await runAll(world, ...start, 'COMMIT'));
+  assertDone(await runAll(world, ...start, 'ROLLBACK'));
+  assertDone(await runAll(world, ...start, 'DELETE FROM t', insert(5), 'COMMIT'));
+  assert.deepEqual(world.query(world.connect('x'), 'SELECT length(v) FROM t'), [[5]]);
+});
+
 test('deletes cannot be used to grow a database without limit', async t => {
   const world = await prepare(t);
   assertFull(await runAll(world, 'BEGIN', insert(500_000), 'DELETE FROM counter', 'COMMIT'));

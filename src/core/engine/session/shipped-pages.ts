@@ -75,7 +75,7 @@ function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: 
     const rejection = page === 1 ? file.validateHeader(content, 0) : undefined;
     if (rejection !== undefined) throw new SqlError(SQLITE_IOERR_WRITE, rejection);
     const sizeError =
-      file.quotaRejection(page, content, 0) ??
+      (page === 1 ? file.usageRejection(content) : file.growthRejection(page)) ??
       (set.has(page) ? undefined : transactionSizeError(set, file.store.limits, maxPages));
     if (sizeError !== undefined) throw new SqlError(SQLITE_FULL, sizeError);
     set.write(page, content);
