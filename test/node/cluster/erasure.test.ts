@@ -10,7 +10,10 @@ import { filesContaining } from '../../support/file-search.ts';
 import { until, within } from '../../support/wait.ts';
 
 const SECRET = 'a-private-remark';
-const PAGED: MemberOptions = { engine: { flushBytes: 4096, spillBytes: 16_384, cacheBytes: 65_536 }, snapshotThreshold: 3 };
+const PAGED: MemberOptions = {
+  engine: { flushBytes: 4096, spillBytes: 16_384, cacheBytes: 65_536 },
+  snapshotThreshold: 3,
+};
 
 const copiesOn = ({ directory }: Member): string[] => filesContaining(directory, SECRET);
 
