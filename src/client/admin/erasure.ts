@@ -199,7 +199,7 @@ function stateOf({ role, following }: MemberReport, { erasure }: NodeReport, ent
 /** A member that cannot write its log does not know of the erasure, so only its findings explain the wait. */
 export function waitReasonOf({ erasure, findings }: Pick<NodeReport, 'erasure' | 'findings'>): string {
   const problem = findings?.find(({ severity }) => severity !== 'warning');
-  return erasure?.waitsFor ?? problem?.message ?? 'it has not begun yet';
+  return erasure?.waitsFor ?? problem?.message ?? 'the erasure has not started yet';
 }
 
 function summarize(entry: number, members: readonly MemberState[], nowMs: number): Erasure {
