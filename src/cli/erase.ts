@@ -26,7 +26,9 @@ export async function erase(cluster: Cluster, database: string): Promise<void> {
   printLine('Not reached:');
   for (const { address, reason } of unreached) printLine(`  ${address} ${UNREACHED_TEXTS[reason]}.`);
   for (const { address, file } of setAside) printLine(`  ${file} in the data directory of ${address}: delete it.`);
-  for (const { location, expires } of archives)
-    printLine(`  The archive ${location}: retention should remove the last copy by ${expires}.`);
+  for (const { location, expires } of archives) {
+    if (expires === undefined) printLine(`  The archive from before a restore, ${location}, never expires: delete it.`);
+    else printLine(`  This cluster's archive in ${location}: retention should remove the last copy by ${expires}.`);
+  }
   printLine('  Any forks, exports and other copies. Erase each fork by its own name.');
 }

@@ -107,7 +107,7 @@ export function encrypt(content: Uint8Array, key: Uint8Array): Uint8Array {
 /** Throws DqliteError CONFIGURATION if none of the keys decrypts the content. */
 export function decrypt(content: Uint8Array, name: string, keys: readonly Uint8Array[]): Uint8Array {
   if (keys.length === 0) {
-    throw new DqliteError('CONFIGURATION', `${name} is encrypted, and no cluster secret was given`, {
+    throw new DqliteError('CONFIGURATION', `${name} is encrypted, and no secret was given`, {
       hint: 'pass the cluster secret with --secret-file or DQLITE_SECRET_FILE, or with the "secretFile" option in the API',
     });
   }

@@ -32,8 +32,11 @@ export interface Erasure {
   readonly unreached: readonly UnreachedMember[];
   /** Damaged or unexpected files in the data directories. They may contain the data until you delete them. */
   readonly setAside: readonly { readonly address: string; readonly file: string }[];
-  /** The archives of the members, each with the estimated UTC date (`YYYY-MM-DD`) by which retention removes the data. */
-  readonly archives: readonly { readonly location: string; readonly expires: string }[];
+  /**
+   * The archives, each with the estimated UTC date (`YYYY-MM-DD`) by which retention removes the data. The archive of a cluster
+   * that this one was restored from has no date, because it never expires.
+   */
+  readonly archives: readonly { readonly location: string; readonly expires: string | undefined }[];
 }
 
 /** The requests of `Cluster` that an erasure needs. */
@@ -206,6 +209,9 @@ function summarize(entry: number, members: readonly MemberState[], nowMs: number
   const archives = members.flatMap(({ report }) => report?.archive ?? []);
   const days = Math.max(0, ...archives.map(archive => archive.days ?? DEFAULT_RETENTION_DAYS)) + EXTRA_RETENTION_DAYS;
   const expires = new Date(nowMs + days * DAY_MS).toISOString().split('T')[0]!;
+  const origins = archives.flatMap(({ place, restoredFrom }) =>
+    restoredFrom ? `${place}/${restoredFrom.cluster}` : [],
+  );
   return {
     entry,
     erased: members.filter(({ state }) => state === 'erased').map(({ address }) => address),
@@ -215,6 +221,9 @@ function summarize(entry: number, members: readonly MemberState[], nowMs: number
     setAside: members.flatMap(
       ({ address, report }) => report?.erasure?.setAside.map(file => ({ address, file })) ?? [],
     ),
-    archives: Array.from(new Set(archives.map(({ place }) => place)), location => ({ location, expires })),
+    archives: [
+      ...Array.from(new Set(archives.map(({ place }) => place)), location => ({ location, expires })),
+      ...Array.from(new Set(origins), location => ({ location, expires: undefined })),
+    ],
   };
 }

@@ -243,5 +243,5 @@ function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
 export function accessDenied(key: string, right: PermissionLevel): SqlError {
   const name = decodeUtf8(keyToBytes(key));
   const what = right === 'admin' ? 'the cluster' : `the database ${JSON.stringify(name)}`;
-  return new SqlError(SQLITE_PERM, `this client has no permission to ${ACTION_VERBS[right]} ${what}`);
+  return new SqlError(SQLITE_PERM, `this client has no right to ${ACTION_VERBS[right]} ${what}`);
 }

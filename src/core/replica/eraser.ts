@@ -190,7 +190,7 @@ export class Eraser {
     const behind = [...(raft.progress?.values() ?? [])].find(
       member => member.match < index && this.#parts.followers.stateOf(member, clock.monotonicMs()) !== 'gone',
     );
-    return behind && `${behind.peer.address} is catching up`;
+    return behind && `${behind.peer.address} does not have the latest log entries yet`;
   }
 
   /** Waits until each stored version is released, or is known not to be the content of an erased database. */

@@ -28,7 +28,7 @@ export class HistoryGuard {
   async check(at: number | Date): Promise<void> {
     if (this.#limit === undefined) return;
     if (typeof at === 'number' && (await this.#firstOpenIndex(this.#limit, at)) === at) return;
-    const message = `this client has no permission to read this part of the history of ${JSON.stringify(this.#database)}`;
+    const message = `this client has no right to read this part of the history of ${JSON.stringify(this.#database)}`;
     throw new DqliteError('CONFIGURATION', message, { hint: 'choose a later restore point, or ask an administrator' });
   }
 

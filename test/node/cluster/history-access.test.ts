@@ -11,7 +11,7 @@ import type { TestCluster } from '../../support/cluster/cluster.ts';
 import { DELETE_DATABASE, Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
 import { fullTest } from '../../support/gate.ts';
 
-const CLOSED = /no permission to read this part of the history/;
+const CLOSED = /no right to read this part of the history/;
 const tagOf = (marker: string): { writer: bigint; sequence: number } => ({
   writer: BigInt(marker.length),
   sequence: 1,

@@ -62,20 +62,17 @@ test('the CLI issues a client key, grants and revokes permissions, and the key s
   assert.equal(await sql('reports.secret', 'SELECT a FROM t'), '7\n');
   assert.match(
     await sql('reports.secret', 'INSERT INTO t VALUES (8)'),
-    /no permission to write to the database "app\.db".*\n.*cluster grant/,
+    /no right to write to the database "app\.db".*\n.*cluster grant/,
   );
-  assert.match(await sql('shared.secret', 'SELECT a FROM t'), /no permission to read the database "app\.db"/);
+  assert.match(await sql('shared.secret', 'SELECT a FROM t'), /no right to read the database "app\.db"/);
   assert.equal(await run('reports.secret', 'cluster', 'databases'), 'app.db|8192\n');
   assert.equal(await run('shared.secret', 'cluster', 'databases'), '', 'it may read none');
   assert.match(await run(secretFile, 'cluster', 'databases'), /^app\.db\|8192\ndqlite-node-rights\|\d+\n$/);
   assert.match(
     await run('shared.secret', 'cluster', 'remove', '1'),
-    /no permission to administer the cluster\n.*cluster grant CLIENT admin$/m,
+    /no right to administer the cluster\n.*cluster grant CLIENT admin$/m,
   );
-  assert.match(
-    await run('reports.secret', 'cluster', 'grant', 'reports.secret', 'admin'),
-    /no permission to administer/,
-  );
+  assert.match(await run('reports.secret', 'cluster', 'grant', 'reports.secret', 'admin'), /no right to administer/);
   assert.match(await run('reports.secret', 'status'), /^permissions +enforced$/m);
   const { warnings, news } = cluster.members[0]!;
   await until(
@@ -125,7 +122,7 @@ test('the CLI issues a client key, grants and revokes permissions, and the key s
   );
   rmSync(sameName);
   assert.match(await run(secretFile, 'cluster', 'revoke', 'reports'), /^token:/);
-  assert.match(await sql('renewed.secret', 'SELECT a FROM t'), /no permission to read/);
+  assert.match(await sql('renewed.secret', 'SELECT a FROM t'), /no right to read/);
   assert.match(await run(secretFile, 'cluster', 'revoke', 'reports.secret'), /does not have that permission/);
   assert.match(
     await run(secretFile, 'cluster', 'grant', secretFile, 'read'),
@@ -158,7 +155,7 @@ test('permissions apply on every node and after a leader change, and a revocatio
   await writer.exec('INSERT INTO t VALUES (1)');
   const editor = await writer.reserve();
   await editor.exec('PRAGMA dqlite_writable_schema = ON');
-  await assert.rejects(editor.exec('UPDATE sqlite_schema SET sql = sql'), /no permission to change the schema/);
+  await assert.rejects(editor.exec('UPDATE sqlite_schema SET sql = sql'), /no right to change the schema/);
   await editor.release();
   const none = { text: formatClientFile(parseSecretFile(secret, 'the test')) };
   for (const { text } of [bob, none]) await assert.rejects(cluster.client('app.db', { secret: text }), NO_RIGHT);
