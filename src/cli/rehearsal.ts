@@ -9,7 +9,14 @@ import { startTask } from '../node/rehearsal/start-task.ts';
 import { protectionOf } from './connection-options.ts';
 import { httpOptionsOf, type NodeValues } from './node-options.ts';
 
-const PROGRAM_MODULES = ['./main.js', '../../../package.json', '@sqlite.org/sqlite-wasm/sqlite3.wasm', 'aws4', 'ws'];
+const PROGRAM_MODULES = [
+  './main.js',
+  '../../../package.json',
+  '@sqlite.org/sqlite-wasm/sqlite3.wasm',
+  'aws4',
+  're2js',
+  'ws',
+];
 
 /** This must not block a restart, because an upgrade may have installed the next release elsewhere. */
 const PROGRAM_TASK: MonitoredTask = {

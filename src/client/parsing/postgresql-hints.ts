@@ -3,7 +3,8 @@
 import { wordsOf } from '../../base/sql/words.ts';
 
 export const CAST_HINT = 'SQLite has no :: operator: write CAST(x AS INTEGER) instead of x::integer';
-const ILIKE_HINT = 'SQLite has no ILIKE: use LIKE, which ignores the case of ASCII letters only';
+const ILIKE_HINT =
+  'SQLite has no ILIKE: use LIKE, which ignores the case of ASCII letters only, or casefold(x) LIKE casefold(y)';
 const NOW_HINT = 'SQLite has no now(): use CURRENT_TIMESTAMP for text in UTC, or unixepoch() for seconds';
 
 /** Returns `CAST_HINT` if the SQL has `::` outside of strings, quoted names and comments. */

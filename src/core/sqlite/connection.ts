@@ -64,6 +64,8 @@ import { SqlError, catchSqlError } from './error.ts';
 import { StatementAnalysis, VIRTUAL_TABLES_SQL, VirtualTables } from './statement-analysis.ts';
 import { MainFile, type VersionSelector } from './main-file.ts';
 import { PlannerStatistics } from './planner-statistics.ts';
+import { withSearchHint } from './search/catalog.ts';
+import { ConnectionSearch } from './search/connection-search.ts';
 import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
 import { CompiledStatement, type StatementOwner } from './statement.ts';
 import { findValueLayout } from './internals/value-layout.ts';
@@ -123,6 +125,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly role: ConnectionRole;
   readonly file: MainFile;
   readonly pointer: Pointer;
+  readonly search: ConnectionSearch;
   readonly #tempBudget: MemoryBudget;
   /** Pointers to SQLite's counters. */
   readonly #changesPointer: Pointer;
@@ -167,6 +170,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       if (this.pointer !== 0) exports.sqlite3_close_v2(this.pointer);
       throw new SqlError(code, 'the database could not be opened');
     }
+    this.search = new ConnectionSearch(sqlite.search, this.pointer);
     sqlite.counterOffsets ??= findCounters(exports, heap, this.pointer);
     this.#changesPointer = this.pointer + sqlite.counterOffsets.changes;
     this.#totalChangesPointer = this.pointer + sqlite.counterOffsets.totalChanges;
@@ -328,22 +332,13 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.readSchema();
     const size = sql.length - offset;
     const text = sqlite.copySqlToHeap(sql, offset);
-    this.#analysis.clear(!strictNames && offset === 0 && sql.includes(DOUBLE_QUOTE));
-    this.#compiling = true;
-    sqlite.isTimeLimited = true;
+    const collectsColumns = !strictNames && offset === 0 && sql.includes(DOUBLE_QUOTE);
     const flags = persistent ? PREPARE_PERSISTENT : 0;
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, false);
-    const code = sqlite.exports.sqlite3_prepare_v3(
-      this.pointer,
-      text,
-      size + 1,
-      flags,
-      sqlite.outPointer,
-      sqlite.outPointer + 4,
-    );
+    const code = this.search.compile(() => this.#compile(text, size + 1, flags, collectsColumns));
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, true);
-    sqlite.isTimeLimited = false;
-    this.#compiling = false;
+    // SQLite cannot interrupt a sort between comparisons.
+    if (this.search.features.some(({ kind }) => kind !== 'function')) this.#analysis.addFlag(STMT_NEEDS_RUNNER);
     let pointer = sqlite.heap.uint32(sqlite.outPointer);
     const end = sqlite.heap.uint32(sqlite.outPointer + 4);
     if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.freeLongSql();
@@ -357,6 +352,24 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     }
     if ((this.sqlFlags & STMT_INTEGRITY_CHECK) !== 0) this.#resetFullTextCaches();
     return { statement, tail: offset + end - text };
+  }
+
+  #compile(text: Pointer, size: number, flags: number, collectsColumns: boolean): number {
+    const { sqlite } = this;
+    this.#analysis.clear(collectsColumns);
+    this.#compiling = true;
+    sqlite.isTimeLimited = true;
+    const code = sqlite.exports.sqlite3_prepare_v3(
+      this.pointer,
+      text,
+      size,
+      flags,
+      sqlite.outPointer,
+      sqlite.outPointer + 4,
+    );
+    sqlite.isTimeLimited = false;
+    this.#compiling = false;
+    return code;
   }
 
   /** Frees a statement that was just compiled, and compiles `sql` in its place. The flags stay the same. Throws SqlError. */
@@ -550,7 +563,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (code === SQLITE_AUTH && this.#analysis.limitError !== undefined)
       return new SqlError(SQLITE_TOOBIG, this.#analysis.limitError);
     const message = cause ?? heap.string(exports.sqlite3_errmsg(this.pointer)) ?? 'unknown error';
-    return new SqlError(code, message, exports.sqlite3_error_offset(this.pointer));
+    return new SqlError(code, withSearchHint(message), exports.sqlite3_error_offset(this.pointer));
   }
 
   /** Releases this connection's resources in the page store without calling into the broken WASM instance. */
@@ -566,6 +579,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.activate();
     for (const statement of this.statements) exports.sqlite3_finalize(statement.pointer);
     this.statements.clear();
+    this.search.close();
     const code = exports.sqlite3_close_v2(this.pointer);
     connections.delete(this);
     this.sqlite.activeConnection = undefined;

@@ -17,6 +17,7 @@ import type { CounterOffsets } from './internals/counters.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
 import { SqliteCrashError, SqlError } from './error.ts';
 import type { Heap } from './internals/heap.ts';
+import { SearchVisibility } from './search/visibility.ts';
 import { StringFunctions } from './string-functions.ts';
 import { MemoryBudget } from './temp-file.ts';
 import type { ValueLayout } from './internals/value-layout.ts';
@@ -120,6 +121,7 @@ export class Sqlite {
   /** The memory layout of the values in a result row. The first connection finds it by probing. */
   valueLayout: ValueLayout | undefined = undefined;
   readonly stringFunctions: StringFunctions;
+  readonly search: SearchVisibility;
   readonly #stackTop: Pointer;
   /** Scratch memory. Its content is valid until the next call that uses it. */
   readonly #scratch: Pointer;
@@ -201,6 +203,7 @@ export class Sqlite {
       this.vfs.internalError = error;
     };
     const mayContinue = (): boolean => this.#checkProgress() === 0;
+    this.search = new SearchVisibility(instance, mayContinue);
     const isReplayable = (): boolean => this.vfs.timeAndSeed !== undefined;
     this.stringFunctions = new StringFunctions(
       instance,

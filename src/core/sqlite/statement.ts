@@ -1,6 +1,6 @@
 /** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
 
-import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { addsData } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
 import { STMT_MAY_WRITE, STMT_ONLY_TEMPORARY } from './authorizer.ts';
@@ -15,6 +15,8 @@ import {
 } from './constants.ts';
 import type { StatementAnalysis } from './statement-analysis.ts';
 import type { Pointer } from './internals/wasm.ts';
+import type { ConnectionSearch } from './search/connection-search.ts';
+import type { SearchFeature } from './search/visibility.ts';
 import type { Sqlite } from './sqlite.ts';
 
 /** Estimated memory use of a statement: the fixed overhead, the size per result column, and the size per instruction. */
@@ -25,6 +27,7 @@ const INSTRUCTION_BYTES = 34;
 /** The members of a connection that its statements need. */
 export interface StatementOwner {
   readonly sqlite: Sqlite;
+  readonly search: ConnectionSearch;
   readonly file: { recordWrite(addsData: boolean): void };
   /** The statements that were compiled and not finalized. */
   readonly statements: { delete(statement: object): boolean };
@@ -71,6 +74,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   statistics: object | undefined = undefined;
   #companions: CompiledStatement<Owner>[] | undefined = undefined;
   readonly #readTables: readonly string[];
+  readonly #searchFeatures: readonly SearchFeature[];
   #hasSelect: boolean | undefined;
   #hasWhere: boolean | undefined = undefined;
   #addsData: boolean | undefined = undefined;
@@ -106,6 +110,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.insertedTables = insertedTables;
     this.updatedTables = updatedTables;
     this.#readTables = readTables;
+    this.#searchFeatures = connection.search.features;
     this.#hasSelect = hasIndirectSelect || undefined;
     this.usedColumns = usedColumns;
     this.filledTable = filledTable;
@@ -132,11 +137,17 @@ export class CompiledStatement<Owner extends StatementOwner> {
     const { sqlite } = this.connection;
     sqlite.vfs.hasPublished = false;
     sqlite.isTimeLimited = true;
-    const code = sqlite.exports.sqlite3_step(this.pointer);
+    const code = this.#searchFeatures.length === 0 ? sqlite.exports.sqlite3_step(this.pointer) : this.#stepWithSearch();
     sqlite.isTimeLimited = false;
     if (code === SQLITE_ROW) this.#rows++;
     else this.#isRunning = false;
     return code;
+  }
+
+  #stepWithSearch(): number {
+    const { search } = this.connection;
+    const code = search.checkSchema(this.pointer, this.#searchFeatures);
+    return code === SQLITE_OK ? search.step(this.pointer, this.#searchFeatures) : code;
   }
 
   takeCost(): StatementCost {

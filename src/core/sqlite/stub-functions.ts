@@ -11,8 +11,8 @@ import type { Pointer } from './internals/wasm.ts';
 
 const DETERMINISTIC = 0x800;
 const ANY_ARGUMENT_COUNT = -1;
-/** Matches SQLite's errors for an undefined function, in a new statement or in the stored schema. */
-const MISSING_FUNCTION_ERROR = /^(?:no such function: (.+)|unknown function: (.+)\(\))$/s;
+/** Matches SQLite's errors for an undefined function, in a new statement or in the stored schema, and ignores a hint. */
+const MISSING_FUNCTION_ERROR = /^(?:no such function: (.+?)|unknown function: (.+?)\(\))(?: \(.+\))?$/s;
 
 /**
  * Runs `work`. Each time it fails on a missing function, registers the stub `call` under that name and retries. `work` must

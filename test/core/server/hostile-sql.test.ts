@@ -63,7 +63,7 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
     `SELECT ${Array.from({ length: 2000 }, (_, i) => `sum(i + ${i}) OVER (ORDER BY i + ${i})`).join()} FROM (SELECT 1 AS i)`,
     TOO_LONG,
   ],
-  ["SELECT 'a' REGEXP '(a+)+$'", /no such function: REGEXP/],
+  ["SELECT hex(randomblob(400000)) REGEXP '[0-7].{900}[^0-9A-F]'", TOO_LONG],
   // Size
   ["SELECT zeroblob(999999999) || 'x'", TOO_BIG],
   ['SELECT randomblob(900000000)', TOO_BIG],

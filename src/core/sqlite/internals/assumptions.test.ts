@@ -19,6 +19,7 @@ import {
   VALUE_NULL,
   VALUE_TEXT,
 } from './value-layout.ts';
+import { HiddenCollation, HiddenFunction } from './definitions.ts';
 import { WasmInstance } from './instance.ts';
 import type { Pointer } from './wasm.ts';
 
@@ -248,4 +249,24 @@ assumption(10, 'the wrapper of `sqlite3_config` passes its arguments on the stac
   isLarge = false;
   build.run('SELECT DISTINCT a FROM t');
   assert.equal(isLarge, false, 'a new page cache still allocates 20 pages at once');
+});
+
+assumption(11, 'a function can be linked into the table of built-in functions, and out again', build => {
+  const callback = build.installCallback((context: Pointer) => build.exports.sqlite3_result_int(context, 7), 'v(pip)');
+  const seven = new HiddenFunction(build, 'seven', 0, callback);
+  const count = build.integer('SELECT count(*) FROM pragma_function_list');
+  seven.show();
+  assert.equal(build.integer('SELECT seven()'), 7);
+  seven.hide();
+  assert.equal(build.integer('SELECT count(*) FROM pragma_function_list'), count);
+});
+
+assumption(12, 'a collation without its callback counts as missing', build => {
+  const sql = "SELECT 'a' > 'b' COLLATE fixed";
+  const callback = build.installCallback((context: number) => context, 'i(pipip)');
+  build.exports.sqlite3_create_collation(build.db, build.allocateText('fixed'), 1, 0, callback);
+  const collation = new HiddenCollation(build, build.db, callback);
+  assert.notEqual(build.exports.sqlite3_exec(build.db, build.allocateText(sql), 0, 0, 0), SQLITE_OK);
+  collation.show(1);
+  assert.equal(build.integer(sql), 1);
 });

@@ -16,12 +16,12 @@ import type { Pointer } from './wasm.ts';
 export type SqlFunction = (context: Pointer, count: number, values: Pointer) => void;
 
 /** SQLite's static data is below this address. */
-const STATIC_DATA_END = 256 * 1024;
+export const STATIC_DATA_END: number = 256 * 1024;
 /** Field offsets in `FuncDef`, in words. `BUILT_IN_FLAGS` holds the flags of a built-in UTF-8 function. */
-const FLAGS_OFFSET = 1;
-const FUNCTION_OFFSET = 4;
-const NAME_OFFSET = 8;
-const BUILT_IN_FLAGS = 0x80_0001;
+export const FLAGS_OFFSET = 1;
+export const FUNCTION_OFFSET = 4;
+export const NAME_OFFSET = 8;
+export const BUILT_IN_FLAGS = 0x80_0001;
 
 /** The number of `xInst` calls between checks of `mayContinue`: less than a millisecond of work. */
 const CALLS_PER_CHECK = 1000;

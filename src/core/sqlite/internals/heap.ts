@@ -57,7 +57,12 @@ export class Heap {
   /** Decodes a NUL-terminated string. Returns undefined for the null pointer. */
   string(pointer: Pointer): string | undefined {
     if (pointer === 0) return undefined;
-    return decoder.decode(this.bytes.subarray(pointer, pointer + this.stringLength(pointer)));
+    return this.text(pointer, this.stringLength(pointer));
+  }
+
+  /** Decodes `size` bytes of UTF-8. */
+  text(pointer: Pointer, size: number): string {
+    return decoder.decode(this.bytes.subarray(pointer, pointer + size));
   }
 
   #refreshViews(): void {

@@ -51,6 +51,7 @@ export interface Exports {
   sqlite3_finalize(statement: Pointer): number;
   sqlite3_clear_bindings(statement: Pointer): number;
   sqlite3_stmt_readonly(statement: Pointer): number;
+  sqlite3_stmt_busy(statement: Pointer): number;
   sqlite3_stmt_isexplain(statement: Pointer): number;
   sqlite3_stmt_status(statement: Pointer, counter: number, reset: number): number;
   sqlite3_bind_parameter_count(statement: Pointer): number;
@@ -108,6 +109,8 @@ export interface Exports {
   sqlite3_get_autocommit(db: Pointer): number;
   sqlite3_txn_state(db: Pointer, schema: Pointer): number;
   sqlite3_errmsg(db: Pointer): Pointer;
+  sqlite3_set_errmsg(db: Pointer, code: number, message: Pointer): number;
+  sqlite3_create_collation(db: Pointer, name: Pointer, encoding: number, context: number, compare: Pointer): number;
   sqlite3_extended_errcode(db: Pointer): number;
   sqlite3_extended_result_codes(db: Pointer, on: number): number;
   sqlite3_error_offset(db: Pointer): number;

@@ -12,8 +12,7 @@ import { readOnlyError } from '../replicated/errors.ts';
 const BEGIN_READONLY = /^\s*BEGIN\s+(?:TRANSACTION\s+)?READONLY(?:\s+TRANSACTION)?\s*;?\s*$/i;
 
 /** Matches libSQL-only features. It is used only to improve the error message of a statement that has already failed. */
-const LIBSQL_ONLY =
-  /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|REGEXP|soundex|(?:libsql_)?vector\w*(?=\s*\())/i;
+const LIBSQL_ONLY = /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|soundex|(?:libsql_)?vector\w*(?=\s*\())/i;
 
 /** Runs `work`, which compiles `sql`. If that fails because of a libSQL-only feature, the error names the feature. */
 function withLibsqlErrorHints<T>(sql: string, work: () => T): T {

@@ -2,7 +2,14 @@
 
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
-import { WasmInstance, type Pointer } from '../../../core/sqlite/index.ts';
+import {
+  ConnectionSearch,
+  SearchVisibility,
+  WasmInstance,
+  withSearchHint,
+  type Pointer,
+  type SearchFeature,
+} from '../../../core/sqlite/index.ts';
 import { enlargeStack } from '../../../core/sqlite/internals/stack.ts';
 import {
   NO_STATEMENT_MESSAGE,
@@ -121,7 +128,8 @@ const statementFinalizer = new FinalizationRegistry<{ readonly owner: MemoryConn
 export class MemoryConnection implements SyncConnection {
   readonly #sqlite = memorySqlite();
   readonly #db: Pointer;
-  readonly #statements = new Set<Pointer>();
+  readonly #search: ConnectionSearch;
+  readonly #statements = new Map<Pointer, readonly SearchFeature[]>();
   #isOpen = true;
   /** The exception that a user function threw during the current call. */
   #userException: UserException | undefined = undefined;
@@ -141,6 +149,7 @@ export class MemoryConnection implements SyncConnection {
       c.sqlite3_open_v2(name, outPointer, READ_WRITE_CREATE | OPEN_URI, 0),
     );
     this.#db = heap.uint32(outPointer);
+    this.#search = new ConnectionSearch((searchVisibility ??= new SearchVisibility(this.#sqlite)), this.#db);
     this.#checkCode(code);
     c.sqlite3_extended_result_codes(this.#db, 1);
     this.#configure(DBCONFIG_ENABLE_FKEY, true);
@@ -188,17 +197,28 @@ export class MemoryConnection implements SyncConnection {
   /** Compiles the first statement of a SQL string. The pointer is 0 if there is none. */
   #prepare(text: Pointer): { pointer: Pointer; tail: Pointer } {
     const { exports: c, heap, outPointer } = this.#sqlite;
-    this.#checkCode(c.sqlite3_prepare_v3(this.#db, text, -1, PREPARE_PERSISTENT, outPointer, outPointer + 4));
+    this.#checkCode(
+      this.#search.compile(() =>
+        c.sqlite3_prepare_v3(this.#db, text, -1, PREPARE_PERSISTENT, outPointer, outPointer + 4),
+      ),
+    );
     const pointer = heap.uint32(outPointer);
-    if (pointer !== 0) this.#statements.add(pointer);
+    if (pointer !== 0) this.#statements.set(pointer, this.#search.features);
     return { pointer, tail: heap.uint32(outPointer + 4) };
+  }
+
+  #step(pointer: Pointer): number {
+    const features = this.#statements.get(pointer);
+    if (features === undefined || features.length === 0) return this.#sqlite.exports.sqlite3_step(pointer);
+    this.#checkCode(this.#search.checkSchema(pointer, features));
+    return this.#search.step(pointer, features);
   }
 
   run(statement: DriverStatement, values: readonly RawValue[]): RunCounters {
     const { exports: c } = this.#sqlite;
     const { pointer } = this.#resetAndBind(statement, values);
     const before = c.sqlite3_total_changes(this.#db);
-    c.sqlite3_step(pointer);
+    this.#step(pointer);
     this.#checkCode(c.sqlite3_reset(pointer));
     const latestChanges = c.sqlite3_changes(this.#db);
     const changes = c.sqlite3_total_changes(this.#db) === before ? 0 : latestChanges;
@@ -231,7 +251,7 @@ export class MemoryConnection implements SyncConnection {
     };
     const next = (): RawValue[] | undefined => {
       if (!isOpen) return undefined;
-      const code = c.sqlite3_step(pointer);
+      const code = this.#step(pointer);
       if (cursor.names.length === 0) cursor.names = memoryStatement.columnNames();
       if (code === SQLITE_ROW) {
         const { length } = cursor.names;
@@ -257,7 +277,7 @@ export class MemoryConnection implements SyncConnection {
         try {
           log?.(heap.string(c.sqlite3_sql(pointer))!.replace(/^[\s;]+/, ''));
           let code;
-          do code = c.sqlite3_step(pointer);
+          do code = this.#step(pointer);
           while (code === SQLITE_ROW);
           if (code !== SQLITE_DONE) this.#checkCode(c.sqlite3_reset(pointer));
         } finally {
@@ -317,7 +337,8 @@ export class MemoryConnection implements SyncConnection {
 
   close(): void {
     if (!this.#isOpen) return;
-    for (const pointer of this.#statements) this.finalize(pointer);
+    for (const pointer of this.#statements.keys()) this.finalize(pointer);
+    this.#search.close();
     this.#isOpen = false;
     this.#sqlite.exports.sqlite3_close_v2(this.#db);
   }
@@ -347,7 +368,7 @@ export class MemoryConnection implements SyncConnection {
     if (code === SQLITE_OK) return;
     if (thrown !== undefined) throw thrown.error;
     const { exports: c, heap } = this.#sqlite;
-    throw sqliteFailure(c.sqlite3_extended_errcode(this.#db), heap.string(c.sqlite3_errmsg(this.#db))!);
+    throw sqliteFailure(c.sqlite3_extended_errcode(this.#db), withSearchHint(heap.string(c.sqlite3_errmsg(this.#db))!));
   }
 
   #configure(option: number, isOn: boolean): void {
@@ -356,6 +377,7 @@ export class MemoryConnection implements SyncConnection {
 }
 
 let instance: WasmInstance | undefined;
+let searchVisibility: SearchVisibility | undefined;
 
 /** The SQLite instance that all in-memory databases of this thread share. */
 export function memorySqlite(): WasmInstance {

@@ -8,6 +8,7 @@ import type { StatementInfo } from '../../../base/sql/statements.ts';
 import { COPYABLE_MODULES } from '../../../base/sql/virtual-table.ts';
 import { foldCase } from '../../../base/sql/quote.ts';
 import { wordsOf } from '../../../base/sql/words.ts';
+import { SEARCH_FUNCTIONS } from '../../../core/sqlite/index.ts';
 import { SqlFailure } from '../connection.ts';
 
 /**
@@ -27,7 +28,7 @@ const MISSING_DEFINITION_ERROR =
   /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
 const OBJECT_TYPES: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
 /** SQL operators that are implemented by a function of the same name, which an application can override. */
-const FUNCTION_OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
+const FUNCTION_OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', 'regexp', '->', '->>']);
 const SHADOW_SUFFIXES = Object.values(COPYABLE_MODULES).flat();
 
 interface CreatedObject {
@@ -52,6 +53,10 @@ function createdObjectOf(words: readonly string[]): CreatedObject | undefined {
   return { type, name: words[next] ?? '', isTemporary };
 }
 
+function callsAny(words: readonly string[], names: ReadonlySet<string>): boolean {
+  return words.some((word, i) => names.has(word) && (words[i + 1] === '(' || FUNCTION_OPERATORS.has(word)));
+}
+
 /** A cheap filter that avoids tokenizing most statements. */
 const mayCreateTempObject = (sql: string): boolean => /temp/i.test(sql) && /create/i.test(sql);
 
@@ -71,6 +76,8 @@ export class StatementPlacement {
   readonly #userDefinedNames = new Set<string>();
   /** User functions that override built-in functions. The leader would use the built-in version, even in triggers and indexes. */
   readonly #overriddenBuiltIns = new Set<string>();
+  /** User functions that override search functions. The leader would use its own version, but never in the schema. */
+  readonly #overriddenSearchFunctions = new Set<string>();
   readonly #getSchemaSql: () => readonly string[];
   /** Caches whether the schema (`definitions`) has an index, trigger, view or table that calls an overridden function. */
   #schemaOverrideCache: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
@@ -88,6 +95,7 @@ export class StatementPlacement {
   define(name: string, isBuiltIn: boolean): void {
     for (const word of [foldCase(name), ...FUNCTION_CATALOG_NAMES]) this.#userDefinedNames.add(word);
     if (isBuiltIn) this.#overriddenBuiltIns.add(foldCase(name));
+    if (SEARCH_FUNCTIONS.has(foldCase(name))) this.#overriddenSearchFunctions.add(foldCase(name));
     this.#schemaOverrideCache = undefined;
   }
 
@@ -109,10 +117,11 @@ export class StatementPlacement {
     if (this.allowsBatch(sql)) return 'any';
     const words = wordsByStatement.get(info) ?? tokenNamesOf(sql);
     wordsByStatement.set(info, words);
+    if (this.#overriddenSearchFunctions.size > 0 && callsAny(words, this.#overriddenSearchFunctions)) return 'local';
     if (this.temporaryObjectLocation !== undefined && this.#usesTempObject(words, info))
       return this.temporaryObjectLocation;
     if (this.#overriddenBuiltIns.size > 0) {
-      if (this.#callsOverridden(words)) return 'local';
+      if (callsAny(words, this.#overriddenBuiltIns)) return 'local';
       if (this.#isOverriddenInSchema()) return info.isRead || info.kind === 'pragma' ? 'prefer local' : 'local';
       // Another instance may have just created an index that calls an overridden function.
       if (info.kind === 'change') return 'prefer local';
@@ -122,18 +131,12 @@ export class StatementPlacement {
     return isPreferred ? 'prefer local' : 'any';
   }
 
-  #callsOverridden(words: readonly string[]): boolean {
-    return words.some(
-      (word, i) => this.#overriddenBuiltIns.has(word) && (words[i + 1] === '(' || FUNCTION_OPERATORS.has(word)),
-    );
-  }
-
   #isOverriddenInSchema(): boolean {
     const definitions = this.#getSchemaSql();
     if (this.#schemaOverrideCache?.definitions !== definitions) {
       this.#schemaOverrideCache = {
         definitions,
-        isFound: definitions.some(sql => this.#callsOverridden(tokenNamesOf(sql))),
+        isFound: definitions.some(sql => callsAny(tokenNamesOf(sql), this.#overriddenBuiltIns)),
       };
     }
     return this.#schemaOverrideCache.isFound;

@@ -1,0 +1,122 @@
+/** Folding, locale collations and REGEXP, through the client. */
+
+import assert from 'node:assert/strict';
+import { test, type TestContext } from 'node:test';
+import { splitStatements } from '../../../src/base/sql/words.ts';
+import type { Client } from '../../../src/client/index.ts';
+import { TestCluster, type MemberOptions } from '../../support/cluster/cluster.ts';
+import { within } from '../../support/wait.ts';
+
+const start = async (t: TestContext, options?: MemberOptions): Promise<Client> =>
+  (await TestCluster.start(t, 1, options)).client('app');
+
+const valueOf = async (db: Client, expression: string, ...values: (string | number | null)[]): Promise<unknown> =>
+  (await db.query<{ v: unknown }>(`SELECT ${expression} AS v`, values))[0]!.v;
+
+test('casefold and unaccent fold any language, and the existing functions do not change', async t => {
+  const db = await start(t);
+  const cases: [text: string | number | null, folded: string | null, plain: string | null][] = [
+    ['Łódź', 'łódź', 'Lodz'],
+    ['Straße ẞ', 'strasse ss', 'Strasse SS'],
+    ['ΟΔΌΣ ς', 'οδόσ σ', 'ΟΔΟΣ ς'],
+    ['İıI', 'i\u0307ıi', 'IiI'],
+    ['Øst Æǿ ﬁ Việt e\u0301', 'øst æǿ fi việt e\u0301', 'Ost AEo fi Viet e'],
+    ['Ёй が 한 हिंदी', 'ёй が 한 हिंदी', 'Ей が 한 हिंदी'],
+    ['A\0É', 'a\0é', 'A\0E'],
+    [`a${'𐐀'.repeat(20_000)}`, `a${'𐐨'.repeat(20_000)}`, `a${'𐐀'.repeat(20_000)}`],
+    ['', '', ''],
+    [12, '12', '12'],
+    [null, null, null],
+  ];
+  for (const [text, ...expected] of cases)
+    assert.deepEqual([await valueOf(db, 'casefold(?)', text), await valueOf(db, 'UNACCENT(?)', text)], expected);
+  assert.equal(await valueOf(db, "lower('Ä') || ('ä' LIKE 'Ä') || ('ä' = 'Ä' COLLATE NOCASE)"), 'Ä00');
+  await assert.rejects(valueOf(db, 'casefold(1, 2)'), /wrong number of arguments/);
+});
+
+test('sorts by a locale and its extensions, and rejects a misspelled one', async t => {
+  const db = await start(t);
+  await db.exec("CREATE TABLE t (name); INSERT INTO t VALUES ('Zoë'), ('Ärger'), ('Affe'), ('n10'), ('n9')");
+  const sorted = (tag: string): string => `(SELECT group_concat(name, ' ' ORDER BY name COLLATE "${tag}") FROM t)`;
+  const orders = {
+    de: 'Affe Ärger n10 n9 Zoë',
+    'sv-SE': 'Affe n10 n9 Zoë Ärger',
+    'de-u-co-phonebk-kn': 'Ärger Affe n9 n10 Zoë',
+    binary: 'Affe Zoë n10 n9 Ärger',
+  };
+  assert.equal(
+    await valueOf(db, `concat_ws(',', ${Object.keys(orders).map(sorted).join()})`),
+    Object.values(orders).join(),
+  );
+  for (const tag of ['nocas', 'german', 'xx', 'de_DE', 'de-u-co-phonebok', 'de-u-ks-level1', 'de-phonebk'])
+    await assert.rejects(valueOf(db, sorted(tag)), new RegExp(`no such collation sequence: ${tag}`));
+});
+
+test('REGEXP matches in linear time, and rejects invalid and oversized patterns', async t => {
+  const db = await start(t);
+  const matches = (text: string | null, pattern: string | null): Promise<unknown> =>
+    valueOf(db, '? REGEXP ?', text, pattern);
+  assert.equal(await matches('in Łódź', String.raw`(?i)ŁÓ\pL{2}$`), 1);
+  assert.equal(await matches('😀', '^.$'), 1);
+  assert.equal(await matches(`${'a'.repeat(100_000)}!`, '(a+)+$'), 0);
+  assert.equal(await matches(`${'a'.repeat(100_000)}!`, 'a[!?]'), 1);
+  assert.deepEqual([await matches(null, 'a'), await matches('a', null)], [null, null]);
+  await assert.rejects(matches('a', String.raw`(a)\1`), /invalid escape.*without backreferences/);
+  await assert.rejects(matches('a', 'a'.repeat(1001)), /at most 1000 characters/);
+  await assert.rejects(matches('a', '(([a)]bc){100}){10}'), /use smaller counts/);
+});
+
+test('the time limit ends a single long match on the main thread', async t => {
+  const db = await start(t, { engine: { maxStepMs: 100 } });
+  // This would take minutes. The temporary table keeps it from moving to a thread that can be terminated.
+  const slow = db.transaction(async tx => {
+    await tx.exec('CREATE TEMP TABLE t AS SELECT hex(randomblob(4000000)) AS v');
+    await tx
+      .query("SELECT v REGEXP '[0-7].{900}[^0-9A-F]' FROM t")
+      .catch((error: unknown) => Promise.reject(new Error(`match: ${String(error)}`)));
+  });
+  await assert.rejects(within(slow, 'the match'), /match: .*maxStepMs/);
+});
+
+test('a deferred transaction that starts with a search function still waits for the write lock', async t => {
+  const db = await start(t);
+  await db.exec('CREATE TABLE t (v)');
+  const write = (): Promise<unknown> =>
+    db.transaction(tx => tx.exec("INSERT INTO t VALUES (casefold('Ä'))"), { mode: 'deferred' });
+  await Promise.all(Array.from({ length: 10 }, write));
+  assert.equal(await valueOf(db, "(SELECT count(*) FROM t WHERE v = 'ä')"), 10);
+});
+
+test('a schema cannot use the functions and collations', async t => {
+  const db = await start(t);
+  await db.exec("CREATE TABLE t (a, regexp CHECK (regexp <> ''), b casefold(3)); INSERT INTO t (a) VALUES ('Ä')");
+  const hint = /cannot use (?:the built-in function|a locale collation)/;
+  for (const use of ['casefold(a)', "a REGEXP 'b'", "a COLLATE de > 'b'"]) {
+    const definitions = [
+      `CREATE INDEX i ON t ((${use}))`,
+      `CREATE INDEX i ON t (a) WHERE ${use}`,
+      `CREATE TABLE u (a CHECK (${use})); INSERT INTO u VALUES (1)`,
+      `CREATE TABLE u (a, g AS (${use}) STORED); INSERT INTO u VALUES (1)`,
+      `CREATE TABLE u (a DEFAULT (${use.replace(/\ba\b/, "'a'")})); INSERT INTO u DEFAULT VALUES RETURNING ${use}`,
+      `ALTER TABLE t ADD g AS (${use}); SELECT g, ${use} FROM t`,
+      `CREATE VIEW v AS SELECT ${use} FROM t; SELECT * FROM v`,
+      `CREATE TRIGGER r AFTER UPDATE ON t BEGIN SELECT ${use} FROM t; END; UPDATE t SET b = ${use}`,
+    ];
+    for (const sql of definitions)
+      await assert.rejects(
+        db.transaction(async tx => {
+          for (const { text } of splitStatements(sql)) await tx.query(text);
+        }),
+        new RegExp(`${hint.source}|is disabled in this database`),
+        sql,
+      );
+    await db.exec(`CREATE TABLE copy AS SELECT ${use} AS v FROM t; DROP TABLE copy`);
+  }
+  for (const sql of [
+    'CREATE TABLE u (a COLLATE de)',
+    'CREATE INDEX i ON t (a COLLATE de)',
+    'ALTER TABLE t ADD c COLLATE de',
+  ])
+    await assert.rejects(db.exec(sql), hint, sql);
+  assert.equal(await valueOf(db, '(SELECT count(*) FROM sqlite_schema)'), 1);
+});
