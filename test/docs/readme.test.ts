@@ -29,6 +29,7 @@ const PLAYED = [
     'operations/import-and-export',
     'guides/orms',
     'guides/postgresql',
+    'guides/search',
     'operations/undo',
     'reference/undo-rules',
     'operations/backup',
