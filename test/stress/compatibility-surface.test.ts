@@ -21,22 +21,28 @@ interface Declared {
 /** Removed on purpose: it only threw an error, where `JSON.stringify` of a query had worked in version 0.1.0. */
 const CORRECTED: ReadonlySet<string> = new Set(['Query.toJSON']);
 
-/** Returns the API reference of a release. Up to version 0.3.0 it is directly in `docs`. */
+/** Returns the API reference of a release. Up to version 0.3.0 it is directly in `docs`, and up to 0.10.0 one page. */
 function referenceIn(root: string): string {
   const file = ['docs/reference/api.md', 'docs/api.md'].map(name => path.join(root, name)).find(existsSync)!;
-  return readFileSync(file, 'utf8');
+  const text = readFileSync(file, 'utf8');
+  const pages = [...text.matchAll(/\]\((api\/[^)]+)\)/g)].map(([, page]) => path.join(path.dirname(file), page!));
+  return [text, ...pages.map(page => readFileSync(page, 'utf8'))].join('\n');
 }
 
 /** The declarations in an API reference, by name. */
 function declarations(text: string): ReadonlyMap<string, Declared> {
   const found = new Map<string, Declared>();
-  for (const [, code] of text.matchAll(/^```ts\n([^]*?)^```$/gm)) {
-    const [head = '', ...lines] = code!.split('\n');
+  // Supporting types cannot be imported, so their names may change.
+  const entries = text.replaceAll(/^## Supporting types$[^]*?(?=^# |(?![^]))/gm, '').split(/^### /m);
+  for (const entry of entries) {
+    const code = /^```ts\n([^]*?)^```$/m.exec(entry)?.[1] ?? '';
+    const [head = '', ...lines] = code.split('\n');
     const name = /^(?:class|const|function|interface|type) ([\w.]+)/.exec(head)?.[1];
     if (name === undefined) continue;
     // An alias has the members of the types that it stands for.
-    const [, inherited = ''] = / extends (.*) \{$/.exec(head) ?? /^type .* = (.*);$/.exec(head) ?? [];
+    const [, inherited = ''] = / extends (.*) \{\}?$/.exec(head) ?? /^type .* = (.*);$/.exec(head) ?? [];
     const members = lines.map(line => /^ {2}(?:(?:readonly|static|get) )*(\w+)[?(<:]/.exec(line)?.[1]);
+    members.push(...[...entry.matchAll(/^#### .*\.(\w+)$/gm)].map(([, method]) => method));
     // Two entry points can export one name. Earlier references list only the first.
     if (found.has(name)) continue;
     found.set(name, {
@@ -56,7 +62,8 @@ for (const release of IS_GATE ? [LAST_RELEASE] : RELEASES) {
   const { version } = release;
 
   test(`every API declaration of version ${version} still exists`, () => {
-    const now = declarations(apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true }));
+    const pages = apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true });
+    const now = declarations([...pages.values()].join('\n'));
     const gone: string[] = [];
     const before = declarations(referenceIn(releaseFolder(release)));
     assert.ok(before.size > 20, `${before.size} declarations were found`);

@@ -158,6 +158,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       'README.md',
       'CHANGELOG.md',
       'docs/reference/api.md',
+      'docs/reference/api/client.md',
       'dist/src/node/console/files.js',
     ])
       assert.ok(files.includes(file), file);

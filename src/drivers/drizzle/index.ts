@@ -14,20 +14,20 @@ export { live, type DrizzleLiveOptions } from './live.ts';
 
 /** Selects `Zero` if the application has installed Drizzle 0.x, and `One` for Drizzle 1.0. */
 type ByVersion<Zero, One> = 'SQLiteAsyncDatabase' extends keyof typeof core ? One : Zero;
-type Schema = ByVersion<Record<string, unknown>, v1.Relations>;
+type SchemaOrRelations = ByVersion<Record<string, unknown>, v1.Relations>;
 type NoSchema = ByVersion<Record<string, never>, v1.NoRelations>;
-type Config<S extends Schema> = ByVersion<DrizzleConfig<S>, v1.Config1<S>>;
+type Config<S extends SchemaOrRelations> = ByVersion<DrizzleConfig<S>, v1.Config1<S>>;
 
 /**
  * A Drizzle database with `batch` and `$client`. Its members are listed under `Database0` for Drizzle 0.x and
  * `Database1` for 1.0. `S` is the type of `schema` in 0.x, and of `relations` in 1.0.
  */
-export type DqliteDatabase<S extends Schema = NoSchema, C extends Client | Transaction = Client> = ByVersion<
+export type DqliteDatabase<S extends SchemaOrRelations = NoSchema, C extends Client | Transaction = Client> = ByVersion<
   Database0<S, C>,
   v1.Database1<S, C>
 >;
 
-export const DqliteDatabase: new <S extends Schema = NoSchema, C extends Client | Transaction = Client>(
+export const DqliteDatabase: new <S extends SchemaOrRelations = NoSchema, C extends Client | Transaction = Client>(
   client: C,
   config: Config<S>,
 ) => DqliteDatabase<S, C> = MAJOR_VERSION === 1 ? (Database1 as never) : Database0;
@@ -38,9 +38,9 @@ export const DqliteDatabase: new <S extends Schema = NoSchema, C extends Client 
  * the installed version of Drizzle is too old.
  */
 export const drizzle: {
-  <S extends Schema = NoSchema, C extends Client | Transaction = Transaction>(
+  <S extends SchemaOrRelations = NoSchema, C extends Client | Transaction = Transaction>(
     client: C,
     config?: Config<S>,
   ): DqliteDatabase<S, C>;
-  <S extends Schema = NoSchema>(client: Client, config?: Config<S>): DqliteDatabase<S>;
+  <S extends SchemaOrRelations = NoSchema>(client: Client, config?: Config<S>): DqliteDatabase<S>;
 } = (client: Client | Transaction, config = {}) => new DqliteDatabase(client, config) as never;
