@@ -50,7 +50,10 @@ const COMMENT = String.raw`/\*\*(?:[^*]|\*(?!/))*\*/`;
 const KIND = '(?:declare )?(?:abstract )?(?:class|interface|type|const|function)';
 
 /** Matches a member of a class or interface, and captures its comment and its signature. */
-export const MEMBER: RegExp = new RegExp(String.raw`^ {2}(?:(${COMMENT})\n {2})?([^\s}/].*(?:\n {3,}.*|\n {2}\}.*)*)\n`, 'gm');
+export const MEMBER: RegExp = new RegExp(
+  String.raw`^ {2}(?:(${COMMENT})\n {2})?([^\s}/].*(?:\n {3,}.*|\n {2}\}.*)*)\n`,
+  'gm',
+);
 
 function withoutInternals(owner: string, code: string): string {
   return code

@@ -20,7 +20,7 @@ export interface StatementResult {
   readonly lastInsertRowid: number | bigint;
 }
 
-type Row = Record<string, RawValue> | RawValue[];
+type StatementRow = Record<string, RawValue> | RawValue[];
 
 /** Prevents applications from calling the constructor. */
 export const CONSTRUCTOR_KEY: unique symbol = Symbol('internal');
@@ -96,15 +96,15 @@ export class StatementSync {
     });
   }
 
-  get(...args: unknown[]): Row | undefined {
+  get(...args: unknown[]): StatementRow | undefined {
     return this.#fetchRows(args, 1)[0];
   }
 
-  all(...args: unknown[]): Row[] {
+  all(...args: unknown[]): StatementRow[] {
     return this.#fetchRows(args, Infinity);
   }
 
-  #fetchRows(args: readonly unknown[], limit: number): Row[] {
+  #fetchRows(args: readonly unknown[], limit: number): StatementRow[] {
     const connection = this.#requireConnection();
     return withApiErrors(() => {
       const values = this.#startExecution(args);
@@ -113,7 +113,7 @@ export class StatementSync {
     });
   }
 
-  #buildRow(names: readonly string[], row: RawValue[]): Row {
+  #buildRow(names: readonly string[], row: RawValue[]): StatementRow {
     const usesBigInts = this.#options.readBigInts === true;
     const large = usesBigInts ? undefined : row.find(value => typeof value === 'bigint');
     if (large !== undefined) throw unsafeIntegerError(large);
@@ -123,7 +123,7 @@ export class StatementSync {
     return result;
   }
 
-  iterate(...args: unknown[]): IterableIterator<Row> {
+  iterate(...args: unknown[]): IterableIterator<StatementRow> {
     const connection = this.#requireConnection();
     const values = withApiErrors(() => this.#startExecution(args));
     const run = this.#runCount;
@@ -133,7 +133,7 @@ export class StatementSync {
       isDone = true;
       return { done: true, value: undefined };
     };
-    const next = (): IteratorResult<Row> => {
+    const next = (): IteratorResult<StatementRow> => {
       this.#requireConnection();
       if (isDone) return end();
       if (run !== this.#runCount)
@@ -144,7 +144,7 @@ export class StatementSync {
       });
       return row === undefined ? end() : { done: false, value: this.#buildRow(this.#cursor!.names, row) };
     };
-    return Object.assign(Object.create(ITERATOR_PROTOTYPE) as object, { next, return: end }) as IterableIterator<Row>;
+    return Object.assign(Object.create(ITERATOR_PROTOTYPE) as object, { next, return: end }) as IterableIterator<StatementRow>;
   }
 
   columns(): ColumnOrigin[] {
