@@ -144,7 +144,10 @@ export class StatementSync {
       });
       return row === undefined ? end() : { done: false, value: this.#buildRow(this.#cursor!.names, row) };
     };
-    return Object.assign(Object.create(ITERATOR_PROTOTYPE) as object, { next, return: end }) as IterableIterator<StatementRow>;
+    return Object.assign(Object.create(ITERATOR_PROTOTYPE) as object, {
+      next,
+      return: end,
+    }) as IterableIterator<StatementRow>;
   }
 
   columns(): ColumnOrigin[] {
