@@ -6,12 +6,12 @@ import type { Real } from './values/real.ts';
 /**
  * A value that can be bound. Integers are sent as INTEGER and other numbers as REAL; use `real(1)` to send an integer
  * as REAL. Integers beyond 2^53 must be bigints. A Date is sent as UTC text such as `2026-05-05 12:00:00`, plus
- * milliseconds if they are not 0 (see `dateParameters`).
+ * milliseconds if they are not 0 (see `dateParameters`). A Float32Array is sent as a BLOB, for the vector functions, and must be finite.
  *
  * These values are rejected with DqliteError USAGE: `undefined`, NaN, an invalid Date, a bigint wider than 64 bits,
  * and, with a C dqlite server, text that contains NUL.
  */
-export type Parameter = null | number | bigint | string | boolean | Uint8Array | Date | Real;
+export type Parameter = null | number | bigint | string | boolean | Uint8Array | Float32Array | Date | Real;
 
 /** Values for `:a`, `@a` and `$a`, keyed without the prefix: `{ a: 1 }`. The keys must match exactly. For `?` parameters, use an array. */
 export type NamedParameters = Readonly<Record<string, Parameter>>;

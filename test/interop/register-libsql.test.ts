@@ -41,8 +41,10 @@ test('the driver hook redirects @libsql/client for replicated paths', { skip }, 
     assert.deepEqual(await play('file:data/app.db'), await play('file:local.db'));
     assert.throws(() => createClient({ url: 'file:data/app.db', encryptionKey: 'k' }), /encryptionKey is not supported/);
     const db = createClient({ url: 'file:data/app.db' });
-    for (const sql of ["SELECT vector32('[1]')", 'ALTER TABLE t ALTER COLUMN b TO b TEXT', 'CREATE TABLE r (a) RANDOM ROWID'])
+    for (const sql of ['ALTER TABLE t ALTER COLUMN b TO b TEXT', 'CREATE TABLE r (a) RANDOM ROWID'])
       await assert.rejects(db.execute(sql), /libSQL's .* is not supported/);
+    assert.equal((await db.execute("SELECT vector_distance_l2(vector32('[3,4]'), '[0,0]') AS d")).rows[0].d, 5);
+    await assert.rejects(db.execute('CREATE INDEX v ON t (libsql_vector_idx(b))'), /ORDER BY vector_distance_cos/);
     assert.throws(() => new (require('libsql/promise'))('data/app.db'), /would not be replicated/);
 
     const local = new (require('libsql'))('local.db');

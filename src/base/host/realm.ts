@@ -10,3 +10,7 @@ export function isDate(value: unknown): value is Date {
 export function isUrl(value: unknown): value is URL {
   return typeof value === 'object' && Object.prototype.toString.call(value) === '[object URL]';
 }
+
+export function isFloat32Array(value: unknown): value is Float32Array {
+  return ArrayBuffer.isView(value) && Object.prototype.toString.call(value) === '[object Float32Array]';
+}

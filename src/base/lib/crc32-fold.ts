@@ -12,6 +12,19 @@
  * needs only six SIMD loads and xors, and no table. The idea comes from "Chorba" (Russell, 2024).
  */
 
+import {
+  encodeBody,
+  encodeFunctionType,
+  encodeModule,
+  encodeName,
+  FUNCTION_KIND,
+  I32,
+  MEMORY_KIND,
+  V128,
+  type Code,
+} from './wasm-encoding.ts';
+import { get, i32, loopWhile, sequence, set, v128 } from './wasm-instructions.ts';
+
 const BLOCK_SIZE = 16;
 const DEGREE = 137;
 /** Bytes per degree of Q in the first pass. A larger value leaves more of a page unfolded; a smaller one stalls loads. */
@@ -87,87 +100,52 @@ export class CrcFolder {
   }
 }
 
-// --- The module (WebAssembly core specification 2.0, section 5) ---------------------------------------------------
-
-const I32 = 0x7f;
-const V128 = 0x7b;
-const EMPTY_BLOCK_TYPE = 0x40;
-const LOOP = 0x03;
-const END = 0x0b;
-const BRANCH_IF = 0x0d;
-const LOCAL_GET = 0x20;
-const LOCAL_SET = 0x21;
-const CONST = 0x41;
-const LESS = 0x49;
-const ADD = 0x6a;
-const LOAD = [0xfd, 0x00];
-const STORE = [0xfd, 0x0b];
-const XOR = [0xfd, 0x51];
-/** Loads and stores declare only byte alignment. */
-const ALIGNMENT = 0;
-
 /** The indexes of the `fold` function's parameter (`SIZE`) and locals, which start as zeros. Only `OFFSET` changes. */
 const [SIZE, OFFSET, ZERO, ZEROS] = [0, 1, 2, 3];
 
-const memoryOperand = (offset: number): number[] => [ALIGNMENT, ...leb128(offset)];
 const blockOffsets = (size: number): number[] => Array.from({ length: size / BLOCK_SIZE }, (_, i) => i * BLOCK_SIZE);
 
 /** Emits code that XORs a block with the earlier blocks that fold into it. The block is at `from` plus the local `base`. */
-function emitXorSum(base: number, from: number, scale: number): number[] {
-  const load = (offset: number): number[] => [LOCAL_GET, base, ...LOAD, ...memoryOperand(offset)];
-  return [...load(from), ...TERM_EXPONENTS.flatMap(term => [...load(from - scale * (DEGREE - term)), ...XOR])];
+function emitXorSum(base: number, from: number, scale: number): Code {
+  const load = (offset: number): Code => v128.load(get(base), offset);
+  return TERM_EXPONENTS.reduce((sum, term) => v128.xor(sum, load(from - scale * (DEGREE - term))), load(from));
 }
 
-function emitFold(base: number, from: number, size: number, scale: number): number[] {
-  return blockOffsets(size).flatMap(block => [
-    LOCAL_GET,
-    base,
-    ...emitXorSum(base, from + block, scale),
-    ...STORE,
-    ...memoryOperand(from + block),
-  ]);
+function emitFold(base: number, from: number, size: number, scale: number): Code {
+  return sequence(
+    ...blockOffsets(size).map(block => v128.store(get(base), from + block, emitXorSum(base, from + block, scale))),
+  );
 }
 
 /** Emits code that moves the remaining blocks to `to`, and zeroes the originals so that they do not fold into later blocks. */
-function emitMove(base: number, from: number, size: number, scale: number, to: number): number[] {
-  return blockOffsets(size).flatMap(block => [
-    ...[LOCAL_GET, ZERO, ...emitXorSum(base, from + block, scale), ...STORE, ...memoryOperand(to + block)],
-    ...[LOCAL_GET, base, LOCAL_GET, ZEROS, ...STORE, ...memoryOperand(from + block)],
-  ]);
+function emitMove(base: number, from: number, size: number, scale: number, to: number): Code {
+  return sequence(
+    ...blockOffsets(size).flatMap(block => [
+      v128.store(get(ZERO), to + block, emitXorSum(base, from + block, scale)),
+      v128.store(get(base), from + block, get(ZEROS)),
+    ]),
+  );
 }
 
 function assembleModule(): Uint8Array {
-  const body = [
-    ...[2, 2, I32, 1, V128],
-    ...[LOOP, EMPTY_BLOCK_TYPE, ...emitFold(OFFSET, DATA_OFFSET, STEP_SIZE, SCALE)],
-    // `CONST` takes a signed LEB128, but `STEP_SIZE` (128) has the same encoding signed and unsigned.
-    ...[LOCAL_GET, OFFSET, CONST, ...leb128(STEP_SIZE), ADD, LOCAL_SET, OFFSET],
-    ...[LOCAL_GET, OFFSET, LOCAL_GET, SIZE, LESS, BRANCH_IF, 0, END],
-    ...emitMove(OFFSET, DATA_OFFSET, REMAINDER_SIZE, SCALE, REMAINDER_OFFSET),
-    ...emitFold(ZERO, REMAINDER_OFFSET, REMAINDER_SIZE - FOLDED_SIZE, 1),
-    ...emitMove(ZERO, FOLDED_OFFSET - FOLDED_SIZE, FOLDED_SIZE, 1, FOLDED_OFFSET),
-    END,
-  ];
-  return Uint8Array.from([
-    ...[0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00],
-    ...encodeSection(1, [1, 0x60, 1, I32, 0]),
-    ...encodeSection(3, [1, 0]),
-    ...encodeSection(5, [1, 0, WASM_MEMORY_PAGES]),
-    ...encodeSection(7, [2, ...encodeName('memory'), 2, 0, ...encodeName('fold'), 0, 0]),
-    ...encodeSection(10, [1, ...leb128(body.length), ...body]),
-  ]);
-}
-
-function encodeSection(id: number, content: readonly number[]): number[] {
-  return [id, ...leb128(content.length), ...content];
-}
-
-function encodeName(text: string): number[] {
-  return [text.length, ...Array.from(text, character => character.charCodeAt(0))];
-}
-
-/** Encodes an unsigned number as LEB128. */
-function leb128(value: number): number[] {
-  const rest = value >>> 7;
-  return rest === 0 ? [value] : [(value & 0x7f) | 0x80, ...leb128(rest)];
+  const code = sequence(
+    loopWhile(
+      i32.lt(get(OFFSET), get(SIZE)),
+      emitFold(OFFSET, DATA_OFFSET, STEP_SIZE, SCALE),
+      set(OFFSET, i32.add(get(OFFSET), i32.const(STEP_SIZE))),
+    ),
+    emitMove(OFFSET, DATA_OFFSET, REMAINDER_SIZE, SCALE, REMAINDER_OFFSET),
+    emitFold(ZERO, REMAINDER_OFFSET, REMAINDER_SIZE - FOLDED_SIZE, 1),
+    emitMove(ZERO, FOLDED_OFFSET - FOLDED_SIZE, FOLDED_SIZE, 1, FOLDED_OFFSET),
+  );
+  return encodeModule({
+    types: [encodeFunctionType([I32], [])],
+    functions: [[0]],
+    memories: [[0, WASM_MEMORY_PAGES]],
+    exports: [
+      [...encodeName('memory'), MEMORY_KIND, 0],
+      [...encodeName('fold'), FUNCTION_KIND, 0],
+    ],
+    bodies: [encodeBody([I32, I32, V128], code)],
+  });
 }

@@ -1,6 +1,6 @@
 /** Validates and encodes parameters (wire spec sections 2.3, 2.6). */
 
-import { isDate } from '../../base/host/realm.ts';
+import { isDate, isFloat32Array } from '../../base/host/realm.ts';
 import { isBytes, encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { StatementInfo } from '../../base/sql/statements.ts';
@@ -78,6 +78,8 @@ function valueProblem(value: unknown): string | undefined {
       return 'is undefined; pass null for NULL';
     case 'object':
       if (value === null || isBytes(value)) return undefined;
+      if (isFloat32Array(value))
+        return value.every(Number.isFinite) ? undefined : 'is a vector with a NaN or infinite element';
       if (value instanceof Real) return realProblem(value.value);
       if (isDate(value)) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
       return (
@@ -144,7 +146,7 @@ function wireTypeOf(value: Parameter): number {
       return valueType.boolean;
     case 'object':
       if (value === null) return valueType.null;
-      if (isBytes(value)) return valueType.blob;
+      if (isBytes(value) || isFloat32Array(value)) return valueType.blob;
       return isDate(value) ? valueType.iso8601 : valueType.float;
   }
 }
@@ -174,6 +176,8 @@ function writeValue(writer: ByteWriter, value: Parameter, type: number, dates: D
     case 'object':
       if (value === null) writer.safeUint64(0);
       else if (isBytes(value)) writeBlob(writer, value);
+      else if (isFloat32Array(value))
+        writeBlob(writer, new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
       else if (isDate(value)) writeText(writer, dates === 'iso' ? value.toISOString() : formatSqliteDate(value));
       else writer.double(value.value);
   }

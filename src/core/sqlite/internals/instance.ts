@@ -9,7 +9,7 @@ import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { Heap } from './heap.ts';
 import { MAX_PAGES, systemCalls } from './system-calls.ts';
-import { wasm, type Exports, type Pointer } from './wasm.ts';
+import { wasm, type Exports, type Pointer, type WasmMemory } from './wasm.ts';
 
 /** The exact version is required: this project depends on build internals, such as callback order and heap layout. */
 const EXPECTED_VERSION = '3.54.1';
@@ -67,6 +67,7 @@ function compileCallbackAdapter(signature: string): object {
 /** One instance of SQLite, with its own memory. */
 export class WasmInstance {
   readonly exports: Exports;
+  readonly memory: WasmMemory;
   readonly heap: Heap;
   /** Memory for results that SQLite returns through pointers. */
   readonly outPointer: Pointer;
@@ -75,6 +76,7 @@ export class WasmInstance {
   constructor() {
     module ??= compileSqliteModule();
     const memory = new wasm.Memory({ initial: INITIAL_WASM_PAGES, maximum: MAX_PAGES });
+    this.memory = memory;
     this.heap = new Heap(memory);
     this.exports = new wasm.Instance(module, systemCalls(module, memory, this.heap)).exports as Exports;
     this.exports.__wasm_call_ctors();
@@ -109,9 +111,14 @@ export class WasmInstance {
     const compiled = adapters.get(signature) ?? compileCallbackAdapter(signature);
     adapters.set(signature, compiled);
     const { exports } = new wasm.Instance(compiled, { e: { f: callback } });
+    return this.installFunction((exports as { readonly f: Callback }).f);
+  }
+
+  /** Returns a C function pointer for a function that a WebAssembly module exports. The pointer is never freed. */
+  installFunction(callee: Callback): Pointer {
     const table = this.exports.__indirect_function_table;
     const pointer = table.grow(1);
-    table.set(pointer, (exports as { readonly f: unknown }).f);
+    table.set(pointer, callee);
     return pointer;
   }
 

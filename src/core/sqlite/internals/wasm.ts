@@ -9,6 +9,7 @@ export interface WasmMemory {
 }
 
 interface Wasm {
+  validate(bytes: Uint8Array): boolean;
   readonly Memory: new (size: { readonly initial: number; readonly maximum: number }) => WasmMemory;
   readonly Module: {
     new (bytes: Uint8Array): object;
@@ -99,6 +100,8 @@ export interface Exports {
   sqlite3_result_error_toobig(context: Pointer): void;
   /** Returns the data that a function was registered with. */
   sqlite3_user_data(context: Pointer): Pointer;
+  sqlite3_get_auxdata(context: Pointer, argument: number): Pointer;
+  sqlite3_set_auxdata(context: Pointer, argument: number, data: Pointer, destroy: Pointer): void;
   sqlite3_value_int64(value: Pointer): bigint;
   sqlite3_value_type(value: Pointer): number;
   sqlite3_value_text(value: Pointer): Pointer;

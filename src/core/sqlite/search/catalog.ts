@@ -5,11 +5,17 @@ import { comparatorFor } from './collations.ts';
 import { casefold, foldingFunction, unaccent } from './folding.ts';
 import { regexpFunction } from './regexp.ts';
 import type { SearchFunction } from './sql-function.ts';
+import { distanceFunction, extractFunction, vectorFunction } from './vectors.ts';
 
 export const SEARCH_FUNCTIONS: ReadonlyMap<string, SearchFunction> = new Map([
   ['casefold', foldingFunction(casefold)],
   ['unaccent', foldingFunction(unaccent)],
   ['regexp', regexpFunction],
+  ['vector', vectorFunction],
+  ['vector32', vectorFunction],
+  ['vector_extract', extractFunction],
+  ['vector_distance_cos', distanceFunction('cos')],
+  ['vector_distance_l2', distanceFunction('l2')],
 ]);
 
 const MISSING_NAME_ERROR =
@@ -17,6 +23,10 @@ const MISSING_NAME_ERROR =
 const SCHEMA_OBJECTS = 'an index, constraint, column definition, view or trigger';
 const FUNCTION_HINT = `${SCHEMA_OBJECTS} cannot use the built-in function: call it in the statement itself, or store its result in a column`;
 const COLLATION_HINT = `${SCHEMA_OBJECTS} cannot use a locale collation: put COLLATE in the query itself`;
+const VECTOR_INDEX_ERROR = /no such (?:function: libsql_vector_idx|table: (?:main\.)?vector_top_k)$/i;
+const VECTOR_INDEX_HINT =
+  'vector indexes are not supported: use an exact search, as in SELECT id FROM t ORDER BY vector_distance_cos(embedding, ?) LIMIT 10';
+const VECTOR_FORMAT_ERROR = /no such function: vector(?:64|b?16|8|1bit)$/i;
 
 /** Returns one of SQLite's error messages, with a hint in parentheses if it concerns a search function or a locale collation. */
 export function withSearchHint(message: string): string {
@@ -24,5 +34,7 @@ export function withSearchHint(message: string): string {
   if (SEARCH_FUNCTIONS.has(foldCase(inStatement ?? inSchema ?? ''))) return `${message} (${FUNCTION_HINT})`;
   if (collation !== undefined && comparatorFor(foldCase(collation)) !== undefined)
     return `${message} (${COLLATION_HINT})`;
+  if (VECTOR_INDEX_ERROR.test(message)) return `${message} (${VECTOR_INDEX_HINT})`;
+  if (VECTOR_FORMAT_ERROR.test(message)) return `${message} (only float32 vectors are supported: use vector32)`;
   return message;
 }

@@ -23,19 +23,22 @@ export interface SearchFunction {
 export type FunctionBody = (host: FunctionHost, context: Pointer, values: Pointer) => void;
 
 export function javaScriptFunction(argumentCount: number, body: FunctionBody): SearchFunction {
-  const install = (host: FunctionHost): Pointer => {
-    const { instance } = host;
-    const call = (context: Pointer, _count: number, values: Pointer): void => {
-      try {
-        body(host, context, values);
-      } catch (error) {
-        if (error instanceof SqlError) instance.exports.sqlite3_result_error_code(context, error.code);
-        else instance.failCall(context, messageOf(error));
-      }
-    };
-    return instance.installCallback(call, 'v(pip)');
+  return { argumentCount, install: host => host.instance.installCallback(reportingErrors(host, body), 'v(pip)') };
+}
+
+/** The signature with which SQLite calls a function. It must not throw. */
+export type SqlFunction = (context: Pointer, count: number, values: Pointer) => void;
+
+export function reportingErrors(host: FunctionHost, body: FunctionBody): SqlFunction {
+  const { instance } = host;
+  return (context, _count, values) => {
+    try {
+      body(host, context, values);
+    } catch (error) {
+      if (error instanceof SqlError) instance.exports.sqlite3_result_error_code(context, error.code);
+      else instance.failCall(context, messageOf(error));
+    }
   };
-  return { argumentCount, install };
 }
 
 /** Throws if the statement must end. */

@@ -12,7 +12,7 @@ import { readOnlyError } from '../replicated/errors.ts';
 const BEGIN_READONLY = /^\s*BEGIN\s+(?:TRANSACTION\s+)?READONLY(?:\s+TRANSACTION)?\s*;?\s*$/i;
 
 /** Matches libSQL-only features. It is used only to improve the error message of a statement that has already failed. */
-const LIBSQL_ONLY = /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|soundex|(?:libsql_)?vector\w*(?=\s*\())/i;
+const LIBSQL_ONLY = /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|soundex)/i;
 
 /** Runs `work`, which compiles `sql`. If that fails because of a libSQL-only feature, the error names the feature. */
 function withLibsqlErrorHints<T>(sql: string, work: () => T): T {
@@ -20,8 +20,7 @@ function withLibsqlErrorHints<T>(sql: string, work: () => T): T {
     return work();
   } catch (error) {
     const isUnknown =
-      error instanceof SqlFailure &&
-      /syntax error|no such function|no such table: vector|unknown table option/.test(error.message);
+      error instanceof SqlFailure && /syntax error|no such function|unknown table option/.test(error.message);
     const feature = isUnknown ? LIBSQL_ONLY.exec(sql)?.[0] : undefined;
     if (!isUnknown || feature === undefined) throw error;
     throw sqliteFailure(SQLITE_ERROR, `${error.message}. ${unsupportedError(`libSQL's ${feature}`).message}`);
