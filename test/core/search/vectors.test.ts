@@ -32,14 +32,15 @@ test('ranks BLOBs and text by a Float32Array or text, also in a live query', asy
   await db.exec("INSERT INTO t (v) VALUES (?), ('[1,1]'), (vector('[0,1]')), ('[-1,0.5]'), (NULL)", [
     Float32Array.of(9, 1, 0, 9).subarray(1, 3),
   ]);
-  const ranking = (target: Parameter) => sql`SELECT group_concat(id ORDER BY vector_distance_cos(v, ${target})) AS ids FROM t WHERE v IS NOT NULL`;
+  const ranking = (target: Parameter) =>
+    sql`SELECT group_concat(id ORDER BY vector_distance_cos(v, ${target})) AS ids FROM t WHERE v IS NOT NULL`;
   for (const [x, ids] of [
     [1, '1,2,3,4'],
     [-1, '4,3,2,1'],
   ] as const) {
     for (const target of [Float32Array.of(x, 0), `[${x},0]`]) {
-      assert.deepEqual(await db.query(ranking(target)), [{ ids }]);
-      const live = db.live(ranking(target))[Symbol.asyncIterator]();
+      assert.deepEqual(await db.sql`${ranking(target)}`, [{ ids }]);
+      const live = db.sql`${ranking(target)}`.live()[Symbol.asyncIterator]();
       assert.deepEqual((await live.next()).value, [{ ids }]);
       await live.return?.();
     }

@@ -27,9 +27,9 @@ export function javaScriptFunction(argumentCount: number, body: FunctionBody): S
 }
 
 /** The signature with which SQLite calls a function. It must not throw. */
-export type SqlFunction = (context: Pointer, count: number, values: Pointer) => void;
+export type FunctionCallback = (context: Pointer, count: number, values: Pointer) => void;
 
-export function reportingErrors(host: FunctionHost, body: FunctionBody): SqlFunction {
+export function reportingErrors(host: FunctionHost, body: FunctionBody): FunctionCallback {
   const { instance } = host;
   return (context, _count, values) => {
     try {

@@ -28,7 +28,7 @@ import {
 import { TYPE_BLOB } from '../constants.ts';
 import type { WasmInstance } from '../internals/instance.ts';
 import { wasm, type Pointer } from '../internals/wasm.ts';
-import type { SqlFunction } from './sql-function.ts';
+import type { FunctionCallback } from './sql-function.ts';
 import { ELEMENT_SIZE, MAX_DIMENSIONS } from './vector-format.ts';
 
 export type Metric = 'cos' | 'l2';
@@ -37,14 +37,14 @@ export interface VectorKernel {
   /** Compares two vectors of `size` bytes. Returns NaN if the distance is undefined, or out of range for float32 arithmetic. */
   readonly distance: (a: Pointer, b: Pointer, size: number) => number;
   /** Handles two float32 BLOBs of equal length for which `distance` succeeds, and passes any other call to the fallback. */
-  readonly sqlFunction: SqlFunction;
+  readonly sqlFunction: FunctionCallback;
 }
 
 /** Returns undefined if the CPU does not support WebAssembly SIMD. */
 export function createKernel(
   { exports, memory }: WasmInstance,
   metric: Metric,
-  fallback: SqlFunction,
+  fallback: FunctionCallback,
 ): VectorKernel | undefined {
   const bytes = assembleModule(FORMULAS[metric]);
   if (!wasm.validate(bytes)) return undefined;
