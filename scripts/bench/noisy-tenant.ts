@@ -11,7 +11,9 @@ import { number, percentile, percentileCells, type CaptionedTable } from './tabl
 
 const REQUESTS_PER_SECOND = 200;
 const WARM_UP_SECONDS = 5;
-const SECONDS = 15;
+const USUAL_SECONDS = 15;
+/** The lifetime of a report (`maxStatementMs`). It includes the start of the reports, which delays the others most. */
+const NOISY_SECONDS = 60;
 const KINDS = ['read', 'write'] as const;
 
 type Kind = (typeof KINDS)[number];
@@ -46,7 +48,7 @@ function nextCounts(child: ChildProcess): Promise<NoiseCounts> {
 
 function rowOf(kind: Kind, usual: readonly number[], noisy: readonly number[]): string[] {
   const goalMs = (5 * percentile(usual, 0.99)) / 1000 + 20;
-  const cells = [usual, noisy].map(timesMs => percentileCells(timesMs, [0.5, 0.99]).join(' / '));
+  const cells = [usual, noisy].map(timesMs => percentileCells(timesMs, [0.5, 0.99, 1]).join(' / '));
   return [kind, ...cells, number(goalMs), percentile(noisy, 0.99) / 1000 <= goalMs ? 'yes' : 'no'];
 }
 
@@ -59,18 +61,18 @@ export async function measureNoisyTenant(directory: string, count: number, nodeC
     tenants.get(`tenant-${i}`).exec('CREATE TABLE ticket (id INTEGER PRIMARY KEY, body TEXT)'),
   );
   await measureOthers(tenants, others, WARM_UP_SECONDS);
-  const usual = await measureOthers(tenants, others, SECONDS);
+  const usual = await measureOthers(tenants, others, USUAL_SECONDS);
   const child = fork(scriptPath('noisy-tenant-load'), [address, `tenant-${others}`]);
   const before = await nextCounts(child);
-  const noisy = await measureOthers(tenants, others, SECONDS);
+  const noisy = await measureOthers(tenants, others, NOISY_SECONDS);
   child.send('counts');
   const after = await nextCounts(child);
   await stopProcess(child);
   await tenants.close();
   for (const node of nodes) await node.stop();
   return [
-    `Median / 99th percentile in ms of ${number(others)} tenants on ${nodeCount === 1 ? 'one node' : 'three nodes'}, ` +
-      `at ${REQUESTS_PER_SECOND} requests per second for ${SECONDS} s. No request failed. The noisy tenant ran eight endless reports ` +
+    `Median / 99th percentile / maximum in ms of ${number(others)} tenants on ${nodeCount === 1 ? 'one node' : 'three nodes'}, ` +
+      `at ${REQUESTS_PER_SECOND} requests per second for ${NOISY_SECONDS} s. No request failed. The noisy tenant ran eight endless reports ` +
       `and ${after.bulkWrites - before.bulkWrites} writes of 10 MB, and its 1,000 live queries got ${number(after.liveResults)} results.`,
     [
       ['request', 'usual', 'with the noisy tenant', 'goal for the 99th percentile', 'met'],
