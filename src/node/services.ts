@@ -9,7 +9,6 @@ import type { Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
-import { toJson } from '../base/lib/json.ts';
 import { Peers } from '../core/peers/index.ts';
 import { ClusterIdentity, ExcludedPeers, FollowerMonitor, Replica } from '../core/replica/index.ts';
 import type { ReplicaEvent, ReplicaOptions } from '../core/replica/index.ts';
@@ -109,12 +108,12 @@ export async function createServices(
   const feeds = new ChangeFeeds(asFeedNode(parts, replica));
   const http = new HttpEndpoint(
     {
-      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica },
-      disk: replica.disk,
+      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica, disk: replica.disk },
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
       metrics: process => metricsText(reporter, durations, process),
-      status: async () => toJson(await reporter.status()),
+      status: () => reporter.statusViews(),
+      knowsPermissions: () => receivesLog(raft, raft.id) || !parts.encryption.report.isOn,
       metricHistory: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
       events: after => (logger instanceof EventJournal ? logger.eventsAfter(after) : '[]'),
       administration: () => gateway,
@@ -230,6 +229,7 @@ function createAcceptor({ options, host, encryption }: NodeParts, node: GatewayN
       const { connection } = inbound;
       return new Gateway(inbound, node, legacy, { user: encryption.userOf(connection), peer: connection.peer });
     },
+    userOf: connection => encryption.userOf(connection),
     refusal: connection => encryption.refusal(connection),
     logProtocolError: (peer, reason) => encryption.logRejection(peer, reason),
     rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),

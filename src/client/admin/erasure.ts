@@ -9,8 +9,8 @@ import type { CallOptions } from '../types.ts';
 import { parseJsonReply } from './permissions.ts';
 
 export interface EraseOptions extends CallOptions {
-  /** Called whenever a member reports a new reason why it has not finished. */
-  readonly onWait?: ((address: string, reason: string) => void) | undefined;
+  /** Called whenever a member reports a new reason why it has not finished, and with undefined when its wait ends. */
+  readonly onWait?: ((address: string, reason: string | undefined) => void) | undefined;
 }
 
 /** A member that may still store the data of an erased database. */
@@ -181,10 +181,11 @@ class ErasureCall {
     this.#waits = new Map();
     for (const { address, state, report } of members) {
       if (state !== 'pending') continue;
-      const reason = report!.erasure!.waitsFor ?? 'it has not begun yet';
+      const reason = waitReasonOf(report!);
       this.#waits.set(address, reason);
       if (reason !== previous.get(address)) this.#onWait?.(address, reason);
     }
+    for (const address of previous.keys()) if (!this.#waits.has(address)) this.#onWait?.(address, undefined);
   }
 }
 
@@ -193,6 +194,12 @@ function stateOf({ role, following }: MemberReport, { erasure }: NodeReport, ent
   if (erasure.entry >= entry) return 'erased';
   if (role === 'spare') return 'spare';
   return following?.state === 'gone' ? 'down' : 'pending';
+}
+
+/** A member that cannot write its log does not know of the erasure, so only its findings explain the wait. */
+export function waitReasonOf({ erasure, findings }: Pick<NodeReport, 'erasure' | 'findings'>): string {
+  const problem = findings?.find(({ severity }) => severity !== 'warning');
+  return erasure?.waitsFor ?? problem?.message ?? 'it has not begun yet';
 }
 
 function summarize(entry: number, members: readonly MemberState[], nowMs: number): Erasure {

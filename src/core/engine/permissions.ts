@@ -12,6 +12,7 @@ import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { Erasures } from './erasures.ts';
 import { noDatabaseError } from './failure.ts';
+import { grantId, readGrantIndexes, type GrantIndexes, type HistoryPermission } from './grant-indexes.ts';
 import { Quotas, readQuotas } from './quotas.ts';
 import { queryAsText } from './system-database.ts';
 import { bytesToKey, keyToBytes } from './text/sql-text.ts';
@@ -72,6 +73,7 @@ export class Permissions {
   #state = NOT_ENFORCED;
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
+  #grantIndexes: GrantIndexes = new Map();
   readonly #fingerprints = new Map<string, string>();
   #frozenKeys: ReadonlySet<string> = new Set();
 
@@ -133,6 +135,16 @@ export class Permissions {
     return levels === undefined ? PERMISSION_LEVEL.none : Math.max(levels.get(key) ?? 0, levels.get('') ?? 0);
   }
 
+  /** Returns the log index of the oldest grant that gives a client a permission: 0 if it is unknown, Infinity without a grant. */
+  grantIndexOf(client: string, key: string, right: HistoryPermission): number {
+    const needed = key.startsWith(FILES_PREFIX) ? 'owner' : right;
+    const indexOf = (holder: string, scope: string): number =>
+      (this.#levels.get(holder)?.get(scope) ?? 0) < PERMISSION_LEVEL[needed]
+        ? Infinity
+        : (this.#grantIndexes.get(grantId(holder, scope))?.[needed] ?? 0);
+    return Math.min(indexOf(client, key), indexOf(client, ''), indexOf(EVERYBODY, key), indexOf(EVERYBODY, ''));
+  }
+
   /** Returns the error for a client that lacks a permission on a database, or undefined. */
   refusal(client: string, key: string, right: PermissionLevel): SqlError | undefined {
     return this.levelOf(client, key) >= PERMISSION_LEVEL[right] ? undefined : accessDenied(key, right);
@@ -182,6 +194,7 @@ export class Permissions {
         this.quotas.rules = readQuotas(this.#engine.sqlite, database);
         this.erasures.reload();
         this.#frozenKeys = readFrozen(this.#engine.sqlite, database);
+        this.#grantIndexes = readGrantIndexes(this.#engine.sqlite, database);
         this.#setState(readGrants(this.#engine.sqlite, database));
       } catch (error) {
         if (!(error instanceof SqlError)) throw error;

@@ -19,9 +19,11 @@ import {
 import { statisticsFilterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
 import {
-  describeDatabases,
   accessDenied,
   bytesToKey,
+  historyLimitOf,
+  isHistoryOpen,
+  describeDatabases,
   reportStatistics,
   SqlError,
   MEMBER_IDENTITY,
@@ -152,7 +154,7 @@ function dispatchRequest(
         respond({ kind: 'empty' });
       });
     case 'report':
-      return respond({ kind: 'report', json: node.report() });
+      return respond({ kind: 'report', json: node.report(requester.user) });
     case 'databases':
       return node.engine.whenCurrent(() => handleListDatabases(node, requester, respond));
     case 'statistics':
@@ -160,7 +162,7 @@ function dispatchRequest(
     case 'log':
       return node.engine.whenCurrent(() => handleLog(request, node, requester, respond), bytesToKey(request.name));
     case 'prove':
-      return node.verifyArchive((json, error) => {
+      return node.verifyArchive(requester.user, (json, error) => {
         if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
         else respond({ kind: 'report', json });
       });
@@ -260,7 +262,8 @@ function handleLog(
   if (rejection !== undefined) return respond(rejection);
   const committed = node.commitIndex();
   const isSameHistory = index <= committed && (node.clusterId() ?? cluster) === cluster;
-  const reading = isSameHistory ? node.readLog?.({ index, term }, committed, MAX_LOG_BYTES) : undefined;
+  const isOpen = isHistoryOpen(historyLimitOf(node.engine, user, key, 'owner'), index);
+  const reading = isSameHistory && isOpen ? node.readLog?.({ index, term }, committed, MAX_LOG_BYTES) : undefined;
   if (reading === undefined) {
     return respond({ code: SQLITE_NOTFOUND, message: `the log does not continue entry ${index} of term ${term}` });
   }

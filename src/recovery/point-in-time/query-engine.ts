@@ -87,6 +87,7 @@ export class QueryEngine {
       handler: (inbound, legacy) =>
         new Gateway(inbound, node, legacy, { user: MEMBER_IDENTITY, peer: PLACEHOLDER_ADDRESS }),
       rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),
+      userOf: () => MEMBER_IDENTITY,
       refusal: () => undefined,
       logProtocolError: () => {},
     });
@@ -173,6 +174,6 @@ function readOnlyNode(engine: Engine, clock: Clock, index: number, message: stri
     clientIdentified: () => {},
     addLocalReader: () => () => {},
     handleBootstrap: (_question, finished) => finished({ code: SQLITE_READONLY, message }),
-    verifyArchive: finished => finished(undefined, message),
+    verifyArchive: (_user, finished) => finished(undefined, message),
   };
 }

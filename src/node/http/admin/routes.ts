@@ -8,6 +8,7 @@ import {
   reportStatistics,
   type Engine,
 } from '../../../core/engine/index.ts';
+import { mayReadDetails, redactApplication } from '../../report/redaction.ts';
 import { HttpFailure, invalidRequest } from '../failure.ts';
 import { changeMembers, authorize, type AdministeredNode } from './membership.ts';
 import { withJsonBody, type HttpMemoryBudget } from '../body.ts';
@@ -124,8 +125,10 @@ async function handleDatabases(exchange: HttpExchange, engine: Engine): Promise<
 }
 
 /** Lists the applications that `dqlite-node run` supervises. */
-function handleApplications(exchange: HttpExchange, { leases }: AdministeredNode): void {
-  sendText(exchange, 200, JSON.stringify(leases!.status() ?? []), 'application/json');
+function handleApplications(exchange: HttpExchange, { leases, engine }: AdministeredNode): void {
+  const all = leases!.status() ?? [];
+  const visible = mayReadDetails(engine.permissions, exchange.user) ? all : all.map(redactApplication);
+  sendText(exchange, 200, JSON.stringify(visible), 'application/json');
 }
 
 /** Starts moving an application, and responds without waiting for the move. Rejects with HttpFailure or SqlError. */
@@ -172,9 +175,10 @@ const BOOLEAN_VALUES: ReadonlyMap<string, boolean> = new Map([
 ]);
 
 async function handleStatements(exchange: HttpExchange, engine: Engine, address: string): Promise<void> {
-  const { database, id, sort, limit, explain } = Object.fromEntries(searchParamsOf(exchange));
+  const { database, match, id, sort, limit, explain } = Object.fromEntries(searchParamsOf(exchange));
   const filter = {
     database,
+    match,
     id,
     sort,
     limit: /^\d+$/.test(limit ?? '') ? Number(limit) : limit,
