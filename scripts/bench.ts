@@ -40,6 +40,7 @@ Runs benchmarks on this machine, prints their results and saves them in bench-re
   --update              write each result into docs/reference/performance.md and the README, unless the machine was busy
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
+  --pgvector DIR        the bin directory of a PostgreSQL that has pgvector, for vectors
   --baseline DIR        a built checkout to compare with, for peers, sync and notify
   --litestream PROGRAM  also run the workload of backup under Litestream, with the program sqlite3
 
@@ -95,7 +96,7 @@ function namesOption(option: 'only' | 'sides' | 'workloads', known: readonly str
   throw new UsageError(`--${option}: unknown ${kind} "${unknown}"${didYouMean(unknown, known)}`);
 }
 
-function pathOption(option: 'baseline' | 'dqbench' | 'node', inside = ''): string | undefined {
+function pathOption(option: 'baseline' | 'dqbench' | 'node' | 'pgvector', inside = ''): string | undefined {
   const given = values[option];
   if (given === undefined || existsSync(path.join(given, inside))) return given && path.resolve(given);
   throw new UsageError(`--${option}: ${path.join(given, inside)} does not exist`);
@@ -118,6 +119,7 @@ function planOf(name: string): Plan {
     'log-percent': numberOption('log-percent', values['log-percent'], [1, 200]),
     baseline,
     dqbench: pathOption('dqbench'),
+    pgvector: pathOption('pgvector', 'initdb'),
     litestream: values.litestream,
   };
   if (baseline === undefined && given.sides?.includes('baseline') === true) {
@@ -139,7 +141,7 @@ function plannedRuns(): (readonly [name: string, plan: Plan, node: string])[] {
     if (!names.some(name => option in BENCHMARKS[name]!.defaults)) {
       throw new UsageError(`--${option} does not apply to ${names.join(', ')}`);
     }
-    if (values.update && option !== 'dqbench') {
+    if (values.update && option !== 'dqbench' && option !== 'pgvector') {
       throw new UsageError(`--update publishes only complete runs: remove --${option}`);
     }
   }

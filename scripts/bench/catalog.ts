@@ -21,6 +21,7 @@ import { sustained } from './sustained.ts';
 import { sync } from './sync.ts';
 import { tenants } from './tenants.ts';
 import { transactions } from './transactions.ts';
+import { vectors } from './vectors.ts';
 
 export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   transactions,
@@ -35,6 +36,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   changes,
   tenants,
   'slow-reads': slowReads,
+  vectors,
   pair,
   statistics,
   tls,

@@ -19,6 +19,7 @@ export interface Plan {
   readonly baseline: string;
   readonly dqbench: string;
   readonly litestream: string;
+  readonly pgvector: string;
 }
 
 export const DEFAULT_PLAN: Plan = {
@@ -35,6 +36,7 @@ export const DEFAULT_PLAN: Plan = {
   baseline: '',
   dqbench: '',
   litestream: '',
+  pgvector: '',
 };
 
 export interface Benchmark {

@@ -70,20 +70,20 @@ export class PageCache {
     if (counter < 0) return false;
     const frame = this.#lines[LINE_WORDS * line + FRAME_WORD]!;
     const start = (frame % BLOCK_FRAMES) * PAGE_SIZE;
-    target.set(this.#bytes[Math.floor(frame / BLOCK_FRAMES)]!.subarray(start, start + PAGE_SIZE), at);
+    // The constructor is faster than `subarray`.
+    target.set(new Uint8Array(this.memory.blocks[Math.floor(frame / BLOCK_FRAMES)]!, start, PAGE_SIZE), at);
     return this.#isUnchanged(line, counter);
   }
 
-  /** Like `read`, for a slot that holds a page table. Copies only the slot number and checksum at word `entry`. */
-  readEntry(slot: number, checksum: number, entry: number, target: Int32Array): boolean {
+  /** Like `read`, for a slot that holds a page table. Fills `target` with the words from `entry` on. */
+  readEntries(slot: number, checksum: number, entry: number, target: Int32Array): boolean {
     const line = slot % this.#lineCount;
     const counter = this.#beginRead(line, slot, checksum);
     if (counter < 0) return false;
     const frame = this.#lines[LINE_WORDS * line + FRAME_WORD]!;
     const words = this.#words[Math.floor(frame / BLOCK_FRAMES)]!;
     const start = (frame % BLOCK_FRAMES) * (PAGE_SIZE / 4) + entry;
-    target[0] = words[start]!;
-    target[1] = words[start + 1]!;
+    for (let i = 0; i < target.length; i++) target[i] = words[start + i]!;
     return this.#isUnchanged(line, counter);
   }
 

@@ -28,6 +28,8 @@ const FALLBACK_CACHE_BYTES = 16 * 2 ** 20;
 const MAX_WRITE_FILL_BYTES = 64 * 2 ** 20;
 /** Consecutive slots are written with one system call, up to this many. */
 const MAX_PAGES_PER_WRITE = 64;
+/** `locate` copies this many words of a page table at once, so that a scan rarely takes the table's sequence lock. */
+const NEARBY_WORDS = 32;
 
 let writeBuffer: Uint8Array | undefined;
 const scratchLocation = new Int32Array(2);
@@ -39,6 +41,10 @@ export class PageFile {
   readonly slots: SlotAllocator;
   readonly #counters: Int32Array;
   readonly #readAhead: ReadAhead;
+  /** The locations around the page that was located last. They are valid only for that version, because slots are reused. */
+  readonly #nearby = new Int32Array(NEARBY_WORDS);
+  #nearbyVersion: StoredVersion | undefined = undefined;
+  #nearbyFirstPage = 0;
   #cache: PageCache | undefined = undefined;
   /** The size of the cache to allocate on first use; 0 once it is allocated. Small databases never need the cache. */
   #pendingCacheBytes = 0;
@@ -70,10 +76,11 @@ export class PageFile {
   }
 
   share(): SharedPageFile {
-    return { handle: this.file.handle, cache: this.#lazyCache?.memory, counters: this.#counters };
+    return { handle: this.file.handle, cache: this.#lazyCache()?.memory, counters: this.#counters };
   }
 
-  get #lazyCache(): PageCache | undefined {
+  /** Not a getter, because Node.js 20 does not optimize private getters. */
+  #lazyCache(): PageCache | undefined {
     if (this.#pendingCacheBytes === 0 || this.slots.count === 1) return this.#cache;
     try {
       this.#cache = new PageCache(allocateCache(this.#pendingCacheBytes));
@@ -130,18 +137,34 @@ export class PageFile {
   }
 
   /** Returns the slot and checksum of a page, in an array that the next call overwrites. */
-  locate({ root }: StoredVersion, page: number): Int32Array {
-    const slot = root[2 * pageTableOf(page)] ?? 0;
-    if (slot === 0) return scratchLocation.fill(0);
-    const checksum = root[2 * pageTableOf(page) + 1]!;
-    const entry = tableEntryOf(page);
-    const cache = this.#lazyCache;
-    if (cache?.readEntry(slot, checksum, entry, scratchLocation) === true) return scratchLocation;
+  locate(version: StoredVersion, page: number): Int32Array {
+    const word = tableEntryOf(page) % NEARBY_WORDS;
+    const firstPage = page - (word >> 1);
+    if (version !== this.#nearbyVersion || firstPage !== this.#nearbyFirstPage) {
+      // A read that fails may have overwritten some locations.
+      this.#nearbyVersion = undefined;
+      this.#readLocations(version, firstPage, this.#nearby);
+      this.#nearbyVersion = version;
+      this.#nearbyFirstPage = firstPage;
+    }
+    scratchLocation[0] = this.#nearby[word]!;
+    scratchLocation[1] = this.#nearby[word + 1]!;
+    return scratchLocation;
+  }
+
+  #readLocations({ root }: StoredVersion, firstPage: number, target: Int32Array): void {
+    const slot = root[2 * pageTableOf(firstPage)] ?? 0;
+    if (slot === 0) {
+      target.fill(0);
+      return;
+    }
+    const checksum = root[2 * pageTableOf(firstPage) + 1]!;
+    const entry = tableEntryOf(firstPage);
+    const cache = this.#lazyCache();
+    if (cache?.readEntries(slot, checksum, entry, target) === true) return;
     this.#readFromDisk(slot, checksum, tableBytes);
     cache?.fill(slot, checksum, tableBytes);
-    scratchLocation[0] = tableWords[entry]!;
-    scratchLocation[1] = tableWords[entry + 1]!;
-    return scratchLocation;
+    target.set(tableWords.subarray(entry, entry + target.length));
   }
 
   /** Copies a slot to `target`, without filling the cache. Returns whether it had to read the disk. */
@@ -157,7 +180,7 @@ export class PageFile {
       target.fill(0, at, at + PAGE_SIZE);
       return true;
     }
-    const isHit = this.#lazyCache?.read(slot, checksum, target, at) === true;
+    const isHit = this.#lazyCache()?.read(slot, checksum, target, at) === true;
     this.#counters[isHit ? HITS_WORD : MISSES_WORD]!++;
     return isHit;
   }
@@ -180,7 +203,7 @@ export class PageFile {
   /** Writes `content(i)` to `slots[i]`, without a sync. Returns the checksums. */
   write(slots: Int32Array, content: (index: number) => Uint8Array, fillsCache: boolean): Int32Array {
     const buffer = (writeBuffer ??= new Uint8Array(MAX_PAGES_PER_WRITE * PAGE_SIZE));
-    const cache = this.#lazyCache;
+    const cache = this.#lazyCache();
     const checksums = new Int32Array(slots.length);
     let first = 0;
     for (const [i, slot] of slots.entries()) {

@@ -11,6 +11,8 @@ export class PinnedPages implements SqlitePages {
   readonly limits: PageLimits;
   readonly #pool: PagePool;
   readonly #version: SharedVersion;
+  /** The result of the last search in `pages`. */
+  #position = 0;
 
   constructor(pool: PagePool, version: SharedVersion) {
     this.#pool = pool;
@@ -26,15 +28,18 @@ export class PinnedPages implements SqlitePages {
   #imageOf(page: number): number {
     const { pages, images } = this.#version;
     // Fast path: when all pages up to this one are in memory, as in a small database, the page number gives the index.
-    if (pages[page - 1] === page) return images[page - 1]!;
-    let low = 0;
-    let high = pages.length;
+    if (page <= pages.length && pages[page - 1] === page) return images[page - 1]!;
+    // In a scan, the result is the same as the last one, or the next.
+    const last = this.#position;
+    let low = last > 0 && pages[last - 1]! < page ? last : 0;
+    let high = last + 1 < pages.length && pages[last + 1]! >= page ? last + 1 : pages.length;
     while (low < high) {
       const middle = (low + high) >> 1;
       if (pages[middle]! < page) low = middle + 1;
       else high = middle;
     }
-    return pages[low] === page ? images[low]! : COLD_IMAGE;
+    this.#position = low;
+    return low < pages.length && pages[low] === page ? images[low]! : COLD_IMAGE;
   }
 
   read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {

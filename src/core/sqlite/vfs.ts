@@ -272,7 +272,7 @@ export class Vfs {
         return file.read(heap, target, size, offset) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
       }
       const page = Math.floor(offset / PAGE_SIZE) + 1;
-      const within = offset % PAGE_SIZE;
+      const within = offset - (page - 1) * PAGE_SIZE;
       if (within + size > PAGE_SIZE) return this.#recordFailure(new Error('read across pages'), SQLITE_IOERR_READ);
       countIo(this.ioCounters, IO_COUNTER_SLOT.read, size);
       this.readSet?.add(page);
