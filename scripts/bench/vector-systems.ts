@@ -29,7 +29,8 @@ interface Libsql {
 
 const FILTER = "status = 'open'";
 const bytesOf = ({ buffer }: Float32Array): Buffer => Buffer.from(buffer);
-const tableSql = (name: string, type: string): string => `TABLE ${name} (id INTEGER PRIMARY KEY, status TEXT, embedding ${type})`;
+const tableSql = (name: string, type: string): string =>
+  `TABLE ${name} (id INTEGER PRIMARY KEY, status TEXT, embedding ${type})`;
 const searchSql = (table: string, isFiltered: boolean, distance: string): string =>
   `SELECT id FROM ${table} ${isFiltered ? `WHERE ${FILTER}` : ''} ORDER BY ${distance} LIMIT 10`;
 
@@ -51,7 +52,8 @@ export async function startOurSearch(folder: string, tables: VectorTables): Prom
   return {
     name: 'ours',
     pid: node.child!.pid!,
-    nearest: (table, isFiltered, target) => db.query(searchSql(table, isFiltered, 'vector_distance_cos(embedding, ?)'), [target]),
+    nearest: (table, isFiltered, target) =>
+      db.query(searchSql(table, isFiltered, 'vector_distance_cos(embedding, ?)'), [target]),
   };
 }
 
@@ -78,18 +80,25 @@ export function openLibraries(folder: string, tables: VectorTables): VectorSyste
     pid: process.pid,
     nearest: async (table, isFiltered, target) => db.prepare(sqlOf(table, isFiltered)).all([bytesOf(target)]),
   });
-  const systems = [system('libSQL', (table, isFiltered) => searchSql(table, isFiltered, 'vector_distance_cos(embedding, ?)'))];
+  const systems = [
+    system('libSQL', (table, isFiltered) => searchSql(table, isFiltered, 'vector_distance_cos(embedding, ?)')),
+  ];
   const extension = optionalPackage('sqlite-vec') as { getLoadablePath(): string } | undefined;
   if (extension !== undefined) {
     db.loadExtension(extension.getLoadablePath());
     for (const name of tables.keys()) {
-      db.exec(`CREATE VIRTUAL TABLE vec_${name} USING vec0(status TEXT, embedding float[${DIMENSIONS}] distance_metric=cosine)`);
+      db.exec(
+        `CREATE VIRTUAL TABLE vec_${name} USING vec0(status TEXT, embedding float[${DIMENSIONS}] distance_metric=cosine)`,
+      );
       db.exec(`INSERT INTO vec_${name} (rowid, status, embedding) SELECT * FROM ${name}`);
     }
     systems.push(
       system('sqlite-vec', (table, isFiltered) => searchSql(table, isFiltered, 'vec_distance_cosine(embedding, ?)')),
-      system('sqlite-vec `vec0`', (table, isFiltered) =>
-        `SELECT rowid AS id FROM vec_${table} WHERE embedding MATCH ? AND k = 10 ${isFiltered ? `AND ${FILTER}` : ''}`),
+      system(
+        'sqlite-vec `vec0`',
+        (table, isFiltered) =>
+          `SELECT rowid AS id FROM vec_${table} WHERE embedding MATCH ? AND k = 10 ${isFiltered ? `AND ${FILTER}` : ''}`,
+      ),
     );
   }
   // A durable commit, so that the system does not write the file back during the rounds.

@@ -24,7 +24,12 @@ interface Turn {
 }
 
 /** Returns the turns by system and round. Throws if the systems return different rows. */
-async function search(systems: readonly VectorSystem[], rounds: number, table: string, isFiltered: boolean): Promise<Turn[][]> {
+async function search(
+  systems: readonly VectorSystem[],
+  rounds: number,
+  table: string,
+  isFiltered: boolean,
+): Promise<Turn[][]> {
   let count = 0;
   const all = await interleave(systems, rounds, async system => {
     const target = vectorOf(`round ${Math.floor(count++ / systems.length)}`);
@@ -41,7 +46,8 @@ async function search(systems: readonly VectorSystem[], rounds: number, table: s
 }
 
 export const vectors: Benchmark = {
-  summary: 'Exact vector search, compared with libSQL (from test/interop/clients), sqlite-vec (from NODE_PATH) and pgvector',
+  summary:
+    'Exact vector search, compared with libSQL (from test/interop/clients), sqlite-vec (from NODE_PATH) and pgvector',
   defaults: { rounds: 11, 'warm-up': 4, sides: ['libraries'], pgvector: '' },
   sides: ['ours', 'libraries'],
   limitSeconds: 240,
@@ -67,9 +73,17 @@ export const vectors: Benchmark = {
       }
     }
     return {
-      tables: [[`Elapsed time per search in ms (lower is better), in ${plan.rounds} rounds after ${plan['warm-up']} warm-up searches.`, elapsed]],
+      tables: [
+        [
+          `Elapsed time per search in ms (lower is better), in ${plan.rounds} rounds after ${plan['warm-up']} warm-up searches.`,
+          elapsed,
+        ],
+      ],
       details: [
-        ["CPU time per search in ms, without PostgreSQL's parallel workers. That of the libraries includes a few ms for reading the clocks.", cpu],
+        [
+          "CPU time per search in ms, without PostgreSQL's parallel workers. That of the libraries includes a few ms for reading the clocks.",
+          cpu,
+        ],
         ['Elapsed time of each warm-up search in ms.', first],
       ],
     };

@@ -10,7 +10,9 @@ test('finds the pages that are in memory, whichever page was read before', () =>
   const size = 16;
   const pool = new PagePool(new PageSlabs());
   pool.copyCold = () => true;
-  const images = new Map([1, 2, 5, 6, 7, 10, 13].map(page => [page, pool.storeImage(new Uint8Array(PAGE_SIZE).fill(page))]));
+  const images = new Map(
+    [1, 2, 5, 6, 7, 10, 13].map(page => [page, pool.storeImage(new Uint8Array(PAGE_SIZE).fill(page))]),
+  );
   const pages = new PinnedPages(pool, shareVersion(pool, 1, { size, images, stored: EMPTY_STORED_VERSION }));
   const all = Array.from({ length: size }, (_, i) => i + 1);
   for (const page of all.flatMap(first => all.flatMap(second => [first, second]))) {
