@@ -7,7 +7,7 @@ import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import type { Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
-import { queryAsText } from './system-database.ts';
+import { hasTable, queryAsText } from './system-database.ts';
 import { bytesToKey } from './text/sql-text.ts';
 
 /** The permissions that give access to history. */
@@ -37,8 +37,7 @@ export function recordGrantSql(client: string, database: string, index: number):
 
 /** Grants that an earlier version has stored are missing from the result. Throws SqlError. */
 export function readGrantIndexes(sqlite: Sqlite, database: ReplicatedDatabase): GrantIndexes {
-  if (queryAsText(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'grant_indexes'", 1).length === 0)
-    return new Map();
+  if (!hasTable(sqlite, database, 'grant_indexes')) return new Map();
   const rows = queryAsText(sqlite, database, 'SELECT client, database, read_index, owner_index FROM grant_indexes', 4);
   return new Map(
     rows.map(([client, name, read, owner]) => [

@@ -21,7 +21,7 @@ export function historyLimitOf(
   if (permissions.mayAdminister(client)) return undefined;
   const granted = permissions.grantIndexOf(client, key, right);
   if (granted === Infinity) return { closedBefore: Infinity, uncheckedBefore: 0 };
-  const erased = permissions.erasedIndexOf(key);
+  const erased = permissions.erasures.indexOf(key);
   if (granted === 0 && erased === 0) return undefined;
   const deleted = changedDatabases.lastDeletionOf(key);
   // This node remembers only the last deletion, and none that a snapshot has skipped.

@@ -14,7 +14,7 @@ import { Erasures } from './erasures.ts';
 import { noDatabaseError } from './failure.ts';
 import { grantId, readGrantIndexes, type GrantIndexes, type HistoryPermission } from './grant-indexes.ts';
 import { Quotas, readQuotas } from './quotas.ts';
-import { queryAsText } from './system-database.ts';
+import { hasTable, queryAsText } from './system-database.ts';
 import { bytesToKey, keyToBytes } from './text/sql-text.ts';
 import type { EngineBase } from './interfaces.ts';
 
@@ -93,11 +93,6 @@ export class Permissions {
 
   isFrozen(key: string): boolean {
     return this.#frozenKeys.has(key);
-  }
-
-  /** See `Erasures.indexOf`. Only administrators may read a name's history before this log index. */
-  erasedIndexOf(key: string): number {
-    return this.erasures.indexOf(key);
   }
 
   /** Like `levelOf`, but a frozen database can only be read. */
@@ -233,8 +228,7 @@ function readGrants(sqlite: Sqlite, database: ReplicatedDatabase): PermissionSta
 
 /** Reads the keys of the frozen databases. Throws SqlError. */
 function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
-  if (queryAsText(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'frozen'", 1).length === 0)
-    return new Set();
+  if (!hasTable(sqlite, database, 'frozen')) return new Set();
   const names = queryAsText(sqlite, database, 'SELECT database FROM frozen ORDER BY database', 1);
   return new Set(names.map(([name]) => bytesToKey(encodeUtf8(name!))));
 }

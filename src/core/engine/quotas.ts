@@ -7,7 +7,7 @@ import { nameMatcher } from '../../base/lib/name-pattern.ts';
 import { PAGE_SIZE, spaceUsage, type PageQuota, type PageStore } from '../pages/index.ts';
 import type { Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
-import { queryAsText } from './system-database.ts';
+import { hasTable, queryAsText } from './system-database.ts';
 
 export interface QuotaRule {
   readonly pattern: string;
@@ -26,7 +26,7 @@ export class Quotas {
   #bytesByName = new Map<string, number>();
   /** The rules with wildcards, most specific first. */
   #wildcards: { readonly matches: (name: string) => boolean; readonly bytes: number }[] = [];
-  /** For each database above its quota, the fewest pages that it has used since. Its headroom starts there, so deletes cannot add up. */
+  /** The lowest usage of each database while above its quota. The headroom starts there, so repeated deletes cannot grow it forever. */
   readonly #lowestUsage = new Map<string, number>();
 
   /** The quotas, sorted by pattern. */
@@ -89,7 +89,7 @@ export class Quotas {
 
 /** Reads the quotas from the permissions database. Throws SqlError. */
 export function readQuotas(sqlite: Sqlite, database: ReplicatedDatabase): QuotaRule[] {
-  if (queryAsText(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'quotas'", 1).length === 0) return [];
+  if (!hasTable(sqlite, database, 'quotas')) return [];
   const rows = queryAsText(sqlite, database, 'SELECT pattern, bytes FROM quotas ORDER BY pattern', 2);
   return rows.map(([pattern, bytes]) => ({ pattern: pattern!, bytes: Number(bytes) }));
 }

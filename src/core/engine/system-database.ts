@@ -1,6 +1,7 @@
 /** Reads the system databases, which hold permissions and epochs. */
 
 import { SQLITE_DONE, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
+import { quoteText } from '../../base/sql/quote.ts';
 import { SqlConnection, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 
@@ -18,4 +19,9 @@ export function queryAsText(sqlite: Sqlite, { store }: ReplicatedDatabase, sql: 
   } finally {
     connection.close();
   }
+}
+
+/** A system database gets each table when its feature is first used. Throws SqlError. */
+export function hasTable(sqlite: Sqlite, database: ReplicatedDatabase, name: string): boolean {
+  return queryAsText(sqlite, database, `SELECT 1 FROM sqlite_schema WHERE name = ${quoteText(name)}`, 1).length > 0;
 }

@@ -203,20 +203,22 @@ function witnessFindings(
   return [{ kind: 'witness-option-ignored', severity: 'warning', message }];
 }
 
-/** Like `freezeFindings`, for quotas. */
+/** Lists the members without a feature. Enabling it checks the versions, but older members can join or be promoted later. */
+function addressesWithout(raft: NodeParts['raft'], feature: 'supportsFreezing' | 'supportsQuotas'): string {
+  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.[feature] === false);
+  return older.map(({ address }) => address).join(', ');
+}
+
 function quotaFindings({ raft, engine }: NodeParts): Finding[] {
-  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.supportsQuotas === false);
-  if (older.length === 0 || engine.permissions.quotas.rules.length === 0) return [];
-  const addresses = older.map(({ address }) => address).join(', ');
+  const addresses = addressesWithout(raft, 'supportsQuotas');
+  if (addresses === '' || engine.permissions.quotas.rules.length === 0) return [];
   const message = `a member of an older version would ignore quotas as leader: upgrade or remove ${addresses}`;
   return [{ kind: 'quota-not-enforced', severity: 'warning', message }];
 }
 
-/** Reports members too old to enforce a freeze. Freezing checks the versions, but such members can join or be promoted later. */
 function freezeFindings({ raft, engine }: NodeParts): Finding[] {
-  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.supportsFreezing === false);
-  if (older.length === 0 || engine.permissions.frozen.length === 0) return [];
-  const addresses = older.map(({ address }) => address).join(', ');
+  const addresses = addressesWithout(raft, 'supportsFreezing');
+  if (addresses === '' || engine.permissions.frozen.length === 0) return [];
   const message = `a member of an older version would accept writes to frozen databases as leader: upgrade or remove ${addresses}`;
   return [{ kind: 'freeze-not-enforced', severity: 'problem', message }];
 }

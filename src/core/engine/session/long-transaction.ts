@@ -35,9 +35,14 @@ export interface RunnerStep {
   hasStarted?: boolean;
 }
 
+interface TransactionClient extends RunnerClient {
+  readonly holder: LockOwner;
+  abortedError(cause: string): SqlError;
+}
+
 export class LongTransaction implements RunnerTransaction {
   readonly pages: RunnerPages;
-  readonly #client: RunnerClient & { readonly holder: LockOwner; abortedError(cause: string): SqlError };
+  readonly #client: TransactionClient;
   readonly #runners: LongWriteExecutor;
   readonly #record: TransactionRecord;
   readonly #transactionNumber: number;
@@ -55,10 +60,7 @@ export class LongTransaction implements RunnerTransaction {
   #error: SqlError | undefined = undefined;
   #isClosed = false;
 
-  constructor(
-    client: RunnerClient & { readonly holder: LockOwner; abortedError(cause: string): SqlError },
-    record: TransactionRecord,
-  ) {
+  constructor(client: TransactionClient, record: TransactionRecord) {
     this.#client = client;
     this.#runners = client.engine.writeRunners!;
     this.#record = record;

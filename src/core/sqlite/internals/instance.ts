@@ -7,6 +7,14 @@ import { existsSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import {
+  encodeFunctionType,
+  encodeModule,
+  encodeName,
+  FUNCTION_KIND,
+  I32,
+  I64,
+} from '../../../base/lib/wasm-encoding.ts';
 import { Heap } from './heap.ts';
 import { MAX_PAGES, systemCalls } from './system-calls.ts';
 import { wasm, type Exports, type Pointer, type WasmMemory } from './wasm.ts';
@@ -49,18 +57,13 @@ function compileSqliteModule(): object {
 /** Returns a module that imports `e.f` and exports it as `f`. The function table accepts only WebAssembly functions. */
 function compileCallbackAdapter(signature: string): object {
   const [, result, parameters] = /^(\w)\((\w*)\)$/.exec(signature)!;
-  const typesOf = (letters: string): number[] => [
-    letters.length,
-    ...Array.from(letters, c => (c === 'j' ? 0x7e : 0x7f)),
-  ];
-  const type = [0x60, ...typesOf(parameters!), ...typesOf(result === 'v' ? '' : result!)];
+  const typesOf = (letters: string): number[] => Array.from(letters, letter => (letter === 'j' ? I64 : I32));
   return new wasm.Module(
-    Uint8Array.from([
-      ...[0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00],
-      ...[0x01, type.length + 1, 0x01, ...type],
-      ...[0x02, 0x07, 0x01, 0x01, 0x65, 0x01, 0x66, 0x00, 0x00],
-      ...[0x07, 0x05, 0x01, 0x01, 0x66, 0x00, 0x00],
-    ]),
+    encodeModule({
+      types: [encodeFunctionType(typesOf(parameters!), typesOf(result === 'v' ? '' : result!))],
+      imports: [[...encodeName('e'), ...encodeName('f'), FUNCTION_KIND, 0]],
+      exports: [[...encodeName('f'), FUNCTION_KIND, 0]],
+    }),
   );
 }
 

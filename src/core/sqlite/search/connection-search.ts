@@ -1,6 +1,6 @@
 /**
- * Lends the search functions and locale collations to the statements of a connection that fail to compile without them, and
- * keeps them from its schema (design rules, "Search functions"). Like SQLite's own calls, the methods return a result code, and
+ * Enables the search functions and locale collations for each statement that fails to compile without them, but never for the
+ * schema (design rules, "Search functions"). Like SQLite's own calls, the methods return a result code, and
  * leave the message on the connection.
  */
 
