@@ -313,3 +313,32 @@ test('a file that another program moves into a held-back directory stays stored 
   await uploader.scan(true);
   assert.deepEqual([await stored(client), held()], [{ 'git/inbox/a': 'acknowledged', 'git/HEAD': 'head' }, []]);
 });
+
+test('a file that is moved into a held-back store and edited keeps its old name', async t => {
+  const files = { 'repo/HEAD': 'main', 'repo/objects/a': 'a', note: 'saved' };
+  const { disk, client, scanThrice } = await start(t, { ...files, removed: 'other' });
+  fs.truncateSync(disk.at('repo/objects/a'), MAX_FILE_BYTES + 1);
+  disk.rename('note', 'repo/note');
+  fs.appendFileSync(disk.at('repo/note'), '!');
+  fs.rmSync(disk.at('removed'));
+  await scanThrice();
+  assert.deepEqual(await stored(client), files);
+  fs.rmSync(disk.at('repo/objects/a'));
+  await scanThrice();
+  assert.deepEqual(await stored(client), { 'repo/HEAD': 'main', 'repo/note': 'saved!' });
+});
+
+test('only new content repairs the fragment that a dead writer has left', async t => {
+  const { disk, client, uploader, scanThrice, held } = await start(t, { a: 'complete' });
+  const hold = uploader.beginChange({ kind: 'stream', paths: [disk.at('a')] });
+  fs.writeFileSync(disk.at('a'), 'ab');
+  uploader.abandonChange(hold);
+  advanceClock(11_000);
+  fs.chmodSync(disk.at('a'), 0o600);
+  fs.utimesSync(disk.at('a'), 1, 1);
+  await scanThrice();
+  assert.deepEqual([await stored(client), held()], [{ a: 'complete' }, ['a']]);
+  fs.writeFileSync(disk.at('a'), 'ok');
+  await scanThrice();
+  assert.deepEqual([await stored(client), held()], [{ a: 'ok' }, []]);
+});

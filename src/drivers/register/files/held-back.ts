@@ -2,7 +2,7 @@
 
 import path from 'node:path';
 import type { FileCapture } from './capture.ts';
-import { skipReason, type FileEntry } from './disk.ts';
+import { fileIdOf, skipReason, type FileEntry } from './disk.ts';
 
 /** The names that identify a Git repository, and a LevelDB or RocksDB database. */
 const STORE_MARKERS = [
@@ -39,14 +39,18 @@ export function sourcesOfHeldFiles(
   { images }: FileCapture,
   isHeld: (file: string) => boolean,
   storedAt: (file: string) => FileEntry | undefined,
+  storedFileIdOf: (file: string) => string | undefined,
 ): string[] {
   const isMissing = (file: string): boolean => images.has(file) && images.get(file)!.found === undefined;
-  const heldVersions = new Set<string>();
-  for (const [file, { found }] of images)
-    if (found !== undefined && isHeld(file)) heldVersions.add(`${found.stats.size} ${Math.round(found.stats.mtimeMs)}`);
+  const heldStats = [...images].flatMap(([file, { found }]) =>
+    found !== undefined && isHeld(file) ? found.stats : [],
+  );
+  // The id survives an edit, and the size and time survive a move to another file system.
+  const heldIds = new Set(heldStats.map(fileIdOf));
+  const heldVersions = new Set(heldStats.map(({ size, mtimeMs }) => `${size} ${Math.round(mtimeMs)}`));
   return [...images.keys()].flatMap(file => {
     const stored = isMissing(file) && !isHeld(file) ? storedAt(file) : undefined;
-    return stored && heldVersions.has(`${stored.size} ${stored.modifiedMs}`)
+    return stored && (heldIds.has(storedFileIdOf(file)) || heldVersions.has(`${stored.size} ${stored.modifiedMs}`))
       ? withParents(file).findLast(isMissing)!
       : [];
   });

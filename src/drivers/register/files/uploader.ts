@@ -6,9 +6,11 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { AbandonedFile } from './abandoned-file.ts';
 import { FileCapture, isReplicable, readImage, type FileImage } from './capture.ts';
 import {
   entryOf,
+  fileIdOf,
   hashOf,
   isFragmentOf,
   skipReason,
@@ -57,6 +59,7 @@ interface CommitRequest extends PendingChange {
 
 interface PathState {
   readonly exists: boolean;
+  readonly fileId: string | undefined;
   /** The file's signature, or undefined if the file is too recent for an equal signature to prove that it is unchanged. */
   readonly signature: string | undefined;
   readonly reasonSkipped: SkipReason | undefined;
@@ -82,14 +85,6 @@ const isRename = ({ paths, kind }: FileChange): boolean => kind === 'tree' && pa
 const startsWith = (content: Buffer, stored: FileEntry | undefined): boolean =>
   stored !== undefined && stored.size > 0 && hashOf(content.subarray(0, stored.size)) === stored.hash;
 
-function signatureAt(file: string): string {
-  try {
-    return statSignatureOf(statsOf(file));
-  } catch {
-    return 'unreadable';
-  }
-}
-
 export class FileUploader {
   /** The paths that cannot be replicated. */
   readonly skippedPaths: Map<string, SkipReason> = new Map();
@@ -103,8 +98,8 @@ export class FileUploader {
   readonly #openChanges = new Set<PendingChange>();
   /** The paths to which renames have moved the files of a call in progress. */
   readonly #movedPaths = new WeakMap<PendingChange, string[]>();
-  /** For each change whose process has died, the signature of the file that it left. */
-  readonly #abandoned = new WeakMap<PendingChange, string>();
+  /** For each change whose process has died, the file that it left. */
+  readonly #abandoned = new WeakMap<PendingChange, AbandonedFile>();
   /** For each path, the local file as it was last committed. */
   readonly #states = new Map<string, PathState>();
   /** The calls that have overlapped the current scan. They commit their paths themselves, possibly in a newer state. */
@@ -143,7 +138,7 @@ export class FileUploader {
   abandonChange(hold: PendingChange): void {
     if (hold.kind !== 'stream') this.release(hold);
     const stream = hold.kind === 'content' ? this.beginChange({ ...hold, kind: 'stream' }) : hold;
-    this.#abandoned.set(stream, signatureAt(hold.paths[0]!));
+    if (stream.kind === 'stream') this.#abandoned.set(stream, new AbandonedFile(hold.paths[0]!));
   }
 
   /** Resolves when the cluster has the current content of the paths, or a newer version. */
@@ -218,7 +213,7 @@ export class FileUploader {
       const isStoredSince = (this.#states.get(file)?.readMs ?? 0) > hold.startMs;
       const left = this.#abandoned.get(hold);
       const isUnfinished =
-        left === undefined ? performance.now() - hold.startMs <= MAX_OVERWRITE_MS : left === signatureAt(file);
+        left === undefined ? performance.now() - hold.startMs <= MAX_OVERWRITE_MS : !left.hasNewContent();
       if (hasContent && isUnfinished && !isStoredSince && fs.existsSync(file)) overwritten.push(file);
       else if (!isLast) this.release(hold);
     }
@@ -242,7 +237,7 @@ export class FileUploader {
     held = heldBackPaths(capture, roots);
     const storedAt = (file: string): FileEntry | undefined =>
       store.entries.get(this.#globs.clusterNameOf(file, false) ?? '');
-    for (const source of sourcesOfHeldFiles(capture, isHeld, storedAt))
+    for (const source of sourcesOfHeldFiles(capture, isHeld, storedAt, file => this.#states.get(file)?.fileId))
       held.set(source, 'was moved to a path that is held back');
     await this.#commitDifferences(
       store,
@@ -393,7 +388,8 @@ export class FileUploader {
       isScan &&
       content !== undefined &&
       (before?.mayBeFragment === true || (stored?.hash !== entry!.hash && !startsWith(content, stored)));
-    return { changes, state: { exists: found !== undefined, signature, reasonSkipped, readMs, mayBeFragment } };
+    const fileId = fileIdOf(found?.stats);
+    return { changes, state: { exists: found !== undefined, fileId, signature, reasonSkipped, readMs, mayBeFragment } };
   }
 
   /** Whether another call is writing the file. Streams opened before `sinceMs` are ignored: one may be waiting for this commit. */
