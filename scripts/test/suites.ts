@@ -68,6 +68,7 @@ const INTEROP_NOT_IN_GATE = [
   'test/interop/frameworks.',
   'test/interop/knex-rebuild.',
   'test/interop/kysely.',
+  'test/interop/libsql-vectors.',
   'test/interop/libsql.',
   'test/interop/live-example.',
   'test/interop/orms.',
