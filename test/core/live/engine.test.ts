@@ -257,6 +257,25 @@ for (const [where, create] of Object.entries(WORLDS).slice(1)) {
   });
 }
 
+for (const [where, create] of Object.entries(WORLDS).slice(1)) {
+  test(`the live queries of different databases take turns, ${where}`, async t => {
+    const [world] = await start(t, 'CREATE TABLE t (a)', create());
+    world.exec(world.connect('quiet'), 'CREATE TABLE t (a)');
+    const busy = Array.from({ length: 50 }, (_, i) => new Watcher(world, 'SELECT count(*) + ? FROM t', i));
+    let servedEarlier: number | undefined;
+    const subscriber: LiveSubscriber = {
+      user: 'member',
+      digest: '',
+      changed: () => void (servedEarlier = busy.filter(({ results }) => results > 0).length),
+      failed: assert.ifError,
+    };
+    const text = { sql: encodeUtf8('SELECT a FROM t'), strictNames: false };
+    world.engine.liveQueries.subscribe(world.database('quiet'), text, ParameterTuple.of([]), subscriber).next();
+    await world.until(() => servedEarlier !== undefined);
+    assert.equal(servedEarlier, 1);
+  });
+}
+
 test('live queries stay correct while the memory for results and subscriptions is limited', async t => {
   const [world, client] = await start(t, 'CREATE TABLE t (a); INSERT INTO t VALUES (0)');
   const { liveQueries } = world.engine;

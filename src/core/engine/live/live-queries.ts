@@ -12,6 +12,7 @@ import { SqlError, catchSqlError } from '../../sqlite/index.ts';
 import type { ChangeListener, CommittedChange } from '../database/changes.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
+import { FairQueue } from '../runners/fair-queue.ts';
 import { bytesToKey, toSqlSource, type SqlSource } from '../text/sql-text.ts';
 import { hasPage, PageWatchers, watchMemoryBytes } from './page-watchers.ts';
 import { rejectClockUse, runOnMainThread, runOnRunner, type LiveRunEngine, type LiveResult } from './run.ts';
@@ -69,6 +70,10 @@ class LiveQuery {
     this.key = key;
     this.request = request;
   }
+
+  get databaseKey(): string {
+    return this.group.database.key;
+  }
 }
 
 interface DatabaseQueries {
@@ -88,10 +93,10 @@ interface RunnerQuery {
 export class LiveQueries {
   readonly #engine: LiveEngine;
   readonly #queriesByDatabase = new Map<ReplicatedDatabase, DatabaseQueries>();
-  /** The queries that must run, in order. */
-  readonly #dueQueries = new Set<LiveQuery>();
+  /** The queries that must run. */
+  readonly #dueQueries = new FairQueue<LiveQuery>();
   /** The queries that wait for a runner. Live queries use one runner at a time, which leaves another for ordinary reads. */
-  readonly #runnerQueue = new Set<LiveQuery>();
+  readonly #runnerQueue = new FairQueue<LiveQuery>();
   #runnerQuery: RunnerQuery | undefined = undefined;
   #isScheduled = false;
   /** Each subscriber holds the full size of its query, which it can keep alive alone. */
@@ -230,24 +235,21 @@ export class LiveQueries {
     const { clock, sqlite } = this.#engine;
     this.#isScheduled = false;
     if (this.#engine.isInstalling) return;
-    const [waiting] = this.#runnerQueue;
+    const waiting = this.#runnerQuery === undefined ? this.#runnerQueue.take() : undefined;
     // Validate the queued query again, because the schema may have changed while it waited.
-    if (waiting !== undefined && this.#runnerQuery === undefined) this.#run(waiting);
+    if (waiting !== undefined) this.#run(waiting, true);
     const endMs = clock.monotonicMs() + SLICE_MS;
-    for (const query of this.#dueQueries) {
-      if (sqlite.broken !== undefined) break;
-      this.#run(query);
+    while (!this.#dueQueries.isEmpty && sqlite.broken === undefined) {
+      this.#run(this.#dueQueries.take()!, this.#runnerQueue.isEmpty);
       if (clock.monotonicMs() >= endMs) break;
     }
-    if (this.#dueQueries.size > 0 || (this.#runnerQueue.size > 0 && this.#runnerQuery === undefined)) this.#schedule();
+    if (!this.#dueQueries.isEmpty || (!this.#runnerQueue.isEmpty && this.#runnerQuery === undefined)) this.#schedule();
   }
 
-  #run(query: LiveQuery): void {
+  #run(query: LiveQuery, isNextForRunner: boolean): void {
     const engine = this.#engine;
     const { database } = query.group;
     const version = database.store.committed;
-    const isNext = this.#runnerQueue.delete(query) || this.#runnerQueue.size === 0;
-    this.#dueQueries.delete(query);
     let outcome = 'crashed' as LiveOutcome | 'crashed' | undefined;
     engine.guard(() => {
       outcome = catchSqlError(() => runOnMainThread(engine, database, query.request, query.isLong));
@@ -255,7 +257,7 @@ export class LiveQueries {
     if (outcome === 'crashed') outcome = new SqlError(SQLITE_ERROR, 'the SQL engine failed in a live query');
     if (outcome !== undefined) return this.#finish(query, outcome, version, []);
     query.isLong = true;
-    if (this.#runnerQuery !== undefined || !isNext) {
+    if (this.#runnerQuery !== undefined || !isNextForRunner) {
       this.#runnerQueue.add(query);
       return;
     }

@@ -8,6 +8,10 @@ export class FairQueue<Job extends { readonly databaseKey: string }> {
     return this.#databases.size === 0;
   }
 
+  has(job: Job): boolean {
+    return this.#databases.get(job.databaseKey)?.has(job) === true;
+  }
+
   add(job: Job): void {
     const jobs = this.#databases.get(job.databaseKey) ?? new Set();
     this.#databases.set(job.databaseKey, jobs.add(job));
@@ -20,7 +24,7 @@ export class FairQueue<Job extends { readonly databaseKey: string }> {
   }
 
   /** Removes and returns the next job that is ready. The database with the fewest `running` jobs goes first. */
-  take(running: readonly Job[], isReady: (job: Job) => boolean): Job | undefined {
+  take(running: readonly Job[] = [], isReady: (job: Job) => boolean = () => true): Job | undefined {
     let next: Job | undefined;
     let fewest = Infinity;
     for (const [key, jobs] of this.#databases) {
