@@ -153,6 +153,18 @@ test('a closed connection frees the thread of a read that ignores the interrupt'
   assert.equal(open.size, 0);
 });
 
+test('threads start one at a time on two cores', async t => {
+  const reads = await Reads.start(t);
+  const { threads } = reads.world;
+  reads.sendLong(8);
+  for (let step = 0; step < 10; step++) {
+    const before = threads.startedCount;
+    reads.pass(100);
+    assert.ok(threads.startedCount - before <= 1, `${threads.startedCount - before} threads started together`);
+  }
+  assert.ok(threads.startedCount - threads.stoppedCount >= 3);
+});
+
 test('the pool continues with its threads if the system refuses another', async t => {
   const reads = await Reads.start(t);
   t.mock.method(reads.world.threads, 'start', () => assert.fail('too many threads'));

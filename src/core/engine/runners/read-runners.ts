@@ -27,6 +27,8 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   readonly #history = new ReadHistory();
   /** The size of the pool when the system refused another thread. It applies until all threads have stopped. */
   #systemThreadLimit = Infinity;
+  /** The size to which the pool is growing, or 0. */
+  #targetSize = 0;
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(threads, clock, options, logger);
@@ -75,6 +77,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
       this.runners.delete(runner);
       runner.stop();
     }
+    this.#grow();
     this.#dispatch();
   }
 
@@ -212,7 +215,15 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   #ensureIdleRunners(count: number): void {
     if (this.runners.size === 0) this.#systemThreadLimit = Infinity;
     const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length, this.#systemThreadLimit);
-    const size = Math.min(maxSize, this.#busyRunners.length + count);
+    this.#targetSize = Math.min(maxSize, Math.max(this.#targetSize, this.#busyRunners.length + count));
+    this.#grow();
+  }
+
+  /** A thread loads its code at normal priority, so those that start together must leave a core for the main thread. */
+  #grow(): void {
+    const started = [...this.runners].filter(({ hasReplied }) => hasReplied).length;
+    const size = Math.min(this.#targetSize, started + Math.max(1, (this.threads.cores ?? 1) - 1));
+    if (size === this.#targetSize) this.#targetSize = 0;
     try {
       while (this.runners.size < size) this.runners.add(new ReadRunner(this.threads, this));
     } catch (error) {
@@ -222,6 +233,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   /** Continues with the existing threads, or disables the pool if there are none. */
   #startFailed(error: unknown): void {
+    this.#targetSize = 0;
     if (this.runners.size > 0) this.#systemThreadLimit = this.runners.size;
     else this.disable(error, 'statements', new Set([...this.#queues.values()].flatMap(queue => queue.drain())));
   }
