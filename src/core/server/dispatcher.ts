@@ -60,6 +60,8 @@ const PROTOCOL_SWITCHES = new Set<WireRequest['kind']>(['connect', 'http', 'foll
 type StatementRequest = Extract<WireRequest, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>;
 
 const BEGIN_IMMEDIATE = encodeUtf8('BEGIN IMMEDIATE');
+/** Shared, because a stack trace is expensive, and a client of many databases closes a channel for most requests. */
+const DISCONNECTED = noDatabaseError();
 
 /** Sends the response to the running request. Each method ends the request. */
 export interface Responder {
@@ -110,7 +112,7 @@ export class Dispatcher implements ResponseSink {
   close(): void {
     this.#fileReceiver.close();
     this.#removeLocalReader?.();
-    this.session?.terminate(noDatabaseError());
+    this.session?.terminate(DISCONNECTED);
   }
 
   /** Adds the transaction status to the response in the output buffer, if the client has asked for it. */

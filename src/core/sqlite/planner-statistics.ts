@@ -5,16 +5,19 @@
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { fingerprint } from '../../base/lib/fingerprint.ts';
-import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { catchSqlError, SqlError } from './error.ts';
+import type { Pointer } from './internals/wasm.ts';
 import type { MainFile } from './main-file.ts';
 import { ReadSet } from './read-set.ts';
 import type { CompiledStatement, StatementOwner } from './statement.ts';
 
 const STATISTICS_SQL = "SELECT group_concat(printf('%s %s %s', tbl, idx, stat)) FROM main.sqlite_stat1";
+const TABLE_NAME = encodeUtf8('sqlite_stat1\0');
 const NO_PAGES = new Uint32Array(0);
 
 interface PlanningConnection extends StatementOwner {
+  readonly pointer: Pointer;
   readonly file: MainFile;
   prepareInternal(sql: string): CompiledStatement<StatementOwner>;
   releaseMemory(): void;
@@ -62,9 +65,20 @@ export class PlannerStatistics {
     this.#schemaCookie = connection.file.schemaCookie;
     this.#pages = NO_PAGES;
     this.#digest = '';
-    const probe = catchSqlError(() => connection.prepareInternal(STATISTICS_SQL));
-    if (!(probe instanceof SqlError)) this.#read(probe);
+    if (this.#hasTable()) {
+      const probe = catchSqlError(() => connection.prepareInternal(STATISTICS_SQL));
+      if (!(probe instanceof SqlError)) this.#read(probe);
+    }
     return this.#digest !== before;
+  }
+
+  /** Every new connection asks, and a failed compilation would cost much more. */
+  #hasTable(): boolean {
+    const { sqlite, pointer } = this.#connection;
+    this.#connection.activate();
+    const name = sqlite.takeScratch(TABLE_NAME.length);
+    sqlite.heap.bytes.set(TABLE_NAME, name);
+    return sqlite.exports.sqlite3_table_column_metadata(pointer, 0, name) === SQLITE_OK;
   }
 
   #read(probe: CompiledStatement<StatementOwner>): void {

@@ -111,6 +111,8 @@ export interface Exports {
   sqlite3_set_last_insert_rowid(db: Pointer, rowid: bigint): void;
   sqlite3_get_autocommit(db: Pointer): number;
   sqlite3_txn_state(db: Pointer, schema: Pointer): number;
+  /** The omitted arguments are NULL, so it only reports whether the table exists. */
+  sqlite3_table_column_metadata(db: Pointer, schema: Pointer, table: Pointer): number;
   sqlite3_errmsg(db: Pointer): Pointer;
   sqlite3_set_errmsg(db: Pointer, code: number, message: Pointer): number;
   sqlite3_create_collation(db: Pointer, name: Pointer, encoding: number, context: number, compare: Pointer): number;
