@@ -3,7 +3,12 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { decodeRows } from '../../../src/client/live/live-queries.ts';
-import type { LiveSubscriber, LiveSubscription, SqlError } from '../../../src/core/engine/index.ts';
+import {
+  notLeader,
+  type LiveSubscriber,
+  type LiveSubscription,
+  type SqlError,
+} from '../../../src/core/engine/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { ParameterTuple, valueType } from '../../../src/protocol/wire/index.ts';
@@ -291,6 +296,19 @@ test('live queries stay correct while the memory for results and subscriptions i
     () => Array.from({ length: 1000 }, (_, i) => new Watcher(world, sql, i)),
     /would exceed 33554432 bytes/,
   );
+});
+
+test('a live query keeps a deleted database open after its last session has ended', async t => {
+  const [world, client] = await start(t, 'CREATE TABLE t (v)');
+  const watcher = new Watcher(world, 'SELECT v FROM t');
+  watcher.isEager = false;
+  await world.until(() => watcher.results === 1);
+  world.exec(client, 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
+  for (const session of world.database('app').sessions) session.terminate(notLeader());
+  watcher.subscription.next();
+  await world.until(() => watcher.error !== undefined);
+  assert.match(watcher.error!.message, /no such table/);
+  assert.equal(world.engine.databases.has('app'), false);
 });
 
 test('an error ends only the subscriptions that wait for a result', async t => {

@@ -113,7 +113,7 @@ export class LiveQueries {
     return this.#subscriptionBytes + this.#resultBytes;
   }
 
-  /** The caller must keep the database open, and check the subscriber's permission. Throws SqlError. */
+  /** The caller must check the subscriber's permission. Throws SqlError. */
   subscribe(
     database: ReplicatedDatabase,
     { sql, strictNames }: Omit<SqlSource, 'key'>,
@@ -153,6 +153,8 @@ export class LiveQueries {
       schemaForgotten: () => this.#invalidateAll(group),
     };
     const group: DatabaseQueries = { database, queries: new Map(), watchers: new PageWatchers(), listener };
+    // A subscriber's session does not suffice, because a revoked grant ends it first.
+    database.retain();
     database.changes.listen(listener);
     this.#queriesByDatabase.set(database, group);
     return group;
@@ -188,6 +190,7 @@ export class LiveQueries {
     if (queries.size > 0) return;
     database.changes.unlisten(listener);
     this.#queriesByDatabase.delete(database);
+    database.release();
   }
 
   // --- Commits --------------------------------------------------------------------------------------------------
