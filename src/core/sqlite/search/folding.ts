@@ -5,6 +5,8 @@ import { checkDeadline, javaScriptFunction, textArgument, withHeapCopy, type Sea
 
 /** The clock is checked after this many UTF-16 code units. */
 const CHUNK_LENGTH = 16_384;
+/** SQLite's own checks are frequent enough for texts up to this length. */
+const SHORT_LENGTH = 256;
 
 /** Letters that Unicode does not decompose, in pairs with their replacement. */
 const PLAIN_LETTERS =
@@ -22,12 +24,17 @@ export function casefold(text: string): string {
   );
 }
 
+/** Normalization is quadratic in the length of a run of marks, so this splits runs that no language has (UAX #15, "Stream-Safe Text"). */
+export function withShortMarkRuns(text: string): string {
+  return text.length <= 30 ? text : text.replaceAll(/\p{Mark}{30}(?=\p{Mark})/gu, '$&\u034f');
+}
+
 let replacements: Map<string, string> | undefined;
 
 /** Removes diacritics from Latin and Greek letters and from ё. In other scripts, marks distinguish letters or vowels. */
 export function unaccent(text: string): string {
   // Composing first keeps the mark of й, however the text spells it.
-  return text
+  return withShortMarkRuns(text)
     .normalize('NFC')
     .replaceAll(/(?![a-zA-Z])[\p{Script=Latin}\p{Script=Greek}Ёё]|[\u0300-\u036f]/gu, plainLetterOf);
 }
@@ -56,8 +63,8 @@ export function foldingFunction(fold: (text: string) => string): SearchFunction 
       if (end < text.length) {
         // Keep a surrogate pair, and a letter with its marks, in one chunk.
         end += /^[\udc00-\udfff]?\p{Mark}*/u.exec(text.slice(end, end + 32))![0].length;
-        checkDeadline(host);
       }
+      if (text.length > SHORT_LENGTH) checkDeadline(host);
       folded += fold(text.slice(start, end));
     }
     withHeapCopy(instance, folded, (pointer, size) =>

@@ -13,14 +13,21 @@ import {
 /** Compilation cannot be interrupted, so both the length of a pattern and its size with expanded repetitions are limited. */
 const MAX_LENGTH = 1000;
 const MAX_EXPANDED_SIZE = 2000;
+/** Each takes about a millisecond to compile. */
+const MAX_UNICODE_CLASSES = 64;
+/** To ignore case, the library visits each character of a range, up to the last one that has a case. */
+const LAST_CASED_CHARACTER = 0x1e943;
+const MAX_FOLDED_CHARACTERS = 4 * LAST_CASED_CHARACTER;
 /** The automaton of each pattern can grow to 8 MiB. */
 const MAX_CACHED_PATTERNS = 8;
 /** The clock is checked after this many instructions times characters, which take a few milliseconds at worst. */
 const WORK_PER_CHECK = 50_000;
 
-/** Matches quoted text, an escape, a character class, a repetition with its counts, or any other character. */
+/** Matches quoted text, an escape, a character class, flags, a repetition with its counts, or any other character. */
 const PATTERN_TOKEN =
-  /\\Q.*?(?:\\E|$)|\\[pPx]\{.*?\}|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]?|\{(\d+)(?:,(\d*))?\}|./gs;
+  /\\Q.*?(?:\\E|$)|\\[pPx]\{.*?\}|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]?|\(\?[imsU-]*\)|\{(\d+)(?:,(\d*))?\}|./gs;
+/** A repetition after such a token applies to the operand before it. */
+const NO_OPERAND = /^(?:[*+?]|\(\?.*|\\Q\\E)$/;
 
 const cache = new Map<string, CompiledPattern>();
 let uncheckedWork = 0;
@@ -52,6 +59,10 @@ function compile(host: FunctionHost, pattern: string): CompiledPattern {
     throw new Error(
       `the REGEXP pattern expands to more than ${MAX_EXPANDED_SIZE} elements: use smaller counts in {n,m}`,
     );
+  if ((pattern.match(/\\p/gi)?.length ?? 0) > MAX_UNICODE_CLASSES)
+    throw new Error(`a REGEXP pattern can have at most ${MAX_UNICODE_CLASSES} Unicode classes such as \\pL`);
+  if (foldedCharacters(pattern) > MAX_FOLDED_CHARACTERS)
+    throw new Error('the REGEXP pattern has too many wide character ranges to ignore case: remove (?i), or use \\pL');
   checkDeadline(host);
   const { RE2JS } = loadRe2();
   if (cache.size === MAX_CACHED_PATTERNS) cache.delete(cache.keys().next().value!);
@@ -71,15 +82,25 @@ function expandedSize(pattern: string): number {
   let size = 0;
   let operandStart = 0;
   for (const [token, min, max] of pattern.matchAll(PATTERN_TOKEN)) {
-    if (token === '(') groupStarts.push(size);
+    if (token === '(') groupStarts.push(size++);
     else if (token === ')') operandStart = groupStarts.pop() ?? 0;
     else if (min !== undefined) size += (size - operandStart) * Math.max(0, Number(max || min) - 1);
-    else if (token !== '\\Q\\E') {
-      operandStart = size;
+    else {
+      if (!NO_OPERAND.test(token)) operandStart = size;
       size += token.startsWith('\\Q') ? token.length : 1;
     }
   }
   return size;
+}
+
+/** Returns an upper bound for the characters in the ranges of a pattern that ignores case. */
+function foldedCharacters(pattern: string): number {
+  if (!/\(\?[msU]*i/.test(pattern)) return 0;
+  const classes = pattern.match(PATTERN_TOKEN)!.filter(token => token.startsWith('['));
+  let count = 0;
+  for (const [, hex, last] of classes.join('').matchAll(/-(?:\\x\{([\da-f]+)|\\?(\P{ASCII}))/giu))
+    count += Math.min(LAST_CASED_CHARACTER, last?.codePointAt(0) ?? parseInt(hex!, 16));
+  return count;
 }
 
 function addWork(host: FunctionHost, work: number): void {
