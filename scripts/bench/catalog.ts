@@ -17,6 +17,7 @@ import type { Benchmark } from './plan.ts';
 import { cluster, single, tls } from './protocol.ts';
 import { slowReads } from './slow-reads.ts';
 import { statistics } from './statistics.ts';
+import { sorting } from './sorting.ts';
 import { sustained } from './sustained.ts';
 import { sync } from './sync.ts';
 import { tenants } from './tenants.ts';
@@ -37,6 +38,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   tenants,
   'slow-reads': slowReads,
   vectors,
+  sorting,
   pair,
   statistics,
   tls,

@@ -11,12 +11,14 @@ export class Heap {
   #bytes: Uint8Array;
   #words: Int32Array;
   #view: DataView;
+  #buffer: Buffer;
 
   constructor(memory: WasmMemory) {
     this.#memory = memory;
     this.#bytes = new Uint8Array(memory.buffer);
     this.#words = new Int32Array(memory.buffer);
     this.#view = new DataView(memory.buffer);
+    this.#buffer = Buffer.from(memory.buffer);
   }
 
   get bytes(): Uint8Array {
@@ -60,17 +62,16 @@ export class Heap {
     return this.text(pointer, this.stringLength(pointer));
   }
 
-  /** Decodes `size` bytes of UTF-8. */
+  /** Decodes `size` bytes of UTF-8. Keeps a leading U+FEFF, without which a name would identify another database or table. */
   text(pointer: Pointer, size: number): string {
-    return decoder.decode(this.bytes.subarray(pointer, pointer + size));
+    if (this.#bytes.length === 0) this.#refreshViews();
+    return this.#buffer.toString('utf8', pointer, pointer + size);
   }
 
   #refreshViews(): void {
     this.#bytes = new Uint8Array(this.#memory.buffer);
     this.#words = new Int32Array(this.#memory.buffer);
     this.#view = new DataView(this.#memory.buffer);
+    this.#buffer = Buffer.from(this.#memory.buffer);
   }
 }
-
-/** A leading U+FEFF is part of the value. Without it, a name would identify another database or table. */
-const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
