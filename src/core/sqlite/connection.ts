@@ -335,7 +335,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const collectsColumns = !strictNames && offset === 0 && sql.includes(DOUBLE_QUOTE);
     const flags = persistent ? PREPARE_PERSISTENT : 0;
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, false);
-    const code = this.search.compile(() => this.#compile(text, size + 1, flags, collectsColumns));
+    const code = this.search.compile(text, () => this.#compile(text, size + 1, flags, collectsColumns));
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, true);
     // SQLite cannot interrupt a sort between comparisons.
     if (this.search.features.some(({ kind }) => kind !== 'function')) this.#analysis.addFlag(STMT_NEEDS_RUNNER);

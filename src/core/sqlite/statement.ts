@@ -134,10 +134,12 @@ export class CompiledStatement<Owner extends StatementOwner> {
 
   /** A faster `step` for the next row, if no other statement has run since the previous row. */
   stepAgain(): number {
-    const { sqlite } = this.connection;
+    const { sqlite, search } = this.connection;
     sqlite.vfs.hasPublished = false;
     sqlite.isTimeLimited = true;
-    const code = this.#searchFeatures.length === 0 ? sqlite.exports.sqlite3_step(this.pointer) : this.#stepWithSearch();
+    const code = search.mayStepDirectly(this.#searchFeatures)
+      ? sqlite.exports.sqlite3_step(this.pointer)
+      : this.#stepWithSearch();
     sqlite.isTimeLimited = false;
     if (code === SQLITE_ROW) this.#rows++;
     else this.#isRunning = false;

@@ -34,6 +34,16 @@ test('casefold and unaccent fold any language, and the existing functions do not
   await assert.rejects(valueOf(db, 'casefold(1, 2)'), /wrong number of arguments/);
 });
 
+test('finds a function or collation although SQLite reports a later error instead', async t => {
+  const db = await start(t);
+  const cte = "(WITH c (v) AS (SELECT '!') SELECT v FROM c)";
+  assert.equal(
+    await valueOf(db, `casefold(unaccent('Ä')) || ('a' REGEXP 'a') || ('ä' < 'b' COLLATE de) || ${cte}`),
+    'a11!',
+  );
+  await assert.rejects(valueOf(db, `casefold('Ä') || ${cte} || missing`), /no such column: missing/);
+});
+
 test('sorts by a locale and its extensions, and rejects a misspelled one', async t => {
   const db = await start(t);
   await db.exec("CREATE TABLE t (name); INSERT INTO t VALUES ('Zoë'), ('Ärger'), ('Affe'), ('n10'), ('n9')");
@@ -42,14 +52,30 @@ test('sorts by a locale and its extensions, and rejects a misspelled one', async
     de: 'Affe Ärger n10 n9 Zoë',
     'sv-SE': 'Affe n10 n9 Zoë Ärger',
     'de-u-co-phonebk-kn': 'Ärger Affe n9 n10 Zoë',
+    'zh-Hant': 'Affe Ärger n10 n9 Zoë',
     binary: 'Affe Zoë n10 n9 Ärger',
   };
   assert.equal(
     await valueOf(db, `concat_ws(',', ${Object.keys(orders).map(sorted).join()})`),
     Object.values(orders).join(),
   );
-  for (const tag of ['nocas', 'german', 'xx', 'de_DE', 'de-u-co-phonebok', 'de-u-ks-level1', 'de-phonebk'])
+  for (const tag of ['nocas', 'german', 'xx', 'de_DE', 'de-u-co-phonebok', 'de-u-ks-level1', 'de-phonebk', 'zh-Hnat'])
     await assert.rejects(valueOf(db, sorted(tag)), new RegExp(`no such collation sequence: ${tag}`));
+});
+
+test('a large sort has the order of Intl.Collator', async t => {
+  const db = await start(t);
+  const parts = ['c', 'h', 'Ch', 'č', 'd', 'a', 'á', 'ß', ' '];
+  const names = Array.from({ length: 5000 }, (_, i) =>
+    Array.from(i.toString(9), digit => parts[Number(digit)]).join(''),
+  );
+  const rows = await db.sql<{
+    value: string;
+  }>`SELECT value FROM json_each(${JSON.stringify(names)}) ORDER BY value COLLATE cs`;
+  assert.deepEqual(
+    rows.map(({ value }) => value),
+    names.sort(new Intl.Collator('cs').compare),
+  );
 });
 
 test('REGEXP matches in linear time, and rejects invalid and oversized patterns', async t => {
@@ -63,14 +89,28 @@ test('REGEXP matches in linear time, and rejects invalid and oversized patterns'
   assert.deepEqual([await matches(null, 'a'), await matches('a', null)], [null, null]);
   await assert.rejects(matches('a', String.raw`(a)\1`), /invalid escape.*without backreferences/);
   await assert.rejects(matches('a', 'a'.repeat(1001)), /at most 1000 characters/);
-  await assert.rejects(matches('a', '(([a)]bc){100}){10}'), /use smaller counts/);
+  for (const between of ['', '(?i)', '*(?-s)', String.raw`+?\Q\E`])
+    await assert.rejects(matches('a', `(([a)]bc){100})${between}{10}`), /use smaller counts/, between);
+  for (const body of ['()()()', 'a*(?i)+']) await assert.rejects(matches('a', `(${body}){1000}`), /use smaller counts/);
+  await assert.rejects(matches('a', String.raw`\pL`.repeat(65)), /at most 64 Unicode classes/);
+  for (const range of ['[B-\u{1e942}]?', String.raw`[B-\x{1e942}]?`]) {
+    assert.equal(await matches('b', `(?i)^${range}$`), 1);
+    await assert.rejects(matches('b', `(?i)${range.repeat(5)}`), /too many wide character ranges/);
+  }
+});
+
+test('a long run of combining marks takes linear time', async t => {
+  const db = await start(t, { engine: { maxStatementMs: 5000 } });
+  const marks = (count: number): string => '\u0301'.repeat(count) + '\u0316'.repeat(count);
+  assert.equal(await valueOf(db, 'unaccent(?)', `a${marks(8000)}`.repeat(60)), 'a'.repeat(60));
+  assert.equal(await valueOf(db, "'a' || ?1 < ('A' || ?1) COLLATE de", marks(100_000)), 1);
 });
 
 test('the time limit ends a single long match on the main thread', async t => {
   const db = await start(t, { engine: { maxStepMs: 100 } });
-  // This would take minutes. The temporary table keeps it from moving to a thread that can be terminated.
+  // This would take many seconds. The temporary table keeps it from moving to a thread that can be terminated.
   const slow = db.transaction(async tx => {
-    await tx.exec('CREATE TEMP TABLE t AS SELECT hex(randomblob(4000000)) AS v');
+    await tx.exec('CREATE TEMP TABLE t AS SELECT hex(randomblob(400000)) AS v');
     await tx
       .query("SELECT v REGEXP '[0-7].{900}[^0-9A-F]' FROM t")
       .catch((error: unknown) => Promise.reject(new Error(`match: ${String(error)}`)));
@@ -89,7 +129,9 @@ test('a deferred transaction that starts with a search function still waits for 
 
 test('a schema cannot use the functions and collations', async t => {
   const db = await start(t);
-  await db.exec("CREATE TABLE t (a, regexp CHECK (regexp <> ''), b casefold(3)); INSERT INTO t (a) VALUES ('Ä')");
+  await db.exec(
+    "CREATE TABLE t (a, regexp CHECK (NOT regexp = ''), b casefold(3) CHECK (CAST(b AS casefold(3)) <> 9)); INSERT INTO t (a) VALUES ('Ä')",
+  );
   const hint = /cannot use (?:the built-in function|a locale collation)/;
   for (const use of ['casefold(a)', "a REGEXP 'b'", "a COLLATE de > 'b'"]) {
     const definitions = [

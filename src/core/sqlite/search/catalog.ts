@@ -19,7 +19,7 @@ export const SEARCH_FUNCTIONS: ReadonlyMap<string, SearchFunction> = new Map([
 ]);
 
 const MISSING_NAME_ERROR =
-  /(?:no such function: (\w+)|unknown function: (\w+)\(\)|no such collation sequence: ([\w-]+))$/;
+  /(?:no such function: (\w+)|(?:unknown function:|unsafe use of) (\w+)\(\)|no such collation sequence: ([\w-]+))$/;
 const SCHEMA_OBJECTS = 'an index, constraint, column definition, view or trigger';
 const FUNCTION_HINT = `${SCHEMA_OBJECTS} cannot use the built-in function: call it in the statement itself, or store its result in a column`;
 const COLLATION_HINT = `${SCHEMA_OBJECTS} cannot use a locale collation: put COLLATE in the query itself`;

@@ -16,6 +16,9 @@ import { NO_FEATURES, type SearchFeature, type SearchVisibility } from './visibi
 /** Each feature costs another compilation. */
 const MAX_FEATURES = 32;
 const MISSING_ERROR = /^no such (function|collation sequence): ([\w-]+)$/;
+const ARGUMENT_COUNT_ERROR = /^wrong number of arguments/;
+/** Matches more than the calls and collations of a statement, because it does not skip strings or later statements. */
+const MENTION = /\b(?:(regexp\b|\w+(?=["`\]]?\s*\())|collate\s*["'`[]?([\w-]+))/gi;
 const UNSAFE_ERROR = /unsafe use of (\w+)\(\)/;
 
 export class ConnectionSearch {
@@ -30,21 +33,21 @@ export class ConnectionSearch {
     this.#db = db;
   }
 
-  /** `prepare` must compile the statement into `outPointer`, and may be called several times. */
-  compile(prepare: () => number): number {
+  /** `prepare` must compile `sql` into `outPointer`, and may be called several times. */
+  compile(sql: Pointer, prepare: () => number): number {
     this.features = NO_FEATURES;
     const code = this.#visibility.withOnly(NO_FEATURES, prepare);
-    return (code & 0xff) === SQLITE_ERROR ? this.#whileHidden(() => this.#compileAgain(code, prepare)) : code;
+    return (code & 0xff) === SQLITE_ERROR ? this.#whileHidden(() => this.#compileAgain(code, sql, prepare)) : code;
   }
 
-  #compileAgain(firstCode: number, prepare: () => number): number {
+  #compileAgain(firstCode: number, sql: Pointer, prepare: () => number): number {
     const { exports, heap, outPointer } = this.#visibility.instance;
     let features = NO_FEATURES;
     for (let code = firstCode; code !== SQLITE_OK; code = this.#visibility.withOnly(features, prepare)) {
       const message = foldCase(heap.string(exports.sqlite3_errmsg(this.#db)) ?? '');
       const unsafe = features.find(({ name }) => name === UNSAFE_ERROR.exec(message)?.[1]);
       if (unsafe !== undefined) return this.#failAsMissing(unsafe);
-      const feature = this.#missingFeature(message);
+      const feature = this.#missingFeature(message, sql, features);
       if (feature === undefined || features.includes(feature)) return code;
       if (features.length === MAX_FEATURES)
         return this.#fail(`a statement can use at most ${MAX_FEATURES} search functions and locales`);
@@ -60,10 +63,23 @@ export class ConnectionSearch {
     return SQLITE_OK;
   }
 
-  #missingFeature(message: string): SearchFeature | undefined {
-    const [, kind, name] = MISSING_ERROR.exec(message) ?? [];
-    if (name === undefined) return undefined;
-    return kind === 'function' ? this.#visibility.functionNamed(name) : this.#visibility.collationNamed(this.#db, name);
+  #missingFeature(message: string, sql: Pointer, visible: readonly SearchFeature[]): SearchFeature | undefined {
+    const [, kind, missing] = MISSING_ERROR.exec(message) ?? [];
+    if (missing !== undefined) return this.#featureNamed(missing, kind === 'function');
+    if (ARGUMENT_COUNT_ERROR.test(message) || visible.length === MAX_FEATURES) return undefined;
+    // SQLite continues after a missing name, and a resulting error can replace its message. It then finds no CTE, for example.
+    for (const [, called, collation] of this.#visibility.instance.heap.string(sql)!.matchAll(MENTION)) {
+      const name = foldCase(called ?? collation!);
+      const feature = visible.some(one => one.name === name)
+        ? undefined
+        : this.#featureNamed(name, called !== undefined);
+      if (feature !== undefined) return feature;
+    }
+    return undefined;
+  }
+
+  #featureNamed(name: string, isFunction: boolean): SearchFeature | undefined {
+    return isFunction ? this.#visibility.functionNamed(name) : this.#visibility.collationNamed(this.#db, name);
   }
 
   /**
@@ -71,7 +87,7 @@ export class ConnectionSearch {
    * and reading it would pin the version of a deferred transaction that has yet to wait for the write lock.
    */
   checkSchema(statement: Pointer, features: readonly SearchFeature[]): number {
-    if (this.#visibility.instance.exports.sqlite3_stmt_busy(statement) !== 0) return SQLITE_OK;
+    if (features.length === 0 || this.#visibility.instance.exports.sqlite3_stmt_busy(statement) !== 0) return SQLITE_OK;
     const names = (this.#schemaNames ??= new SchemaNames(this.#visibility.instance, this.#db));
     return this.#whileHidden(() => {
       const code = names.refresh();
@@ -83,6 +99,11 @@ export class ConnectionSearch {
         ` (the built-in one is disabled in this database, because ${user} uses that name: define your own, or change the schema)`,
       );
     });
+  }
+
+  /** Whether a statement can step directly. Inside a user function, the features of the calling statement must be hidden. */
+  mayStepDirectly(features: readonly SearchFeature[]): boolean {
+    return features.length === 0 && this.#visibility.isEmpty;
   }
 
   step(statement: Pointer, features: readonly SearchFeature[]): number {

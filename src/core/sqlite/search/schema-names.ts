@@ -9,7 +9,18 @@ import { withHeapCopy } from './sql-function.ts';
 
 const DEFINITIONS_SQL = "SELECT type, name, sql FROM main.sqlite_schema WHERE sql <> ''";
 /** After these tokens, the word REGEXP can only be the name of a column. */
-const BEFORE_OPERAND: ReadonlySet<string> = new Set(['(', ',', '.', 'where', 'and', 'or']);
+const BEFORE_OPERAND: ReadonlySet<string> = new Set([
+  '(',
+  ',',
+  '.',
+  'where',
+  'and',
+  'or',
+  'case',
+  'when',
+  'then',
+  'else',
+]);
 
 export class SchemaNames {
   /**
@@ -77,7 +88,12 @@ function* calledFunctions(type: 'index' | 'table', words: readonly Word[]): Iter
     if (keyword === '(' && (depth > 0 || type === 'index' || previous === 'check' || previous === 'as')) depth++;
     // The WHERE clause of an index follows its parentheses.
     else if (keyword === ')' && depth > 0 && type === 'table') depth--;
-    else if (depth > 0 && (words[i + 1]?.keyword === '(' || (keyword === 'regexp' && !BEFORE_OPERAND.has(previous))))
-      yield name;
+    else if (depth > 0 && isCall(words, i)) yield name;
   }
+}
+
+function isCall(words: readonly Word[], i: number): boolean {
+  const keywordAt = (offset: number): string => words[i + offset]?.keyword ?? '';
+  if (keywordAt(1) === '(') return keywordAt(-1) !== 'as';
+  return keywordAt(0) === 'regexp' && !BEFORE_OPERAND.has(keywordAt(keywordAt(-1) === 'not' ? -2 : -1));
 }

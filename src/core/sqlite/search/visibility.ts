@@ -35,6 +35,10 @@ export class SearchVisibility implements FunctionHost {
     this.mayContinue = mayContinue;
   }
 
+  get isEmpty(): boolean {
+    return this.#visible.length === 0;
+  }
+
   /** Runs `work` while SQLite sees exactly these features. Calls can nest, because a user function can run statements. */
   withOnly<T>(features: readonly SearchFeature[], work: () => T): T {
     const previous = this.#visible;

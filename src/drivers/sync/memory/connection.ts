@@ -198,7 +198,7 @@ export class MemoryConnection implements SyncConnection {
   #prepare(text: Pointer): { pointer: Pointer; tail: Pointer } {
     const { exports: c, heap, outPointer } = this.#sqlite;
     this.#checkCode(
-      this.#search.compile(() =>
+      this.#search.compile(text, () =>
         c.sqlite3_prepare_v3(this.#db, text, -1, PREPARE_PERSISTENT, outPointer, outPointer + 4),
       ),
     );
@@ -209,7 +209,8 @@ export class MemoryConnection implements SyncConnection {
 
   #step(pointer: Pointer): number {
     const features = this.#statements.get(pointer);
-    if (features === undefined || features.length === 0) return this.#sqlite.exports.sqlite3_step(pointer);
+    if (features === undefined || this.#search.mayStepDirectly(features))
+      return this.#sqlite.exports.sqlite3_step(pointer);
     this.#checkCode(this.#search.checkSchema(pointer, features));
     return this.#search.step(pointer, features);
   }
@@ -288,6 +289,21 @@ export class MemoryConnection implements SyncConnection {
   }
 
   define(definition: UserDefinition): void {
+    this.#register(definition);
+    const isReplaced = ({ kind, name }: SearchFeature): boolean =>
+      kind === 'function' && name === definition.name.toLowerCase();
+    const outdated = [...this.#statements].filter(([, features]) => features.some(isReplaced));
+    if (outdated.length === 0 || !('argumentCount' in definition)) return;
+    // SQLite recompiles its statements only when it replaces a function that it knows.
+    this.#register(definition);
+    for (const [pointer, features] of outdated)
+      this.#statements.set(
+        pointer,
+        features.filter(one => !isReplaced(one)),
+      );
+  }
+
+  #register(definition: UserDefinition): void {
     this.#checkCode(
       registerDefinition(this.#sqlite, this.#db, definition, error => (this.#userException ??= { error })),
     );
