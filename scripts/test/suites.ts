@@ -52,6 +52,7 @@ const SLOW = [
   'src/core/sqlite/broken',
   'src/core/sqlite/fault-sweep',
   'src/core/sqlite/limits',
+  'src/core/sqlite/search/letter-order',
   'src/base/host/nodejs-lock',
   'src/base/simulation/host',
 ];
@@ -86,6 +87,7 @@ const INTEROP_NOT_IN_GATE = [
 const STRESS_IN_GATE = [
   'test/stress/chaos.',
   'test/stress/compatibility-data.',
+  'test/stress/compatibility-functions.',
   'test/stress/compatibility-programs.',
   'test/stress/compatibility-surface.',
   'test/stress/hung-disk.',

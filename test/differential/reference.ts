@@ -29,6 +29,29 @@ export function counted(sql: string, changes: number, lastInsertId: () => bigint
 
 export const nameOfCode = (code: number): string => capi.sqlite3_js_rc_str(code) ?? String(code);
 
+const floatsOf = (blob: unknown): number[] => [...new Float32Array((blob as Uint8Array).slice().buffer)];
+const blobOf = (text: unknown): Uint8Array => new Uint8Array(Float32Array.from(JSON.parse(text as string)).buffer);
+const dot = (a: unknown, b: unknown): number => floatsOf(a).reduce((sum, x, i) => sum + x * floatsOf(b)[i]!, 0);
+
+/** Naive versions of the search functions, which are correct for the workload's values. */
+const SEARCH_FUNCTIONS: Record<string, (context: number, a: unknown, b: unknown) => Value> = {
+  casefold: (_, text) => String(text).toLowerCase().replace('ß', 'ss'),
+  unaccent: (_, text) => String(text).normalize('NFD').replaceAll(/\p{M}/gu, '').replace('Ł', 'L').replace('ß', 'ss'),
+  regexp: (_, pattern, text) => Number(new RegExp(String(pattern), 'u').test(String(text))),
+  vector: (_, text) => blobOf(text),
+  vector32: (_, text) => blobOf(text),
+  vector_extract: (_, blob) => JSON.stringify(floatsOf(blob)),
+  vector_distance_cos: (_, a, b) => 1 - dot(a, b) / Math.sqrt(dot(a, a) * dot(b, b)),
+  vector_distance_l2: (_, a, b) => Math.sqrt(dot(a, a) - 2 * dot(a, b) + dot(b, b)),
+};
+
+const COLLATIONS = ['de', 'sv', 'en-u-kn'].map(tag => {
+  const textAt = (start: number, size: number): string => Buffer.from(wasm.heap8u().buffer, start, size).toString();
+  const compare = (_: number, leftSize: number, left: number, rightSize: number, right: number): number =>
+    textAt(left, leftSize).localeCompare(textAt(right, rightSize), tag);
+  return [tag, wasm.installFunction('i(pipip)', compare)] as const;
+});
+
 let files = 0;
 
 export class Reference {
@@ -49,6 +72,9 @@ export class Reference {
     capi.sqlite3_extended_result_codes(this.#db, 1);
     this.#db.exec('PRAGMA page_size = 4096; PRAGMA foreign_keys = ON; PRAGMA journal_mode = MEMORY');
     this.#db.createFunction('twice', (_, value) => 2 * Number(value));
+    for (const [name, body] of Object.entries(SEARCH_FUNCTIONS)) this.#db.createFunction(name, body);
+    for (const [tag, compare] of COLLATIONS)
+      capi.sqlite3_create_collation_v2(this.#db, tag, capi.SQLITE_UTF8, 0, compare, 0);
   }
 
   get inTransaction(): boolean {

@@ -116,7 +116,7 @@ export class Workload {
     return { kind: 'statement', step: this.#step() };
   }
 
-  /** Returns the units that end a run. They edit `sqlite_schema`, and then depend on the edits. */
+  /** Returns units that edit `sqlite_schema`, and then depend on the edits. */
   schemaEdits(): Unit[] {
     const n = this.#n;
     const column = (): string =>
@@ -138,6 +138,38 @@ export class Workload {
     ]);
     const first = ['CREATE TABLE edited (x, y)', 'PRAGMA dqlite_writable_schema = ON'];
     return [...first.map((sql): Unit => ({ kind: 'statement', step: special(sql) })), ...rounds.flat()];
+  }
+
+  /** Returns units that use the search functions and locale collations, also while another client changes the schema. */
+  searches(): Unit[] {
+    const n = this.#n;
+    const name = (): string => `${this.#pick('Łódź', 'Ärger', 'Straße', 'Zoë', 'affe')} ${n()}`;
+    const vector = (): string => `[${n() + 1n},${n()},${n()},${n()},${n()}]`;
+    const pattern = (): string => this.#pick('^[A-Z]', 'ß|ó', String.raw`\d{2}$`);
+    const locale = (): string => this.#pick('de', 'sv', '"en-u-kn"');
+    const distance = (): string => `CAST(1009 * vector_distance_${this.#pick('cos', 'l2')}(v, vector(?)) AS INT)`;
+    const insert = (): Step => plain('INSERT INTO place (name, v) VALUES (?, vector32(?))', name(), vector());
+    const step = (): Step =>
+      this.#pick(
+        insert,
+        () => plain(`UPDATE place SET k = casefold(unaccent(name)) || ${SLOW} WHERE name REGEXP ?`, pattern()),
+        () => plain(`UPDATE place SET k = casefold(name) WHERE name < ? COLLATE ${locale()}`, name()),
+        () => plain(`SELECT id, unaccent(name) AS u, k FROM place ORDER BY name COLLATE ${locale()}, id`),
+        () =>
+          plain(
+            `SELECT id, vector_extract(v) AS v, ${SLOW} AS one FROM place WHERE name REGEXP ? ORDER BY id`,
+            pattern(),
+          ),
+        () => plain(`SELECT id, ${distance()} AS d FROM place ORDER BY d, id LIMIT 3`, vector()),
+      )();
+    const rounds = ['name', 'k', 'v'].flatMap((column): Unit[] => [
+      { kind: 'statement', step: insert() },
+      { ...this.#transaction(), steps: Array.from({ length: 4 }, step), rival: insert() },
+      { kind: 'other', step: special(`CREATE INDEX place_${column} ON place (${column})`) },
+      { kind: 'statement', step: step() },
+      { kind: 'statement', step: step() },
+    ]);
+    return [{ kind: 'other', step: special('CREATE TABLE place (id INTEGER PRIMARY KEY, name, k, v)') }, ...rounds];
   }
 
   #transaction(): TransactionUnit {

@@ -19,7 +19,7 @@ const PROGRAM = `
   const db = await node.connect('app.db');
   // This query is slow enough to move to another thread.
   const numbers = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 1000000)';
-  console.log(await db.query(numbers + ' SELECT count(*) AS count FROM c').first());
+  console.log(await db.query(numbers + " SELECT count(*) AS count FROM c WHERE 'a' REGEXP '.'").first());
   await node.close();`;
 
 const CONSOLE_PROGRAM = `
