@@ -182,6 +182,8 @@ async function runSubcommand(
       await printPermissions(mode, await cluster.grant({ ...client, right, database: third }));
       if (isMissing)
         console.error(`database "${third}" does not exist yet: the permission will apply once it is created`);
+      if (isMissing && third.includes('*'))
+        console.error('a grant does not take a pattern: grant each database by its name');
       break;
     }
     case 'revoke': {

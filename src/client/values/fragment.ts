@@ -54,7 +54,7 @@ function placeholderFor(value: TemplateValue, parameters: Parameter[], position:
   }
   if (Array.isArray(value)) {
     throw new DqliteError('USAGE', `value ${position + 1} of the template is an array`, {
-      hint: 'use ${sql.list(values)} for a comma-separated list of values',
+      hint: 'use ${sql.list(values)} for a comma-separated list of values, or Float32Array.from(values) for a vector',
     });
   }
   parameters.push(value);

@@ -84,7 +84,7 @@ function valueProblem(value: unknown): string | undefined {
       if (isDate(value)) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
       return (
         `is ${Array.isArray(value) ? 'an array' : `an object (${value.constructor?.name ?? 'no prototype'})`}; ` +
-        'SQLite accepts strings, numbers and Uint8Array'
+        'SQLite accepts strings, numbers and Uint8Array, or a Float32Array for a vector'
       );
     default:
       return `is a ${typeof value}`;
