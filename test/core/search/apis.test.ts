@@ -26,7 +26,7 @@ test('an in-memory database has the search functions, also inside a user functio
   const inner = new Database(':memory:');
   t.after(() => [db, inner].map(open => open.close()));
   inner.exec(SETUP);
-  db.function('names', () => inner.prepare(SEARCH).pluck().get() as string);
+  db.function('names', () => inner.prepare(SEARCH).pluck().get());
   assert.equal(db.prepare("SELECT names() < 'ä' COLLATE sv AND names() = casefold(?)").pluck().get(NAMES), 1);
 });
 
@@ -49,7 +49,7 @@ test("a statement inside a user function loads its schema without the caller's f
   t.after(() => [author, outer, inner].map(open => open.close()));
   const count = inner.prepare('SELECT count(*) || 1 FROM t').pluck();
   inner.exec('BEGIN; CREATE TABLE u (a); ROLLBACK');
-  outer.function('nested', () => count.get() as string);
+  outer.function('nested', () => count.get());
   assert.equal(outer.prepare('SELECT casefold(nested())').pluck().get(), '01');
 });
 
