@@ -102,6 +102,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Returns the error for writes while the log cannot be written; undefined if it can. */
   #logFailureError: (() => SqlError) | undefined = undefined;
   readonly streams: Set<VersionHolder> = new Set();
+  readonly uploads: Set<Upload> = new Set();
   readonly connections: DedicatedConnections = new DedicatedConnections(this);
   readonly #maintenance: EngineMaintenance;
   readRunners: ReadRunners | undefined = undefined;
@@ -399,6 +400,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   beginUpload(key: string, user: string, replacesContent: boolean, epoch?: Epoch): Upload {
     this.permissions.check(user, key, 'owner');
     const { maxUnsplitPages, maxResidentPages } = this.pool.limits;
+    const { erasures } = this.permissions;
+    const { lastIndex } = erasures;
     return new Upload({
       replacesContent,
       database: () => this.catalog.open(key),
@@ -407,6 +410,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       clock: this.clock,
       writeRejection: () => this.writeRejection(),
       permissionError: () => this.epochs.fencingError(epoch) ?? this.permissions.replacementRejection(user, key),
+      wasErased: () => erasures.lastIndex > lastIndex && erasures.indexOf(key) > lastIndex,
+      uploads: this.uploads,
       maxBytes: Math.min(
         this.options.sqlite.maxTransactionBytes,
         Math.min(maxUnsplitPages, maxResidentPages) * PAGE_SIZE,

@@ -111,6 +111,7 @@ export class Eraser {
     const { engine, log, logger, raft } = this.#loop;
     const { idFile, incomingSnapshots } = this.#parts;
     const keys = new Set(engine.permissions.erasures.keysAfter(this.#erasedIndex!));
+    for (const upload of engine.uploads) upload.cancelIfErased();
     await this.#releaseOldVersions(keys);
     await this.#waitFor(() => this.#archiveObstacle(index));
     await this.#waitFor(() => (incomingSnapshots.hasAnyBefore(index) ? TRANSFER_WAIT : undefined));

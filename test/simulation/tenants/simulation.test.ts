@@ -1,9 +1,10 @@
 /** A few runs of the tenant simulation, and failures at each step of an erasure. `npm run sim -- --kind tenants` runs more. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
 import { randomStreamFor, SimulatedObjectStore } from '../../../src/base/simulation/index.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
+import { Engine, MEMBER_IDENTITY, UPLOAD_CHUNK_BYTES, type SqlError } from '../../../src/core/engine/index.ts';
 import type { ClusterWorld } from '../cluster-world.ts';
 import { clientOf, feedWorld } from '../feed-simulation.ts';
 import { markerOf, markersOn } from './disk-search.ts';
@@ -76,3 +77,45 @@ test('an erasure waits for an archive that is down, and status says so', () => {
     assert.equal((await world.cluster.verifyArchive()).defect, undefined);
   });
 });
+
+/** Like `play`, on a single node. */
+function playWithEngine(
+  t: TestContext,
+  scenario: (world: ClusterWorld, engine: Engine) => Promise<void>,
+): Promise<void> {
+  const { mock } = t.mock.method(Engine.prototype, 'start');
+  const world = feedWorld({ nodes: 1 });
+  return play(world, () => scenario(world, mock.calls.at(-1)!.this as Engine));
+}
+
+/** Sends the first chunk of a padded copy of "app" that replaces a database. Resolves with a function that sends the rest. */
+async function beginReplacing(
+  engine: Engine,
+  key: string,
+  spillPages: number,
+): Promise<() => Promise<SqlError | undefined>> {
+  const file = Buffer.alloc(UPLOAD_CHUNK_BYTES + 4096);
+  const image = engine.pinImage('app', MEMBER_IDENTITY)!;
+  Buffer.concat([...image.plainPages()]).copy(file);
+  image.release();
+  file.writeUInt32BE(file.length / 4096, 28);
+  engine.pool.limits.spillPages = spillPages;
+  const upload = engine.beginUpload(key, MEMBER_IDENTITY, true);
+  const add = (chunk: Buffer, isLast: boolean): Promise<SqlError | undefined> =>
+    new Promise(resolve => upload.add(chunk, isLast, resolve));
+  assert.equal(await add(file.subarray(0, UPLOAD_CHUNK_BYTES), false), undefined);
+  return () => add(file.subarray(UPLOAD_CHUNK_BYTES), true).finally(() => upload.close());
+}
+
+for (const [storage, spillPages] of Object.entries({ memory: 10_000, 'the page file': 100 })) {
+  test(`an erasure cancels an upload to the name that is staged in ${storage}`, t =>
+    playWithEngine(t, async (world, engine) => {
+      const finish = await beginReplacing(engine, 'app', spillPages);
+      await world.cluster.erase('app', { timeoutMs: 5000 });
+      await clientOf(world).exec('CREATE TABLE t AS SELECT 2 AS v');
+      assert.match(String(await finish()), /the database was erased/);
+      assert.ok(!isStored(world));
+      const finishNext = await beginReplacing(engine, 'app', spillPages);
+      assert.equal(await finishNext(), undefined);
+    }));
+}

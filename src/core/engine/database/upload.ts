@@ -13,6 +13,7 @@ import type { Clock } from '../../../base/host/types.ts';
 import {
   SQLITE_BUSY,
   SQLITE_CONSTRAINT,
+  SQLITE_ERROR,
   SQLITE_FULL,
   SQLITE_NOTADB,
   SQLITE_TOOBIG,
@@ -66,6 +67,10 @@ export interface FileUploadOptions {
   readonly writeRejection: () => SqlError | undefined;
   /** Returns the error if the client has lost its permission to write the file, or undefined. */
   readonly permissionError: () => SqlError | undefined;
+  /** Returns whether the database was erased after the upload began. */
+  readonly wasErased: () => boolean;
+  /** The uploads in progress. An upload adds and removes itself. */
+  readonly uploads: Set<Upload>;
   /** The maximum size of one transaction, in bytes. */
   readonly maxBytes: number;
 }
@@ -93,11 +98,13 @@ export class Upload implements LockOwner {
   #lastWritten: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
   #isBusy = false;
   #isClosed = false;
+  #cancellationError: SqlError | undefined = undefined;
   /** Whether the uploaded file is in WAL mode, in which case its newest pages may be missing from it. */
   isWalMode = false;
 
   constructor(options: FileUploadOptions) {
     this.#options = options;
+    options.uploads.add(this);
   }
 
   /**
@@ -105,6 +112,7 @@ export class Upload implements LockOwner {
    * keeps its previous contents.
    */
   add(chunk: Uint8Array, isLast: boolean, finished: DoneCallback): void {
+    if (this.#cancellationError !== undefined) return finished(this.#cancellationError);
     this.#isBusy = true;
     const done: DoneCallback = error => {
       this.#isBusy = false;
@@ -133,7 +141,18 @@ export class Upload implements LockOwner {
     if (!this.#isBusy) this.#cleanUp();
   }
 
+  /** Frees the staged pages if they belong to an erased database. */
+  cancelIfErased(): void {
+    if (this.#options.wasErased()) this.#cancel(erasedError());
+  }
+
+  #cancel(error: SqlError): void {
+    this.#cancellationError = error;
+    this.close();
+  }
+
   #cleanUp(): void {
+    this.#options.uploads.delete(this);
     this.#heldBackPages.clear();
     this.#stagedPages?.discard();
     this.#baseImage?.release();
@@ -200,10 +219,11 @@ export class Upload implements LockOwner {
   #writeRejection(database: ReplicatedDatabase, size: number): SqlError | undefined {
     const { store } = database;
     const { replacesContent } = this.#options;
-    if (this.#isClosed) return clientClosed();
+    if (this.#isClosed) return this.#cancellationError ?? clientClosed();
     const rejection =
       this.#options.writeRejection() ?? this.#options.permissionError() ?? quotaError(store, this.#usage!);
     if (rejection !== undefined) return rejection;
+    if (this.#options.wasErased()) return erasedError();
     if (!store.allowsSize(this.#headerPageCount)) return new SqlError(SQLITE_FULL, databasesFullMessage(store));
     if ((replacesContent ? this.#headerPageCount : size) < store.size && !store.mayShrink) return cannotShrinkError();
     if (replacesContent) return undefined;
@@ -347,6 +367,10 @@ export class Upload implements LockOwner {
     setFreelist(first, this.#trunkPage, this.#freePageCount);
     setHeaderPageCount(first, this.#receivedPages);
   }
+}
+
+function erasedError(): SqlError {
+  return new SqlError(SQLITE_ERROR, 'the upload was canceled, because the database was erased');
 }
 
 function clientErrorOf(error: unknown): SqlError {
