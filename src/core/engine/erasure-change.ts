@@ -74,7 +74,7 @@ export class ErasureRequests {
       await this.#write(PERMISSIONS_DATABASE, beginningSql(name));
     }
     await promised(done => drainWrites(engine, key, done));
-    if (!permissions.isFrozen(key)) {
+    if (!permissions.isFrozen(key) || !permissions.erasures.undeletedKeys.has(key)) {
       await this.#write(PERMISSIONS_DATABASE, `DELETE FROM erasing WHERE database = ${name}`);
       throw new SqlError(SQLITE_ERROR, 'the erasure was canceled, because the database was unfrozen');
     }
@@ -91,8 +91,11 @@ export class ErasureRequests {
   }
 }
 
+/** Older leaders run the trigger too. Without it, an erasure that they cancel would resume at the next owner's freeze. */
 function beginningSql(name: string): string {
   return `${FREEZE_TABLES_SQL} ${ERASURE_TABLES_SQL} ${GRANT_INDEXES_TABLE_SQL}
+    CREATE TRIGGER IF NOT EXISTS cancel_erasure AFTER DELETE ON frozen
+      BEGIN DELETE FROM erasing WHERE database = old.database; END;
     INSERT OR IGNORE INTO erasing VALUES (${name}, ${name} IN frozen);
     REPLACE INTO frozen VALUES (${name});
     DELETE FROM grant_indexes WHERE database = ${name};

@@ -4,7 +4,13 @@ import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { randomStreamFor, SimulatedObjectStore } from '../../../src/base/simulation/index.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
-import { Engine, MEMBER_IDENTITY, UPLOAD_CHUNK_BYTES, type SqlError } from '../../../src/core/engine/index.ts';
+import {
+  Engine,
+  ErasureRequests,
+  MEMBER_IDENTITY,
+  UPLOAD_CHUNK_BYTES,
+  type SqlError,
+} from '../../../src/core/engine/index.ts';
 import type { ClusterWorld } from '../cluster-world.ts';
 import { clientOf, feedWorld } from '../feed-simulation.ts';
 import { markerOf, markersOn } from './disk-search.ts';
@@ -30,18 +36,23 @@ function play(world: ClusterWorld, scenario: () => Promise<void>): Promise<void>
 const isStored = ({ members }: ClusterWorld): boolean =>
   members.some(member => member.isRunning && markersOn(member, randomStreamFor(1, 'disk')).length > 0);
 
+/** Ends the caller and the leader after some of the commits of an erasure. */
+async function interruptErasure(world: ClusterWorld, commits: number): Promise<void> {
+  const leader = world.leader()!;
+  const last = leader.node!.metrics().commitIndex + commits;
+  const ending = new AbortController();
+  const aborted = assert.rejects(world.cluster.erase('app', { signal: ending.signal }), { code: 'ABORTED' });
+  while (leader.node!.metrics().commitIndex < last) await world.sleep(0.05);
+  leader.end('crash');
+  ending.abort();
+  await aborted;
+}
+
 for (const commits of [1, 2, 3]) {
   test(`the next leader finishes an erasure whose caller and leader die after commit ${commits}`, () => {
     const world = feedWorld({});
     return play(world, async () => {
-      const leader = world.leader()!;
-      const last = leader.node!.metrics().commitIndex + commits;
-      const ending = new AbortController();
-      const aborted = assert.rejects(world.cluster.erase('app', { signal: ending.signal }), { code: 'ABORTED' });
-      while (leader.node!.metrics().commitIndex < last) await world.sleep(0.05);
-      leader.end('crash');
-      ending.abort();
-      await aborted;
+      await interruptErasure(world, commits);
       while (isStored(world)) await world.sleep(500);
       assert.deepEqual(await world.cluster.frozen(), []);
     });
@@ -119,3 +130,21 @@ for (const [storage, spillPages] of Object.entries({ memory: 10_000, 'the page f
       assert.equal(await finishNext(), undefined);
     }));
 }
+
+test("an erasure that an older leader has unfrozen spares the name's next owner", t => {
+  const world = feedWorld({});
+  return play(world, async () => {
+    // An older leader does not resume erasures.
+    const { mock } = t.mock.method(ErasureRequests.prototype, 'tick', () => {});
+    await interruptErasure(world, 1);
+    await world.members.find(({ isRunning }) => !isRunning)!.start();
+    await world.sleep(5000);
+    await world.cluster.deleteFrozen('app');
+    await world.cluster.unfreeze('app');
+    await clientOf(world).exec('CREATE TABLE t AS SELECT 2 AS v');
+    await world.cluster.freeze('app');
+    mock.restore();
+    await world.sleep(3000);
+    assert.equal((await clientOf(world).sql`SELECT * FROM t`).length, 1);
+  });
+});
