@@ -63,6 +63,10 @@ export class WriteSet {
     return this.images.size;
   }
 
+  get hasSpilled(): boolean {
+    return this.#writer !== undefined;
+  }
+
   /** A view of page 1, or undefined if it was not written. Page 1 never spills, and the caller may modify the view. */
   get firstPage(): Uint8Array | undefined {
     const image = this.images.get(1);

@@ -25,6 +25,12 @@ const FAILURE_PAUSE_MS = 10_000;
 const SWEEP_PAUSE_MS = 1000;
 const SWEEP_PAUSE_RATIO = 4;
 const REPORT_AFTER_MS = 60_000;
+const READ_STALL_MS = 10_000;
+/** Longer than `READ_STALL_MS`, because an upload shows progress only with each chunk of 4 MB. */
+const UPLOAD_STALL_MS = 30_000;
+
+const READ_CANCELED = 'the read was canceled, because it stalled and blocked an erasure';
+const UPLOAD_CANCELED = 'the upload was canceled, because it stalled and blocked an erasure: upload the file again';
 
 const READER_WAIT = 'a transaction, query, export or change feed is still reading the database';
 const TRANSFER_WAIT = 'a reader, or a transfer of a snapshot to a member or the archive, still uses old pages';
@@ -144,9 +150,23 @@ export class Eraser {
       const { key, store, changes } = database;
       const isOpen = (): boolean => engine.databases.get(key) === database;
       if (isOpen()) changes.erased(version);
-      await this.#waitFor(() => (isOpen() && store.hasPinBefore(version) ? READER_WAIT : undefined));
+      await this.#waitFor(() => {
+        if (!isOpen() || !store.hasPinBefore(version)) return undefined;
+        this.#cancelStalledReads(key);
+        return READER_WAIT;
+      });
       if (isOpen() && store.baseAt(store.committed).size > 0)
         await engine.flusher.flushAndRelease(new DatabaseImage(database));
+    }
+  }
+
+  /** A stalled export or mirror would otherwise block this erasure, and all later ones, for as long as it is connected. */
+  #cancelStalledReads(key: string): void {
+    const { clock, engine } = this.#loop;
+    const stalledMs = clock.monotonicMs() - READ_STALL_MS;
+    for (const read of engine.streams) {
+      if (read instanceof DatabaseImage && read.databaseKey === key && read.lastReadMs <= stalledMs)
+        read.cancelRead(READ_CANCELED);
     }
   }
 
@@ -213,7 +233,7 @@ export class Eraser {
   }
 
   async #wipe(pages: PageStorage): Promise<void> {
-    const { clock } = this.#loop;
+    const { clock, engine } = this.#loop;
     const maintenance = this.#parts.pageMaintenance!;
     const wipe = new SlotWipe(pages);
     this.#waitsFor = 'unused pages are being overwritten';
@@ -221,6 +241,8 @@ export class Eraser {
       const startMs = clock.monotonicMs();
       const outcome = await maintenance.runExclusively(() => wipe.step(() => this.#loop.isStopped));
       if (outcome === 'done') break;
+      if (outcome === 'blocked')
+        for (const upload of engine.uploads) upload.cancelIfStalled(UPLOAD_STALL_MS, UPLOAD_CANCELED);
       const endMs = clock.monotonicMs();
       const pauseMs = outcome === 'more' ? 0 : Math.max(SWEEP_PAUSE_MS, SWEEP_PAUSE_RATIO * (endMs - startMs));
       await this.#waitFor(() =>

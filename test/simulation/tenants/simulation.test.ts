@@ -148,3 +148,32 @@ test("an erasure that an older leader has unfrozen spares the name's next owner"
     assert.equal((await clientOf(world).sql`SELECT * FROM t`).length, 1);
   });
 });
+
+test('an erasure waits for an export of the database until it stalls, and spares other exports', t =>
+  playWithEngine(t, async (world, engine) => {
+    await world.cluster.freeze('app');
+    const image = engine.pinImage('app', MEMBER_IDENTITY)!;
+    const other = engine.pinImage('dqlite-node-rights', MEMBER_IDENTITY)!;
+    const erasure = world.cluster.erase('app', { timeoutMs: 40_000 });
+    for (let i = 0; i < 4; i++) {
+      await world.sleep(5000);
+      image.page(1);
+    }
+    await erasure;
+    assert.throws(() => image.page(1), /blocked an erasure/);
+    other.page(1);
+    assert.ok(!isStored(world));
+  }));
+
+test('an erasure cancels an upload to another database only if it stalls and has pages on disk', t =>
+  playWithEngine(t, async (world, engine) => {
+    const finishInMemory = await beginReplacing(engine, 'in-memory', 10_000);
+    const finishSlow = await beginReplacing(engine, 'slow', 100);
+    const finishStalled = await beginReplacing(engine, 'stalled', 100);
+    const erasure = world.cluster.erase('app', { timeoutMs: 40_000 });
+    await world.sleep(20_000);
+    assert.equal(await finishSlow(), undefined);
+    await erasure;
+    assert.match(String(await finishStalled()), /blocked an erasure/);
+    assert.equal(await finishInMemory(), undefined);
+  }));

@@ -13,6 +13,8 @@ export class DatabaseImage implements VersionHolder {
   /** Set if the engine may terminate this read when old versions use too much memory. */
   readonly #engine: StreamEngine | undefined;
   readonly readStartMs: number | undefined;
+  /** The monotonic time of the last read of a page. Infinity if the engine may not terminate this read. */
+  lastReadMs: number;
   readonly heapBytes = 0;
   readonly #hold: VersionHold;
   readonly pageCount: number;
@@ -31,6 +33,7 @@ export class DatabaseImage implements VersionHolder {
     this.#database = database;
     this.#engine = engine;
     this.readStartMs = engine?.clock.monotonicMs();
+    this.lastReadMs = this.readStartMs ?? Infinity;
     engine?.streams.add(this);
     this.#hold = database.store.hold(version);
     database.retain();
@@ -71,6 +74,7 @@ export class DatabaseImage implements VersionHolder {
   page(page: number): Uint8Array {
     const error = this.#terminationError ?? this.#permissionError();
     if (error !== undefined) throw error;
+    if (this.#engine !== undefined) this.lastReadMs = this.#engine.clock.monotonicMs();
     try {
       return this.#database.store.page(page, this.#hold.version);
     } catch (cause) {

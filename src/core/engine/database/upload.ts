@@ -97,6 +97,7 @@ export class Upload implements LockOwner {
   /** The database, and its version after the chunk that was written last. */
   #lastWritten: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
   #isBusy = false;
+  #lastChunkMs = 0;
   #isClosed = false;
   #cancellationError: SqlError | undefined = undefined;
   /** Whether the uploaded file is in WAL mode, in which case its newest pages may be missing from it. */
@@ -116,6 +117,7 @@ export class Upload implements LockOwner {
     this.#isBusy = true;
     const done: DoneCallback = error => {
       this.#isBusy = false;
+      this.#lastChunkMs = this.#options.clock.monotonicMs();
       if (this.#isClosed) this.#cleanUp();
       finished(error);
     };
@@ -144,6 +146,12 @@ export class Upload implements LockOwner {
   /** Frees the staged pages if they belong to an erased database. */
   cancelIfErased(): void {
     if (this.#options.wasErased()) this.#cancel(erasedError());
+  }
+
+  /** Frees the slots of the page file that the upload has reserved, if no chunk has arrived for `stallMs`. */
+  cancelIfStalled(stallMs: number, cause: string): void {
+    const isStalled = !this.#isBusy && this.#options.clock.monotonicMs() - this.#lastChunkMs >= stallMs;
+    if (isStalled && this.#stagedPages?.hasSpilled === true) this.#cancel(new SqlError(SQLITE_ERROR, cause));
   }
 
   #cancel(error: SqlError): void {
