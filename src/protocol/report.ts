@@ -76,8 +76,8 @@ export interface NodeReport {
   /** The node's role management settings, or undefined if it does not manage roles. */
   readonly roles?: RoleOptions | undefined;
   readonly encryption: EncryptionReport;
-  /** Whether permissions are enforced. Undefined for versions that do not support them. */
-  readonly rights?: { readonly isOn: boolean } | undefined;
+  /** Whether permissions are enforced, and whether quotas or frozen databases exist. Undefined for versions without permissions. */
+  readonly rights?: { readonly isOn: boolean; readonly hasQuotas?: boolean; readonly hasFrozen?: boolean } | undefined;
   /** Undefined if the node has no archive. */
   readonly archive?: ArchiveReport | undefined;
   /** The newest archive format that the node can read and write. Undefined means 1 or older. */

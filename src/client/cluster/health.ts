@@ -11,6 +11,12 @@ import { countVoters } from './write-availability.ts';
 /** The other voters may need this long to notice that a member has started. */
 const REDIAL_MS = 5000;
 
+/** The restrictions that only a leader of version `since` or later enforces. */
+const LEADER_RESTRICTIONS = [
+  { kind: 'freeze-not-enforced', flag: 'hasFrozen', since: '0.8.0', failure: 'accepts writes to frozen databases' },
+  { kind: 'quota-not-enforced', flag: 'hasQuotas', since: '0.11.0', failure: 'ignores quotas' },
+] as const;
+
 export interface NonMember extends ServerStatus {
   /** `reason` in the words of the text report, if they differ. */
   readonly text?: string;
@@ -60,6 +66,7 @@ export function assessHealth(inputs: HealthInputs): Health {
         ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
         : [],
     ),
+    ...olderLeaderIssues(inputs),
     ...archiveIssues(archive),
     ...members.flatMap(member => successorIssues(member, inputs)),
     ...issuesOf('archive-no-writer', 'problem', missingArchiverProblems(inputs)),
@@ -133,6 +140,21 @@ function successorIssues(member: MemberStatus, { replies, leaderReply, archive }
     issues.push({ kind: 'limit-lower', severity: 'warning', message, address });
   }
   return issues;
+}
+
+/** Reports restrictions that the followers store, but that the leader is too old to enforce or to report. */
+function olderLeaderIssues({ members, replies, leaderReply }: HealthInputs): HealthIssue[] {
+  if (leaderReply === undefined) return [];
+  const address = leaderReply.leader!;
+  const version = leaderReply.report?.version ?? '0';
+  // A spare does not receive the log, so its copy can be out of date.
+  const reports = members.filter(({ role }) => role !== 'spare').map(member => reportOf(replies, member));
+  return LEADER_RESTRICTIONS.flatMap(({ kind, flag, since, failure }): HealthIssue[] => {
+    const isSet = reports.some(report => report?.rights?.[flag] === true);
+    if (!isSet || version.localeCompare(since, 'en', { numeric: true }) >= 0) return [];
+    const message = `the leader ${address} ${failure}, because it runs C dqlite or a version before ${since}: upgrade or remove it`;
+    return [{ kind, severity: 'problem', message, address }];
+  });
 }
 
 /** Returns the problems of a cluster without a leader, including each member's response. */

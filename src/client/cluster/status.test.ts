@@ -327,3 +327,17 @@ test('findings have a kind and the printed wording, while problems keep theirs',
   assert.equal(electing.findings[0]!.message, 'there is no leader; writes are stopped');
   assert.equal(electing.problems[0], 'no server leads; writes are stopped: no server leads');
 });
+
+test('reports a leader that ignores the quotas or frozen databases that its followers store', () => {
+  const rights = { isOn: false, hasQuotas: true, hasFrozen: true };
+  const kindsUnder = (leader: SurveyReply, report: Partial<NodeReport> = { rights }): string[] =>
+    deriveStatus([leader, checking(2, report), checking(3, report)]).findings.flatMap(({ kind, severity }) =>
+      severity === 'problem' ? kind : [],
+    );
+  const both = ['freeze-not-enforced', 'quota-not-enforced'];
+  assert.deepEqual(kindsUnder(checkingLeader({ version: '0.11.0' })), []);
+  assert.deepEqual(kindsUnder(checkingLeader({ version: '0.8.0' })), ['quota-not-enforced']);
+  assert.deepEqual(kindsUnder(checkingLeader({ version: '0.7.0' })), both);
+  assert.deepEqual(kindsUnder({ address: address(1), leader: address(1), isLeader: true, members: members(3) }), both);
+  assert.deepEqual(kindsUnder(checkingLeader({ version: '0.7.0' }), {}), []);
+});

@@ -43,6 +43,7 @@ export class Reporter {
   report(): NodeReport {
     const { options, host, raft, engine, encryption, replica, archiver } = this.#node;
     const { leader } = raft;
+    const { state, quotas, frozen } = engine.permissions;
     const nowMs = host.clock.monotonicMs();
     return {
       version: VERSION,
@@ -57,7 +58,7 @@ export class Reporter {
       servers: options.join ?? [],
       roles: rolesOf(options),
       encryption: encryption.report,
-      rights: { isOn: engine.permissions.state.isOn },
+      rights: { isOn: state.isOn, hasQuotas: quotas.rules.length > 0, hasFrozen: frozen.length > 0 },
       archive: archiver?.report,
       archiveFormat: ARCHIVE_FORMAT,
       witness: replica.witness.state,
