@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { realClock } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import { eraseDatabase, waitReasonOf } from './erasure.ts';
 
 test('names the problem of a member that has not begun an erasure', () => {
@@ -26,4 +27,19 @@ test('gives no date for the archive that the cluster was restored from', async (
     { location: '/archive', expires: '1970-01-10' },
     { location: '/archive/old', expires: undefined },
   ]);
+});
+
+test('explains a rejected request only if an older leader has taken over', async () => {
+  const rejection = new DqliteError('SQLITE', 'invalid permission change: invalid database name');
+  const eraseWith = (...listings: string[]): Promise<unknown> => {
+    const transport = {
+      clock: realClock,
+      requestChange: async (change: string) => (change === '' ? listings.shift()! : Promise.reject(rejection)),
+      requestReport: async () => undefined,
+      servers: async () => [],
+    };
+    return eraseDatabase(transport, 'tenant', { timeoutMs: 5000 });
+  };
+  await assert.rejects(eraseWith('{"entry":5}', '{}'), { code: 'UNSUPPORTED', hint: /may have begun/ });
+  await assert.rejects(eraseWith('{"entry":5}', '{"entry":6}'), rejection);
 });

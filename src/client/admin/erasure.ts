@@ -63,6 +63,8 @@ const EXTRA_RETENTION_DAYS = 2;
 /** Assumed for members before 0.7.0, which do not report their retention period. */
 const DEFAULT_RETENTION_DAYS = 30;
 const DAY_MS = 86_400_000;
+const INTERRUPTED_HINT =
+  'upgrade all members, then erase the name again. The erasure may have begun: if so, the name stays frozen until an upgraded leader resumes it';
 
 export async function eraseDatabase(
   transport: ErasureTransport,
@@ -100,8 +102,7 @@ class ErasureCall {
 
   async run(database: string): Promise<Erasure> {
     const { clock } = this.#transport;
-    const notBefore = await this.#requestEntry('');
-    const entry = (this.#entry = await this.#requestEntry(JSON.stringify({ kind: 'erase', database, notBefore })));
+    const entry = (this.#entry = await this.#requestDeletion(database));
     for (let wasSettled = false; ; await sleep(clock, POLL_MS, true)) {
       const members = await this.#queryMembers(entry);
       const has = (wanted: MemberState['state']): boolean => members.some(({ state }) => state === wanted);
@@ -127,13 +128,23 @@ class ErasureCall {
     );
   }
 
-  async #requestEntry(change: string): Promise<number> {
+  async #requestDeletion(database: string): Promise<number> {
+    const notBefore = await this.#requestEntry('');
+    try {
+      return await this.#requestEntry(JSON.stringify({ kind: 'erase', database, notBefore }));
+    } catch (error) {
+      // An older leader may have taken over since the first request checked the version.
+      if (error instanceof DqliteError && error.message.includes('invalid permission change'))
+        await this.#requestEntry('', INTERRUPTED_HINT);
+      throw error;
+    }
+  }
+
+  async #requestEntry(change: string, hint = 'upgrade all members'): Promise<number> {
     const json = await this.#acrossFailovers(() => this.#transport.requestChange(change, this.#options));
     const entry = parseJsonReply(json, 'permissions', (reply: { entry?: number }) => reply.entry);
     if (entry !== undefined) return entry;
-    throw new DqliteError('UNSUPPORTED', 'the leader cannot erase databases: it runs an older version', {
-      hint: 'upgrade all members',
-    });
+    throw new DqliteError('UNSUPPORTED', 'the leader cannot erase databases: it runs an older version', { hint });
   }
 
   async #acrossFailovers<T>(request: () => Promise<T>): Promise<T> {
