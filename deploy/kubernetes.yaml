@@ -49,7 +49,7 @@ spec:
             matchLabels: { app: dqlite }
       containers:
         - name: dqlite
-          image: dqlite-node:0.11.0
+          image: dqlite-node:0.11.1
           args:
             - serve
             - --address=$(POD).dqlite.$(NAMESPACE).svc:9001
