@@ -138,5 +138,6 @@ export function filesOf(suite: string): string[] {
 }
 
 export function timeLimitSeconds(file: string, suite?: string): number {
-  return suiteOf(file) === 'stress' && suite !== 'gate' ? STRESS_LIMIT_SECONDS : LIMIT_SECONDS;
+  const isLong = suite === 'full' || isIn(file, ['test/stress/', 'test/differential/']);
+  return isLong && suite !== 'gate' ? STRESS_LIMIT_SECONDS : LIMIT_SECONDS;
 }
