@@ -39,6 +39,9 @@ test("an application's function wins in statements that are already prepared", t
   assert.equal(fold.get(), 'mine');
   db.exec('CREATE TABLE t (a); CREATE INDEX i ON t (casefold(a))');
   assert.equal(fold.get(), 'mine');
+  const mixed =
+    "WITH c (v) AS (SELECT 1) INSERT INTO t VALUES (casefold(unaccent('Ä')) || (SELECT v FROM c)) RETURNING a";
+  assert.equal(db.prepare(mixed).pluck().get(), 'mine1');
 });
 
 test("a statement inside a user function loads its schema without the caller's functions", t => {

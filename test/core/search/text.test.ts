@@ -38,10 +38,18 @@ test('finds a function or collation although SQLite reports a later error instea
   const db = await start(t);
   const cte = "(WITH c (v) AS (SELECT '!') SELECT v FROM c)";
   assert.equal(
-    await valueOf(db, `casefold(unaccent('Ä')) || ('a' REGEXP 'a') || ('ä' < 'b' COLLATE de) || ${cte}`),
+    await valueOf(db, `casefold(unaccent/**/('Ä')) || ('a' REGEXP 'a') || ('ä' < 'b' COLLATE de) || ${cte}`),
     'a11!',
   );
   await assert.rejects(valueOf(db, `casefold('Ä') || ${cte} || missing`), /no such column: missing/);
+});
+
+test('a failing statement looks up only a few of its collations', async t => {
+  const db = await start(t);
+  const { mock } = t.mock.method(Intl.Collator, 'supportedLocalesOf');
+  const columns = Array.from({ length: 500 }, (_, i) => `1 COLLATE "de-u-co-abc${i}"`);
+  await assert.rejects(valueOf(db, `missing, ${columns.join()}`), /no such column: missing/);
+  assert.ok(mock.callCount() > 0 && mock.callCount() < 50, `${mock.callCount()} lookups`);
 });
 
 test('sorts by a locale and its extensions, and rejects a misspelled one', async t => {
@@ -93,6 +101,7 @@ test('REGEXP matches in linear time, and rejects invalid and oversized patterns'
     await assert.rejects(matches('a', `(([a)]bc){100})${between}{10}`), /use smaller counts/, between);
   for (const body of ['()()()', 'a*(?i)+']) await assert.rejects(matches('a', `(${body}){1000}`), /use smaller counts/);
   await assert.rejects(matches('a', String.raw`\pL`.repeat(65)), /at most 64 Unicode classes/);
+  assert.equal(await matches('Ａ', `(?i)^${'[ａ-ｚ😀-🙏]?'.repeat(20)}$`), 1);
   for (const range of ['[B-\u{1e942}]?', String.raw`[B-\x{1e942}]?`]) {
     assert.equal(await matches('b', `(?i)^${range}$`), 1);
     await assert.rejects(matches('b', `(?i)${range.repeat(5)}`), /too many wide character ranges/);

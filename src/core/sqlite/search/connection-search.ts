@@ -15,10 +15,11 @@ import { NO_FEATURES, type SearchFeature, type SearchVisibility } from './visibi
 
 /** Each feature costs another compilation. */
 const MAX_FEATURES = 32;
+/** These bound the work that a statement with an ordinary error causes. */
+const MAX_SEARCHED_WORDS = 20_000;
+const MAX_GUESSED_COLLATIONS = 8;
 const MISSING_ERROR = /^no such (function|collation sequence): ([\w-]+)$/;
 const ARGUMENT_COUNT_ERROR = /^wrong number of arguments/;
-/** Matches more than the calls and collations of a statement, because it does not skip strings or later statements. */
-const MENTION = /\b(?:(regexp\b|\w+(?=["`\]]?\s*\())|collate\s*["'`[]?([\w-]+))/gi;
 const UNSAFE_ERROR = /unsafe use of (\w+)\(\)/;
 
 export class ConnectionSearch {
@@ -43,43 +44,65 @@ export class ConnectionSearch {
   #compileAgain(firstCode: number, sql: Pointer, prepare: () => number): number {
     const { exports, heap, outPointer } = this.#visibility.instance;
     let features = NO_FEATURES;
+    let guessed: readonly SearchFeature[] | undefined;
     for (let code = firstCode; code !== SQLITE_OK; code = this.#visibility.withOnly(features, prepare)) {
       const message = foldCase(heap.string(exports.sqlite3_errmsg(this.#db)) ?? '');
       const unsafe = features.find(({ name }) => name === UNSAFE_ERROR.exec(message)?.[1]);
       if (unsafe !== undefined) return this.#failAsMissing(unsafe);
-      const feature = this.#missingFeature(message, sql, features);
-      if (feature === undefined || features.includes(feature)) return code;
-      if (features.length === MAX_FEATURES)
+      const [, kind, name] = MISSING_ERROR.exec(message) ?? [];
+      let added = NO_FEATURES;
+      if (name !== undefined) added = this.#newFeatures(kind === 'function', [name], features);
+      // SQLite continues after a missing name, and a resulting error can replace its message. It then finds no CTE, for example.
+      else if (guessed === undefined && !ARGUMENT_COUNT_ERROR.test(message))
+        added = guessed = this.#mentionedFeatures(heap.string(sql)!, features);
+      if (added.length === 0) return code;
+      features = [...features, ...added];
+      if (features.length > MAX_FEATURES)
         return this.#fail(`a statement can use at most ${MAX_FEATURES} search functions and locales`);
-      features = [...features, feature];
     }
-    const statement = heap.uint32(outPointer);
-    if (storesExpressions(heap.string(exports.sqlite3_sql(statement))!)) {
-      exports.sqlite3_finalize(statement);
-      heap.setUint32(outPointer, 0);
+    if (storesExpressions(heap.string(exports.sqlite3_sql(heap.uint32(outPointer)))!)) {
+      this.#discardStatement();
       return this.#failAsMissing(features[0]!);
     }
     this.features = features;
-    return SQLITE_OK;
+    return guessed === undefined ? SQLITE_OK : this.#dropUnneeded(guessed, prepare);
   }
 
-  #missingFeature(message: string, sql: Pointer, visible: readonly SearchFeature[]): SearchFeature | undefined {
-    const [, kind, missing] = MISSING_ERROR.exec(message) ?? [];
-    if (missing !== undefined) return this.#featureNamed(missing, kind === 'function');
-    if (ARGUMENT_COUNT_ERROR.test(message) || visible.length === MAX_FEATURES) return undefined;
-    // SQLite continues after a missing name, and a resulting error can replace its message. It then finds no CTE, for example.
-    for (const [, called, collation] of this.#visibility.instance.heap.string(sql)!.matchAll(MENTION)) {
-      const name = foldCase(called ?? collation!);
-      const feature = visible.some(one => one.name === name)
-        ? undefined
-        : this.#featureNamed(name, called !== undefined);
-      if (feature !== undefined) return feature;
+  #mentionedFeatures(sql: string, visible: readonly SearchFeature[]): SearchFeature[] {
+    const functions = new Set<string>();
+    const collations = new Set<string>();
+    const words = firstWords(sql, MAX_SEARCHED_WORDS);
+    for (const [i, { keyword, name }] of words.entries()) {
+      if (keyword === 'regexp' || words[i + 1]?.keyword === '(') functions.add(name);
+      if (words[i - 1]?.keyword === 'collate' && collations.size < MAX_GUESSED_COLLATIONS) collations.add(name);
     }
-    return undefined;
+    return [...this.#newFeatures(true, functions, visible), ...this.#newFeatures(false, collations, visible)];
   }
 
-  #featureNamed(name: string, isFunction: boolean): SearchFeature | undefined {
-    return isFunction ? this.#visibility.functionNamed(name) : this.#visibility.collationNamed(this.#db, name);
+  #newFeatures(areFunctions: boolean, names: Iterable<string>, visible: readonly SearchFeature[]): SearchFeature[] {
+    const visibility = this.#visibility;
+    return [...names]
+      .filter(name => visible.every(feature => feature.name !== name))
+      .flatMap(
+        name => (areFunctions ? visibility.functionNamed(name) : visibility.collationNamed(this.#db, name)) ?? [],
+      );
+  }
+
+  /** A guessed name may be the application's own function, which its schema is allowed to use. */
+  #dropUnneeded(guessed: readonly SearchFeature[], prepare: () => number): number {
+    for (const feature of guessed) {
+      const others = this.features.filter(other => other !== feature);
+      this.#discardStatement();
+      if (this.#visibility.withOnly(others, prepare) === SQLITE_OK) this.features = others;
+    }
+    this.#discardStatement();
+    return this.#visibility.withOnly(this.features, prepare);
+  }
+
+  #discardStatement(): void {
+    const { exports, heap, outPointer } = this.#visibility.instance;
+    exports.sqlite3_finalize(heap.uint32(outPointer));
+    heap.setUint32(outPointer, 0);
   }
 
   /**

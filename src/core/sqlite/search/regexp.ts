@@ -28,6 +28,7 @@ const PATTERN_TOKEN =
   /\\Q.*?(?:\\E|$)|\\[pPx]\{.*?\}|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]?|\(\?[imsU-]*\)|\{(\d+)(?:,(\d*))?\}|./gs;
 /** A repetition after such a token applies to the operand before it. */
 const NO_OPERAND = /^(?:[*+?]|\(\?.*|\\Q\\E)$/;
+const HYPHEN = 0x2d;
 
 const cache = new Map<string, CompiledPattern>();
 let uncheckedWork = 0;
@@ -93,13 +94,16 @@ function expandedSize(pattern: string): number {
   return size;
 }
 
-/** Returns an upper bound for the characters in the ranges of a pattern that ignores case. */
+/** Returns the approximate number of characters in the ranges of a pattern that ignores case. */
 function foldedCharacters(pattern: string): number {
   if (!/\(\?[msU]*i/.test(pattern)) return 0;
   const classes = pattern.match(PATTERN_TOKEN)!.filter(token => token.startsWith('['));
   let count = 0;
-  for (const [, hex, last] of classes.join('').matchAll(/-(?:\\x\{([\da-f]+)|\\?(\P{ASCII}))/giu))
-    count += Math.min(LAST_CASED_CHARACTER, last?.codePointAt(0) ?? parseInt(hex!, 16));
+  const codes = Array.from(classes.join('').matchAll(/\\x\{([\da-f]+)\}|\\?(.)/gisu), ([, hex, character]) =>
+    Math.min(LAST_CASED_CHARACTER, character?.codePointAt(0) ?? parseInt(hex!, 16)),
+  );
+  for (let i = 1; i + 1 < codes.length; i++)
+    if (codes[i] === HYPHEN) count += Math.max(0, codes[i + 1]! - codes[i - 1]!);
   return count;
 }
 
