@@ -153,8 +153,9 @@ export class Workload {
       this.#pick(
         insert,
         () => plain(`UPDATE place SET k = casefold(unaccent(name)) || ${SLOW} WHERE name REGEXP ?`, pattern()),
-        () => plain(`UPDATE place SET k = casefold(name) WHERE name < ? COLLATE ${locale()}`, name()),
-        () => plain(`SELECT id, unaccent(name) AS u, k FROM place ORDER BY name COLLATE ${locale()}, id`),
+        // Optimistic transactions do not record a locale's comparisons, which cannot be interrupted.
+        () => special(`UPDATE place SET k = casefold(name) WHERE name < ? COLLATE ${locale()}`, name()),
+        () => special(`SELECT id, unaccent(name) AS u, k FROM place ORDER BY name COLLATE ${locale()}, id`),
         () =>
           plain(
             `SELECT id, vector_extract(v) AS v, ${SLOW} AS one FROM place WHERE name REGEXP ? ORDER BY id`,
