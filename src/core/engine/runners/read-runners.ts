@@ -77,8 +77,9 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
       this.runners.delete(runner);
       runner.stop();
     }
-    this.#grow();
     this.#dispatch();
+    if (this.#busyRunners.length === 0 || this.isClosed) this.#targetSize = 0;
+    this.#grow();
   }
 
   /** Handles the exit of a runner's thread. `error` is undefined if the node terminated the thread. */
