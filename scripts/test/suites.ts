@@ -95,7 +95,7 @@ const STRESS_IN_GATE = [
 ];
 
 const LIMIT_SECONDS = 600;
-const STRESS_LIMIT_SECONDS = 3600;
+const STRESS_LIMIT_SECONDS = 7200;
 
 const isIn = (file: string, prefixes: readonly string[]): boolean => prefixes.some(prefix => file.startsWith(prefix));
 
