@@ -35,10 +35,10 @@ export class FollowerReads {
     this.#node = node;
   }
 
-  /** A read token that covers every write committed so far. */
+  /** A read token that covers every write committed so far. It has no term, because clients compare the number after its hyphen. */
   get token(): string {
     const { identity, raft } = this.#node.replica;
-    return formatToken(identity.id, raft.commitIndex, raft.log.termAt(raft.commitIndex));
+    return formatToken(identity.id, raft.commitIndex);
   }
 
   /** Resolves with true if the replica is recent enough to serve a read that starts now. */

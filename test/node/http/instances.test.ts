@@ -128,7 +128,7 @@ test('a local read with a read token sees the write that issued the token', asyn
   const sql = 'SELECT count(*) AS local FROM t';
   const local = (seen: string): Record<string, string> => ({ 'dqlite-reads': 'local', 'dqlite-seen': seen });
   const tokenOf = ({ headers }: Answer): string => String(headers['dqlite-seen']);
-  assert.match(tokenOf(created), /^[0-9a-f]{32}-\d+_\d+$/);
+  assert.match(tokenOf(created), /^[0-9a-f]{32}-\d+$/);
   const hasAsked = leader.net.await(sql);
   for (let i = 1; i <= 50; i++) {
     const token = tokenOf(await post(other, '/app/query', { sql: 'INSERT INTO t VALUES (1)' }));
@@ -143,7 +143,7 @@ test('a local read with a read token sees the write that issued the token', asyn
 
   // The leader runs statements that the local replica cannot.
   await assertLeader(leader, near, 'SELECT last_insert_rowid() AS session', local(''));
-  await assertLeader(leader, near, `${sql} WHERE 'forged'`, local(tokenOf(created).replace('_', '000_')));
+  await assertLeader(leader, near, `${sql} WHERE 'forged'`, local(tokenOf(created).concat('000')));
   await assertLeader(leader, near, `${sql} WHERE 'usual'`, {});
   assert.match((await post(near, '/app/query', { sql }, { 'dqlite-reads': 'near' })).text, /must be local or leader/);
   const headers = local('');
@@ -180,7 +180,7 @@ for (const event of ['the leader is lost', 'its node stops']) {
     await cluster.caughtUp();
     const headers = {
       'dqlite-reads': 'local',
-      'dqlite-seen': String(created.headers['dqlite-seen']).replace('_', '000_'),
+      'dqlite-seen': `${String(created.headers['dqlite-seen'])}000`,
     };
     const read = post(address, '/app/query', { sql: 'SELECT a FROM t' }, headers);
     await until(() => isWaiting, 'the read waits');
