@@ -80,13 +80,11 @@ test('among 10,000 databases, the console finds the slow statement and suggests 
   await large.exec(tickets(20_000));
   for (let i = 0; i < 100; i++)
     await large.query(`SELECT id, title FROM ticket WHERE owner = 'user ${i}' ORDER BY title`);
-  await cluster.admin.setQuota('tenant-2', 10 * 2 ** 20);
   await page.send('Page.addScriptToEvaluateOnNewDocument', { source: MANY });
   await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#databases`);
   await page.shows(/10,002 databases[^]*1–50 of 10,002[^]*tenant-9\s[^]*tenant-10\s/);
   await choose(page, 'Size');
   await page.shows(/Total time[^t]*tenant-2\s/);
-  await page.shows(/[1-9][\d.]*% of 10\s?MiB/);
   await fits(page, 'databases');
   await page.evaluate('document.querySelector("#search").focus()');
   await page.type('T*999');
@@ -137,5 +135,9 @@ test('among 10,000 databases, the console finds the slow statement and suggests 
   await page.shows(/AS summed\s+2 databases/);
   await choose(page, 'AS summed');
   await page.shows(/Statement in 2 databases[^]*The plan is from tenant-[34]/);
+
+  await cluster.admin.setQuota('tenant-2', 10 * 2 ** 20);
+  await page.evaluate('location.hash = "#databases?search=tenant-2&sort=bytes"');
+  await page.shows(/[1-9][\d.]*% of 10\s?MiB/);
   assert.deepEqual(page.complaints, []);
 });
