@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { test } from 'node:test';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
+import { SnapshotManager } from '../../../src/core/replica/snapshots.ts';
 import { EXTENSION_ID, feature } from '../../../src/protocol/wire/index.ts';
 import { openPast } from '../../../src/recovery/point-in-time/index.ts';
 import { requests } from '../../support/client/connection.ts';
@@ -68,6 +69,8 @@ async function routesTo(
 }
 
 test('a grant reaches the history of a database, but not of one that was deleted before the grant', async t => {
+  // A node discards its log up to a deletion within seconds, which would close the `log` route for everyone.
+  t.mock.method(SnapshotManager.prototype, 'incompatibleEntryApplied', () => {});
   const cluster = await tenantCluster(t);
   const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
   const raised = await new Tenant(cluster, 'raised').grant('read', 'shop');
