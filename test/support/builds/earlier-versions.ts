@@ -18,7 +18,7 @@ export const RELEASES = [
   { version: '0.9.1', commit: 'ffe4da09' },
   { version: '0.9.2', commit: 'acede9bc' },
   { version: '0.10.0', commit: '2ac1f4c5' },
-  { version: '0.11.0', commit: '196997df' },
+  { version: '0.11.0', commit: 'ea496260' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
