@@ -72,7 +72,7 @@ export class PlannerStatistics {
     return this.#digest !== before;
   }
 
-  /** Every new connection asks, and a failed compilation would cost much more. */
+  /** Avoids an expensive failed compilation on each new connection to a database without statistics. */
   #hasTable(): boolean {
     const { sqlite, pointer } = this.#connection;
     this.#connection.activate();

@@ -52,7 +52,7 @@ export class ConnectionSearch {
       const [, kind, name] = MISSING_ERROR.exec(message) ?? [];
       let added = NO_FEATURES;
       if (name !== undefined) added = this.#newFeatures(kind === 'function', [name], features);
-      // SQLite continues after a missing name, and a resulting error can replace its message. It then finds no CTE, for example.
+      // SQLite can overwrite a missing name's error with a later one, such as "no such table" for a CTE.
       else if (guessed === undefined && !ARGUMENT_COUNT_ERROR.test(message))
         added = guessed = this.#mentionedFeatures(heap.string(sql)!, features);
       if (added.length === 0) return code;

@@ -77,7 +77,7 @@ export class LetterOrder {
     return kind === NOT_PROBED ? (this.#kinds[code] = this.#probe(String.fromCharCode(code))) : kind;
   }
 
-  /** Tries a letter next to every other. Each letter of a longer contraction is also in one of two letters. */
+  /** Tries a letter next to every other. Each letter of a longer contraction also occurs in a two-letter contraction. */
   #probe(letter: string): number {
     const adjacent = this.#characters.join(letter);
     const apart = this.#characters.join(GRAPHEME_JOINER + letter + GRAPHEME_JOINER);
