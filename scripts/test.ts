@@ -25,7 +25,8 @@ npm run stress -- [options] [part of a path]...
 Runs the suite's test files, or those whose paths contain one of the parts. With a part, npm test also searches the system
 suite.
 
-  --limit-seconds N    the time limit of each file (default 600, or 7200 for stress and differential tests)
+  --limit-seconds N    how long a file may run without finishing a test (default 600, or 7200 for stress and
+                       differential tests)
   --strict             fail on a skip that scripts/test/skips.ts does not list
   --resume FILE        record the files that pass in FILE, and omit those that it lists. Delete it after a code change
   --record-durations   update scripts/test/durations.json, by which the longest files start first

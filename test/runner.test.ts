@@ -54,6 +54,13 @@ test('the time limit ends an endless loop and a leaked timer', async t => {
   }
 });
 
+test('a file may exceed the time limit while its tests keep finishing', async t => {
+  const source =
+    'for (let i = 0; i < 60; i++) test(String(i), () => new Promise(resolve => setTimeout(resolve, 100)));';
+  const { passed, failures } = await runSource(t, source, { limitMs: 5000 });
+  assert.deepEqual([passed, failures], [60, []]);
+});
+
 test('kills the processes that a file leaves behind', { skip: process.platform !== 'linux' }, async t => {
   const source = `import { spawn } from 'node:child_process';
     test('a', t => { const child = spawn('sleep', ['600'], { stdio: 'ignore' }); child.unref(); t.diagnostic(String(child.pid)); });`;

@@ -16,6 +16,7 @@ export interface TestProcess {
   /** The arguments of `node`. */
   readonly args: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
+  /** How long the process may run without finishing a test. A limit for the whole file would fail long files on a slow machine. */
   readonly limitMs: number;
 }
 
@@ -79,6 +80,11 @@ class Collector {
   readonly unfinished = new Set<string>();
   isDone = false;
   #partialLine = '';
+  readonly #onTestEnd: () => void;
+
+  constructor(onTestEnd: () => void) {
+    this.#onTestEnd = onTestEnd;
+  }
 
   addStdout(text: string): void {
     const lines = (this.#partialLine + text).split('\n');
@@ -99,6 +105,7 @@ class Collector {
   }
 
   #addEvent({ type, name, detail = '' }: TestEvent): void {
+    if (type === 'end') this.#onTestEnd();
     if (type === 'start') this.unfinished.add(name);
     else if (type === 'end') this.unfinished.delete(name);
     else if (type === 'pass') this.result.passed++;
@@ -124,7 +131,12 @@ export async function runTestProcess({ label, args, env, limitMs }: TestProcess)
     stdio: ['ignore', 'pipe', 'pipe'],
     detached: HAS_PROCESS_GROUPS,
   });
-  const collector = new Collector();
+  let isTimedOut = false;
+  let timer = setTimeout(() => {
+    isTimedOut = true;
+    killGroup(child);
+  }, limitMs);
+  const collector = new Collector(() => timer.refresh());
   const { result, unfinished } = collector;
   running.set(child, () => {
     const failures = result.failures.length > 0 ? `${describeFailures(label, result)}\n` : '';
@@ -133,11 +145,6 @@ export async function runTestProcess({ label, args, env, limitMs }: TestProcess)
   child.stdout.setEncoding('utf8').on('data', (text: string) => collector.addStdout(text));
   child.stderr.setEncoding('utf8').on('data', (text: string) => collector.addOutput(text));
 
-  let isTimedOut = false;
-  let timer = setTimeout(() => {
-    isTimedOut = true;
-    killGroup(child);
-  }, limitMs);
   child.once('exit', () => {
     killGroup(child);
     running.delete(child);
