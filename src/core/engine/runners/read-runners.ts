@@ -222,6 +222,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   /** A thread loads its code at normal priority, so those that start together must leave a core for the main thread. */
   #grow(): void {
+    if (this.#targetSize === 0) return;
     const started = [...this.runners].filter(({ hasReplied }) => hasReplied).length;
     const size = Math.min(this.#targetSize, started + Math.max(1, (this.threads.cores ?? 1) - 1));
     if (size === this.#targetSize) this.#targetSize = 0;
