@@ -15,6 +15,7 @@ const SYLLABLES: Readonly<Record<string, string>> = {
   hu: 'ba csi dor er far gyu hor ist já kas ko lász ló mol nagy né or pa ré sza tó va vács zsi',
   ru: 'ан бо ва го да ев жу за ин ко ле ми но ов пе ро си тё ус фе хо че ский як',
   zh: '王 李 张 刘 陈 杨 黄 赵 吴 周 伟 芳 娜 敏 静 丽 强 磊 军 洋 勇 艳 杰 涛',
+  hi: 'रा म कु मा र श र्मा सिं ह प्रि या अ मि त सु नी ल वि ज य दे व गु प्ता',
 };
 
 type Query = (sql: string) => Promise<unknown[]>;

@@ -52,7 +52,7 @@ const SLOW = [
   'src/core/sqlite/broken',
   'src/core/sqlite/fault-sweep',
   'src/core/sqlite/limits',
-  'src/core/sqlite/search/letter-order',
+  'src/core/sqlite/search/collations',
   'src/base/host/nodejs-lock',
   'src/base/simulation/host',
 ];

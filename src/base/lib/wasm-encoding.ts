@@ -32,6 +32,11 @@ export function encodeBody(locals: Code, code: Code): Code {
   return withLength([locals.length, ...locals.flatMap(type => [1, type]), ...code, 0x0b]);
 }
 
+/** `description` is the kind of the import, followed by its type. */
+export function encodeImport(module: string, name: string, ...description: Code): Code {
+  return [...encodeName(module), ...encodeName(name), ...description];
+}
+
 export function encodeName(text: string): Code {
   return withLength(Array.from(text, character => character.charCodeAt(0)));
 }

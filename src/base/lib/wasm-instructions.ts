@@ -1,9 +1,10 @@
 /** WebAssembly instructions as nested calls, like the folded text format: `i32.add(get(A), i32.const(4))`. */
 
-import { leb128, type Code } from './wasm-encoding.ts';
+import { I32, leb128, type Code } from './wasm-encoding.ts';
 
 export type Instruction = (...operands: Code[]) => Code;
 
+const ELSE = 0x05;
 const END = 0x0b;
 const EMPTY_BLOCK_TYPE = 0x40;
 /** Loads and stores declare only byte alignment. */
@@ -27,32 +28,53 @@ export const when = (condition: Code, ...body: Code[]): Code =>
   sequence(condition, [0x04, EMPTY_BLOCK_TYPE], ...body, [END]);
 export const loopWhile = (condition: Code, ...body: Code[]): Code =>
   when(condition, [0x03, EMPTY_BLOCK_TYPE], ...body, condition, [0x0d, 0, END]);
+/** Evaluates `second` only if `first` is true. */
+export const andThen = (first: Code, second: Code): Code =>
+  sequence(first, [0x04, I32], second, [ELSE], i32.const(0), [END]);
 
 type Constant = { const(value: number): Code };
 type Load = (address: Code, offset: number) => Code;
 
-/** Comparisons are unsigned. */
-export const i32: Record<'eqz' | 'ne' | 'lt' | 'gt' | 'add' | 'and', Instruction> & Constant & { load: Load } = {
-  const: value => [0x41, ...signedLeb128(value)],
-  load: (address, offset) => [...address, 0x28, ALIGNMENT, ...leb128(offset)],
+const load =
+  (opcode: number): Load =>
+  (address, offset) => [...address, opcode, ALIGNMENT, ...leb128(offset)];
+
+/** Comparisons, `load8` and `shr` are unsigned. */
+export const i32: Record<
+  'eqz' | 'eq' | 'ne' | 'lt' | 'gt' | 'clz' | 'add' | 'sub' | 'mul' | 'and' | 'or' | 'shl' | 'shr',
+  Instruction
+> &
+  Constant &
+  Record<'load' | 'load8', Load> = {
+  const: value => [0x41, ...signedLeb128(value | 0)],
+  load: load(0x28),
+  load8: load(0x2d),
   eqz: plain(0x45),
+  eq: plain(0x46),
   ne: plain(0x47),
   lt: plain(0x49),
   gt: plain(0x4b),
+  clz: plain(0x67),
   add: plain(0x6a),
+  sub: plain(0x6b),
+  mul: plain(0x6c),
   and: plain(0x71),
+  or: plain(0x72),
+  shl: plain(0x74),
+  shr: plain(0x76),
 };
 
 export const f64: Record<
   'ne' | 'lt' | 'sqrt' | 'add' | 'sub' | 'mul' | 'div' | 'min' | 'max' | 'promote',
   Instruction
 > &
-  Constant = {
+  Constant & { load: Load } = {
   const(value) {
     const view = new DataView(new ArrayBuffer(8));
     view.setFloat64(0, value, true);
     return [0x44, ...new Uint8Array(view.buffer)];
   },
+  load: load(0x2b),
   ne: plain(0x62),
   lt: plain(0x63),
   sqrt: plain(0x9f),

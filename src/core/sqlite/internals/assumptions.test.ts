@@ -265,8 +265,8 @@ assumption(12, 'a collation without its callback counts as missing', build => {
   const sql = "SELECT 'a' > 'b' COLLATE fixed";
   const callback = build.installCallback((context: number) => context, 'i(pipip)');
   build.exports.sqlite3_create_collation(build.db, build.allocateText('fixed'), 1, 0, callback);
-  const collation = new HiddenCollation(build, build.db, callback);
+  const collation = new HiddenCollation(build, build.db, callback, 1);
   assert.notEqual(build.exports.sqlite3_exec(build.db, build.allocateText(sql), 0, 0, 0), SQLITE_OK);
-  collation.show(1);
+  collation.show();
   assert.equal(build.integer(sql), 1);
 });

@@ -81,18 +81,20 @@ export class HiddenCollation {
   readonly #heap: Heap;
   readonly #sequence: Pointer;
   readonly #callback: Pointer;
+  readonly #context: number;
 
-  /** Finds and hides the connection's only visible collation with this callback. */
-  constructor({ exports, heap }: WasmInstance, db: Pointer, callback: Pointer) {
+  /** Finds and hides the connection's only visible collation with this callback. `context` becomes the callback's first argument. */
+  constructor({ exports, heap }: WasmInstance, db: Pointer, callback: Pointer, context: number) {
     this.#heap = heap;
     this.#sequence = findCollation(heap, db, Number(exports.sqlite3_msize(db)), callback);
     this.#callback = callback;
+    this.#context = context;
     this.hide();
   }
 
-  /** `context` becomes the callback's first argument. The collation must be visible whenever a statement that uses it runs. */
-  show(context: number): void {
-    this.#heap.setUint32(this.#sequence + COLLATION_CONTEXT_OFFSET, context);
+  /** The collation must be visible whenever a statement that uses it runs. */
+  show(): void {
+    this.#heap.setUint32(this.#sequence + COLLATION_CONTEXT_OFFSET, this.#context);
     this.#heap.setUint32(this.#sequence + COLLATION_COMPARE_OFFSET, this.#callback);
   }
 

@@ -9,6 +9,7 @@ import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import {
   encodeFunctionType,
+  encodeImport,
   encodeModule,
   encodeName,
   FUNCTION_KIND,
@@ -61,7 +62,7 @@ function compileCallbackAdapter(signature: string): object {
   return new wasm.Module(
     encodeModule({
       types: [encodeFunctionType(typesOf(parameters!), typesOf(result === 'v' ? '' : result!))],
-      imports: [[...encodeName('e'), ...encodeName('f'), FUNCTION_KIND, 0]],
+      imports: [encodeImport('e', 'f', FUNCTION_KIND, 0)],
       exports: [[...encodeName('f'), FUNCTION_KIND, 0]],
     }),
   );

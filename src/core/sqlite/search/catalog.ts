@@ -1,8 +1,8 @@
 /** The search functions by name, and the hints for statements that cannot use them. */
 
 import { foldCase } from '../../../base/sql/quote.ts';
-import { comparatorFor } from './collations.ts';
 import { casefold, foldingFunction, unaccent } from './folding.ts';
+import { localeOf } from './locales.ts';
 import { regexpFunction } from './regexp.ts';
 import type { SearchFunction } from './sql-function.ts';
 import { distanceFunction, extractFunction, vectorFunction } from './vectors.ts';
@@ -32,8 +32,7 @@ const VECTOR_FORMAT_ERROR = /no such function: vector(?:64|b?16|8|1bit)$/i;
 export function withSearchHint(message: string): string {
   const [, inStatement, inSchema, collation] = MISSING_NAME_ERROR.exec(message) ?? [];
   if (SEARCH_FUNCTIONS.has(foldCase(inStatement ?? inSchema ?? ''))) return `${message} (${FUNCTION_HINT})`;
-  if (collation !== undefined && comparatorFor(foldCase(collation)) !== undefined)
-    return `${message} (${COLLATION_HINT})`;
+  if (collation !== undefined && localeOf(foldCase(collation)) !== undefined) return `${message} (${COLLATION_HINT})`;
   if (VECTOR_INDEX_ERROR.test(message)) return `${message} (${VECTOR_INDEX_HINT})`;
   if (VECTOR_FORMAT_ERROR.test(message)) return `${message} (only float32 vectors are supported: use vector32)`;
   return message;

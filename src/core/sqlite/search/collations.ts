@@ -1,55 +1,101 @@
-/** Collations that are named by a locale tag, such as `de` or `en-u-kn`. */
+/** The callback of all locale collations of one SQLite instance: the kernel, and what it needs from `Intl.Collator`. */
 
-import { withShortMarkRuns } from './folding.ts';
+import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
+import { SqlError } from '../error.ts';
 import type { Heap } from '../internals/heap.ts';
+import type { WasmInstance } from '../internals/instance.ts';
 import type { Pointer } from '../internals/wasm.ts';
-import { LetterOrder } from './letter-order.ts';
+import { CACHE_SIZE, createCollationKernel, ENTRY, NO_CHARACTER, type CollationCallback } from './collation-kernel.ts';
+import { withShortMarkRuns } from './folding.ts';
+import { JOINING, LetterOrder, NO_LETTER, type Letter } from './letter-order.ts';
+import type { Locale } from './locales.ts';
 
-/** Compares two UTF-8 strings in SQLite's heap. */
-export type TextComparator = (heap: Heap, leftSize: number, left: Pointer, rightSize: number, right: Pointer) => number;
+/** These bound the memory. The characters of all locales count together, and Chinese has about 7,000 in common use. */
+const MAX_CHARACTERS = 16_384;
+const MAX_ALPHABETS = 64;
 
-const MAX_CACHED_COLLATORS = 64;
-/** Building a `LetterOrder` costs about as much as this many comparisons. */
-const COMPARISONS_BEFORE_LETTER_ORDER = 10_000;
-/** A language, script and region, followed by the extensions that `Intl.Collator` knows. It would silently ignore anything else. */
-const LOCALE_TAG =
-  /^[a-z]{2,3}(?:-[a-z]{4})?(?:-[a-z]{2}|-\d{3})?(?:-u(?:-co-[a-z\d]{3,8}|-kf-(?:upper|lower|false)|-kn(?:-true|-false)?){1,3})?$/;
-
-const comparators = new Map<string, TextComparator>();
-
-/** Returns undefined unless `tag`, in lower case, is a supported locale. */
-export function comparatorFor(tag: string): TextComparator | undefined {
-  const known = comparators.get(tag);
-  if (known !== undefined) return known;
-  const compare = collatorFor(tag)?.compare;
-  if (compare === undefined) return undefined;
-  if (comparators.size === MAX_CACHED_COLLATORS) comparators.clear();
-  let comparisons = 0;
-  let letters: LetterOrder | undefined;
-  comparators.set(tag, (heap, leftSize, left, rightSize, right) => {
-    if (letters === undefined && ++comparisons > COMPARISONS_BEFORE_LETTER_ORDER) letters = new LetterOrder(tag);
-    return (
-      letters?.compare(heap.bytes, leftSize, left, rightSize, right) ??
-      compare(withShortMarkRuns(heap.text(left, leftSize)), withShortMarkRuns(heap.text(right, rightSize)))
-    );
-  });
-  return comparators.get(tag);
+interface Alphabet {
+  readonly order: LetterOrder;
+  /** By the kernel's character. Null if it is not a simple one. */
+  readonly letters: Map<number, Letter | null>;
 }
 
-function collatorFor(tag: string): Intl.Collator | undefined {
-  if (!LOCALE_TAG.test(tag)) return undefined;
-  try {
-    if (Intl.Collator.supportedLocalesOf(tag).length === 0) return undefined;
-    const collator = new Intl.Collator(tag);
-    const { collation, script } = new Intl.Locale(tag);
-    if (
-      script !== undefined &&
-      new Intl.DisplayNames('en', { type: 'script', fallback: 'none' }).of(script) === undefined
-    )
-      return undefined;
-    return collation === undefined || collation === collator.resolvedOptions().collation ? collator : undefined;
-  } catch {
-    // The tag is invalid, or this build of Node.js has no `Intl`.
-    return undefined;
+export class Collations {
+  readonly compare: CollationCallback;
+  readonly #heap: Heap;
+  readonly #localeOf: (id: number) => Locale;
+  readonly #cache: Pointer;
+  readonly #alphabets = new Map<number, Alphabet>();
+  #characterCount = 0;
+  #wasCleared = false;
+
+  /** `localeOf` returns a locale of the running statement. Throws SqlError if there is no memory. The cache is never freed. */
+  constructor({ exports, heap, memory }: WasmInstance, localeOf: (id: number) => Locale) {
+    this.#heap = heap;
+    this.#localeOf = localeOf;
+    this.#cache = exports.malloc(CACHE_SIZE);
+    if (this.#cache === 0) throw new SqlError(SQLITE_NOMEM, 'out of memory');
+    this.#clearCache();
+    this.compare = createCollationKernel(this.#cache, {
+      memory,
+      fill: (entry, id, first, second) => this.#fill(entry, id, first, second),
+      fallback: (id, leftSize, left, rightSize, right) =>
+        localeOf(id).collator.compare(
+          withShortMarkRuns(heap.text(left, leftSize)),
+          withShortMarkRuns(heap.text(right, rightSize)),
+        ),
+    });
+  }
+
+  /** Forgets all letters if a limit is reached. This happens only between sorts, or one with many letters would learn them repeatedly. */
+  trim(): void {
+    if (this.#characterCount < MAX_CHARACTERS && this.#alphabets.size < MAX_ALPHABETS) return;
+    this.#alphabets.clear();
+    this.#characterCount = 0;
+    this.#clearCache();
+  }
+
+  #clearCache(): void {
+    this.#heap.bytes.fill(0, this.#cache, this.#cache + CACHE_SIZE);
+    this.#wasCleared = true;
+  }
+
+  #fill(entry: Pointer, id: number, first: number, second: number): void {
+    const alphabet = this.#alphabetOf(id);
+    this.#wasCleared = false;
+    const firstLetter = this.#letterOf(alphabet, first);
+    const secondLetter = this.#letterOf(alphabet, second);
+    const joining = firstLetter && secondLetter ? alphabet.order.joiningOf(firstLetter, secondLetter) : JOINING.unknown;
+    const letter =
+      joining === JOINING.contraction ? alphabet.order.rank(firstLetter!.text + secondLetter!.text) : firstLetter;
+    // The kernel may hold outdated ranks of the other string. An empty entry makes it fall back.
+    if (this.#wasCleared) return;
+    const { view } = this.#heap;
+    view.setInt32(entry + ENTRY.first, first, true);
+    view.setInt32(entry + ENTRY.second, second, true);
+    view.setInt32(entry + ENTRY.locale, id, true);
+    view.setInt32(entry + ENTRY.joining, joining, true);
+    view.setFloat64(entry + ENTRY.low, letter?.low.rank ?? NaN, true);
+    view.setFloat64(entry + ENTRY.high, letter?.high.rank ?? NaN, true);
+  }
+
+  #alphabetOf(id: number): Alphabet {
+    let alphabet = this.#alphabets.get(id);
+    if (alphabet === undefined) {
+      const order = new LetterOrder(this.#localeOf(id).tag, () => this.#clearCache());
+      alphabet = { order, letters: new Map([[NO_CHARACTER, NO_LETTER]]) };
+      this.#alphabets.set(id, alphabet);
+    }
+    return alphabet;
+  }
+
+  #letterOf({ order, letters }: Alphabet, character: number): Letter | null {
+    const known = letters.get(character);
+    if (known !== undefined || this.#characterCount === MAX_CHARACTERS) return known ?? null;
+    const bytes = [24, 16, 8, 0].map(shift => (character >>> shift) & 0xff).filter(byte => byte !== 0);
+    const letter = order.letterOf(Buffer.from(bytes).toString()) ?? null;
+    letters.set(character, letter);
+    this.#characterCount++;
+    return letter;
   }
 }

@@ -1,101 +1,102 @@
-/**
- * Compares Latin, Greek and Cyrillic text by its first differing letter, without decoding it. Almost all comparisons of a sort end
- * that way. The order of the letters, and their contractions (such as Czech "ch"), are read from `Intl.Collator`.
- */
+/** The order of a locale's letters, and their contractions (such as Czech "ch"), as read from `Intl.Collator`. */
 
-const END_OF_CYRILLIC = 0x530;
-/** Omits marks and apostrophes, which can form a contraction with characters that are not adjacent. */
-const SIMPLE_CHARACTER = /[ -&(-~\p{Lu}\p{Ll}]/u;
+/**
+ * The characters whose contractions `joiningOf` can detect. A mark, a modifier letter or an apostrophe can join characters that
+ * do not form a contraction by themselves. Scripts that write vowels as marks would gain little.
+ */
+const SIMPLE_CHARACTER =
+  /^(?:[ -&(-~가-힣]|(?=[\p{Lu}\p{Ll}\p{Lo}])[\p{sc=Latn}\p{sc=Grek}\p{sc=Cyrl}\p{sc=Armn}\p{sc=Geor}\p{sc=Hebr}\p{sc=Arab}\p{sc=Hani}\p{sc=Hira}\p{sc=Kana}])$/u;
 /** Has no weight, but prevents a contraction. */
 const GRAPHEME_JOINER = '\u034f';
 /** Sorts after all other characters. */
 const HIGHEST = '\uffff';
 
-const NO_RANK = 0;
-const END_RANK = 1;
+/**
+ * In Unicode's collation data (CLDR), adjacent letters of a contraction form a contraction themselves, unless they are ASCII
+ * and one of these follows. Examples are Hungarian "ssz" and a decomposed Croatian "dž".
+ */
+const THIRD_CHARACTERS = Array.from('abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ\u030c');
 
-/** How a character relates to its neighbors. */
-const NOT_SIMPLE = 0;
-const NOT_PROBED = 1;
-const SEPARATE = 2;
-const CONTRACTING = 3;
+/** Whether two adjacent characters belong to one contraction. */
+export const JOINING = { unknown: 0, separate: 1, contraction: 2 } as const;
+
+interface Bound {
+  readonly text: string;
+  rank: number;
+}
+
+/**
+ * Every text that starts with this letter sorts between its bounds, unless the letter is part of a contraction. Bounds ignore
+ * case and accents. The range of a letter that sorts as several lies within that of the first, as ß lies within s.
+ */
+export interface Letter {
+  readonly text: string;
+  readonly low: Bound;
+  readonly high: Bound;
+}
+
+/** The start or end of a text. */
+export const NO_LETTER: Letter = { text: '', low: { text: '', rank: -Infinity }, high: { text: '', rank: -Infinity } };
+/** No comparison with this rank is true. */
+const UNRANKED: Bound = { text: '', rank: NaN };
 
 export class LetterOrder {
   readonly #collator: Intl.Collator;
-  readonly #characters = Array.from({ length: END_OF_CYRILLIC }, (_, code) => String.fromCharCode(code)).filter(
-    character => SIMPLE_CHARACTER.test(character),
-  );
-  /** The position of each character in the alphabet, without regard to case and accents. */
-  readonly #ranks = new Uint16Array(END_OF_CYRILLIC);
-  readonly #kinds = new Uint8Array(END_OF_CYRILLIC);
+  readonly #isNumeric: boolean;
+  readonly #onRenumbered: () => void;
+  /** In ascending order. */
+  readonly #bounds: Bound[] = [];
 
-  /** Takes a few milliseconds. */
-  constructor(tag: string) {
-    const collator = (this.#collator = new Intl.Collator(tag, { sensitivity: 'base' }));
-    const { numeric } = collator.resolvedOptions();
-    let previous = '';
-    let rank = END_RANK;
-    for (const letter of this.#characters.toSorted(collator.compare)) {
-      if (collator.compare(letter, '') === 0 || (numeric && /\d/.test(letter))) continue;
-      this.#kinds[letter.charCodeAt(0)] = NOT_PROBED;
-      if (collator.compare(previous, letter) !== 0) {
-        // A letter that sorts as several, such as ß, has no position of its own.
-        if (previous !== '' && collator.compare(letter, previous + HIGHEST) < 0) continue;
-        previous = letter;
-        rank++;
-      }
-      this.#ranks[letter.charCodeAt(0)] = rank;
+  /** `onRenumbered` is called when the ranks of earlier letters change. */
+  constructor(tag: string, onRenumbered: () => void) {
+    this.#collator = new Intl.Collator(tag, { sensitivity: 'base' });
+    this.#isNumeric = this.#collator.resolvedOptions().numeric;
+    this.#onRenumbered = onRenumbered;
+  }
+
+  /** Returns undefined unless `text` is one simple character. */
+  letterOf(text: string): Letter | undefined {
+    if (!SIMPLE_CHARACTER.test(text)) return undefined;
+    if (this.#collator.compare(text, '') === 0 || (this.#isNumeric && /\d/.test(text)))
+      return { text, low: UNRANKED, high: UNRANKED };
+    return this.rank(text);
+  }
+
+  /** `text` is a simple character with a weight, or a contraction. */
+  rank(text: string): Letter {
+    return { text, low: this.#boundOf(text), high: this.#boundOf(text + HIGHEST) };
+  }
+
+  joiningOf(first: Letter, second: Letter): number {
+    if (first === NO_LETTER || second === NO_LETTER) return JOINING.separate;
+    const together = first.text + second.text;
+    const apart = first.text + GRAPHEME_JOINER + second.text;
+    if (this.#collator.compare(together, apart) !== 0)
+      return first.low === UNRANKED ? JOINING.unknown : JOINING.contraction;
+    if (first.text >= '\x80' || second.text >= '\x80') return JOINING.separate;
+    const withThirds = (pair: string): string => THIRD_CHARACTERS.map(third => pair + third).join(GRAPHEME_JOINER);
+    return this.#collator.compare(withThirds(together), withThirds(apart)) === 0 ? JOINING.separate : JOINING.unknown;
+  }
+
+  #boundOf(text: string): Bound {
+    const bounds = this.#bounds;
+    let low = 0;
+    let high = bounds.length;
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      const order = this.#collator.compare(bounds[middle]!.text, text);
+      if (order === 0) return bounds[middle]!;
+      if (order < 0) low = middle + 1;
+      else high = middle;
     }
+    const previous = bounds[low - 1]?.rank ?? -Number.MAX_SAFE_INTEGER;
+    const next = bounds[low]?.rank ?? Number.MAX_SAFE_INTEGER;
+    const added = { text, rank: (previous + next) / 2 };
+    bounds.splice(low, 0, added);
+    if (added.rank === previous || added.rank === next) {
+      for (const [rank, bound] of bounds.entries()) bound.rank = rank;
+      this.#onRenumbered();
+    }
+    return added;
   }
-
-  /** Compares two UTF-8 strings in `bytes`. Returns undefined if only the collator can decide. */
-  compare(bytes: Uint8Array, leftSize: number, left: number, rightSize: number, right: number): number | undefined {
-    const size = Math.min(leftSize, rightSize);
-    let same = 0;
-    while (same < size && bytes[left + same] === bytes[right + same]) same++;
-    if (same === leftSize && same === rightSize) return 0;
-    if (same > 0 && bytes[left + same - 1]! >= 0xc0) same--;
-    const before = same === 0 ? SEPARATE : this.#kindOf(lastCode(bytes, left, left + same));
-    if (before === NOT_SIMPLE) return undefined;
-    const leftRank = this.#rankAt(bytes, left + same, left + leftSize, before);
-    const rightRank = this.#rankAt(bytes, right + same, right + rightSize, before);
-    return leftRank === NO_RANK || rightRank === NO_RANK || leftRank === rightRank ? undefined : leftRank - rightRank;
-  }
-
-  /** Returns the rank of a character, unless its neighbors may change it. */
-  #rankAt(bytes: Uint8Array, start: number, end: number, before: number): number {
-    if (start === end) return END_RANK;
-    const code = firstCode(bytes, start, end);
-    const next = start + (code < 0x80 ? 1 : 2);
-    const after = next === end ? SEPARATE : this.#kindOf(firstCode(bytes, next, end));
-    const mayContract = (before === CONTRACTING || after === CONTRACTING) && this.#kindOf(code) === CONTRACTING;
-    return after === NOT_SIMPLE || mayContract ? NO_RANK : this.#ranks[code]!;
-  }
-
-  #kindOf(code: number): number {
-    const kind = this.#kinds[code]!;
-    return kind === NOT_PROBED ? (this.#kinds[code] = this.#probe(String.fromCharCode(code))) : kind;
-  }
-
-  /** Tries a letter next to every other. Each letter of a longer contraction also occurs in a two-letter contraction. */
-  #probe(letter: string): number {
-    const adjacent = this.#characters.join(letter);
-    const apart = this.#characters.join(GRAPHEME_JOINER + letter + GRAPHEME_JOINER);
-    return this.#collator.compare(adjacent, apart) === 0 ? SEPARATE : CONTRACTING;
-  }
-}
-
-/** Returns 0, which is not a simple character, for invalid UTF-8 and for other scripts. */
-function firstCode(bytes: Uint8Array, start: number, end: number): number {
-  const lead = bytes[start]!;
-  if (lead < 0x80) return lead;
-  if (lead < 0xc2 || start + 1 === end || (bytes[start + 1]! & 0xc0) !== 0x80) return 0;
-  const code = ((lead - 0xc0) << 6) | (bytes[start + 1]! & 0x3f);
-  return code < END_OF_CYRILLIC ? code : 0;
-}
-
-function lastCode(bytes: Uint8Array, start: number, end: number): number {
-  const last = bytes[end - 1]!;
-  if (last < 0x80) return last;
-  return end - start > 1 && bytes[end - 2]! >= 0xc0 ? firstCode(bytes, end - 2, end) : 0;
 }

@@ -3,6 +3,7 @@
 import {
   encodeBody,
   encodeFunctionType,
+  encodeImport,
   encodeModule,
   encodeName,
   F64,
@@ -139,8 +140,6 @@ function sqlFunctionBody(): Code {
 
 function assembleModule(formula: Formula): Uint8Array {
   const [GETTER_TYPE, RESULT_TYPE, SQL_FUNCTION_TYPE, DISTANCE_TYPE] = [0, 1, 2, 3];
-  const imported = (name: string, ...description: Code): Code =>
-    sequence(encodeName('host'), encodeName(name), description);
   return encodeModule({
     types: [
       encodeFunctionType([I32], [I32]),
@@ -149,12 +148,12 @@ function assembleModule(formula: Formula): Uint8Array {
       encodeFunctionType([I32, I32, I32], [F64]),
     ],
     imports: [
-      imported('sqlite3_value_type', FUNCTION_KIND, GETTER_TYPE),
-      imported('sqlite3_value_bytes', FUNCTION_KIND, GETTER_TYPE),
-      imported('sqlite3_value_blob', FUNCTION_KIND, GETTER_TYPE),
-      imported('sqlite3_result_double', FUNCTION_KIND, RESULT_TYPE),
-      imported('fallback', FUNCTION_KIND, SQL_FUNCTION_TYPE),
-      imported('memory', MEMORY_KIND, 0, 0),
+      encodeImport('host', 'sqlite3_value_type', FUNCTION_KIND, GETTER_TYPE),
+      encodeImport('host', 'sqlite3_value_bytes', FUNCTION_KIND, GETTER_TYPE),
+      encodeImport('host', 'sqlite3_value_blob', FUNCTION_KIND, GETTER_TYPE),
+      encodeImport('host', 'sqlite3_result_double', FUNCTION_KIND, RESULT_TYPE),
+      encodeImport('host', 'fallback', FUNCTION_KIND, SQL_FUNCTION_TYPE),
+      encodeImport('host', 'memory', MEMORY_KIND, 0, 0),
     ],
     functions: [[DISTANCE_TYPE], [SQL_FUNCTION_TYPE]],
     exports: [

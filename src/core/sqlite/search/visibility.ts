@@ -6,19 +6,20 @@ import { HiddenCollation, HiddenFunction } from '../internals/definitions.ts';
 import type { WasmInstance } from '../internals/instance.ts';
 import type { Pointer } from '../internals/wasm.ts';
 import { SEARCH_FUNCTIONS } from './catalog.ts';
-import { comparatorFor, type TextComparator } from './collations.ts';
+import { Collations } from './collations.ts';
+import { localeOf, type Locale } from './locales.ts';
 import { withHeapCopy, type FunctionHost } from './sql-function.ts';
 
 const UTF8 = 1;
 
 /** A function or collation that a statement needs. `kind` is SQLite's word for it. */
 export type SearchFeature =
-  | { readonly kind: 'function'; readonly name: string; readonly entry: HiddenFunction; readonly compare?: undefined }
+  | { readonly kind: 'function'; readonly name: string; readonly entry: HiddenFunction; readonly locale?: undefined }
   | {
       readonly kind: 'collation sequence';
       readonly name: string;
       readonly entry: HiddenCollation;
-      readonly compare: TextComparator;
+      readonly locale: Locale;
     };
 
 export const NO_FEATURES: readonly SearchFeature[] = [];
@@ -27,6 +28,7 @@ export class SearchVisibility implements FunctionHost {
   readonly instance: WasmInstance;
   readonly mayContinue: () => boolean;
   readonly #functions = new Map<string, SearchFeature>();
+  #collations: Collations | undefined = undefined;
   #compareCallback: Pointer | undefined = undefined;
   #visible = NO_FEATURES;
 
@@ -53,7 +55,7 @@ export class SearchVisibility implements FunctionHost {
 
   #setVisible(features: readonly SearchFeature[]): void {
     for (let i = this.#visible.length - 1; i >= 0; i--) this.#visible[i]!.entry.hide();
-    for (let i = 0; i < features.length; i++) features[i]!.entry.show(i);
+    for (const { entry } of features) entry.show();
     this.#visible = features;
   }
 
@@ -69,17 +71,15 @@ export class SearchVisibility implements FunctionHost {
   /** Nothing may be visible. Throws SqlError if there is no memory. */
   collationNamed(db: Pointer, name: string): SearchFeature | undefined {
     const { instance } = this;
-    const compare = comparatorFor(name);
-    if (compare === undefined) return undefined;
-    const callback = (this.#compareCallback ??= instance.installCallback(
-      (position: number, leftSize: number, left: Pointer, rightSize: number, right: Pointer) =>
-        this.#visible[position]!.compare!(instance.heap, leftSize, left, rightSize, right),
-      'i(pipip)',
-    ));
+    const locale = localeOf(name);
+    if (locale === undefined) return undefined;
+    this.#collations ??= new Collations(instance, id => this.#visible.find(({ locale }) => locale?.id === id)!.locale!);
+    this.#collations.trim();
+    const callback = (this.#compareCallback ??= instance.installFunction(this.#collations.compare));
     const code = withHeapCopy(instance, name, text =>
       instance.exports.sqlite3_create_collation(db, text, UTF8, 0, callback),
     );
     if (code !== SQLITE_OK) throw new SqlError(code, 'out of memory');
-    return { kind: 'collation sequence', name, entry: new HiddenCollation(instance, db, callback), compare };
+    return { kind: 'collation sequence', name, entry: new HiddenCollation(instance, db, callback, locale.id), locale };
   }
 }
