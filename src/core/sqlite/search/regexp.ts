@@ -23,9 +23,16 @@ const MAX_CACHED_PATTERNS = 8;
 /** The clock is checked after this many instructions times characters, which take a few milliseconds at worst. */
 const WORK_PER_CHECK = 50_000;
 
+/** A class must end where RE2 ends it, or the rest of the pattern is not counted. For example, `[A-[:a:]` is a whole class. */
+const CLASS_CHARACTER = String.raw`(?:\\x\{[^}]*\}|\\x..|\\[0-7]{1,3}|\\.|[^\]])`;
+const RANGE_END = `(?:-${CLASS_CHARACTER})?`;
+const NAMED_CLASS = String.raw`\[:\^?[a-z]+:\]|\\[pP](?:\{.*?\}|.)|\\[dswDSW]`;
+const CLASS = String.raw`\[\^?(?:\]${RANGE_END})?(?:${NAMED_CLASS}|${CLASS_CHARACTER}${RANGE_END})*\]?`;
 /** Matches quoted text, an escape, a character class, flags, a repetition with its counts, or any other character. */
-const PATTERN_TOKEN =
-  /\\Q.*?(?:\\E|$)|\\[pPx]\{.*?\}|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]?|\(\?[imsU-]*\)|\{(\d+)(?:,(\d*))?\}|./gs;
+const PATTERN_TOKEN = new RegExp(
+  String.raw`\\Q.*?(?:\\E|$)|\\[pPx]\{.*?\}|\\.|${CLASS}|\(\?[imsU\-]*\)|\{(\d+)(?:,(\d*))?\}|.`,
+  'gsu',
+);
 /** A repetition after such a token applies to the operand before it. */
 const NO_OPERAND = /^(?:[*+?]|\(\?.*|\\Q\\E)$/;
 const HYPHEN = 0x2d;
@@ -70,9 +77,12 @@ function compile(host: FunctionHost, pattern: string): CompiledPattern {
   try {
     cache.set(pattern, RE2JS.compile(pattern));
   } catch (cause) {
-    throw new Error(`${messageOf(cause)} (REGEXP has the syntax of RE2, without backreferences or lookaround)`, {
-      cause,
-    });
+    throw new Error(
+      `${messageOf(cause)} (REGEXP has the syntax of RE2, without backreferences or lookaround; write characters as \\x{4e00} and scripts as \\p{Han})`,
+      {
+        cause,
+      },
+    );
   }
   return cache.get(pattern)!;
 }
