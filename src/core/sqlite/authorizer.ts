@@ -55,7 +55,7 @@ export const STMT_ONLY_TEMPORARY = 64;
 /** The statement uses random numbers, so its result is not deterministic. */
 export const STMT_RANDOM = 128;
 
-/** The statement reads a full-text table, uses a locale collation or checks the whole database, so it always runs on a runner thread. */
+/** The statement reads a full-text table, uses a locale collation or checks the whole database, so it counts as slow from the start. */
 export const STMT_NEEDS_RUNNER = 256;
 
 /** The statement creates or alters a table, index, view or trigger. */

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
+import { Heap } from '../../../src/core/sqlite/internals/heap.ts';
 import Database from '../../../src/drivers/sync/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { createTestDatabase } from '../../../src/node/testing/index.ts';
@@ -19,6 +20,18 @@ test('a test database has the search functions', async t => {
   const db = await createTestDatabase(t);
   await db.exec(SETUP);
   assert.deepEqual(await db.query(SEARCH), [{ names: NAMES }]);
+});
+
+test('the search for missing names reads one statement, not the rest of its script', t => {
+  const db = new Database(':memory:');
+  t.after(() => db.close());
+  db.exec('CREATE TABLE t (a)');
+  const script = "WITH c(v) AS (SELECT 1) INSERT INTO t VALUES (casefold('Ä') || (SELECT v FROM c));".repeat(200);
+  const { mock } = t.mock.method(Heap.prototype, 'text');
+  db.exec(script);
+  const decodedBytes = mock.calls.reduce((sum, call) => sum + call.arguments[1], 0);
+  assert.ok(decodedBytes < 10 * script.length, `${decodedBytes} bytes were decoded`);
+  assert.equal(db.prepare("SELECT count(*) FROM t WHERE a = 'ä1'").pluck().get(), 200);
 });
 
 test('an in-memory database has the search functions, also inside a user function', t => {

@@ -69,6 +69,14 @@ test('sorts by a locale and its extensions, and rejects a misspelled one', async
   );
   for (const tag of ['nocas', 'german', 'xx', 'de_DE', 'de-u-co-phonebok', 'de-u-ks-level1', 'de-phonebk', 'zh-Hnat'])
     await assert.rejects(valueOf(db, sorted(tag)), new RegExp(`no such collation sequence: ${tag}`));
+  await assert.rejects(valueOf(db, sorted('de_DE')), /a quoted BCP 47 tag/);
+});
+
+test('accepts the usual order of a language by its name, whichever locale was used before', async t => {
+  const db = await start(t);
+  const orders = { 'zh-Hant': 1, 'zh-u-co-stroke': 1, 'zh-TW-u-co-stroke': 1, zh: 0, 'zh-u-co-pinyin': 0 };
+  for (const [tag, expected] of Object.entries(orders))
+    assert.equal(await valueOf(db, `'王' < '李' COLLATE "${tag}"`), expected, tag);
 });
 
 test('a large sort has the order of Intl.Collator', async t => {
@@ -99,6 +107,13 @@ test('REGEXP matches in linear time, and rejects invalid and oversized patterns'
   await assert.rejects(matches('a', 'a'.repeat(1001)), /at most 1000 characters/);
   for (const between of ['', '(?i)', '*(?-s)', String.raw`+?\Q\E`])
     await assert.rejects(matches('a', `(([a)]bc){100})${between}{10}`), /use smaller counts/, between);
+  for (const range of [
+    '[A-[:a:]',
+    String.raw`[A-\x{41}-[:alpha:][]`,
+    '[😀-🙏-[:alpha:][]',
+    String.raw`[\d-[:alpha:][]`,
+  ])
+    await assert.rejects(matches('a', range + 'x{1000}'.repeat(3)), /use smaller counts/, range);
   for (const body of ['()()()', 'a*(?i)+']) await assert.rejects(matches('a', `(${body}){1000}`), /use smaller counts/);
   await assert.rejects(matches('a', String.raw`\pL`.repeat(65)), /at most 64 Unicode classes/);
   assert.equal(await matches('Ａ', `(?i)^${'[ａ-ｚ😀-🙏]?'.repeat(20)}$`), 1);

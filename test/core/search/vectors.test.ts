@@ -82,7 +82,8 @@ test('rejects invalid vectors instead of ranking them', async t => {
         await assert.rejects(valueOf(db, `${name}(${pair})`), error, pair);
     await assert.rejects(valueOf(db, `${name}(vector('[1]'), vector('[1,2]'))`), /1 and 2 dimensions/);
   }
-  await assert.rejects(valueOf(db, "vector_distance_cos(zeroblob(4), vector('[1]'))"), /zero vector/);
+  await assert.rejects(valueOf(db, "vector_distance_cos(zeroblob(4), vector('[1]'))"), /argument 1 is a zero vector/);
+  await assert.rejects(db.exec('CREATE VIRTUAL TABLE v USING vec0(a float[3])'), /ORDER BY vector_distance_cos/);
   await assert.rejects(valueOf(db, "vector('[1e50]')"), /is Infinity/);
   await assert.rejects(valueOf(db, '?', Float32Array.of(NaN)), /parameter 1 is a vector with a NaN/);
 });

@@ -23,7 +23,11 @@ const MISSING_NAME_ERROR =
 const SCHEMA_OBJECTS = 'an index, constraint, column definition, view or trigger';
 const FUNCTION_HINT = `${SCHEMA_OBJECTS} cannot use the built-in function: call it in the statement itself, or store its result in a column`;
 const COLLATION_HINT = `${SCHEMA_OBJECTS} cannot use a locale collation: put COLLATE in the query itself`;
-const VECTOR_INDEX_ERROR = /no such (?:function: libsql_vector_idx|table: (?:main\.)?vector_top_k)$/i;
+/** Other names are more likely the application's own collations. */
+const LOCALE_LIKE_NAME = /^[a-z]{2,3}(?:[-_]|$)/i;
+const LOCALE_HINT =
+  'a locale is a quoted BCP 47 tag such as "de" or "pt-BR", and its only extensions are co, kf and kn';
+const VECTOR_INDEX_ERROR = /no such (?:function: libsql_vector_idx|module: vec0|table: (?:main\.)?vector_top_k)$/i;
 const VECTOR_INDEX_HINT =
   'vector indexes are not supported: use an exact search, as in SELECT id FROM t ORDER BY vector_distance_cos(embedding, ?) LIMIT 10';
 const VECTOR_FORMAT_ERROR = /no such function: vector(?:64|b?16|8|1bit)$/i;
@@ -33,6 +37,7 @@ export function withSearchHint(message: string): string {
   const [, inStatement, inSchema, collation] = MISSING_NAME_ERROR.exec(message) ?? [];
   if (SEARCH_FUNCTIONS.has(foldCase(inStatement ?? inSchema ?? ''))) return `${message} (${FUNCTION_HINT})`;
   if (collation !== undefined && localeOf(foldCase(collation)) !== undefined) return `${message} (${COLLATION_HINT})`;
+  if (LOCALE_LIKE_NAME.test(collation ?? '')) return `${message} (${LOCALE_HINT})`;
   if (VECTOR_INDEX_ERROR.test(message)) return `${message} (${VECTOR_INDEX_HINT})`;
   if (VECTOR_FORMAT_ERROR.test(message)) return `${message} (only float32 vectors are supported: use vector32)`;
   return message;

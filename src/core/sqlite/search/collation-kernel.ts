@@ -49,12 +49,16 @@ export const ENTRY = { first: 0, second: 4, locale: 8, joining: 12, low: 16, hig
 const ENTRY_SIZE = 32;
 /** The cache is direct-mapped. Chinese names have tens of thousands of different pairs. */
 const CACHE_BITS = 16;
-const HASH_FACTORS = [0x27d4eb2f, 0x85ebca77, 0x9e3779b1];
+/** For the locale and the two characters. Chosen so that pairs of one small alphabet rarely collide. */
+const HASH_FACTORS = [0x27d4eb2f, 0x5a19793b, 0x9e3779b1];
 export const CACHE_SIZE: number = ENTRY_SIZE * 2 ** CACHE_BITS;
+
+/** After this many letters that differ only in case and accents, the collator is faster. */
+const MAX_ROUNDS = 4;
 
 export interface KernelHost {
   readonly memory: WasmMemory;
-  /** Writes a cache entry. It may instead clear the cache. */
+  /** Writes a cache entry. It may instead clear the cache, which leaves the entry's joining unknown. */
   readonly fill: (entry: Pointer, locale: number, first: number, second: number) => void;
   /** Compares the strings that the kernel cannot order. */
   readonly fallback: CollationCallback;
@@ -131,12 +135,12 @@ function letterAtBody(cache: Pointer): Code {
   );
 }
 
+/** Skips the common prefix, then compares letter by letter. `LEFT_LAST` and `RIGHT_LAST` hold the character before each position. */
 function compareBody(): Code {
   const parameters = [0, 1, 2, 3, 4] as const;
   const [LOCALE, LEFT_SIZE, LEFT, RIGHT_SIZE, RIGHT] = parameters;
-  const [LEFT_AT, LEFT_END, LEFT_LAST, RIGHT_AT, RIGHT_END, RIGHT_LAST, AT, FOUND, LOW, HIGH] = [
-    5, 6, 7, 8, 9, 10, 11, 12, 13, 14,
-  ];
+  const [LEFT_AT, LEFT_END, LEFT_LAST, RIGHT_AT, RIGHT_END, RIGHT_LAST] = [5, 6, 7, 8, 9, 10];
+  const [AT, ROUNDS, FOUND, LOW, HIGH] = [11, 12, 13, 14, 15];
   const fallback = call(FALLBACK, ...parameters.map(get));
   const fallBackIf = (condition: Code): Code => when(condition, returnWith(fallback));
   const isLeftInside = i32.lt(get(LEFT_AT), get(LEFT_END));
@@ -170,11 +174,14 @@ function compareBody(): Code {
     readLetter(RIGHT_AT, RIGHT_END, RIGHT_LAST),
     when(f64.lt(get(HIGH), low), returnWith(i32.const(-1))),
     when(f64.lt(high, get(LOW)), returnWith(i32.const(1))),
-    // Continue only after letters that differ at most in case and accents. After a contraction, the next round falls back.
+    // Continue only after letters that differ at most in case and accents. A contraction advances by one character, so the next
+    // round starts inside it and falls back.
     fallBackIf(f64.ne(get(LOW), low)),
+    increase(ROUNDS, i32.const(1)),
+    fallBackIf(i32.eq(get(ROUNDS), i32.const(MAX_ROUNDS))),
   );
   return encodeBody(
-    [I32, I32, I32, I32, I32, I32, I32, I32, F64, F64],
+    [I32, I32, I32, I32, I32, I32, I32, I32, I32, F64, F64],
     sequence(
       set(LEFT_AT, get(LEFT)),
       set(LEFT_END, i32.add(get(LEFT), get(LEFT_SIZE))),

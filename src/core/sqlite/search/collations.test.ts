@@ -112,6 +112,12 @@ test('detects contractions whose first two letters are no contraction', () => {
   sorter.checkInTurn('hr', ['dz\u030ca', 'ǆ', 'dz\u0323\u030ca', 'ǆ']);
 });
 
+test('leaves a long run of letters that differ only in case to the collator', () => {
+  const sorter = new Sorter();
+  assert.equal(sorter.checkInTurn('de', ['Abcx', 'abcy']), 0);
+  assert.ok(sorter.checkInTurn('de', ['Abcdefx', 'abcdefy']) > 0);
+});
+
 test('keeps the order when letters arrive sorted, which exhausts the gaps between ranks', () => {
   const sorted = hanCharacters(2000).sort(new Intl.Collator('zh').compare);
   for (const words of [sorted, sorted.toReversed()]) {
@@ -122,7 +128,7 @@ test('keeps the order when letters arrive sorted, which exhausts the gaps betwee
   }
 });
 
-test('leaves characters beyond the limit to the collator, until the next statement is compiled', () => {
+test('leaves characters beyond the limit to the collator, until the next statement starts', () => {
   const sorter = new Sorter();
   sorter.checkInTurn('ja', hanCharacters(20_000));
   assert.ok(sorter.checkInTurn('de', PAIRS) > 0.99);

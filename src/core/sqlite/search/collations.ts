@@ -10,7 +10,7 @@ import { withShortMarkRuns } from './folding.ts';
 import { JOINING, LetterOrder, NO_LETTER, type Letter } from './letter-order.ts';
 import type { Locale } from './locales.ts';
 
-/** These bound the memory. The characters of all locales count together, and Chinese has about 7,000 in common use. */
+/** `trim` keeps the memory within these limits. The characters of all locales count together, and Chinese has about 7,000 in common use. */
 const MAX_CHARACTERS = 16_384;
 const MAX_ALPHABETS = 64;
 
@@ -23,16 +23,16 @@ interface Alphabet {
 export class Collations {
   readonly compare: CollationCallback;
   readonly #heap: Heap;
-  readonly #localeOf: (id: number) => Locale;
+  readonly #localeById: (id: number) => Locale;
   readonly #cache: Pointer;
   readonly #alphabets = new Map<number, Alphabet>();
   #characterCount = 0;
   #wasCleared = false;
 
-  /** `localeOf` returns a locale of the running statement. Throws SqlError if there is no memory. The cache is never freed. */
-  constructor({ exports, heap, memory }: WasmInstance, localeOf: (id: number) => Locale) {
+  /** `localeById` returns a locale of the running statement. Throws SqlError if there is no memory. The cache is never freed. */
+  constructor({ exports, heap, memory }: WasmInstance, localeById: (id: number) => Locale) {
     this.#heap = heap;
-    this.#localeOf = localeOf;
+    this.#localeById = localeById;
     this.#cache = exports.malloc(CACHE_SIZE);
     if (this.#cache === 0) throw new SqlError(SQLITE_NOMEM, 'out of memory');
     this.#clearCache();
@@ -40,14 +40,17 @@ export class Collations {
       memory,
       fill: (entry, id, first, second) => this.#fill(entry, id, first, second),
       fallback: (id, leftSize, left, rightSize, right) =>
-        localeOf(id).collator.compare(
+        localeById(id).collator.compare(
           withShortMarkRuns(heap.text(left, leftSize)),
           withShortMarkRuns(heap.text(right, rightSize)),
         ),
     });
   }
 
-  /** Forgets all letters if a limit is reached. This happens only between sorts, or one with many letters would learn them repeatedly. */
+  /**
+   * Forgets all letters if a limit is reached. Called when a statement starts, because a sort that exceeds a limit by itself would
+   * otherwise learn its letters again and again. Must not be called during a comparison.
+   */
   trim(): void {
     if (this.#characterCount < MAX_CHARACTERS && this.#alphabets.size < MAX_ALPHABETS) return;
     this.#alphabets.clear();
@@ -82,7 +85,7 @@ export class Collations {
   #alphabetOf(id: number): Alphabet {
     let alphabet = this.#alphabets.get(id);
     if (alphabet === undefined) {
-      const order = new LetterOrder(this.#localeOf(id).tag, () => this.#clearCache());
+      const order = new LetterOrder(this.#localeById(id).tag, () => this.#clearCache());
       alphabet = { order, letters: new Map([[NO_CHARACTER, NO_LETTER]]) };
       this.#alphabets.set(id, alphabet);
     }

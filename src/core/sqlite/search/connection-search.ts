@@ -34,7 +34,7 @@ export class ConnectionSearch {
     this.#db = db;
   }
 
-  /** `prepare` must compile `sql` into `outPointer`, and may be called several times. */
+  /** `prepare` must compile `sql` into `outPointer`, store its tail in the next word, and may be called several times. */
   compile(sql: Pointer, prepare: () => number): number {
     this.features = NO_FEATURES;
     const code = this.#visibility.withOnly(NO_FEATURES, prepare);
@@ -53,8 +53,10 @@ export class ConnectionSearch {
       let added = NO_FEATURES;
       if (name !== undefined) added = this.#newFeatures(kind === 'function', [name], features);
       // SQLite can overwrite a missing name's error with a later one, such as "no such table" for a CTE.
-      else if (guessed === undefined && !ARGUMENT_COUNT_ERROR.test(message))
-        added = guessed = this.#mentionedFeatures(heap.string(sql)!, features);
+      else if (guessed === undefined && !ARGUMENT_COUNT_ERROR.test(message)) {
+        const parsed = heap.text(sql, heap.uint32(outPointer + 4) - sql);
+        added = guessed = this.#mentionedFeatures(parsed, features);
+      }
       if (added.length === 0) return code;
       features = [...features, ...added];
       if (features.length > MAX_FEATURES)
@@ -111,6 +113,7 @@ export class ConnectionSearch {
    */
   checkSchema(statement: Pointer, features: readonly SearchFeature[]): number {
     if (features.length === 0 || this.#visibility.instance.exports.sqlite3_stmt_busy(statement) !== 0) return SQLITE_OK;
+    this.#visibility.trimCollations();
     const names = (this.#schemaNames ??= new SchemaNames(this.#visibility.instance, this.#db));
     return this.#whileHidden(() => {
       const code = names.refresh();
@@ -119,7 +122,7 @@ export class ConnectionSearch {
       const user = names.users[taken.kind].get(taken.name)!;
       return this.#failAsMissing(
         taken,
-        ` (the built-in one is disabled in this database, because ${user} uses that name: define your own, or change the schema)`,
+        ` (the built-in one is disabled in this database, because ${user} uses that name: remove that use, or define your own)`,
       );
     });
   }

@@ -12,13 +12,17 @@ const GRAPHEME_JOINER = '\u034f';
 const HIGHEST = '\uffff';
 
 /**
- * In Unicode's collation data (CLDR), adjacent letters of a contraction form a contraction themselves, unless they are ASCII
- * and one of these follows. Examples are Hungarian "ssz" and a decomposed Croatian "dž".
+ * Contractions are detected pair by pair. That assumes that any two adjacent simple characters of a longer contraction are a contraction
+ * too. The only exceptions in ICU's data (`ucol_getContractionsAndExpansions`) are two ASCII letters followed by one of these
+ * characters, as in Hungarian "ssz" and a decomposed Croatian "dž".
  */
 const THIRD_CHARACTERS = Array.from('abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ\u030c');
 
-/** Whether two adjacent characters belong to one contraction. */
+/** Whether two adjacent characters are a contraction. `unknown` must be 0, the value in an empty cache entry. */
 export const JOINING = { unknown: 0, separate: 1, contraction: 2 } as const;
+
+const ASCII_COUNT = 0x80;
+const NOT_TESTED = -1;
 
 interface Bound {
   readonly text: string;
@@ -46,6 +50,8 @@ export class LetterOrder {
   readonly #onRenumbered: () => void;
   /** In ascending order. */
   readonly #bounds: Bound[] = [];
+  /** The results for ASCII pairs, whose test takes several microseconds. */
+  readonly #asciiJoinings = new Int8Array(ASCII_COUNT ** 2).fill(NOT_TESTED);
 
   /** `onRenumbered` is called when the ranks of earlier letters change. */
   constructor(tag: string, onRenumbered: () => void) {
@@ -69,13 +75,25 @@ export class LetterOrder {
 
   joiningOf(first: Letter, second: Letter): number {
     if (first === NO_LETTER || second === NO_LETTER) return JOINING.separate;
-    const together = first.text + second.text;
-    const apart = first.text + GRAPHEME_JOINER + second.text;
-    if (this.#collator.compare(together, apart) !== 0)
-      return first.low === UNRANKED ? JOINING.unknown : JOINING.contraction;
-    if (first.text >= '\x80' || second.text >= '\x80') return JOINING.separate;
-    const withThirds = (pair: string): string => THIRD_CHARACTERS.map(third => pair + third).join(GRAPHEME_JOINER);
-    return this.#collator.compare(withThirds(together), withThirds(apart)) === 0 ? JOINING.separate : JOINING.unknown;
+    if (this.#contract(first, second, [''])) return first.low === UNRANKED ? JOINING.unknown : JOINING.contraction;
+    const firstCode = first.text.charCodeAt(0);
+    const secondCode = second.text.charCodeAt(0);
+    if (firstCode >= ASCII_COUNT || secondCode >= ASCII_COUNT) return JOINING.separate;
+    const pair = firstCode * ASCII_COUNT + secondCode;
+    if (this.#asciiJoinings[pair] === NOT_TESTED)
+      this.#asciiJoinings[pair] = this.#contract(first, second, THIRD_CHARACTERS) ? JOINING.unknown : JOINING.separate;
+    return this.#asciiJoinings[pair]!;
+  }
+
+  /** Whether separating two letters changes their order, before any of these endings. */
+  #contract(first: Letter, second: Letter, endings: readonly string[]): boolean {
+    let together = '';
+    let apart = '';
+    for (const ending of endings) {
+      together += first.text + second.text + ending + GRAPHEME_JOINER;
+      apart += first.text + GRAPHEME_JOINER + second.text + ending + GRAPHEME_JOINER;
+    }
+    return this.#collator.compare(together, apart) !== 0;
   }
 
   #boundOf(text: string): Bound {

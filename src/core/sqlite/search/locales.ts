@@ -37,7 +37,9 @@ function collatorFor(tag: string): Intl.Collator | undefined {
       new Intl.DisplayNames('en', { type: 'script', fallback: 'none' }).of(script) === undefined
     )
       return undefined;
-    return collation === undefined || collation === collator.resolvedOptions().collation ? collator : undefined;
+    // On Node.js 20, `resolvedOptions().collation` is "default" for a language's usual order, depending on earlier collators.
+    const resolved = new Intl.Locale(collator.resolvedOptions().locale);
+    return collation === resolved.collation ? collator : undefined;
   } catch {
     // The tag is invalid, or this build of Node.js has no `Intl`.
     return undefined;

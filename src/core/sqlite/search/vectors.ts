@@ -53,7 +53,7 @@ export function distanceFunction(metric: Metric): SearchFunction {
       const b = distanceArgument(host, context, values, 1, free);
       if (a.size !== b.size)
         throw new Error(
-          `vectors must have the same length, but have ${a.size / ELEMENT_SIZE} and ${b.size / ELEMENT_SIZE} dimensions`,
+          `vectors must have the same length, but have ${a.size / ELEMENT_SIZE} and ${b.size / ELEMENT_SIZE} dimensions: length(embedding) / 4 shows those of a row`,
         );
       let distance = kernel?.distance(a.pointer, b.pointer, a.size) ?? NaN;
       if (Number.isNaN(distance)) {
@@ -85,7 +85,7 @@ function float64Distance(metric: Metric, a: Float32Array, b: Float32Array): numb
   if (metric === 'l2') return Math.sqrt(squares);
   if (xx === 0 || yy === 0)
     throw new Error(
-      'a zero vector has no cosine distance: skip such rows, as in WHERE embedding != zeroblob(length(embedding))',
+      `argument ${xx === 0 ? 1 : 2} is a zero vector, which has no cosine distance: if it is a column, skip such rows, as in WHERE embedding != zeroblob(length(embedding))`,
     );
   return Math.min(Math.max(1 - xy / Math.sqrt(xx * yy), 0), 2);
 }
@@ -106,7 +106,7 @@ function distanceArgument(
     const elements = elementsArgument(host, values, position);
     if (elements === undefined)
       throw new Error(
-        `argument ${position + 1} of a vector distance is NULL: skip rows without a vector, as in WHERE embedding IS NOT NULL`,
+        `argument ${position + 1} of a vector distance is NULL: if it is a column, skip rows without a vector, as in WHERE embedding IS NOT NULL`,
       );
     exports.sqlite3_set_auxdata(context, position, exports.sqlite3_malloc(4 + elements.byteLength), free);
     parsed = exports.sqlite3_get_auxdata(context, position);

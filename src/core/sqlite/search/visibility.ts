@@ -59,6 +59,10 @@ export class SearchVisibility implements FunctionHost {
     this.#visible = features;
   }
 
+  trimCollations(): void {
+    this.#collations?.trim();
+  }
+
   functionNamed(name: string): SearchFeature | undefined {
     const definition = SEARCH_FUNCTIONS.get(name);
     if (definition !== undefined && !this.#functions.has(name)) {
@@ -74,7 +78,6 @@ export class SearchVisibility implements FunctionHost {
     const locale = localeOf(name);
     if (locale === undefined) return undefined;
     this.#collations ??= new Collations(instance, id => this.#visible.find(({ locale }) => locale?.id === id)!.locale!);
-    this.#collations.trim();
     const callback = (this.#compareCallback ??= instance.installFunction(this.#collations.compare));
     const code = withHeapCopy(instance, name, text =>
       instance.exports.sqlite3_create_collation(db, text, UTF8, 0, callback),
