@@ -70,11 +70,19 @@ test('sorts by a locale and its extensions, and rejects a misspelled one', async
   for (const tag of ['nocas', 'german', 'xx', 'de_DE', 'de-u-co-phonebok', 'de-u-ks-level1', 'de-phonebk', 'zh-Hnat'])
     await assert.rejects(valueOf(db, sorted(tag)), new RegExp(`no such collation sequence: ${tag}`));
   await assert.rejects(valueOf(db, sorted('de_DE')), /a quoted BCP 47 tag/);
+  await assert.rejects(valueOf(db, sorted('my_order')), /no such collation sequence: my_order$/m);
 });
 
 test('accepts the usual order of a language by its name, whichever locale was used before', async t => {
   const db = await start(t);
-  const orders = { 'zh-Hant': 1, 'zh-u-co-stroke': 1, 'zh-TW-u-co-stroke': 1, zh: 0, 'zh-u-co-pinyin': 0 };
+  const orders = {
+    'zh-Hant': 1,
+    'zh-u-co-stroke': 1,
+    'zh-TW-u-co-stroke': 1,
+    zh: 0,
+    'zh-u-co-pinyin': 0,
+    'zh-u-co-default': 0,
+  };
   for (const [tag, expected] of Object.entries(orders))
     assert.equal(await valueOf(db, `'王' < '李' COLLATE "${tag}"`), expected, tag);
 });
@@ -114,7 +122,9 @@ test('REGEXP matches in linear time, and rejects invalid and oversized patterns'
     String.raw`[\d-[:alpha:][]`,
   ])
     await assert.rejects(matches('a', range + 'x{1000}'.repeat(3)), /use smaller counts/, range);
-  for (const body of ['()()()', 'a*(?i)+']) await assert.rejects(matches('a', `(${body}){1000}`), /use smaller counts/);
+  assert.equal(await matches('id{02500}', '^id{02500}$'), 1);
+  for (const body of ['()()()', 'x{01}', 'a*(?i)+'])
+    await assert.rejects(matches('a', `(${body}){1000}`), /use smaller counts/);
   await assert.rejects(matches('a', String.raw`\pL`.repeat(65)), /at most 64 Unicode classes/);
   assert.equal(await matches('Ａ', `(?i)^${'[ａ-ｚ😀-🙏]?'.repeat(20)}$`), 1);
   for (const range of ['[B-\u{1e942}]?', String.raw`[B-\x{1e942}]?`]) {

@@ -24,7 +24,7 @@ const SCHEMA_OBJECTS = 'an index, constraint, column definition, view or trigger
 const FUNCTION_HINT = `${SCHEMA_OBJECTS} cannot use the built-in function: call it in the statement itself, or store its result in a column`;
 const COLLATION_HINT = `${SCHEMA_OBJECTS} cannot use a locale collation: put COLLATE in the query itself`;
 /** Other names are more likely the application's own collations. */
-const LOCALE_LIKE_NAME = /^[a-z]{2,3}(?:[-_]|$)/i;
+const LOCALE_LIKE_NAME = /^[a-z]{2,3}(?:-|_[a-z]{2}$|$)/i;
 const LOCALE_HINT =
   'a locale is a quoted BCP 47 tag such as "de" or "pt-BR", and its only extensions are co, kf and kn';
 const VECTOR_INDEX_ERROR = /no such (?:function: libsql_vector_idx|module: vec0|table: (?:main\.)?vector_top_k)$/i;

@@ -39,7 +39,7 @@ function collatorFor(tag: string): Intl.Collator | undefined {
       return undefined;
     // On Node.js 20, `resolvedOptions().collation` is "default" for a language's usual order, depending on earlier collators.
     const resolved = new Intl.Locale(collator.resolvedOptions().locale);
-    return collation === resolved.collation ? collator : undefined;
+    return collation === resolved.collation || collation === 'default' ? collator : undefined;
   } catch {
     // The tag is invalid, or this build of Node.js has no `Intl`.
     return undefined;

@@ -28,9 +28,11 @@ const CLASS_CHARACTER = String.raw`(?:\\x\{[^}]*\}|\\x..|\\[0-7]{1,3}|\\.|[^\]])
 const RANGE_END = `(?:-${CLASS_CHARACTER})?`;
 const NAMED_CLASS = String.raw`\[:\^?[a-z]+:\]|\\[pP](?:\{.*?\}|.)|\\[dswDSW]`;
 const CLASS = String.raw`\[\^?(?:\]${RANGE_END})?(?:${NAMED_CLASS}|${CLASS_CHARACTER}${RANGE_END})*\]?`;
+/** With a leading zero, RE2 reads the braces as literal text. */
+const COUNT = String.raw`0|[1-9]\d*`;
 /** Matches quoted text, an escape, a character class, flags, a repetition with its counts, or any other character. */
 const PATTERN_TOKEN = new RegExp(
-  String.raw`\\Q.*?(?:\\E|$)|\\[pPx]\{.*?\}|\\.|${CLASS}|\(\?[imsU\-]*\)|\{(\d+)(?:,(\d*))?\}|.`,
+  String.raw`\\Q.*?(?:\\E|$)|\\[pPx]\{.*?\}|\\.|${CLASS}|\(\?[imsU\-]*\)|\{(${COUNT})(?:,(${COUNT})?)?\}|.`,
   'gsu',
 );
 /** A repetition after such a token applies to the operand before it. */
