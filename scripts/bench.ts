@@ -18,6 +18,8 @@ import { orUsage, scriptArguments, secondsOption } from './options.ts';
 
 /** PostgreSQL frees its shared memory only if it gets time to stop. */
 const STOP_MS = 500;
+/** The limits of the benchmarks fit a fast machine. */
+const SLOW_MACHINE_FACTOR = 3;
 const RESULTS = path.join(ROOT, 'bench-results');
 
 function helpOf(name: string): string {
@@ -175,7 +177,8 @@ async function measure(name: string, plan: Plan, execPath: string): Promise<Resu
   });
   try {
     // Without --update, the options can make a run arbitrarily long.
-    return await (values.update ? within(result, 'its result', 1000 * BENCHMARKS[name]!.limitSeconds!) : result);
+    if (!values.update) return await result;
+    return await within(result, 'its result', 1000 * SLOW_MACHINE_FACTOR * BENCHMARKS[name]!.limitSeconds!);
   } finally {
     signalGroup(worker.pid, 'SIGINT');
     await sleep(STOP_MS);

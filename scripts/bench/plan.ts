@@ -46,7 +46,7 @@ export interface Benchmark {
   /** The values that `--sides` and `--workloads` accept. */
   readonly sides?: readonly string[];
   readonly workloads?: readonly string[];
-  /** Set if the performance page has its tables. `--update` cancels a run that takes longer. */
+  /** Set if the performance page has its tables. `--update` cancels a run that takes several times as long. */
   readonly limitSeconds?: number;
   /** It runs on the Node.js that `--node` names. */
   readonly usesSecondNode?: boolean;
