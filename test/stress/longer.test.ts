@@ -1,6 +1,6 @@
 /**
  * Longer runs of the programs and tests that support them. Their output names the failing seed and how to
- * reproduce it. STRESS_SECONDS sets the duration of each.
+ * reproduce it. STRESS_SECONDS sets the duration of those that have no fixed number of cases.
  */
 
 import assert from 'node:assert/strict';
@@ -11,6 +11,8 @@ import { ROOT } from '../support/paths.ts';
 import { FIRST_SEED } from '../support/seeds.ts';
 
 const SECONDS = process.env['STRESS_SECONDS'] ?? '120';
+/** Only detects a hang. A fixed number of cases can take many minutes on a busy machine. */
+const DEADLINE_MS = (Number(SECONDS) + 1200) * 1000;
 
 interface Longer {
   readonly name: string;
@@ -49,7 +51,7 @@ for (const { name, file, args = [], env = {} } of programs) {
     const { NODE_TEST_CONTEXT: _context, ...inherited } = process.env;
     const { code, stdout, stderr } = await run(t, process.execPath, [path.join(ROOT, 'dist', file), ...args], {
       env: { ...inherited, ...env },
-      deadlineMs: (Number(SECONDS) + 120) * 1000,
+      deadlineMs: DEADLINE_MS,
     });
     for (const line of stdout.split('\n')) if (line.startsWith('# ') || /passed|SEED/.test(line)) t.diagnostic(line);
     assert.equal(code, 0, `${stdout}\n${stderr}`);

@@ -78,7 +78,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   {
     what: 'the driver reads from a node that believes it leads',
     edits: [TRUSTS_OWN_NODE],
-    seed: 27,
+    seed: 76,
     failure: VIOLATION,
   },
   {
@@ -96,16 +96,16 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
         replace: '{ if (!client.isClosed) client.rollBack(reply.message); this.#fail(reply); }',
       },
     ],
-    seed: 25,
+    seed: 29,
     onRunners: true,
-    failure: /gave up: TypeError/,
+    failure: /TypeError: Cannot read properties of undefined \(reading 'rollBack'\)/,
   },
   {
     what: 'followers keep no commit receipts',
     edits: [
       { file: 'core/engine/engine', find: 'this.receipts.add(database.key, index, command.receipts);', replace: '' },
     ],
-    seed: 13,
+    seed: 20,
     failure: VIOLATION,
   },
   {

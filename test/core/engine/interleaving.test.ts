@@ -11,13 +11,14 @@ import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../../support/seeds.t
 const SECONDS = Number(process.env['INTERLEAVING_SECONDS'] ?? 0);
 const SEEDS = seedCount(8);
 const STEPS = 800;
+const RUNNERS = ['none', 'right', 'writes'] as const;
 
 const NAMES = { none: '', right: ', with runners', writes: ', with writes on other threads' } as const;
 
-for (const runners of ['none', 'right', 'writes'] as const) {
+for (const runners of RUNNERS) {
   test(`interleaved clients get the same results as from plain SQLite${NAMES[runners]}`, async t => {
     const total: Counts = { operations: 0, failures: 0, queued: 0, grouped: 0, undone: 0, early: 0 };
-    const endMs = performance.now() + SECONDS * 1000;
+    const endMs = performance.now() + (SECONDS * 1000) / RUNNERS.length;
     let seed = FIRST_SEED;
     for (; seed < FIRST_SEED + SEEDS || performance.now() < endMs; seed++) {
       const counts = await Interleaving.play(seed, STEPS, runners);
