@@ -402,8 +402,9 @@ export class Leader {
       if (id === core.lastDqliteNodeLeader) progress.isLegacyVersion = false;
       // Earlier leaders may have appended entries that shrink a database before this member received the log, and C dqlite
       // 1.11.1 cannot apply those. Voters are exempt: they caught up before their promotion.
-      const known = findServer(core.configurations.committed, id)?.role ?? 'spare';
-      if (role !== 'voter' && known === 'spare') progress.maybeShrunkIndex = this.firstIndex - 1;
+      const { committed, committedIndex } = core.configurations;
+      const known = findServer(committed, id)?.role ?? 'spare';
+      if (role !== 'voter') progress.maybeShrunkIndex = known === 'spare' ? this.firstIndex - 1 : committedIndex;
       this.#progress.set(id, progress);
       if (core.log.lastIndex >= this.firstIndex) this.#replicator.replicate(progress);
     }

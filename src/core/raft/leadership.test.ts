@@ -29,6 +29,48 @@ test("the leader ignores a C node's acknowledgement of entries that the node has
   assert.equal(single.raft.commitIndex, 0);
 });
 
+test("the leader verifies a C node's acknowledgement of a snapshot, instead of sending another for each lost message", () => {
+  const single = new Single({ term: 3, terms: [2, 2] });
+  single.lead();
+  single.step({ kind: 'stored', index: 4 });
+  single.acknowledge(3, 4, OURS);
+  const progress = single.raft.progress!.get(2n)!;
+  const LOST_MESSAGES = 3;
+  for (let i = 0; i < LOST_MESSAGES; i++) progress.recordSent(1, 0, 0, 4);
+  progress.startSnapshot(4);
+  let verifications = 0;
+  for (let outputs = single.acknowledge(2, 4); progress.match < 4; outputs = single.acknowledge(2, 4)) {
+    assert.deepEqual(sent(outputs), [{ to: 2, message: append(4, 4, 4, [], 4) }]);
+    verifications++;
+  }
+  assert.ok(verifications >= LOST_MESSAGES, `${verifications} messages`);
+  assert.equal(progress.state, 'pipeline');
+});
+
+test('a restarted leader withholds from a C standby the entries before it joined, which may shrink a database', () => {
+  const servers = (['voter', 'voter', 'standby'] as const).map((role, i) => ({ ...peer(i + 1), role }));
+  const answerTo = (standbyLastIndex: number): string[] => {
+    const single = new Single({ term: 2, terms: [2, 2, 2], committed: { index: 3, configuration: { servers } } });
+    single.lead();
+    const rejection = { term: 3, rejected: 4, lastIndex: standbyLastIndex, features: undefined };
+    return kinds(single.receive(3, { kind: 'appendEntriesResult', ...rejection }));
+  };
+  assert.ok(answerTo(1).includes('takeSnapshot'));
+  assert.ok(!answerTo(1).includes('readEntries'));
+  assert.deepEqual(answerTo(3), ['readEntries']);
+});
+
+test('a silent previous leader counts as C dqlite unless it sent the cluster identity', () => {
+  for (const from of [peer(3), { ...peer(3), isSameCluster: true }]) {
+    const single = new Single();
+    single.step({ kind: 'received', from, message: append(1, 1, 1) });
+    single.lead();
+    single.acknowledge(2, 2, OURS);
+    assert.equal(single.raft.role, 'leader');
+    assert.equal(single.raft.capabilities.hasLegacyMembers, !('isSameCluster' in from));
+  }
+});
+
 test('a membership change waits until an entry of the current term is committed', () => {
   const single = new Single();
   single.lead();

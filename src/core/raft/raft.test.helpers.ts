@@ -24,6 +24,8 @@ export interface SingleOptions {
   readonly voters?: number;
   /** A later configuration in the log that may not be committed. */
   readonly uncommitted?: { readonly index: LogIndex; readonly voters: number };
+  /** The committed configuration, if it is not the first entry. */
+  readonly committed?: { readonly index: LogIndex; readonly configuration: Configuration };
   readonly settings?: Partial<RaftOptions>;
 }
 
@@ -34,7 +36,15 @@ export class Single {
   readonly startRole: RaftRole;
   nowMs = 0;
 
-  constructor({ term = 1, votedFor, terms = [], voters = 3, uncommitted, settings = {} }: SingleOptions = {}) {
+  constructor({
+    term = 1,
+    votedFor,
+    terms = [],
+    voters = 3,
+    committed,
+    uncommitted,
+    settings = {},
+  }: SingleOptions = {}) {
     const log = new RaftLog(0, 0);
     for (const one of [1, ...terms]) log.appendStored(one);
     const state: LoadedState = {
@@ -43,8 +53,8 @@ export class Single {
       snapshotIndex: 0,
       snapshotTerm: 0,
       log,
-      committedConfiguration: configurationOf(voters),
-      committedConfigurationIndex: 1,
+      committedConfiguration: committed?.configuration ?? configurationOf(voters),
+      committedConfigurationIndex: committed?.index ?? 1,
       uncommittedConfiguration: uncommitted === undefined ? undefined : configurationOf(uncommitted.voters),
       uncommittedConfigurationIndex: uncommitted?.index ?? 0,
     };

@@ -67,7 +67,14 @@ export class LogReplicator {
       progress.nextSnapshotMs = -Infinity;
     }
     if (progress.state === 'snapshot') {
-      if (progress.match < progress.snapshotIndex) return hasAdvanced;
+      const { snapshotIndex } = progress;
+      if (progress.match < snapshotIndex) {
+        // A C member's acknowledgement was attributed to an earlier message, which may have been lost. Verify it with a
+        // heartbeat, or the snapshot would be sent again for each such message.
+        if (lastIndex >= snapshotIndex && log.termAt(snapshotIndex) !== undefined)
+          this.#sendAppendEntries(progress, snapshotIndex, []);
+        return hasAdvanced;
+      }
       progress.enterProbeState(progress.match + 1);
     }
     if (progress.state === 'probe' && (hasAdvanced || progress.next === progress.match + 1)) {

@@ -589,13 +589,18 @@ export class Cluster {
     return a === this.#mute || b === this.#deaf || this.#groups.get(a) !== this.#groups.get(b);
   }
 
+  /** C dqlite has no cluster identity, and the core relies on that to recognize a previous leader's version. */
+  #sendsIdentity(node: SimulatedNode): boolean {
+    return this.#options.hasIdentity !== false && !node.isLikeC;
+  }
+
   #send(node: SimulatedNode, to: RaftPeer, sent: Exclude<RaftMessage, InstallSnapshot>): void {
     const message = node.isLikeC ? asC(sent, node.process!) : sent;
     const place = this.#placeOf(to);
     if (place === undefined) return;
     const { cluster, node: target } = place;
-    const { hasIdentity, mutation } = this.#options;
-    const isSameCluster = cluster === this ? hasIdentity !== false : mutation === 'strangersAreMembers';
+    const isSameCluster =
+      cluster === this ? this.#sendsIdentity(node) : this.#options.mutation === 'strangersAreMembers';
     if (cluster !== this) cluster.#strangers.set(node.peer.address, { cluster: this, node });
     const from = { ...node.peer, isSameCluster };
     // C's responses do not identify their request, so messages must not be duplicated, as with TCP.
@@ -616,7 +621,12 @@ export class Cluster {
     this.after(1 + this.random.below(2 * this.maxDelayMs), () => {
       const asked = place?.node.process;
       if (asked === undefined || node.process !== process || this.#isCut(node.id, from.id)) return;
-      this.input(node, { kind: 'membersRead', from, servers: asked.raft.committedConfiguration.servers });
+      // Without an identity, a node needs an operator once all members that it knows have left. Listing those too replaces that step.
+      const listsFormerMembers = place!.cluster === this && place!.node.isLikeC;
+      const servers = listsFormerMembers
+        ? this.nodes.map(({ peer }) => peer)
+        : asked.raft.committedConfiguration.servers;
+      this.input(node, { kind: 'membersRead', from, servers });
     });
   }
 
@@ -638,7 +648,7 @@ export class Cluster {
     const isLost = this.#isCut(node.id, to.id) || this.random.chance(this.lossRate);
     const headerMs = 1 + this.random.below(this.maxDelayMs);
     if (!isLost) {
-      const from = { ...node.peer, isSameCluster: cluster === this && this.#options.hasIdentity !== false };
+      const from = { ...node.peer, isSameCluster: cluster === this && this.#sendsIdentity(node) };
       cluster.after(headerMs, () => cluster.input(target, { kind: 'snapshotOffered', from, message }));
       cluster.after(headerMs + 20 + this.random.below(100), () => {
         const receiver = target.process;
