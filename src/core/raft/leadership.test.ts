@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeFeatures } from './features.ts';
-import type { ReadProbeResult } from './messages.ts';
+import type { AppendEntries, ReadProbeResult } from './messages.ts';
 import type { RaftOutput } from './types.ts';
 import { append, command, ELECTION_TIMEOUT_MS, kinds, offerSnapshot, peer, sent, Single } from './raft.test.helpers.ts';
 
@@ -27,6 +27,20 @@ test("the leader ignores a C node's acknowledgement of entries that the node has
   single.acknowledge(2, 9);
   assert.equal(single.raft.progress!.get(2n)!.match, 2);
   assert.equal(single.raft.commitIndex, 0);
+});
+
+test('the commit index for a C node stops at the entries that the message matches', () => {
+  const commitIndexFor = (features: bigint | undefined): number => {
+    const single = new Single({ term: 3, terms: [2, 2] });
+    single.lead();
+    single.step({ kind: 'stored', index: 4 });
+    single.acknowledge(3, 4, OURS);
+    // The member may have entries of another leader after entry 2.
+    single.receive(2, { kind: 'appendEntriesResult', term: 4, rejected: 3, lastIndex: 1, features });
+    const outputs = single.step({ kind: 'entriesRead', peer: 2n, firstIndex: 2, entries: [command(2)] });
+    return (sent(outputs)[0]!.message as AppendEntries).commitIndex;
+  };
+  assert.deepEqual([commitIndexFor(undefined), commitIndexFor(OURS)], [2, 4]);
 });
 
 test("the leader verifies a C node's acknowledgement of a snapshot, instead of sending another for each lost message", () => {

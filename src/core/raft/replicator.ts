@@ -258,7 +258,10 @@ export class LogReplicator {
     this.sentIndex = Math.max(this.sentIndex, previousIndex + entries.length);
     progress.lastSentMs = core.nowMs;
     progress.recordSent(previousIndex, entries.length, bytes, this.#barrierIndex);
-    const { term, commitIndex } = core;
+    // A C member commits its own log up to this index, including entries of another leader that follow this message's.
+    const limit = progress.mayOverstateMatch(this.#barrierIndex) ? previousIndex + entries.length : Infinity;
+    const commitIndex = Math.min(core.commitIndex, limit);
+    const { term } = core;
     progress.announcedCommit = commitIndex;
     core.send(progress.peer, { kind: 'appendEntries', term, previousIndex, previousTerm, commitIndex, entries });
   }

@@ -1,6 +1,6 @@
 /** The properties that Raft guarantees at all times (Raft paper, figure 3), and linearizable reads. */
 
-import type { RaftEntry, LogIndex, Raft, ServerId, Term } from '../../../src/core/raft/index.ts';
+import type { AppendEntries, RaftEntry, LogIndex, Raft, ServerId, Term } from '../../../src/core/raft/index.ts';
 
 export class SafetyError extends Error {
   override readonly name = 'SafetyError';
@@ -74,6 +74,17 @@ export class Checker {
     for (const [i, one] of rafts.entries()) {
       for (const other of rafts.slice(i + 1)) compareLogs(one, other);
     }
+  }
+
+  /** If a message has no new entry, C dqlite commits up to its last durable entry, even beyond the message (raft and disk spec section 6.6). */
+  arrivesAtC({ id, term, log, storedIndex }: Raft, message: AppendEntries): void {
+    const { previousIndex, previousTerm, entries } = message;
+    if (message.term < term || log.termAt(previousIndex) !== previousTerm) return;
+    if (entries.some((entry, i) => log.termAt(previousIndex + 1 + i) !== entry.term)) return;
+    const index = Math.min(message.commitIndex, storedIndex, this.committed);
+    const ownTerm = log.termAt(index);
+    if (index > 0 && ownTerm !== undefined && ownTerm !== this.#applied[index - 1]!.term)
+      fail('state machine safety', `${id} would commit its stale entry ${index} if it ran C dqlite`);
   }
 
   old(node: ServerId, count: number): void {

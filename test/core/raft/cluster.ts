@@ -609,7 +609,10 @@ export class Cluster {
     for (let i = 0; i < copies; i++) {
       if (this.#isCut(node.id, to.id) || this.random.chance(this.lossRate)) continue;
       cluster.after(0.5 + this.random.float() * this.maxDelayMs, () => {
-        if (!this.#isCut(node.id, to.id)) cluster.input(target, { kind: 'received', from, message });
+        if (this.#isCut(node.id, to.id)) return;
+        if (target.isLikeC && target.process !== undefined && message.kind === 'appendEntries')
+          cluster.checker.arrivesAtC(target.process.raft, message);
+        cluster.input(target, { kind: 'received', from, message });
       });
     }
   }
