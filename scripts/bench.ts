@@ -38,7 +38,7 @@ const USAGE = `npm run bench -- [options]
 
 Runs benchmarks on this machine, prints their results and saves them in bench-results/. Requires Linux and gcc.
 
-  --only NAME,...       the benchmarks to run (default: those of the performance page, about 30 minutes)
+  --only NAME,...       the benchmarks to run (default: those of the performance page, 30 to 50 minutes)
   --update              write each result into docs/reference/performance.md and the README, unless the machine was busy
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
