@@ -42,6 +42,21 @@ test('the page caches of idle transactions leave heap space for other databases'
   }
 });
 
+test('a scan reuses its cached pages instead of exhausting the heap', async t => {
+  const server = await start(t);
+  const first = await server.connect('greedy');
+  await first.exec(`
+    CREATE TABLE t (v BLOB);
+    WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 16000) INSERT INTO t SELECT zeroblob(1000) FROM n`);
+  // One full cache is too small to be reclaimed, and two exceed the heap.
+  for (const client of await server.connectMany('greedy', 2)) {
+    // Temporary tables keep the client's reads on this thread.
+    await client.exec('CREATE TEMP TABLE pin (a); PRAGMA cache_size=4096; BEGIN');
+    assert.deepEqual(await client.query('SELECT sum(length(v)) FROM t'), [[16_000_000]]);
+  }
+  assert.equal(lostStates(server), 0);
+});
+
 test('hundreds of small idle transactions leave heap space for other databases', async t => {
   const server = await start(t);
   const first = await server.connect('greedy');
