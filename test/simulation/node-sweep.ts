@@ -156,13 +156,18 @@ export async function sweepCrashes({ stride, outcomes = 2, paged }: SweepOptions
     const life = new Life(operation, paged);
     const { world, files } = life;
     files.stopAt(operation);
+    let hasCrashed = false;
     try {
-      const living = life.live((client, number) => life.write(client, number)).then(() => world.close());
+      // A crash during the last pause does not stop the client, which must not shut down the next process.
+      const living = life
+        .live((client, number) => life.write(client, number))
+        .then(() => (hasCrashed ? undefined : world.close()));
       const finished = living.then(() => true);
       // Clients of a frozen process never get a response.
       finished.catch(() => {});
       over = (await world.scheduler.run(Promise.race([finished, files.stopped]))) === true;
       if (over) return operation;
+      hasCrashed = true;
       await world.scheduler.run(life.checkOutcomes(outcomes));
     } catch (error) {
       throw new Error(`operation ${operation} (${files.lastOperation}): ${messageOf(error)}`, { cause: error });
