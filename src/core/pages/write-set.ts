@@ -1,7 +1,7 @@
 /**
  * The pages that one transaction has written so far. Only its connection sees them until the transaction is published
  * (`PageStore.publish`) or discarded. SQLite may write a page several times, read it back, and truncate: it does so
- * when its page cache is full, and in rollbacks.
+ * when its page cache or its heap is full, and in rollbacks.
  *
  * A large set *spills* to the page file, where it builds a complete version of the database: its base with the written
  * pages on top. Publishing it only adopts that version's root. If the disk fails, the pages stay in memory.

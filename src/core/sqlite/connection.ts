@@ -199,11 +199,12 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     configure([DBCONFIG_ENABLE_FKEY, DBCONFIG_DEFENSIVE, ...DOUBLE_QUOTED_STRINGS], true);
     this.limitValueSize();
     exports.sqlite3_limit(this.pointer, LIMIT_LIKE_PATTERN_LENGTH, MAX_PATTERN_LENGTH);
-    const { heapBytes, cacheKib } = sqlite.limits;
+    // SQLite ignores a limit that is not an integer.
+    const heapBytes = Math.floor(sqlite.limits.heapBytes);
     this.execute(
       `PRAGMA page_size=4096; PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA temp_store=1;
        PRAGMA hard_heap_limit=${heapBytes}; PRAGMA soft_heap_limit=${Math.floor(heapBytes * SOFT_HEAP_FRACTION)};
-       PRAGMA cache_size=-${cacheKib}; PRAGMA temp.cache_size=-${TEMP_CACHE_KIB}`,
+       PRAGMA cache_size=-${sqlite.limits.cacheKib}; PRAGMA temp.cache_size=-${TEMP_CACHE_KIB}`,
     );
     for (const name of sqlite.disabledModules) exports.sqlite3_create_module(this.pointer, name, 0, 0);
     sqlite.stringFunctions.register(this.pointer);

@@ -393,6 +393,12 @@ describe('memory', () => {
     world.closeAndCheck();
   });
 
+  test('a heap limit with a fraction applies, because threads get a share of the configured one', async () => {
+    const world = await World.create({ heapBytes: 24 * MIB + 0.25 });
+    assert.equal(failure(world.connect(), 'SELECT zeroblob(15000000) || zeroblob(15000000)').code, SQLITE_NOMEM);
+    world.closeAndCheck();
+  });
+
   test('a transaction that runs out of memory is rolled back', async () => {
     const world = await World.create({ heapBytes: 24 * MIB });
     const connection = world.connect();
