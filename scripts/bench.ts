@@ -43,7 +43,7 @@ Runs benchmarks on this machine, prints their results and saves them in bench-re
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
   --pgvector DIR        the bin directory of a PostgreSQL that has pgvector, for vectors
-  --baseline DIR        a built checkout to compare with, for peers, sync and notify
+  --baseline DIR        a built checkout to compare with, for peers, sync, notify and idle
   --litestream PROGRAM  also run the workload of backup under Litestream, with the program sqlite3
 
 These options change the defaults listed below, and cannot be combined with --update:
@@ -56,7 +56,7 @@ These options change the defaults listed below, and cannot be combined with --up
   --sides NAME,...      what to compare with; twin is this build again, and shows the noise
   --workloads NAME,...  the parts of a benchmark to run
   --size N              see each benchmark
-  --settle N            seconds that Litestream runs after the workload; it compacts within about 400
+  --settle N            seconds to wait after the workload; Litestream compacts within about 400
   --log-percent N       the size of the archived log, relative to the database
 
 Benchmarks of the performance page:

@@ -8,6 +8,7 @@ import { embedded } from './embedded.ts';
 import { erasure } from './erasure.ts';
 import { failover } from './failover.ts';
 import { history } from './history.ts';
+import { idle } from './idle.ts';
 import { cold, forks, large, maintenance, many } from './large.ts';
 import { long } from './long-statements.ts';
 import { notify } from './notify.ts';
@@ -50,6 +51,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   cold,
   fork: forks,
   erasure,
+  idle,
   backup,
   history,
   'archive-bucket': archiveBucket,

@@ -103,6 +103,14 @@ export function processTree(processes: readonly ProcessTime[], root: number): Se
   return tree;
 }
 
+/** Returns the voluntary and involuntary context switches of all running threads. */
+export function contextSwitches(pid: number): number {
+  return readdirSync(`/proc/${pid}/task`)
+    .map(thread => unlessExited(() => readFileSync(`/proc/${pid}/task/${thread}/status`, 'utf8'), ''))
+    .flatMap(status => [...status.matchAll(/ctxt_switches:\s*(\d+)/g)])
+    .reduce((sum, [, count]) => sum + Number(count), 0);
+}
+
 /** Nanoseconds by thread. Ticks would be too coarse for the dozens of processes that PostgreSQL has. */
 function threadTimes(pids: Iterable<number>): Map<string, number> {
   const times = new Map<string, number>();

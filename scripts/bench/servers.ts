@@ -31,7 +31,7 @@ export const portOf = ({ address }: Server): number => Number(address.split(':')
 
 export function newFolder(base: string, name: string): string {
   const folder = path.join(base, name);
-  mkdirSync(folder);
+  mkdirSync(folder, { recursive: true });
   return folder;
 }
 
