@@ -7,7 +7,6 @@ import { CNode, dataFolder, FOUNDER_ID, needPrograms } from '../support/cluster/
 import { fill, readAll, type Content } from '../support/cluster/content.ts';
 import { freePort } from '../support/ports.ts';
 import { rootFiles, withPagedNode } from '../support/cluster/root-files.ts';
-import { Child } from '../support/child.ts';
 import { until } from '../support/wait.ts';
 import { dqliteNode, serve, serveAndFail } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -157,8 +156,7 @@ for (const [log, trailing] of [
     await theirs(t, where, 'stop', turn);
     await withPagedNode(t, where, args, 'SIGKILL', turn);
     const roots = rootFiles(where.directory);
-    const api = `127.0.0.1:${await freePort()}`;
-    const child = new Child(t, 'dqlite-demo', ['--api', api, '--db', where.address, '--dir', where.base]);
+    const { child } = await CNode.spawn(t, where.base, where.address);
     await until(() => child.hasExited, 'C dqlite rejects the directory', 60_000);
     assert.match(child.stderr, /snapshot|raft_start/);
     assert.deepEqual(rootFiles(where.directory), roots);

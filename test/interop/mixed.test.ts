@@ -14,7 +14,7 @@ import { Connection } from '../support/client/connection.ts';
 import { freeAddress, MixedCluster, type Member } from '../support/cluster/mixed-cluster.ts';
 import { OnceCounter } from '../support/client/once-counter.ts';
 import { MAIN } from '../support/paths.ts';
-import { dqliteShell, needPrograms } from '../support/cluster/peers.ts';
+import { C_NODE_SHRINKS, dqliteShell, needPrograms } from '../support/cluster/peers.ts';
 import type { ServedNode } from '../support/cluster/serve.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -165,7 +165,7 @@ test('C nodes are replaced one by one with dqlite-node members while clients wri
   for (const database of databases) await cluster.sameEverywhere(database);
 });
 
-test('VACUUM shrinks a database only when the cluster has no C node', async t => {
+test('VACUUM shrinks a database only when every member can apply that', async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
   const c = cluster.members[1]!;
   const db = await cluster.client('x.db');
@@ -177,8 +177,13 @@ test('VACUUM shrinks a database only when the cluster has no C node', async t =>
     return row!.page_count;
   };
   const before = await size();
-  await assert.rejects(db.exec('VACUUM'), /a member of the cluster runs a dqlite version that cannot shrink databases/);
-  assert.equal(await size(), before);
+  if (C_NODE_SHRINKS) await db.exec('VACUUM');
+  else
+    await assert.rejects(
+      db.exec('VACUUM'),
+      /a member of the cluster runs a dqlite version that cannot shrink databases/,
+    );
+  assert.equal((await size()) === before, !C_NODE_SHRINKS);
   await db.exec("INSERT INTO t VALUES (100, 'after')");
   await cluster.sameEverywhere('x.db');
   await cluster.remove(c);
@@ -198,18 +203,18 @@ test('a C node that joins after databases have shrunk gets intact data and keeps
   await db.exec('PRAGMA user_version = 7');
   // Once with the leader that shrank the database, and once with a leader that finds that entry in its log.
   const first = await cluster.join('c');
-  assert.match(leader.process.child.stderr, /a snapshot is being sent/);
+  if (!C_NODE_SHRINKS) assert.match(leader.process.child.stderr, /a snapshot is being sent/);
   await cluster.sameEverywhere('x.db');
   await cluster.remove(first);
   await db.exec('DELETE FROM t WHERE id > 1');
   await db.exec('VACUUM');
   await cluster.restart(leader);
   const c = await cluster.join('c');
-  assert.match(leader.process.child.stderr, /a snapshot is being sent/);
-  await assert.rejects(
-    db.transaction(tx => tx.exec('PRAGMA delete_database')),
-    /cannot shrink databases/,
-  );
+  if (!C_NODE_SHRINKS) assert.match(leader.process.child.stderr, /a snapshot is being sent/);
+  const other = await cluster.client('other.db');
+  await other.exec(NOTE);
+  const deletion = other.transaction(tx => tx.exec('PRAGMA delete_database'));
+  await (C_NODE_SHRINKS ? deletion : assert.rejects(deletion, /cannot shrink databases/));
   await cluster.sameEverywhere('x.db');
   // The C node checkpoints and takes a snapshot, which would fail if the file size did not match page 1.
   await cluster.transfer(c);

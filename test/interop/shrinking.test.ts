@@ -64,6 +64,7 @@ function newestSnapshot(directory: string): number {
 async function mayReturn(t: TestContext, directory: string): Promise<boolean> {
   const { code, stdout } = await dqliteNode(t, 'inspect', directory);
   assert.equal(code, 0, stdout);
+  if (stdout.includes('smaller')) assert.match(stdout, /Do not start C dqlite before 1\.18\.3 or cowsql/);
   return !stdout.includes('Do not start C dqlite');
 }
 

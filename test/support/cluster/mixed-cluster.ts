@@ -85,7 +85,7 @@ export class MixedCluster {
       const node =
         members.length === 0
           ? await CNode.start(this.#scope, base, address)
-          : await CNode.join(this.#scope, base, address, addresses);
+          : await CNode.join(this.#scope, base, address, this.#nextId++, addresses);
       member = new Member(kind, node, address);
       if (members.length > 0) await this.#promote(address);
     } else {
@@ -245,7 +245,7 @@ export class MixedCluster {
       );
       writeFileSync(path.join(folder, 'info.yaml'), `Address: ${address}\nID: ${id}\nRole: 0\n`);
       writeFileSync(path.join(folder, 'cluster.yaml'), list.join(''));
-      process = await CNode.join(this.#scope, this.base, address);
+      process = await CNode.join(this.#scope, this.base, address, id);
     }
     const successor = new Member(member.kind === 'c' ? 'ours' : 'c', process, address);
     this.members.push(successor);

@@ -1,9 +1,10 @@
-/** C dqlite as Debian packages it: a C node and the shell. */
+/** C dqlite: Debian's node and shell, or the node program in `DQLITE_C_NODE`. */
 
 import assert from 'node:assert/strict';
 import { accessSync, constants, mkdirSync } from 'node:fs';
 import http from 'node:http';
 import path from 'node:path';
+import { administer } from '../../../src/client/index.ts';
 import { Child, run, type Exit, type Finished } from '../child.ts';
 import { until } from '../wait.ts';
 import { ROOT } from '../paths.ts';
@@ -14,6 +15,13 @@ import { Connection } from '../client/connection.ts';
 /** The id of a node that bootstraps a cluster by itself. */
 export const FOUNDER_ID = 0x2dc171858c3155ben;
 
+/** A program with the interface of `test/interop/c-node.c`, which replaces Debian's C nodes. */
+const C_NODE_PROGRAM: string | undefined = process.env['DQLITE_C_NODE'];
+/** Whether that program runs C dqlite 1.18.3 or later. Tests need to know this independently of the leader's probe. */
+export const C_NODE_SHRINKS: boolean = process.env['DQLITE_C_NODE_SHRINKS'] === '1';
+
+/** The default of C dqlite, which `dqlite-demo` uses. */
+const SNAPSHOT_THRESHOLD = 1024;
 const START_MS = 15_000;
 const STOP_MS = 20_000;
 
@@ -34,8 +42,9 @@ export function needPrograms(...programs: readonly string[]): void {
   throw new Error(`${missing.join(', ')} not found: on Debian, see the packages in .ci/run`);
 }
 
-/** Compiles `test/interop/c-node.c` into a directory. Returns the program's path. */
+/** Compiles `test/interop/c-node.c` into a directory, unless `DQLITE_C_NODE` is set. Returns the program's path. */
 export async function compileCNode(scope: Scope, directory: string): Promise<string> {
+  if (C_NODE_PROGRAM !== undefined) return C_NODE_PROGRAM;
   const program = path.join(directory, 'c-node');
   const source = path.join(ROOT, 'test/interop/c-node.c');
   const compiled = await run(scope, 'gcc', ['-Wall', '-Werror', '-o', program, source, '-ldqlite']);
@@ -50,39 +59,60 @@ export function dataFolder(base: string, address: string): string {
   return folder;
 }
 
-/** A C dqlite 1.11.1 in Go's application layer: `dqlite-demo`. */
+/** A C node: the program in `DQLITE_C_NODE`, or else C dqlite 1.11.1 in Go's application layer, `dqlite-demo`. */
 export class CNode {
   readonly child: Child;
   readonly address: string;
-  /** Where its HTTP server listens. */
-  readonly api: string;
+  readonly #isReady: () => Promise<boolean>;
 
-  private constructor(child: Child, address: string, api: string) {
+  private constructor(child: Child, address: string, isReady: () => Promise<boolean>) {
     this.child = child;
     this.address = address;
-    this.api = api;
+    this.#isReady = isReady;
   }
 
-  /** Starts it and waits until it leads. Its data is in `dataFolder(base, address)`. */
-  static async start(scope: Scope, base: string, address: string): Promise<CNode> {
+  /** Starts the process without waiting for it. Its data is in `dataFolder(base, address)`. */
+  static async spawn(
+    scope: Scope,
+    base: string,
+    address: string,
+    id: bigint = FOUNDER_ID,
+    cluster: readonly string[] = [],
+  ): Promise<CNode> {
+    if (C_NODE_PROGRAM !== undefined) {
+      const args = [dataFolder(base, address), String(id), address, String(SNAPSHOT_THRESHOLD)];
+      const child = new Child(scope, C_NODE_PROGRAM, args);
+      return new CNode(child, address, async () => child.stdout.includes('ready'));
+    }
     const api = `127.0.0.1:${await freePort()}`;
-    const child = new Child(scope, 'dqlite-demo', ['--api', api, '--db', address, '--dir', base]);
-    const node = new CNode(child, address, api);
-    // Its HTTP server starts last, and only then does it handle signals.
-    await node.#until(async () => (await node.#leads()) && (await answers(api)), 'leads');
+    const join = cluster.flatMap(server => ['--join', server]);
+    const child = new Child(scope, 'dqlite-demo', ['--api', api, '--db', address, '--dir', base, ...join]);
+    // Its HTTP server starts last, after it has found the leader, and only then does it handle signals.
+    return new CNode(child, address, () => answers(api));
+  }
+
+  /** Starts it and waits until it leads. */
+  static async start(scope: Scope, base: string, address: string): Promise<CNode> {
+    const node = await CNode.spawn(scope, base, address);
+    await node.#until(async () => (await node.#leads()) && (await node.#isReady()), 'leads');
     return node;
   }
 
   /**
-   * Starts a node that belongs to a cluster or joins it. The node adds itself, and promotes itself if there are fewer than
-   * three voters. Waits until it has found the leader.
+   * Starts a node that belongs to a cluster, or joins `cluster` as a spare. `dqlite-demo` ignores `id`, and promotes itself if
+   * there are fewer than three voters.
    */
-  static async join(scope: Scope, base: string, address: string, cluster: readonly string[] = []): Promise<CNode> {
-    const api = `127.0.0.1:${await freePort()}`;
-    const join = cluster.flatMap(server => ['--join', server]);
-    const child = new Child(scope, 'dqlite-demo', ['--api', api, '--db', address, '--dir', base, ...join]);
-    const node = new CNode(child, address, api);
-    await node.#until(() => answers(api), 'has joined');
+  static async join(
+    scope: Scope,
+    base: string,
+    address: string,
+    id: bigint,
+    cluster: readonly string[] = [],
+  ): Promise<CNode> {
+    const node = await CNode.spawn(scope, base, address, id, cluster);
+    await node.#until(node.#isReady, 'has joined');
+    if (C_NODE_PROGRAM !== undefined && cluster.length > 0)
+      await administer({ servers: cluster }).add({ id, address, role: 'spare' });
     return node;
   }
 
@@ -90,10 +120,10 @@ export class CNode {
     const { child } = this;
     await until(
       () => {
-        if (child.hasExited) throw new Error(`dqlite-demo ended:\n${child.stdout}${child.stderr}`);
+        if (child.hasExited) throw new Error(`the C node ended:\n${child.stdout}${child.stderr}`);
         return isSo();
       },
-      `dqlite-demo at ${this.address} ${what}\n${child.stdout}${child.stderr}`,
+      `the C node at ${this.address} ${what}\n${child.stdout}${child.stderr}`,
       START_MS,
     );
   }
@@ -113,9 +143,10 @@ export class CNode {
 
   /** Stops it as its service manager does. */
   async stop(): Promise<void> {
-    this.child.signal('SIGTERM');
+    if (C_NODE_PROGRAM === undefined) this.child.signal('SIGTERM');
+    else this.child.input('');
     const { code, signal } = await this.child.end(STOP_MS);
-    if (code !== 0) throw new Error(`dqlite-demo ended with ${code ?? signal}:\n${this.child.stderr}`);
+    if (code !== 0) throw new Error(`the C node ended with ${code ?? signal}:\n${this.child.stderr}`);
   }
 
   async kill(): Promise<Exit> {
