@@ -134,9 +134,9 @@ export function zeroedPagesText(zeroed: readonly DamagedPages[]): string {
 
 function shrinkEntryLines({ index, database }: NonNullable<DirectorySurvey['shrink']>): string[] {
   return [
-    `Do not start C dqlite 1.11.1 on this directory: entry ${index} makes ${JSON.stringify(database)} smaller, after`,
-    'which C dqlite stops taking snapshots. Start dqlite-node on the directory and stop it with SIGTERM: that',
-    'replaces the entry with a snapshot.',
+    `Do not start C dqlite before 1.18.3 or cowsql on this directory: entry ${index} makes ${JSON.stringify(database)} smaller,`,
+    'after which they crash or stop taking snapshots. Start dqlite-node on the directory and stop it with SIGTERM:',
+    'that replaces the entry with a snapshot.',
   ];
 }
 

@@ -207,6 +207,7 @@ function createReplica(
     random: host.random,
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
     readMembers: async address => (await import('../client/cluster/index.ts')).fetchMembers(host, address),
+    probeShrinking: async address => (await import('../client/cluster/index.ts')).probeShrinking(host, address),
     dedicatedThread: options.dedicatedThread ?? false,
     isNew: parts.isNew,
     flush: () => host.net.flush(),

@@ -11,6 +11,8 @@ import type { RoleMember } from './roles.ts';
 
 const CONNECT_TIMEOUT_MS = 5000;
 const DESCRIBE_TIMEOUT_MS = 2000;
+/** A name that no database is expected to have. If one does, its server counts as unable to shrink. */
+const MISSING_DATABASE = new TextEncoder().encode('dqlite-node-probe-5f0c9be17a4d');
 
 /** Calls `work` with a new connection to `address`, then closes it. Rejects with DqliteError if that takes longer than `timeoutMs`. */
 export async function withConnection<Result>(
@@ -35,6 +37,22 @@ export async function withConnection<Result>(
 /** Resolves with a server's member list, or undefined if it does not respond. */
 export function fetchMembers(host: ClientHost, address: string): Promise<readonly Server[] | undefined> {
   return tryWithConnection(host, address, requestMembers);
+}
+
+/**
+ * Resolves with whether a C server can shrink and delete databases, or with undefined if that remains unknown. C dqlite can since
+ * 1.18.3, which is also the first version that rejects a DUMP of a missing database. OPEN would create the database.
+ */
+export function probeShrinking(host: ClientHost, address: string): Promise<boolean | undefined> {
+  return tryWithConnection(host, address, async connection => {
+    try {
+      await connection.call({ kind: 'dump', name: MISSING_DATABASE });
+      return false;
+    } catch (error) {
+      if (error instanceof DqliteError && error.message.startsWith('database does not exists')) return true;
+      throw error;
+    }
+  });
 }
 
 /** Resolves with whether one of these servers knows a leader. */

@@ -1,8 +1,8 @@
 /**
  * Finds the log entries that some versions of dqlite cannot apply:
  *
- * - shrink: makes a database smaller or deletes it. When C dqlite 1.11.1 applies one, it keeps the larger file, and never
- *   takes a snapshot again (raft and disk spec section 4.4).
+ * - shrink: makes a database smaller or deletes it. C dqlite before 1.18.3 and cowsql keep the larger file, and then
+ *   crash or stop taking snapshots (raft and disk spec section 4.4).
  * - part: a part of a large transaction. C dqlite cannot apply it (section 4.5).
  * - fork: C dqlite and earlier versions of dqlite-node cannot apply it (section 4.7).
  */

@@ -40,7 +40,7 @@ export interface PageBatch {
   readonly version: number;
   /** The size of the database after the batch, in pages. */
   readonly size: number;
-  /** Whether the database becomes smaller or is deleted. C dqlite 1.11.1 cannot apply that (raft and disk spec section 4.4). */
+  /** Whether the database becomes smaller or is deleted. C dqlite before 1.18.3 cannot apply that (raft and disk spec section 4.4). */
   readonly shrinks: boolean;
   /** The numbers of the changed pages, excluding any beyond `size`. */
   readonly pages: readonly number[] | Int32Array;

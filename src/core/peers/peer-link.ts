@@ -83,12 +83,18 @@ export class PeerLink {
     return this.#queue.length === 0 && (this.#connection?.pendingBytes ?? 0) === 0;
   }
 
+  get isConnected(): boolean {
+    return this.#connection !== undefined;
+  }
+
   /** Sends a message. The data of its entries must not change before `isIdle` is true. */
   send(message: LinkMessage): void {
     if (this.#closed) return;
     if (this.#isSilent) {
       this.#silenceFactor = Math.min(this.#silenceFactor * 2, MAX_SILENCE_FACTOR);
       this.#dropConnection();
+      // These entries were chosen for the version that the peer ran, and the next connection may reach another one.
+      if (message.kind === 'appendEntries' && message.entries.length > 0) return;
     }
     const connection = this.#connection;
     if (connection !== undefined) {

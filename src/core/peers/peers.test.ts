@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { nodejsHost, silentLogger, type Connection, type Net } from '../../base/host/index.ts';
-import { encodeInstallSnapshot } from './protocol/index.ts';
+import { encodeInstallSnapshot, encodeMessage } from './protocol/index.ts';
 import type { SnapshotReceiver } from './peer-inbound.ts';
 import { Peers } from './peers.ts';
 
@@ -28,7 +28,12 @@ class FakeConnection implements Connection {
   }
 }
 
-function peers(maxBufferedBytes: number, net: Net = nodejsHost().net, receiver?: SnapshotReceiver): Peers {
+function peers(
+  maxBufferedBytes: number,
+  net: Net = nodejsHost().net,
+  receiver?: SnapshotReceiver,
+  message = (): unknown => undefined,
+): Peers {
   const { clock } = nodejsHost();
   const allocate = (size: number): Uint8Array => new Uint8Array(size);
   const options = {
@@ -43,7 +48,7 @@ function peers(maxBufferedBytes: number, net: Net = nodejsHost().net, receiver?:
     allocate,
   };
   return new Peers(options, {
-    message() {},
+    message,
     snapshot: () => receiver,
     unreachable() {},
     isMember: id => id === MEMBER.id,
@@ -163,3 +168,18 @@ function promiseWithResolvers(): { readonly promise: Promise<void>; readonly res
   const promise = new Promise<void>(done => (resolve = done));
   return { promise, resolve };
 }
+
+test('drops a result that arrives on an old connection while the link to its sender is down', () => {
+  const net: Net = { listen: () => new Promise(() => {}), connect: () => new Promise(() => {}), flush() {} };
+  let results = 0;
+  const all = peers(MIB, net, undefined, () => results++);
+  const result = Buffer.concat(
+    encodeMessage({ kind: 'appendEntriesResult', term: 1, rejected: 0, lastIndex: 1, features: 0n }),
+  );
+  const inbound = all.accept(new FakeConnection(), MEMBER, undefined);
+  inbound.received(result);
+  all.send(MEMBER, { kind: 'readProbe', term: 1, number: 0 });
+  inbound.received(result);
+  assert.equal(results, 1);
+  all.close();
+});

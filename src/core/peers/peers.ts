@@ -90,6 +90,8 @@ export class Peers {
     const inbound = new PeerInbound(connection, from, cluster, this.#options.allocate, {
       message: (peer, message) => {
         const link = this.#links.get(peer.address);
+        // The features in a result that outlives the link's connection may not be those of the process that it reaches next.
+        if (!isNew && link?.isConnected === false && isResult(message)) return;
         // A message on a new connection shows that the peer has replaced its link. Snapshots use separate connections.
         if (isNew) link?.peerConnected();
         isNew = false;

@@ -3,7 +3,7 @@
 import type { PeerProgress } from './progress.ts';
 
 export interface Capabilities {
-  /** Whether some member runs C dqlite 1.11.1, or has not replied yet and so might (design rules, "Shrinking databases"). */
+  /** Whether some member is not known to be able to shrink databases (design rules, "Shrinking databases"). */
   readonly hasLegacyMembers: boolean;
   /** Whether all members can apply transaction parts. One that has not replied counts as able; if it is not, it gets a snapshot. */
   readonly acceptsParts: boolean;
@@ -23,7 +23,7 @@ export const NO_CAPABILITIES: Capabilities = {
 
 export function capabilitiesOf(members: readonly PeerProgress[]): Capabilities {
   return {
-    hasLegacyMembers: members.some(({ isLegacyVersion }) => isLegacyVersion !== false),
+    hasLegacyMembers: members.some(({ shrinkSupport }) => shrinkSupport.canShrink !== true),
     acceptsParts: members.every(({ acceptsParts }) => acceptsParts !== false),
     acceptsForks: members.every(({ acceptsForks }) => acceptsForks !== false),
     membersHavePageFiles: members.every(({ hasPageFile }) => hasPageFile !== false),

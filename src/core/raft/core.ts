@@ -55,11 +55,13 @@ export class RaftState {
   storedIndex: LogIndex;
   snapshot: SnapshotInfo | undefined;
   /**
-   * The index of the last entry that shrank a database. C dqlite 1.11.1 cannot apply such an entry, so a member of that
-   * version gets a snapshot instead of entries up to here (design rules, "Shrinking databases"). Starts at the loaded
+   * The index of the last entry that shrank a database. C dqlite before 1.18.3 cannot apply such an entry, so such a
+   * member gets a snapshot instead of entries up to here (design rules, "Shrinking databases"). Starts at the loaded
    * snapshot's index, because any entry before it may have shrunk a database.
    */
   lastShrinkIndex: LogIndex;
+  /** The number of the last `probeShrinking`. It is kept here because a probe can outlive a leadership. */
+  lastShrinkProbe = 0;
   /** The sender of the last AppendEntries, if it runs dqlite-node. Only such a member sends a cluster identity. */
   lastDqliteNodeLeader: ServerId | undefined = undefined;
   /** Whether a log write has failed. Nothing is appended until writing works again. */

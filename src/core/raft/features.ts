@@ -1,5 +1,6 @@
 /**
- * The feature word of the 32-byte AppendEntriesResult. C leaders store it and never use it. Quoted names are design rules.
+ * The feature word of the 32-byte AppendEntriesResult. C dqlite ignores it. A cowsql leader misreads bit 0 and bits 16-31 as a
+ * full disk (see the compatibility page). Quoted names are design rules.
  * - Top byte: the dqlite-node signature. The member acknowledges only entries that it has compared with the leader's log
  * ("Shrinking databases").
  * - Bits 32-55: the election timeout, or 0 without leases. The member refuses to vote for this long after it hears from its
@@ -58,7 +59,7 @@ export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, 
   return (DQLITE_NODE_SIGNATURE << SIGNATURE_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
-function isDqliteNode(features: bigint | undefined): features is bigint {
+export function isDqliteNode(features: bigint | undefined): features is bigint {
   return features !== undefined && features >> SIGNATURE_SHIFT === DQLITE_NODE_SIGNATURE;
 }
 

@@ -228,6 +228,11 @@ export class Leader {
     if (progress !== undefined) this.#replicator.onUnreachable(progress);
   }
 
+  shrinkingProbed(peer: ServerId, probe: number, canShrink: boolean | undefined): void {
+    this.#progress.get(peer)?.shrinkSupport.probeFinished(probe, canShrink, this.#core.nowMs);
+    this.#updateCapabilities();
+  }
+
   entriesRead(peer: ServerId, firstIndex: LogIndex, entries: readonly RaftEntry[]): void {
     const progress = this.#progress.get(peer);
     if (progress !== undefined) this.#replicator.entriesRead(progress, firstIndex, entries);
@@ -399,9 +404,9 @@ export class Leader {
       const progress = new PeerProgress({ id, address }, core.log.lastIndex + 1);
       progress.lastReplyMs = core.nowMs;
       // Otherwise no database could be deleted between a failover and the return of the previous leader.
-      if (id === core.lastDqliteNodeLeader) progress.isLegacyVersion = false;
+      if (id === core.lastDqliteNodeLeader) progress.shrinkSupport.canShrink = true;
       // Earlier leaders may have appended entries that shrink a database before this member received the log, and C dqlite
-      // 1.11.1 cannot apply those. Voters are exempt: they caught up before their promotion.
+      // before 1.18.3 cannot apply those. Voters are exempt: they caught up before their promotion.
       const { committed, committedIndex } = core.configurations;
       const known = findServer(committed, id)?.role ?? 'spare';
       if (role !== 'voter') progress.maybeShrunkIndex = known === 'spare' ? this.firstIndex - 1 : committedIndex;
@@ -421,6 +426,11 @@ export class Leader {
     progress.isRecentlyActive = true;
     progress.lastReplyMs = this.#core.nowMs;
     if (progress.recordFeatures(features)) this.#updateCapabilities();
+    if (progress.shrinkSupport.isProbeDue(this.#core.nowMs)) {
+      const probe = ++this.#core.lastShrinkProbe;
+      progress.shrinkSupport.probeStarted(probe);
+      this.#core.emit({ kind: 'probeShrinking', peer: progress.peer, probe });
+    }
     return progress;
   }
 

@@ -27,6 +27,7 @@ import {
   UNMEASURED_DISK,
   wantsCommitAnnouncements,
 } from './features.ts';
+import { ShrinkSupport } from './shrink-support.ts';
 import type { DiskReport, LogIndex, RaftPeer } from './types.ts';
 
 /** Base delay before a failed snapshot is resent. It doubles with each failure, because a snapshot sends all databases. */
@@ -92,8 +93,7 @@ export class PeerProgress {
    * version, so it gets only entries that every version can apply.
    */
   isVersionKnown = false;
-  /** Whether the member runs C dqlite 1.11.1, whose AppendEntriesResult has 24 bytes; undefined if that is not known. */
-  isLegacyVersion: boolean | undefined = undefined;
+  readonly shrinkSupport: ShrinkSupport = new ShrinkSupport();
   /** Entries up to this index may shrink a database: earlier leaders appended them before this member received the log. */
   maybeShrunkIndex: LogIndex = 0;
   /** Whether the member can apply transaction parts, and whether it can apply forks; undefined until it replies. */
@@ -183,7 +183,7 @@ export class PeerProgress {
     if (this.isVersionKnown && features === this.#features) return false;
     this.#features = features;
     this.isVersionKnown = true;
-    this.isLegacyVersion = features === undefined;
+    this.shrinkSupport.recordFeatures(features);
     this.electionTimeoutMs = electionTimeoutOf(features);
     this.acceptsParts = acceptsParts(features);
     this.acceptsForks = acceptsForks(features);

@@ -356,6 +356,9 @@ export class Raft {
       case 'shrunk':
         core.lastShrinkIndex = Math.max(core.lastShrinkIndex, input.index);
         break;
+      case 'shrinkingProbed':
+        this.#leader?.shrinkingProbed(input.peer, input.probe, input.canShrink);
+        break;
       case 'snapshotTaken':
         core.snapshot = input.snapshot;
         core.log.compact(input.firstIndex);

@@ -124,6 +124,7 @@ export class LogReplicator {
 
   onUnreachable(progress: PeerProgress): void {
     progress.isVersionKnown = false;
+    progress.shrinkSupport.connectionLost();
     // Ignore this during a snapshot transfer, which has its own connection. The host reports its failure with `snapshotNotSent`.
     if (progress.state === 'snapshot' && progress.snapshotDeadlineMs === Infinity) return;
     progress.enterProbeState(progress.resumeIndex);
@@ -146,7 +147,9 @@ export class LogReplicator {
     progress.isReadingFromDisk = false;
     const isWanted = progress.state !== 'snapshot' && progress.next === firstIndex && !progress.isProbePaused;
     const isCurrent = entries.every((entry, i) => log.termAt(firstIndex + i) === entry.term);
-    if (isWanted && isCurrent && entries.length > 0 && log.termAt(firstIndex - 1) !== undefined) {
+    // The member may have restarted as another version during the read.
+    const isAllowed = firstIndex > this.#lastWithheldIndex(progress);
+    if (isWanted && isCurrent && isAllowed && entries.length > 0 && log.termAt(firstIndex - 1) !== undefined) {
       const applicable = this.#applicableEntries(progress, firstIndex, entries);
       if (applicable.length > 0) this.#sendAppendEntries(progress, firstIndex - 1, applicable);
       this.replicate(progress);
@@ -192,17 +195,10 @@ export class LogReplicator {
 
   /** Returns the last index withheld from the member, as possibly unsupported or to force a repair; 0 if none. */
   #lastWithheldIndex(progress: PeerProgress): LogIndex {
-    const {
-      isVersionKnown,
-      isLegacyVersion,
-      acceptsParts,
-      acceptsForks,
-      maybeShrunkIndex,
-      withheldPart,
-      withheldFork,
-    } = progress;
+    const { isVersionKnown, shrinkSupport, acceptsParts, acceptsForks, maybeShrunkIndex, withheldPart, withheldFork } =
+      progress;
     const shrunk =
-      isVersionKnown && isLegacyVersion === false ? 0 : Math.max(this.#core.lastShrinkIndex, maybeShrunkIndex);
+      isVersionKnown && shrinkSupport.canShrink === true ? 0 : Math.max(this.#core.lastShrinkIndex, maybeShrunkIndex);
     const part = isVersionKnown && acceptsParts === true ? 0 : withheldPart;
     const fork = isVersionKnown && acceptsForks === true ? 0 : withheldFork;
     return Math.max(shrunk, part, fork, progress.repairIndex);
@@ -258,12 +254,20 @@ export class LogReplicator {
     this.sentIndex = Math.max(this.sentIndex, previousIndex + entries.length);
     progress.lastSentMs = core.nowMs;
     progress.recordSent(previousIndex, entries.length, bytes, this.#barrierIndex);
-    // A C member commits its own log up to this index, including entries of another leader that follow this message's.
-    const limit = progress.mayOverstateMatch(this.#barrierIndex) ? previousIndex + entries.length : Infinity;
-    const commitIndex = Math.min(core.commitIndex, limit);
+    const commitIndex = this.#commitIndexFor(progress, previousIndex + entries.length);
     const { term } = core;
     progress.announcedCommit = commitIndex;
     core.send(progress.peer, { kind: 'appendEntries', term, previousIndex, previousTerm, commitIndex, entries });
+  }
+
+  /** Returns the commit index for a message whose entries end at `lastIndex`. */
+  #commitIndexFor(progress: PeerProgress, lastIndex: LogIndex): LogIndex {
+    const { commitIndex } = this.#core;
+    if (commitIndex <= lastIndex || progress.match >= this.#barrierIndex) return commitIndex;
+    // A C member commits its own log up to this index, including entries of another leader that follow this message's.
+    if (progress.mayOverstateMatch(this.#barrierIndex)) return lastIndex;
+    // A dqlite-node member would conclude from `lastIndex` that it has caught up. If it may have restarted as C, report nothing.
+    return progress.isVersionKnown ? commitIndex : 0;
   }
 
   #requestDiskRead(progress: PeerProgress): void {
@@ -279,23 +283,33 @@ export class LogReplicator {
     });
   }
 
+  #postponeSnapshot(progress: PeerProgress, next: LogIndex): void {
+    const { nowMs, settings } = this.#core;
+    progress.enterProbeState(next);
+    // Every probe response calls this method again, so send at most one probe per heartbeat interval.
+    if (nowMs - progress.lastSentMs >= settings.heartbeatMs) this.#sendLivenessProbe(progress);
+    else progress.isProbePaused = true;
+  }
+
   #sendSnapshot(progress: PeerProgress): void {
     const core = this.#core;
-    const { nowMs, settings, snapshot } = core;
+    const { nowMs, snapshot } = core;
     if (!progress.isRecentlyActive || !progress.isVersionKnown) {
       // The member may be down or may not need a snapshot. Probe it first, because a snapshot can be gigabytes.
       progress.enterProbeState(progress.resumeIndex);
       this.#sendLivenessProbe(progress);
       return;
     }
+    if (progress.shrinkSupport.canShrink === undefined) {
+      // The result of `probeShrinking` may make the snapshot unnecessary.
+      this.#postponeSnapshot(progress, progress.resumeIndex);
+      return;
+    }
     const wanted = Math.max(1, this.#lastWithheldIndex(progress));
     const isMissing = snapshot === undefined || snapshot.index < wanted;
     if (isMissing || nowMs < progress.nextSnapshotMs) {
       if (isMissing) core.emit({ kind: 'takeSnapshot', index: wanted });
-      progress.enterProbeState(progress.match + 1);
-      // Every probe response calls this method again, so send at most one probe per heartbeat interval.
-      if (nowMs - progress.lastSentMs >= settings.heartbeatMs) this.#sendLivenessProbe(progress);
-      else progress.isProbePaused = true;
+      this.#postponeSnapshot(progress, progress.match + 1);
       return;
     }
     progress.startSnapshot(snapshot.index);

@@ -169,6 +169,13 @@ export type RaftInput =
 
   /** The entry at this index was just applied and made a database smaller. Not sent for this node's own proposals. */
   | { readonly kind: 'shrunk'; readonly index: LogIndex }
+  /** Answers `probeShrinking`. `canShrink` is undefined if the member did not respond. */
+  | {
+      readonly kind: 'shrinkingProbed';
+      readonly peer: ServerId;
+      readonly probe: number;
+      readonly canShrink: boolean | undefined;
+    }
   /** This node has taken a snapshot; `firstIndex` is the oldest entry that is still on disk. */
   | { readonly kind: 'snapshotTaken'; readonly snapshot: SnapshotInfo; readonly firstIndex: LogIndex }
   /** Answers `sendSnapshot`: all of the snapshot was sent. The member has not acknowledged it yet. */
@@ -211,6 +218,8 @@ export type RaftOutput =
    * the peer does not reply: the core asks again when the peer sends its next message.
    */
   | { readonly kind: 'readMembers'; readonly from: RaftPeer }
+  /** Find out, on a new connection, whether this C member can shrink databases. Always answer `shrinkingProbed`. */
+  | { readonly kind: 'probeShrinking'; readonly peer: RaftPeer; readonly probe: number }
   /** Read entries for a peer: at least one, then as many as fit in `maxBytes` of data. Answer `entriesRead`. */
   | {
       readonly kind: 'readEntries';

@@ -79,6 +79,8 @@ export interface ReplicaOptions extends SnapshotOptions {
   readonly accepts: Host['accepts'];
   /** Resolves with the members of a server's cluster, as that server knows them. Never rejects. */
   readonly readMembers: ReadMembers;
+  /** Resolves with whether a C server can shrink databases, or with undefined if it does not respond. */
+  readonly probeShrinking: (address: string) => Promise<boolean | undefined>;
   /** Whether this node runs on a dedicated thread, which it may block during disk writes. */
   readonly dedicatedThread: boolean;
   /**
@@ -530,6 +532,9 @@ export class Replica implements Replicator, RaftLoop {
       case 'readMembers':
         void this.#memberLookups.lookUp(output.from);
         return;
+      case 'probeShrinking':
+        void this.#probeShrinking(output.peer, output.probe);
+        return;
       case 'readEntries':
         void readOldEntries(this, output);
         return;
@@ -594,6 +599,11 @@ export class Replica implements Replicator, RaftLoop {
       case 'violation':
         this.#warnings.warn(String(output.peer), output.reason);
     }
+  }
+
+  async #probeShrinking({ id, address }: RaftPeer, probe: number): Promise<void> {
+    const canShrink = await this.#options.probeShrinking(address).catch(() => undefined);
+    this.guardedStep({ kind: 'shrinkingProbed', peer: id, probe, canShrink });
   }
 
   #stopLeading(): void {

@@ -21,7 +21,8 @@ export type VersionSelector = 'committed' | 'newest' | Pin;
 /** The error for a transaction that makes a database smaller (design rules, "Shrinking databases"). */
 export const CANNOT_SHRINK_MESSAGE: string =
   'a member of the cluster runs a dqlite version that cannot shrink databases (VACUUM, auto_vacuum, delete_database), ' +
-  'or a member has not responded since this node became leader';
+  'or a member has not responded since this node became leader. Upgrade or remove members that run cowsql or C dqlite ' +
+  'before 1.18.3, and start members that are down';
 
 export class MainFile {
   readonly store: SqlitePages;

@@ -116,7 +116,7 @@ export interface DirectorySurvey {
   readonly segments: readonly SegmentReport[];
   readonly configurations: readonly { readonly index: number; readonly configuration: Configuration }[];
   readonly databases: readonly DatabaseReport[];
-  /** The last log entry that shrinks a database. While it is in the log, C dqlite 1.11.1 must not use the directory. */
+  /** The last log entry that shrinks a database. While it is in the log, C dqlite before 1.18.3 must not use the directory. */
   readonly shrink?: IncompatibleEntry;
   /** The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory. */
   readonly part?: IncompatibleEntry;

@@ -28,7 +28,12 @@ import { Checker } from './checker.ts';
 import { Disk, type StoredSnapshot, type Write } from './disk.ts';
 
 /** Rules that the host can break on purpose, to test that the checks detect it. */
-export type Mutation = 'storedTooEarly' | 'readUnconfirmed' | 'wipedVoterAnswers' | 'strangersAreMembers';
+export type Mutation =
+  | 'storedTooEarly'
+  | 'readUnconfirmed'
+  | 'wipedVoterAnswers'
+  | 'strangersAreMembers'
+  | 'allCanShrink';
 
 export interface ClusterOptions {
   readonly seed: number;
@@ -53,6 +58,9 @@ export const HEARTBEAT_MS = 50;
 export const ELECTION_TIMEOUT_MS = 300;
 /** The command byte that indicates that the command shrinks a database. */
 const SHRINKS = 4;
+/** The later two send the same Raft messages, but only the last one can shrink databases. */
+const C_VERSIONS = ['1.11.1', '1.17.3', '1.18.3'] as const;
+type CVersion = (typeof C_VERSIONS)[number];
 const FROM_MEMBERS: readonly RaftInput['kind'][] = ['received', 'snapshotOffered', 'snapshotReceived'];
 
 interface Process {
@@ -80,6 +88,8 @@ export interface SimulatedNode {
   disk: Disk;
   process: Process | undefined;
   isLikeC: boolean;
+  /** The version that it runs while it is like C. */
+  readonly cVersion: CVersion;
   /** The earliest time at which it may restart. */
   restMs: number;
   isSlow: boolean;
@@ -152,6 +162,8 @@ export class Cluster {
       disk: new Disk(),
       process: undefined,
       isLikeC: this.#options.likeC?.includes(Number(id)) === true,
+      // The remainder of the seed by 6 selects the kind of run.
+      cVersion: C_VERSIONS[(Math.floor(this.#options.seed / 6) + Number(id)) % C_VERSIONS.length]!,
       restMs: 0,
       isSlow: false,
       isStarved: false,
@@ -435,7 +447,7 @@ export class Cluster {
         this.#storeTerm(node, process, output.term, output.votedFor);
         return;
       case 'append':
-        if (node.isLikeC) this.checker.old(node.id, output.entries.filter(shrinks).length);
+        if (!canShrink(node)) this.checker.old(node.id, output.entries.filter(shrinks).length);
         if (this.#options.mutation === 'storedTooEarly') {
           const index = output.firstIndex + output.entries.length - 1;
           this.after(0, () => {
@@ -456,6 +468,9 @@ export class Cluster {
         return;
       case 'readMembers':
         this.#readMembers(node, output.from);
+        return;
+      case 'probeShrinking':
+        this.#probeShrinking(node, output.peer, output.probe);
         return;
       case 'readEntries': {
         const { peer, firstIndex, lastIndex, maxBytes } = output;
@@ -595,7 +610,7 @@ export class Cluster {
   }
 
   #send(node: SimulatedNode, to: RaftPeer, sent: Exclude<RaftMessage, InstallSnapshot>): void {
-    const message = node.isLikeC ? asC(sent, node.process!) : sent;
+    const message = node.isLikeC ? asC(sent, node) : sent;
     const place = this.#placeOf(to);
     if (place === undefined) return;
     const { cluster, node: target } = place;
@@ -630,6 +645,17 @@ export class Cluster {
         ? this.nodes.map(({ peer }) => peer)
         : asked.raft.committedConfiguration.servers;
       this.input(node, { kind: 'membersRead', from, servers });
+    });
+  }
+
+  #probeShrinking(node: SimulatedNode, peer: RaftPeer, probe: number): void {
+    const { process } = node;
+    const asked = this.#placeOf(peer)?.node;
+    const isLost = asked?.process === undefined || this.#isCut(node.id, peer.id) || this.random.chance(this.lossRate);
+    const result = isLost ? undefined : canShrink(asked) || this.#options.mutation === 'allCanShrink';
+    this.after(isLost ? ELECTION_TIMEOUT_MS : 1 + this.random.below(4 * this.maxDelayMs), () => {
+      if (node.process === process)
+        this.input(node, { kind: 'shrinkingProbed', peer: peer.id, probe, canShrink: result });
     });
   }
 
@@ -672,6 +698,10 @@ export class Cluster {
   }
 }
 
+function canShrink({ isLikeC, cVersion }: SimulatedNode): boolean {
+  return !isLikeC || cVersion === '1.18.3';
+}
+
 function shrinks({ type, data }: RaftEntry): boolean {
   return type === 'command' && data[SHRINKS] === 1;
 }
@@ -680,11 +710,15 @@ function shrinks({ type, data }: RaftEntry): boolean {
  * Returns the message that C dqlite would send: no features, the last durable index, and the disrupt-leader flag if it ever got
  * a transfer request.
  */
-function asC(message: Exclude<RaftMessage, InstallSnapshot>, process: Process): Exclude<RaftMessage, InstallSnapshot> {
-  const { raft, isDisruptive } = process;
+function asC(
+  message: Exclude<RaftMessage, InstallSnapshot>,
+  node: SimulatedNode,
+): Exclude<RaftMessage, InstallSnapshot> {
+  const { raft, isDisruptive } = node.process!;
+  const features = node.cVersion === '1.11.1' ? undefined : 0n;
   if (message.kind === 'requestVote') return { ...message, disruptLeader: isDisruptive };
-  if (message.kind === 'readProbeResult') return { ...message, features: undefined };
+  if (message.kind === 'readProbeResult') return { ...message, features };
   if (message.kind !== 'appendEntriesResult') return message;
   const lastIndex = message.rejected === 0 ? raft.storedIndex : message.lastIndex;
-  return { ...message, features: undefined, lastIndex };
+  return { ...message, features, lastIndex };
 }

@@ -57,6 +57,7 @@ test('the Raft simulation is deterministic for a given seed', () => {
 const mutations: readonly [Mutation, string, typeof chaos][] = [
   ['storedTooEarly', 'entries are acknowledged before they are durable', chaos],
   ['readUnconfirmed', 'reads are answered without a barrier', chaos],
+  ['allCanShrink', 'every probed C member is reported as able to shrink databases', chaos],
   ['wipedVoterAnswers', 'a voter that has lost its disk answers', losingDisks],
   ['strangersAreMembers', 'members of another cluster are taken for its own', meeting],
 ];
