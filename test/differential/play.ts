@@ -71,6 +71,7 @@ class Player {
     for (let i = 0; i < UNITS; i++) await this.#unit(withFlushes(this.#workload.next()));
     for (const unit of this.#workload.schemaEdits()) await this.#unit(withFlushes(unit));
     for (const unit of this.#workload.searches()) await this.#unit(unit);
+    for (const unit of this.#workload.tunings()) await this.#unit(withFlushes(unit));
     const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);

@@ -116,6 +116,21 @@ export class Workload {
     return { kind: 'statement', step: this.#step() };
   }
 
+  /** Returns units with the pragmas that the server caps or ignores. */
+  tunings(): Unit[] {
+    const pragma = (text: string): Step => special(`PRAGMA ${this.#pick('', 'main.')}${text}`);
+    const settings = ['cache_size = -50000', 'cache_size = 100000', 'cache_spill = 0', 'default_cache_size = 100000'];
+    const steps = (write: Step): Step[] => [write, ...settings.map(pragma), this.#write(), this.#read()];
+    // In SQLite, `temp_store` drops the temporary tables, and fails in a transaction.
+    const alone = [...settings, 'mmap_size', 'soft_heap_limit', 'hard_heap_limit'];
+    if (!this.hasTemporary) alone.push('temp_store = MEMORY');
+    return [
+      { ...this.#transaction(), steps: steps(this.#write()) },
+      { ...this.#transaction(), steps: steps(this.#slowWrite()) },
+      ...alone.map((text): Unit => ({ kind: 'statement', step: pragma(text) })),
+    ];
+  }
+
   /** Returns units that edit `sqlite_schema`, and then depend on the edits. */
   schemaEdits(): Unit[] {
     const n = this.#n;

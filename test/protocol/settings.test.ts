@@ -76,13 +76,7 @@ test('rejects forbidden pragmas', async () => {
     'read_uncommitted=1',
     'locking_mode',
     'locking_mode=exclusive',
-    'hard_heap_limit=0',
-    'soft_heap_limit=1',
     'temp_store_directory="/tmp"',
-    'mmap_size=1',
-    'temp_store=2',
-    'cache_size=100000000',
-    'cache_size=-100000000',
   ];
   for (const pragma of denied) {
     for (const form of [pragma, pragma.toUpperCase(), `main.${pragma}`]) {
@@ -100,6 +94,29 @@ test('rejects forbidden pragmas', async () => {
   }
   assert.equal(await connection.value('PRAGMA page_size'), 4096);
   await connection.exec('INSERT INTO t VALUES (1)');
+});
+
+test('accepts tuning pragmas as prepared statements, in scripts and in transactions', async () => {
+  for (const begin of ['', 'BEGIN', 'BEGIN IMMEDIATE', 'BEGIN CONCURRENT']) {
+    const connection = await fresh('CREATE TABLE t (a)');
+    if (begin !== '') await connection.exec(begin);
+    for (const pragma of ['cache_size=-50000', 'main.cache_size(100000)', 'cache_spill=0', 'temp_store=2']) {
+      const { statement } = await connection.prepare(`PRAGMA ${pragma}`);
+      await connection.execPrepared(statement);
+      await connection.exec(`INSERT INTO t VALUES (1); PRAGMA ${pragma}; INSERT INTO t VALUES (2)`);
+      await connection.execPrepared(statement);
+    }
+    for (const name of ['mmap_size', 'hard_heap_limit', 'soft_heap_limit']) {
+      const { statement } = await connection.prepare(`PRAGMA ${name}=1`);
+      assert.deepEqual((await connection.queryPrepared(statement)).columns, [name]);
+      assert.equal(await connection.value(`PRAGMA ${name}=1`), 0);
+    }
+    if (begin !== '') await connection.exec('COMMIT');
+    const state = await connection.query(
+      'SELECT *, (SELECT count(*) FROM t) FROM pragma_cache_size, pragma_temp_store',
+    );
+    assert.deepEqual(state, [[-16_384, 1, 8]], begin);
+  }
 });
 
 test('a permitted pragma affects only the client that sets it', async () => {

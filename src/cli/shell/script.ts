@@ -2,6 +2,7 @@
 
 import { scanSql } from '../../base/sql/statements.ts';
 import { pragmaOf } from '../../base/sql/pragma.ts';
+import { STORAGE_PRAGMAS } from '../../base/sql/storage-pragmas.ts';
 import { findCounterFunction, firstWords } from '../../base/sql/words.ts';
 import { splitIntoLines } from './io.ts';
 import { StatementSplitter, type SplitStatement } from './splitter.ts';
@@ -30,15 +31,11 @@ function isBatchable(sql: string, inTransaction: boolean): boolean {
   );
 }
 
-/** PRAGMAs that other programs put at the start of a dump. They are skipped, as the server controls them. */
-const FILE_PRAGMAS: ReadonlySet<string> = new Set(
-  `journal_mode synchronous page_size cache_size default_cache_size cache_spill locking_mode temp_store mmap_size
-  busy_timeout wal_autocheckpoint read_uncommitted`.split(/\s+/),
-);
-
+/** Other programs put these PRAGMAs at the start of a dump. They are skipped, as the server controls them. */
 function setsFilePragma(sql: string): boolean {
-  const pragma = pragmaOf(sql);
-  return pragma?.value !== undefined && FILE_PRAGMAS.has(pragma.name);
+  const { name = '', value } = pragmaOf(sql) ?? {};
+  const rule = STORAGE_PRAGMAS.get(name)?.server;
+  return value !== undefined && rule !== undefined && rule !== 'apply';
 }
 
 export class ShellScript {

@@ -3,6 +3,7 @@
 import { foreignKeysSetting, pragmaOf, type Pragma } from '../../base/sql/pragma.ts';
 import { toAsciiUpper } from '../../base/sql/quote.ts';
 import { nextScanState, type ScanState } from '../../base/sql/statements.ts';
+import { STORAGE_PRAGMAS } from '../../base/sql/storage-pragmas.ts';
 import { tokenAt } from '../../base/sql/tokens.ts';
 import type { MigrationRejection } from './migration.ts';
 
@@ -36,9 +37,10 @@ const COMMIT = /^(?:COMMIT|END)\b/;
 const VACUUM = /^VACUUM(?: MAIN)?$/;
 /** PRAGMAs that only return rows, even with an argument. */
 const READ_ONLY_PRAGMA = /_(?:check|x?info|list)$/;
-/** File-level settings, which the server rejects in a script. They affect neither the schema nor the data. */
-const FILE_LEVEL_PRAGMA =
-  /^(?:journal_\w+|secure_delete|incremental_vacuum|analysis_limit|synchronous|busy_timeout|locking_mode|page_size|cache_size|mmap_size|temp_store|wal_\w+)$/;
+
+/** Storage settings and maintenance, which a server may reject in a script. They affect neither the schema nor the data. */
+const isFileLevelPragma = (name: string): boolean =>
+  STORAGE_PRAGMAS.has(name) || name === 'incremental_vacuum' || name === 'analysis_limit';
 
 const isMainSchemaPragma = ({ schema = 'main' }: Pragma): boolean => schema === 'main';
 
@@ -51,7 +53,7 @@ function isOmittedFromTransaction({ text, head }: MigrationStatement): boolean {
   if (name === 'foreign_keys') return true;
   return (
     isMainSchemaPragma(pragma) &&
-    (READ_ONLY_PRAGMA.test(name) || FILE_LEVEL_PRAGMA.test(name) || (value === undefined && name !== 'optimize'))
+    (READ_ONLY_PRAGMA.test(name) || isFileLevelPragma(name) || (value === undefined && name !== 'optimize'))
   );
 }
 
@@ -67,7 +69,7 @@ export function parseScript(sql: string): MigrationScript {
     mayUpdate: runs(/\bUPDATE\b/i),
     mayInsert: runs(/\b(?:INSERT|REPLACE)\b/i),
     hasVacuum: all.some(({ head }) => VACUUM.test(head)),
-    omittedPragmas: pragmas.map(({ name }) => name).filter(name => FILE_LEVEL_PRAGMA.test(name)),
+    omittedPragmas: pragmas.map(({ name }) => name).filter(isFileLevelPragma),
     rejection: malformedSqlRejection(sql, isComplete) ?? transactionControlRejection(all),
   };
 }

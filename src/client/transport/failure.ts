@@ -86,7 +86,7 @@ const SQLITE_HINTS: Readonly<Record<number, string>> = {
 function notAuthorizedHint(sql: string): string {
   if (scanSql(sql).statements.some(({ verb }) => verb === 'ATTACH')) return 'ATTACH is not supported';
   return (
-    'remove the statement: storage settings (journal_mode, synchronous, cache_size) are managed by the server, and VACUUM INTO ' +
+    'remove the statement: storage settings (journal_mode, synchronous, page_size) are managed by the server, and VACUUM INTO ' +
     'is not supported. Use busyTimeoutMs instead of PRAGMA busy_timeout'
   );
 }

@@ -76,23 +76,8 @@ describe('denied statements', () => {
     "VACUUM INTO 'file'",
     "VACUUM main INTO 'file'",
     // Design rules, "Hostile SQL", and "The page store and its VFS".
-    'PRAGMA hard_heap_limit',
-    'PRAGMA hard_heap_limit = 0',
-    'PRAGMA soft_heap_limit = 10',
     "PRAGMA temp_store_directory = '/tmp'",
     "PRAGMA data_store_directory = '/tmp'",
-    'PRAGMA mmap_size',
-    'PRAGMA mmap_size = 100000',
-    'PRAGMA temp_store = MEMORY',
-    'PRAGMA cache_spill = OFF',
-    'PRAGMA cache_spill = 100000',
-    'PRAGMA default_cache_size = 100000',
-    'PRAGMA cache_size = 100000',
-    'PRAGMA cache_size = -100000',
-    'PRAGMA temp.cache_size = -100000',
-    "PRAGMA cache_size = '100000 pages'",
-    "PRAGMA cache_size = '0x7fffffff'",
-    'PRAGMA cache_size = 0x7fffffff',
     'SELECT * FROM sqlite_dbpage',
     'SELECT count(*) FROM SQLITE_DBPAGE',
     'SELECT data FROM main.sqlite_dbpage WHERE pgno = 1',
@@ -131,7 +116,6 @@ describe('denied statements', () => {
       'SELECT * FROM pragma_locking_mode',
       'SELECT * FROM pragma_mmap_size',
       'SELECT * FROM pragma_busy_timeout',
-      'SELECT * FROM pragma_hard_heap_limit',
     ]) {
       const result = attempt(session, sql);
       assert.ok(result.rows === undefined, `${sql} gave ${JSON.stringify(result.rows)}`);
@@ -164,6 +148,45 @@ describe('denied statements', () => {
     assert.equal(failure(session, 'SELECT * FROM sqlite_dbpage').code, SQLITE_AUTH);
     assert.throws(() => session.prepareInternal('nonsense'), SqlError);
     assert.equal(failure(session, 'SELECT * FROM sqlite_dbpage').code, SQLITE_AUTH);
+  });
+});
+
+describe('tuning pragmas', () => {
+  test('ignored pragmas leave the real settings unchanged', () => {
+    const names = [
+      'cache_spill',
+      'temp_store',
+      'mmap_size',
+      'hard_heap_limit',
+      'soft_heap_limit',
+      'default_cache_size',
+    ];
+    const settings = (): unknown => [...names, 'cache_size'].map(name => trusted(session, `PRAGMA ${name}`));
+    const before = settings();
+    for (const name of names) {
+      for (const prefix of ['PRAGMA ', 'PRAGMA main.', 'PRAGMA temp.', 'EXPLAIN PRAGMA ']) {
+        for (const setting of [0, 2, 50_000_000]) {
+          const sql = `${prefix}"${name.toUpperCase()}" = ${setting}`;
+          run(session, sql);
+          assert.match(failure(session, `${sql} nonsense`).message, /syntax error/);
+          assert.deepEqual(settings(), before, sql);
+        }
+      }
+    }
+    assert.deepEqual(run(session, 'PRAGMA hard_heap_limit; SELECT * FROM pragma_hard_heap_limit'), [[0]]);
+  });
+
+  test('cache_size is capped at 16 MiB in the schema that it names', () => {
+    run(session, `ATTACH '' AS "o""ther"`);
+    for (const schema of ['', 'main.', 'temp.', '"o""ther".']) {
+      const pragma = `PRAGMA ${schema}cache_size`;
+      for (const size of ['4097', '-16385', '+100000', "'100000 pages'", "'0x7fffffff'", '0x7fffffff']) {
+        assert.equal(value(session, `${pragma} = 4096; ${pragma}`), 4096);
+        failure(session, `${pragma} = ${size} nonsense`);
+        assert.equal(value(session, pragma), 4096);
+        assert.equal(value(session, `${pragma} = ${size}; ${pragma}`), -16_384, `${pragma} = ${size}`);
+      }
+    }
   });
 });
 

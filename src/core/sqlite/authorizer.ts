@@ -8,7 +8,8 @@
 
 import { SQLITE_OK } from '../../base/lib/sqlite-codes.ts';
 import { parsePragmaBoolean } from '../../base/sql/pragma.ts';
-import { foldCase } from '../../base/sql/quote.ts';
+import { foldCase, quoteName } from '../../base/sql/quote.ts';
+import { STORAGE_PRAGMAS } from '../../base/sql/storage-pragmas.ts';
 import {
   ACTION_ATTACH,
   ACTION_CREATE_TEMP_INDEX,
@@ -28,6 +29,7 @@ import {
   ACTION_UPDATE,
   DEFINITION_ACTIONS,
   AUTHORIZER_DENY,
+  AUTHORIZER_IGNORE,
 } from './constants.ts';
 import type { Heap } from './internals/heap.ts';
 import type { Pointer } from './internals/wasm.ts';
@@ -107,32 +109,6 @@ export const isRowChange = (action: number): boolean =>
 /** Limit for the page cache that a client can set for its connection. */
 const MAX_CACHE_BYTES = 16 * 1024 * 1024;
 
-/** Pragmas that clients must not use at all. */
-const DENIED_PRAGMAS: ReadonlySet<string> = new Set([
-  'wal_checkpoint',
-  'busy_timeout',
-  'read_uncommitted',
-  'locking_mode',
-  // These pragmas affect the whole process, or reach outside the database:
-  'hard_heap_limit',
-  'soft_heap_limit',
-  'temp_store_directory',
-  'data_store_directory',
-  'mmap_size',
-]);
-
-/** Pragmas that clients can read but not set. */
-const READ_ONLY_PRAGMAS: ReadonlySet<string> = new Set([
-  'journal_mode',
-  'page_size',
-  'synchronous',
-  'wal_autocheckpoint',
-  // These pragmas could make SQLite use memory that the limits do not cover:
-  'temp_store',
-  'cache_spill',
-  'default_cache_size',
-]);
-
 /** Pragmas that read the database, or change it for all clients. They leave no state on the connection, except `autoVacuumSetting`. */
 const STATELESS_PRAGMAS: ReadonlySet<string> = new Set([
   'application_id',
@@ -162,10 +138,9 @@ const STATELESS_PRAGMAS: ReadonlySet<string> = new Set([
 /** Pragmas that read the whole database. */
 const CHECK_PRAGMAS: ReadonlySet<string> = new Set(['foreign_key_check', 'integrity_check', 'quick_check']);
 
-/** Settings that can be copied to another connection: those in `SqlConnection.flags`, and the page cache size. */
+/** Settings that can be copied to another connection, because they are in `SqlConnection.flags`. */
 const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
   'automatic_index',
-  'cache_size',
   'cell_size_check',
   'defer_foreign_keys',
   SCHEMA_EDITS_PRAGMA,
@@ -187,6 +162,7 @@ const THREAD_LOCAL_TABLES: ReadonlySet<string> = new Set([
   'pragma_cache_spill',
   'pragma_data_version',
   'pragma_journal_mode',
+  'pragma_journal_size_limit',
   'sqlite_stmt',
 ]);
 
@@ -194,9 +170,11 @@ const THREAD_LOCAL_TABLES: ReadonlySet<string> = new Set([
 const SESSION_FUNCTIONS: ReadonlySet<string> = new Set(['last_insert_rowid', 'changes', 'total_changes']);
 
 export interface Authorization {
-  /** SQLITE_OK or AUTHORIZER_DENY. */
+  /** SQLITE_OK, AUTHORIZER_DENY, or AUTHORIZER_IGNORE, which makes a pragma do nothing. */
   readonly decision: number;
   readonly sqlFlags: number;
+  /** Internal SQL that runs in place of a pragma. */
+  readonly substitute?: string;
 }
 
 const ALLOWED: Authorization = { decision: SQLITE_OK, sqlFlags: 0 };
@@ -208,6 +186,7 @@ const ALLOW_THREAD_LOCAL: Authorization = {
   sqlFlags: ALLOW_INTROSPECTION.sqlFlags | STMT_THREAD_LOCAL,
 };
 const ALLOW_PRAGMA: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_PRAGMA };
+const IGNORE_PRAGMA: Authorization = { ...ALLOW_PRAGMA, decision: AUTHORIZER_IGNORE };
 const ALLOW_WRITE_PRAGMA: Authorization = {
   decision: SQLITE_OK,
   sqlFlags: STMT_DEDICATED | STMT_PRAGMA | STMT_MAY_WRITE,
@@ -243,7 +222,11 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_PRAGMA:
       if (second !== 0 && isTempSchema(heap, schema) && HEADER_PRAGMAS.has(readLowercase(heap, first)))
         return ALLOW_STATEFUL;
-      return authorizePragma(readLowercase(heap, first), second === 0 ? undefined : readLowercase(heap, second));
+      return authorizePragma(
+        readLowercase(heap, first),
+        second === 0 ? undefined : readLowercase(heap, second),
+        heap.string(schema),
+      );
     case ACTION_TRANSACTION:
     case ACTION_SAVEPOINT:
       return ALLOW_DEDICATED;
@@ -304,22 +287,30 @@ export function changesSetting(action: number, value: Pointer, { sqlFlags }: Aut
   return action === ACTION_PRAGMA && value !== 0 && (sqlFlags & STMT_LEAVES_STATE) !== 0;
 }
 
-function authorizePragma(name: string, value: string | undefined): Authorization {
-  if (DENIED_PRAGMAS.has(name)) return DENIED;
-  if (value !== undefined && READ_ONLY_PRAGMAS.has(name)) return DENIED;
-  if (name === 'cache_size' && value !== undefined && cacheBytes(value) > MAX_CACHE_BYTES) return DENIED;
+function authorizePragma(name: string, value: string | undefined, schema = 'main'): Authorization {
+  const { server: rule, initial } = STORAGE_PRAGMAS.get(name) ?? {};
+  if (rule === 'reject') return DENIED;
+  if (rule === 'ignore') return { ...IGNORE_PRAGMA, substitute: `SELECT ${initial} AS ${name}` };
+  if (value !== undefined) {
+    if (rule === 'rejectSet') return DENIED;
+    if (rule === 'ignoreSet') return IGNORE_PRAGMA;
+    if (rule === 'cap' && cacheBytes(value) > MAX_CACHE_BYTES) {
+      const substitute = `PRAGMA ${quoteName(schema)}.${name} = -${MAX_CACHE_BYTES / 1024}`;
+      return { ...ALLOW_SETTING, decision: AUTHORIZER_IGNORE, substitute };
+    }
+  }
   if (CHECK_PRAGMAS.has(name)) return ALLOW_CHECK;
   if (name === 'journal_mode') return { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_JOURNAL_MODE };
   if (name === 'delete_database') return { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_DELETE_DATABASE };
   if (name === 'secure_delete') {
     const { sqlFlags } = value === undefined ? ALLOW_PRAGMA : ALLOW_STATEFUL;
-    return { decision: SQLITE_OK, sqlFlags: sqlFlags | STMT_SECURE_DELETE };
+    return { decision: SQLITE_OK, sqlFlags: sqlFlags | STMT_SECURE_DELETE, substitute: 'SELECT 0 AS secure_delete' };
   }
   if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return ALLOW_WRITE_PRAGMA;
   // `data_version` values are comparable only within one connection.
   if (name === 'data_version') return ALLOW_STATEFUL;
   if (value === undefined || STATELESS_PRAGMAS.has(name)) return ALLOW_PRAGMA;
-  return PORTABLE_SETTINGS.has(name) ? ALLOW_SETTING : ALLOW_STATEFUL;
+  return PORTABLE_SETTINGS.has(name) || STORAGE_PRAGMAS.has(name) ? ALLOW_SETTING : ALLOW_STATEFUL;
 }
 
 /** Returns the size of a page cache in bytes. `PRAGMA cache_size` takes a number of pages, or KiB as a negative number. */

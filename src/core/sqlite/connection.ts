@@ -347,8 +347,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const end = sqlite.heap.uint32(sqlite.outPointer + 4);
     if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.freeLongSql();
     if (code !== SQLITE_OK) throw this.error(code);
-    if ((this.sqlFlags & STMT_SECURE_DELETE) !== 0)
-      pointer = this.#replaceProgram(pointer, 'SELECT 0 AS secure_delete');
+    const { substitute } = this.#analysis;
+    if (substitute !== undefined) pointer = this.#replaceProgram(pointer, substitute);
     const statement = pointer === 0 ? undefined : new CompiledStatement<SqlConnection>(this, pointer, this.#analysis);
     if (statement !== undefined) {
       this.statements.add(statement);
@@ -376,12 +376,14 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return code;
   }
 
-  /** Frees a statement that was just compiled, and compiles `sql` in its place. The flags stay the same. Throws SqlError. */
+  /** Frees a statement that was just compiled, and compiles the internal `sql` in its place. The flags stay the same. Throws SqlError. */
   #replaceProgram(statement: Pointer, sql: string): Pointer {
     const { sqlite } = this;
     sqlite.exports.sqlite3_finalize(statement);
     const text = sqlite.copySqlToHeap(encodeUtf8(sql), 0);
+    this.#bypassesAuthorizer = true;
     const code = sqlite.exports.sqlite3_prepare_v3(this.pointer, text, -1, 0, sqlite.outPointer, 0);
+    this.#bypassesAuthorizer = false;
     if (code !== SQLITE_OK) throw this.error(code);
     return sqlite.heap.uint32(sqlite.outPointer);
   }

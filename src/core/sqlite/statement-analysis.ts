@@ -56,6 +56,8 @@ export class StatementAnalysis {
   /** Whether a trigger or a view has a SELECT. */
   hasIndirectSelect = false;
   autoVacuumMode: string | undefined = undefined;
+  /** Internal SQL that runs in place of the statement. */
+  substitute: string | undefined = undefined;
   /** The error message if the statement has too many triggers. */
   limitError: string | undefined = undefined;
 
@@ -90,7 +92,7 @@ export class StatementAnalysis {
     this.readTables = [];
     this.#lastReadTable = 0;
     this.hasIndirectSelect = false;
-    this.#createdTable = this.autoVacuumMode = this.limitError = undefined;
+    this.#createdTable = this.autoVacuumMode = this.substitute = this.limitError = undefined;
   }
 
   /** Records the statement's next action. Returns the authorizer's decision. */
@@ -103,6 +105,7 @@ export class StatementAnalysis {
     trigger: Pointer,
   ): number {
     this.#sqlFlags |= verdict.sqlFlags;
+    this.substitute ??= verdict.substitute;
     if (trigger === 0 && action < 32) this.#actions |= 1 << action;
     if (action === ACTION_CREATE_TABLE) this.#createdTable ??= this.#sqlite.heap.string(first);
     this.autoVacuumMode ??= autoVacuumSetting(this.#sqlite.heap, action, first, second);

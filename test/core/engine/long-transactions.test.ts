@@ -353,6 +353,24 @@ test('a transaction returns from a runner to the main thread to use a temporary 
   db.close();
 });
 
+test('a transaction too slow to move back to the main thread accepts tuning pragmas', async () => {
+  const db = await Caller.create({ maxStepMs: 200 });
+  db.world.threads.clockReadMs = () => 1;
+  db.run('BEGIN');
+  db.move();
+  db.run('PRAGMA "cache_size" = 100000; PRAGMA cache_spill = 0; PRAGMA temp_store = 2; PRAGMA fullfsync = 1');
+  for (const name of ['mmap_size', 'hard_heap_limit', 'soft_heap_limit', 'threads'])
+    assert.deepEqual(db.rows(`PRAGMA ${name} = 1`), [[0]]);
+  assert.deepEqual(db.rows('PRAGMA journal_size_limit = 9'), [[9]]);
+  const settings = (): unknown =>
+    ['cache_size', 'temp_store', 'fullfsync', 'journal_size_limit'].flatMap(name => db.rows(`PRAGMA "${name}"`)[0]);
+  assert.deepEqual(settings(), [-16_384, 1, 1, 9]);
+  assert.ok(db.isMoved);
+  db.run('COMMIT');
+  assert.deepEqual(settings(), [-16_384, 1, 1, 9]);
+  db.close();
+});
+
 test('a transaction too slow to move back to the main thread can use temporary tables but cannot keep them', async () => {
   const db = await Caller.create({ maxStepMs: 200 });
   db.world.threads.clockReadMs = () => 1;

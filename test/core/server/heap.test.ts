@@ -51,7 +51,7 @@ test('a scan reuses its cached pages instead of exhausting the heap', async t =>
   // One full cache is too small to be reclaimed, and two exceed the heap.
   for (const client of await server.connectMany('greedy', 2)) {
     // Temporary tables keep the client's reads on this thread.
-    await client.exec('CREATE TEMP TABLE pin (a); PRAGMA cache_size=4096; BEGIN');
+    await client.exec('CREATE TEMP TABLE pin (a); PRAGMA cache_size=1000000; BEGIN');
     assert.deepEqual(await client.query('SELECT sum(length(v)) FROM t'), [[16_000_000]]);
   }
   assert.equal(lostStates(server), 0);

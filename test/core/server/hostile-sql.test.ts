@@ -128,13 +128,13 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
   ['SELECT * FROM sqlite_dbpage', /not authorized|prohibited|no such table/],
   // Settings that affect all clients
   ['SCRIPT PRAGMA writable_schema = 1; DELETE FROM sqlite_schema', /not authorized|may not be modified/],
-  ['PRAGMA hard_heap_limit = 1', /not authorized/],
-  ['PRAGMA soft_heap_limit = 1', /not authorized/],
+  ['PRAGMA hard_heap_limit = 1', undefined],
+  ['PRAGMA soft_heap_limit = 1', undefined],
   ["PRAGMA temp_store_directory = '/'", /not authorized/],
-  ['PRAGMA mmap_size = 1000000000', /not authorized/],
+  ['PRAGMA mmap_size = 1000000000', undefined],
   ['PRAGMA locking_mode = exclusive', /not authorized/],
   ['PRAGMA journal_mode = off', /not authorized/],
-  ['PRAGMA cache_size = -100000000', /not authorized/],
+  ['PRAGMA cache_size = -100000000', undefined],
   ['PRAGMA page_size = 512', /not authorized/],
   ['PRAGMA schema_version = 1', undefined],
   // Virtual tables

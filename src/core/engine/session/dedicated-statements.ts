@@ -23,7 +23,7 @@ import {
   parseBeginConcurrent,
   endsCommitted,
   hasStatement,
-  isCachePragma,
+  isSizePragma,
   mayActWhenCompiled,
   statementKind,
 } from '../text/sql-text.ts';
@@ -137,7 +137,7 @@ export class DedicatedStatements implements LockContinuation {
       if (kind === 'rollback') return this.#acknowledgeAbort();
       throw client.abortedError(client.abortCause);
     }
-    if (client.longTransaction !== undefined && !isCachePragma(sql, offset)) {
+    if (client.longTransaction !== undefined && !isSizePragma(sql, offset)) {
       this.#movedWrite.movedTransaction.run(kind);
       return 'stop';
     }

@@ -3,6 +3,7 @@
  * which is cheaper than decoding them to a string.
  */
 
+import { appliedPragma } from '../../../base/sql/pragma.ts';
 import { isTransactionControl, kindOfVerb, scanSql, type StatementKind } from '../../../base/sql/statements.ts';
 import { firstWords } from '../../../base/sql/words.ts';
 
@@ -93,10 +94,12 @@ export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
   return text === 'PRAGMA' || text === 'EXPLAIN';
 }
 
-/** Whether the statement at `offset` is `PRAGMA cache_size` or `cache_spill`, whose values differ between connections. */
-export function isCachePragma(sql: Uint8Array, offset: number): boolean {
+/** Whether the statement at `offset` is a pragma for the page cache or journal size, which a runner's connection does not share. */
+export function isSizePragma(sql: Uint8Array, offset: number): boolean {
   const { text, end } = wordAt(sql, skipBlank(sql, offset, true));
-  return text === 'PRAGMA' && /^\s+(?:\w+\.)?cache_(?:size|spill)\b/i.test(bytesToKey(sql.subarray(end, end + 40)));
+  if (text !== 'PRAGMA') return false;
+  const name = appliedPragma(text + bytesToKey(sql.subarray(end, end + 200)))?.name;
+  return name === 'cache_size' || name === 'cache_spill' || name === 'journal_size_limit';
 }
 
 /** Returns the offset after the statement `BEGIN CONCURRENT [TRANSACTION]`; undefined for any other statement. */

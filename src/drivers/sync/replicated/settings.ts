@@ -1,51 +1,17 @@
 /**
  * Emulates the PRAGMAs that applications typically run at startup. Most of them configure the database file. The server
- * rejects those, because a replicated database has no such file.
+ * rejects or ignores those, because a replicated database has no such file.
  */
 
 import { applicationEnv } from '../../../base/host/index.ts';
 import { parsePragmaBoolean, pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
+import { STORAGE_PRAGMAS, type EmulatedPragma } from '../../../base/sql/storage-pragmas.ts';
 
-interface EmulatedPragma {
-  /** The default value, or undefined if the PRAGMA returns no row. */
-  readonly initial: string | number | undefined;
-  /** Whether the statement that sets the value also returns it. */
-  readonly returnsValue?: true;
-  /** Set if the cluster cannot honor this setting. Its value then never changes, as in SQLite when a setting cannot be applied. */
-  readonly isFixed?: true;
-  /** The column name, if it differs from the PRAGMA's name. */
-  readonly column?: string;
-  /** Keywords for the values 0, 1, 2 and so on. */
-  readonly words?: readonly string[];
-}
-
+/** The driver implements `busy_timeout` and `query_only`. The others do not affect results, so it only stores their values. */
 const EMULATED_PRAGMAS: Readonly<Record<string, EmulatedPragma>> = {
-  // The driver implements these.
-  busy_timeout: { initial: 5000, returnsValue: true, column: 'timeout' },
+  ...Object.fromEntries(STORAGE_PRAGMAS),
   query_only: { initial: 0 },
-  // Performance settings. They do not affect results, so the driver only stores their values.
-  journal_mode: { initial: 'wal', returnsValue: true },
-  synchronous: { initial: 2, words: ['off', 'normal', 'full', 'extra'] },
-  temp_store: { initial: 0, words: ['default', 'file', 'memory'] },
-  mmap_size: { initial: 0, returnsValue: true },
-  wal_autocheckpoint: { initial: 1000, returnsValue: true },
-  journal_size_limit: { initial: -1, returnsValue: true },
-  cache_size: { initial: -16_000 },
-  cache_spill: { initial: 483 },
-  checkpoint_fullfsync: { initial: 0 },
-  fullfsync: { initial: 0 },
-  threads: { initial: 0, returnsValue: true },
-  // `secure_delete` cannot be honored, because the Raft log and snapshots keep deleted content.
-  secure_delete: { initial: 0, returnsValue: true, isFixed: true },
-  locking_mode: { initial: 'normal', returnsValue: true, isFixed: true },
-  read_uncommitted: { initial: 0, isFixed: true },
-  page_size: { initial: 4096, isFixed: true },
   encoding: { initial: 'UTF-8', isFixed: true },
-  soft_heap_limit: { initial: 0, returnsValue: true, isFixed: true },
-  hard_heap_limit: { initial: 0, returnsValue: true, isFixed: true },
-  default_cache_size: { initial: undefined, isFixed: true },
-  temp_store_directory: { initial: undefined, isFixed: true },
-  data_store_directory: { initial: undefined, isFixed: true },
 };
 
 const JOURNAL_MODES: ReadonlySet<string> = new Set(['delete', 'truncate', 'persist', 'memory', 'wal', 'off']);

@@ -13,6 +13,13 @@ export const STORED_SETTINGS: readonly string[] = words(
   'application_id auto_vacuum encoding schema_version user_version',
 );
 
+/** Settings that are ignored or affect no result. */
+const TUNING = words(`cache_spill temp_store mmap_size hard_heap_limit soft_heap_limit threads fullfsync
+  checkpoint_fullfsync journal_size_limit`);
+
+/** Portable settings whose pragma tables need the client's dedicated connection. */
+const THREAD_LOCAL = words('cache_size cache_spill journal_size_limit');
+
 /** Pragmas that only report, even with an argument. */
 const REPORTS = words(`collation_list compile_options database_list foreign_key_check foreign_key_list freelist_count
   function_list index_info index_list index_xinfo integrity_check module_list page_count pragma_list quick_check
@@ -26,7 +33,7 @@ const ARGUMENTS: readonly (readonly [names: RegExp, values: readonly string[]])[
   [/^journal_mode$/, ['WAL', 'OFF']],
   [/^locking_mode$/, ['NORMAL', 'EXCLUSIVE']],
   [/^max_page_count$/, ['40', '100000']],
-  [/^cache_size$/, ['5', '500', '-2000']],
+  [/^cache_size$/, ['5', '500', '-2000', '-50000']],
   [/(_id|_version|_limit|_size|_timeout|_vacuum|threads)$/, ['0', '3', '4096']],
   [/./, ['ON', 'OFF']],
 ];
@@ -35,7 +42,7 @@ const ARGUMENTS: readonly (readonly [names: RegExp, values: readonly string[]])[
 const OPTIMIZE_ALL_TABLES = '0x10002';
 
 const isPortable = (name: string): boolean =>
-  [PORTABLE_SETTINGS, STORED_SETTINGS, REPORTS].some(list => list.includes(name));
+  [PORTABLE_SETTINGS, STORED_SETTINGS, TUNING, REPORTS].some(list => list.includes(name));
 
 export function setPragma(random: SeededRandom, name: string, schema = ''): Statement {
   const [, values] = ARGUMENTS.find(([names]) => names.test(name))!;
@@ -47,7 +54,7 @@ export function setPragma(random: SeededRandom, name: string, schema = ''): Stat
 function pragmaTable(name: string): Statement {
   const takesName = /^(table_x?info|index_|foreign_key_list)/.test(name);
   const statement = read(`SELECT * FROM pragma_${name}${takesName ? "('child')" : ''}`);
-  return isPortable(name) && name !== 'cache_size' ? statement : { ...statement, binds: 'statement' };
+  return isPortable(name) && !THREAD_LOCAL.includes(name) ? statement : { ...statement, binds: 'statement' };
 }
 
 /** Returns a statement that reads or sets a pragma, in any syntax. */
