@@ -1,0 +1,41 @@
+/** Debian's LXD daemon, with dqlite-node in place of C dqlite (lxd-shim.c). lxd-process.ts runs the rounds. */
+
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { before, test } from 'node:test';
+import { namespacesMissing } from '../chaos/namespaces.ts';
+import { run } from '../support/child.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
+import { ROOT } from '../support/paths.ts';
+import { temporaryDirectory, type Scope } from '../support/temporary.ts';
+import type { Round } from './lxd-process.ts';
+
+before(() => needPrograms('lxd', 'lxc', 'gcc'));
+
+const hasAbstractSockets = Number.parseInt(process.versions.node) >= 22;
+const skip = hasAbstractSockets ? (namespacesMissing() ?? false) : "LXD's abstract socket requires Node.js 22";
+
+/** Even root gets a user namespace, because LXD would otherwise load kernel modules and change the machine's settings. */
+const NAMESPACES = ['--user', '--map-root-user', '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
+/** The shell remains process 1, and reaps the node of a killed daemon. */
+const INIT = ['sh', '-ec', 'mount -t tmpfs tmpfs /run; ip link set lo up; "$@"; exit', 'sh'];
+
+async function play(scope: Scope, ...rounds: readonly Round[]): Promise<void> {
+  const directory = temporaryDirectory(scope);
+  const shim = path.join(directory, 'shim.so');
+  const source = path.join(ROOT, 'test/interop/lxd-shim.c');
+  const compiled = await run(scope, 'gcc', ['-Wall', '-Werror', '-shared', '-fPIC', '-o', shim, source]);
+  assert.equal(compiled.code, 0, compiled.stderr);
+  const program = [process.execPath, path.join(ROOT, 'dist/test/interop/lxd-process.js'), shim, ...rounds];
+  const { code, stdout, stderr } = await run(scope, 'unshare', [...NAMESPACES, ...INIT, ...program], {
+    env: { ...process.env, LXD_DIR: path.join(directory, 'lxd'), LXD_CONF: path.join(directory, 'lxc') },
+    deadlineMs: 240_000,
+  });
+  assert.equal(code, 0, stdout + stderr);
+}
+
+test('LXD starts in an empty directory, and keeps its acknowledged writes after kill -9', { skip }, t =>
+  play(t, 'ours-killed', 'ours'),
+);
+
+test('LXD switches from C dqlite to dqlite-node and back with its data', { skip }, t => play(t, 'c', 'ours', 'c'));
