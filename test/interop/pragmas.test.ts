@@ -46,6 +46,8 @@ async function outcomeOf(connection: Connection, sql: string): Promise<string> {
     if (!(error instanceof Failure)) throw error;
     if (error.code === SQLITE_AUTH) return 'rejected';
     assert.match(error.message, /another row available|rows yielded/, sql);
+    // C dqlite 1.17.3, 1.18.1 and cowsql fail this read in QUERY too.
+    if (sql === 'PRAGMA journal_mode') return 'rows';
     return `rows of ${(await connection.queryTyped(sql)).columns.join(', ')}`;
   }
 }
