@@ -9,6 +9,7 @@ import { erasure } from './erasure.ts';
 import { failover } from './failover.ts';
 import { history } from './history.ts';
 import { idle } from './idle.ts';
+import { kubernetes } from './kubernetes.ts';
 import { cold, forks, large, maintenance, many } from './large.ts';
 import { long } from './long-statements.ts';
 import { notify } from './notify.ts';
@@ -31,6 +32,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   peers,
   single,
   cluster,
+  kubernetes,
   failover,
   'peers-node': peersOnSecondNode,
   sync,

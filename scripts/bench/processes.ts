@@ -1,6 +1,6 @@
-/** Runs and stops processes, and reads their CPU time and memory from Linux's /proc. */
+/** Runs and stops processes, and reads their CPU time, memory and disk writes from Linux. */
 
-import { execFile, type ChildProcess } from 'node:child_process';
+import { execFile, execFileSync, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
@@ -109,6 +109,15 @@ export function contextSwitches(pid: number): number {
     .map(thread => unlessExited(() => readFileSync(`/proc/${pid}/task/${thread}/status`, 'utf8'), ''))
     .flatMap(status => [...status.matchAll(/ctxt_switches:\s*(\d+)/g)])
     .reduce((sum, [, count]) => sum + Number(count), 0);
+}
+
+const SECTOR_BYTES = 512;
+
+/** Returns the bytes that all processes have written to the block device of `directory`, or NaN if it has none. */
+export function deviceWrittenBytes(directory: string): number {
+  const device = execFileSync('findmnt', ['-fno', 'MAJ:MIN', '--target', directory], { encoding: 'utf8' }).trim();
+  const file = `/sys/dev/block/${device}/stat`;
+  return existsSync(file) ? SECTOR_BYTES * Number(readFileSync(file, 'utf8').trim().split(/\s+/)[6]) : NaN;
 }
 
 /** Nanoseconds by thread. Ticks would be too coarse for the dozens of processes that PostgreSQL has. */

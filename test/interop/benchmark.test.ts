@@ -1,5 +1,5 @@
 /**
- * Debian's `dqlite-benchmark` against our node. The benchmark always starts its own node, which stays idle here: it is
+ * Go load generators against our node. Debian's `dqlite-benchmark` always starts its own node, which stays idle here: it is
  * configured for a cluster whose only voter is our node, so that node receives all requests.
  */
 
@@ -7,6 +7,8 @@ import assert from 'node:assert/strict';
 import { copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { before, test } from 'node:test';
+import { LoadProcess } from '../../scripts/bench/load-process.ts';
+import { buildGo } from '../support/builds/go.ts';
 import { run } from '../support/child.ts';
 import { dataFolder, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
@@ -14,7 +16,7 @@ import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
 
-before(() => needPrograms('dqlite-benchmark'));
+before(() => needPrograms('dqlite-benchmark', 'go'));
 
 const SECONDS = 2;
 const WORKERS = 4;
@@ -56,5 +58,22 @@ test('the kvreadwrite benchmark with four workers has no errors and stores every
   const [[rows]] = (await client.values('SELECT count(*) FROM model')) as [[bigint]];
   // The end of the run may have interrupted the last write of each worker.
   assert.ok(rows >= counts.exec && rows <= counts.exec + WORKERS, `${rows} rows, ${counts.exec} writes`);
+  await node.stop();
+});
+
+test('the watchers of the Kubernetes load receive every revision, and notice a missing one', async t => {
+  const program = path.join(temporaryDirectory(t), 'kubernetes-load');
+  await buildGo('scripts/bench/kubernetes-load.go', program);
+  const address = `127.0.0.1:${await freePort()}`;
+  const node = await serve(t, { directory: temporaryDirectory(t), address });
+  const generator = new LoadProcess('kubernetes', [address, 'concurrent'], {}, program);
+  t.after(() => void generator.child.kill());
+
+  await generator.ask({ writers: 16, writes: 1200 });
+  const client = await Connection.open(address, 'kubernetes');
+  assert.deepEqual(await client.values('SELECT max(revision), count(*) < 2200 FROM event'), [[2200n, 1n]]);
+
+  await client.values('UPDATE sqlite_sequence SET seq = seq + 1 RETURNING seq');
+  await assert.rejects(generator.ask({ writers: 1, writes: 1 }), /failed/);
   await node.stop();
 });

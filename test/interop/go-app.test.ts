@@ -5,6 +5,7 @@ import { mkdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { administer, connect, type Client } from '../../src/client/index.ts';
+import { buildGo } from '../support/builds/go.ts';
 import { Child, run } from '../support/child.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
 import { needPrograms } from '../support/cluster/peers.ts';
@@ -20,7 +21,6 @@ const CERTIFICATE = path.join(ROOT, 'test/fixtures/certificates/node.pem');
 const AUTHORITY = path.join(ROOT, 'test/fixtures/certificates/root.pem');
 const PEM = readFileSync(CERTIFICATE, 'utf8');
 const CERTIFIED = { cert: PEM, key: PEM, ca: readFileSync(AUTHORITY, 'utf8') };
-const BUILD_MS = 150_000;
 const START_MS = 30_000;
 
 const works: (() => void | Promise<void>)[] = [];
@@ -29,11 +29,7 @@ const program = path.join(temporaryDirectory(scope), 'go-member');
 
 before(async () => {
   needPrograms('go');
-  const source = path.join(ROOT, 'test/interop/go-member.go');
-  // Debian's package uses a linker flag that Go does not recognize.
-  const env = { ...process.env, GO111MODULE: 'off', GOPATH: '/usr/share/gocode', CGO_LDFLAGS_ALLOW: '-Wl,-z,now' };
-  const { code, stderr } = await run(scope, 'go', ['build', '-o', program, source], { env, deadlineMs: BUILD_MS });
-  assert.equal(code, 0, stderr);
+  await buildGo('test/interop/go-member.go', program);
 });
 after(async () => {
   for (const work of works) await work();
