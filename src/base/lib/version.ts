@@ -1,2 +1,2 @@
 /** The version of this package. It is a constant because bundlers do not include package.json. A test compares the two. */
-export const VERSION = '0.11.1';
+export const VERSION = '0.12.0';

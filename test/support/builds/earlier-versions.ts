@@ -19,6 +19,7 @@ export const RELEASES = [
   { version: '0.9.2', commit: 'acede9bc' },
   { version: '0.10.0', commit: '2ac1f4c5' },
   { version: '0.11.0', commit: 'ea496260' },
+  { version: '0.11.1', commit: '2342f8d1' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
