@@ -3,6 +3,7 @@
 import fs from 'node:fs/promises';
 import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
+import { CachedInodes } from './cached-inodes.ts';
 import { errorCodeOf, systemErrorText } from './system-text.ts';
 
 let lastCall: Promise<unknown> = Promise.resolve();
@@ -31,10 +32,15 @@ export async function checkReadable(file: string): Promise<void> {
  * needed, like the file of a package that has been bundled.
  */
 export function watchReadable(files: readonly string[]): () => Promise<void> {
-  const atStart = Promise.allSettled(files.map(checkReadable));
+  const atStart = Promise.allSettled(
+    files.map(file => checkReadable(file).then(() => queueFileCheck(() => CachedInodes.of(file)))),
+  );
   return async () => {
-    for (const [position, { status }] of (await atStart).entries()) {
-      if (status === 'fulfilled') await checkReadable(files[position]!);
+    for (const [position, result] of (await atStart).entries()) {
+      if (result.status === 'rejected') continue;
+      const file = files[position]!;
+      const check = (): Promise<void> => checkReadable(file);
+      await (result.value?.checkIfChanged(file, fs.constants.R_OK, check) ?? check());
     }
   };
 }

@@ -5,7 +5,8 @@ import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
 import { NodejsBlockingFile } from './blocking-file.ts';
 import { retryWhileBusy } from './busy-files.ts';
-import { diskSpace } from './disk-space.ts';
+import { CachedInodes } from './cached-inodes.ts';
+import { diskSpace, usesQuotas } from './disk-space.ts';
 import { fileError } from './system-text.ts';
 import { lockDirectory } from './nodejs-lock.ts';
 import { realClock } from './real-clock.ts';
@@ -39,6 +40,10 @@ function callFsWithBusyRetry(target: string, start: (done: (error: Error | null)
 
 function statIfExists(target: string): Promise<fs.BigIntStats | undefined> {
   return callFs<fs.BigIntStats>(target, done => fs.stat(target, { bigint: true }, done)).catch(ignoreMissingFile);
+}
+
+function isSameFile(one: fs.BigIntStats, other: fs.BigIntStats | undefined): boolean {
+  return one.ino === other?.ino && one.dev === other.dev;
 }
 
 /** Returns a path that stays valid if the process changes its working directory. */
@@ -77,13 +82,23 @@ class NodejsFile implements File {
   /** Whether each write needs a sync, because the file could not be opened with O_DSYNC. */
   readonly #syncWrites: boolean;
   readonly #blockingWriter: BlockingWriter;
+  readonly #inodes: CachedInodes | undefined;
+  /** The file's attributes, if the latest check found it at its path. */
+  #statsInPlace: fs.BigIntStats | undefined = undefined;
   #blockingFile: NodejsBlockingFile | undefined = undefined;
 
-  constructor(target: string, descriptor: number, syncWrites: boolean, blockingWrites: BlockingWriter) {
+  constructor(
+    target: string,
+    descriptor: number,
+    syncWrites: boolean,
+    blockingWrites: BlockingWriter,
+    inodes: CachedInodes | undefined,
+  ) {
     this.path = target;
     this.#descriptor = descriptor;
     this.#syncWrites = syncWrites;
     this.#blockingWriter = blockingWrites;
+    this.#inodes = inodes;
   }
 
   read(target: Uint8Array, offset: number): Promise<number> {
@@ -133,9 +148,11 @@ class NodejsFile implements File {
   }
 
   async isInPlace(): Promise<boolean> {
+    if (this.#statsInPlace !== undefined && isSameFile(this.#statsInPlace, this.#inodes?.stat(this.path))) return true;
     const open = await callFs<fs.BigIntStats>(this.path, done => fs.fstat(this.#descriptor, { bigint: true }, done));
-    const named = await statIfExists(this.path);
-    return named?.ino === open.ino && named.dev === open.dev;
+    const isInPlace = isSameFile(open, await statIfExists(this.path));
+    this.#statsInPlace = isInPlace ? open : undefined;
+    return isInPlace;
   }
 
   blocking(): NodejsBlockingFile {
@@ -165,6 +182,8 @@ function dropLeadingBytes(pieces: readonly Uint8Array[], size: number): Uint8Arr
 
 export class NodejsFiles implements Files {
   readonly #blockingWriter = new BlockingWriter();
+  /** Has an entry for each locked directory, by normalized path. */
+  readonly #inodes = new Map<string, CachedInodes | undefined>();
 
   async open(target: string, { mode, durable = false }: OpenOptions): Promise<File> {
     const { O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_DSYNC } = fs.constants;
@@ -172,7 +191,12 @@ export class NodejsFiles implements Files {
     // O_DSYNC makes a durable write one system call instead of two, but is unreliable on macOS and missing on Windows.
     if (durable && isLinux) flags |= O_DSYNC;
     const descriptor = await callFs<number>(target, done => fs.open(target, flags, FILE_MODE, done));
-    return new NodejsFile(target, descriptor, durable && !isLinux, this.#blockingWriter);
+    const inodes = this.#inodesOf(path.dirname(target));
+    return new NodejsFile(target, descriptor, durable && !isLinux, this.#blockingWriter, inodes);
+  }
+
+  #inodesOf(directory: string): CachedInodes | undefined {
+    return this.#inodes.get(path.join(directory, '.'));
   }
 
   list(directory: string): Promise<string[]> {
@@ -231,9 +255,11 @@ export class NodejsFiles implements Files {
     wanted: readonly string[] | ((name: string) => boolean),
   ): Promise<Map<string, FileStamp>> {
     const stamps = new Map<string, FileStamp>();
+    const inodes = typeof wanted === 'function' ? this.#inodesOf(directory) : undefined;
     // Stat the files sequentially, so that log writes still find a free thread in the pool.
     for (const name of typeof wanted === 'function' ? (await this.list(directory)).filter(wanted) : wanted) {
-      const stats = await statIfExists(path.join(directory, name));
+      const file = path.join(directory, name);
+      const stats = inodes?.stat(file) ?? (await statIfExists(file));
       if (stats === undefined) continue;
       stamps.set(name, { identity: `${stats.dev}:${stats.ino}`, version: `${stats.size}:${stats.mtimeNs}` });
     }
@@ -242,10 +268,25 @@ export class NodejsFiles implements Files {
 
   async checkAccess(target: string, mode: OpenOptions['mode']): Promise<void> {
     const { R_OK, W_OK, X_OK } = fs.constants;
-    // On Windows, the lock file cannot be opened twice.
-    if (mode !== 'create' && !isWindows) return (await this.open(target, { mode })).close();
     const permissions = { read: R_OK, write: R_OK | W_OK, create: R_OK | W_OK | X_OK }[mode];
-    await callFs(target, done => fs.access(target, permissions, done));
+    // On Windows, the lock file cannot be opened twice.
+    if (mode === 'create' || isWindows) return callFs(target, done => fs.access(target, permissions, done));
+    const open = async (): Promise<void> => (await this.open(target, { mode })).close();
+    await (this.#inodesOf(path.dirname(target))?.checkIfChanged(target, permissions, open) ?? open());
+  }
+
+  async canCreateFiles(directory: string): Promise<boolean> {
+    // The free space shows neither quotas nor the rules of a file server.
+    if (this.#inodesOf(directory) === undefined || usesQuotas()) return false;
+    try {
+      await this.checkAccess(directory, 'create');
+      // A listing needs a descriptor.
+      await this.list(directory);
+      const { freeInodes, totalInodes } = await diskSpace(directory);
+      return freeInodes > 0 || totalInodes === 0;
+    } catch {
+      return false;
+    }
   }
 
   remove(target: string): Promise<void> {
@@ -278,18 +319,35 @@ export class NodejsFiles implements Files {
   }
 
   async usedBytes(directory: string): Promise<number> {
+    const inodes = this.#inodesOf(directory);
     let bytes = 0;
-    for (const name of await this.list(directory)) {
+    for (const entry of await callFs<fs.Dirent[]>(directory, done =>
+      fs.readdir(directory, { withFileTypes: true }, done),
+    )) {
+      // A subdirectory may be another mount, which may hang.
+      if (entry.isDirectory()) continue;
+      const file = path.join(directory, entry.name);
       // The file may have been removed since the listing.
-      const stats = await fs.promises.stat(path.join(directory, name)).catch(() => undefined);
-      if (stats?.isFile() === true) bytes += stats.size;
+      const stats = inodes?.stat(file) ?? (await fs.promises.stat(file).catch(() => undefined));
+      if (stats?.isFile() === true) bytes += Number(stats.size);
     }
     return bytes;
   }
 
   async lock(directory: string): Promise<DirectoryLock> {
     try {
-      return await lockDirectory(directory);
+      const inodes = await CachedInodes.of(directory);
+      const lock = await lockDirectory(directory, inodes);
+      const key = path.join(directory, '.');
+      this.#inodes.set(key, inodes);
+      return {
+        weakness: lock.weakness,
+        check: () => lock.check(),
+        release: () => {
+          this.#inodes.delete(key);
+          return lock.release();
+        },
+      };
     } catch (error) {
       if (error instanceof DqliteError) throw error;
       throw fileError(error as NodeJS.ErrnoException, directory);

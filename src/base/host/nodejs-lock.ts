@@ -19,6 +19,7 @@ import { threadId } from 'node:worker_threads';
 import { DqliteError } from '../lib/errors.ts';
 import { retryWhileBusy } from './busy-files.ts';
 import { findFlockHolder, findLogWriter } from './c-node.ts';
+import type { CachedInodes } from './cached-inodes.ts';
 import { closeFile, openFile, openLocked, type FlockResult } from './flock.ts';
 import { realClock } from './real-clock.ts';
 import { errorCodeOf } from './system-text.ts';
@@ -59,7 +60,7 @@ interface LockFileOwner {
   readonly flock: boolean;
 }
 
-export async function lockDirectory(directory: string): Promise<DirectoryLock> {
+export async function lockDirectory(directory: string, cache?: CachedInodes): Promise<DirectoryLock> {
   // Use an absolute path, because the process may change its working directory later.
   const root = path.resolve(directory);
   const { O_RDWR, O_CREAT } = constants;
@@ -83,7 +84,7 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
     // Keep the lock file open, so that no other file can get its inode.
     const lockFile = await openLockFile(lockPath);
     const { ino } = await fstatAsync(lockFile, { bigint: true });
-    return new NodejsLock(directory, { path: lockPath, text, inode: ino }, [lockFile, descriptor], result);
+    return new NodejsLock(directory, { path: lockPath, text, inode: ino, cache }, [lockFile, descriptor], result);
   } catch (error) {
     await closeFile(descriptor);
     throw error;
@@ -100,6 +101,7 @@ interface LockFile {
   readonly path: string;
   readonly text: string;
   readonly inode: bigint;
+  readonly cache: CachedInodes | undefined;
 }
 
 class NodejsLock implements DirectoryLock {
@@ -130,7 +132,7 @@ class NodejsLock implements DirectoryLock {
 
   async #isInPlace(): Promise<boolean> {
     try {
-      const { ino } = await fs.stat(this.#file.path, { bigint: true });
+      const { ino } = this.#file.cache?.stat(this.#file.path) ?? (await fs.stat(this.#file.path, { bigint: true }));
       return ino === this.#file.inode;
     } catch (error) {
       // Only these error codes prove that the directory was removed.

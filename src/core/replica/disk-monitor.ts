@@ -60,6 +60,8 @@ export class DiskMonitor {
   /** The probe in progress. The promise never rejects. */
   #probing: Promise<void> | undefined = undefined;
   #lastProbeMs = -Infinity;
+  /** The log's last index when the latest probe began. */
+  #probedIndex: LogIndex | undefined = undefined;
   #probeFailure: { readonly error: FileError; readonly isRepeated: boolean } | undefined = undefined;
   #freeBytes = Infinity;
 
@@ -104,7 +106,8 @@ export class DiskMonitor {
     // The probe distinguishes a long bulk operation from a disk that hangs.
     const isWaiting = pending.some(({ waitedMs = 0 }) => waitedMs >= RECHECK_INTERVAL_MS);
     const pauseMs = isSuspect || isWaiting ? RECHECK_INTERVAL_MS : PROBE_INTERVAL_MS;
-    if (nowMs - this.#lastProbeMs >= pauseMs) void this.#probe();
+    const isIdle = !isSuspect && !isWaiting && log.lastIndex === this.#probedIndex;
+    if (nowMs - this.#lastProbeMs >= pauseMs) void this.#probe(isIdle);
     this.#update();
   }
 
@@ -153,14 +156,15 @@ export class DiskMonitor {
     return waits[0]?.ms ?? 0;
   }
 
-  #probe(): Promise<void> {
-    return (this.#probing ??= this.#runProbe().finally(() => (this.#probing = undefined)));
+  #probe(isIdle = false): Promise<void> {
+    return (this.#probing ??= this.#runProbe(isIdle).finally(() => (this.#probing = undefined)));
   }
 
-  async #runProbe(): Promise<void> {
+  async #runProbe(isIdle: boolean): Promise<void> {
     const { clock, log } = this.#loop;
+    this.#probedIndex = log.lastIndex;
     try {
-      this.#freeBytes = await log.probeDisk();
+      this.#freeBytes = await log.probeDisk(isIdle);
       this.#probeFailure = undefined;
     } catch (error) {
       if (!(error instanceof FileError)) return this.#loop.fail(error);

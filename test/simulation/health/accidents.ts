@@ -19,6 +19,7 @@ const YEAR_MS = 365 * DAY_MS;
 export const FILE_NOTICE_MS = 10_000;
 export const ARCHIVE_NOTICE_MS = 90_000;
 const IDLE_ARCHIVE_NOTICE_MS = 330_000;
+export const ARCHIVE_WRITE_NOTICE_MS: number = HOUR_MS;
 export const START_NOTICE_MS = 15_000;
 /** The documented 15 s and three election timeouts. */
 export const LINK_NOTICE_MS = 33_000;
@@ -372,7 +373,7 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
     async happen(scene) {
       const { store } = scene.site.options;
       store.readOnlyFor = followersOf(scene.site);
-      if (store.readOnlyFor.length > 0) await observeFailover(scene, ARCHIVE_NOTICE_MS);
+      if (store.readOnlyFor.length > 0) await observeFailover(scene, ARCHIVE_WRITE_NOTICE_MS);
       store.readOnlyFor = [];
     },
   },

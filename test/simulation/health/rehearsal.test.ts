@@ -9,7 +9,7 @@ import { randomStreamFor } from '../../../src/base/simulation/index.ts';
 import { runningNodeOf } from '../../../src/node/node.ts';
 import { DIRECTORY } from '../node-world.ts';
 import { World } from '../world.ts';
-import { ARCHIVE_NOTICE_MS, LINK_NOTICE_MS, START_NOTICE_MS } from './accidents.ts';
+import { ARCHIVE_NOTICE_MS, ARCHIVE_WRITE_NOTICE_MS, LINK_NOTICE_MS, START_NOTICE_MS } from './accidents.ts';
 import { Site, Store, TABLE, type Machine } from './site.ts';
 
 class RehearsalWorld extends World {
@@ -120,12 +120,72 @@ scenario('a task that hangs is reported, and is not started again meanwhile', as
   assert.equal(attempts, 1);
 });
 
-scenario('rehearsals add no log entry, and one store request per follower and minute', async (world, follower) => {
+scenario('rehearsals add no log entry, and each follower uploads once an hour', async (world, follower) => {
   const { lastIndex } = follower.node!.metrics();
-  let probes = 0;
-  world.store.onServed = ({ names }) => void (probes += names.filter(name => name.endsWith('/probe')).length);
-  await world.sleep(180_000);
-  assert.ok(probes >= 4 && probes <= 6, `${probes} requests`);
+  const requests: string[] = [];
+  world.store.onServed = ({ kind, names }) => void (names[0]?.endsWith('/probe') && requests.push(kind));
+  await world.sleep(100 * 60_000);
+  assert.equal(requests.filter(kind => kind === 'write').length, 4);
+  assert.ok(requests.length <= 200, `${requests.length} requests`);
   assert.equal(follower.node!.metrics().lastIndex, lastIndex);
   await world.expectKinds([], 0);
+});
+
+scenario('a permission that is lost just after an upload is reported within an hour', async (world, follower) => {
+  await world.sleep(ARCHIVE_NOTICE_MS);
+  world.store.readOnlyFor = [follower];
+  await world.sleep(ARCHIVE_WRITE_NOTICE_MS - ARCHIVE_NOTICE_MS / 3);
+  await world.expectKinds(['archive-unusable'], 0);
+  world.store.readOnlyFor = [];
+  await world.expectKinds([], 62_000);
+});
+
+scenario('an unreachable archive is reported between uploads', async (world, { address }) => {
+  await world.sleep(ARCHIVE_NOTICE_MS);
+  world.store.denied = ['list', 'read', 'write', 'remove'];
+  await world.sleep(ARCHIVE_NOTICE_MS);
+  const { findings } = await world.site.status();
+  assert.ok(findings.some(finding => finding.kind === 'archive-unusable' && finding.address === address));
+});
+
+scenario('an idle node fires few timers, and overwrites one block every 10 s', async world => {
+  await world.sleep(60_000);
+  const counters = world.site.machines.map(({ host: { clock, files } }) => {
+    const [setTimer, perform] = [clock.setTimer.bind(clock), files.perform.bind(files)];
+    const events: string[] = [];
+    clock.setTimer = (delayMs, callback) =>
+      setTimer(delayMs, () => {
+        events.push('timer');
+        callback();
+      });
+    files.perform = operation => {
+      events.push(operation.kind);
+      return perform(operation);
+    };
+    return (kind: RegExp): number => events.filter(event => kind.test(event)).length;
+  });
+  await world.sleep(320_000);
+  for (const count of counters) {
+    assert.ok(count(/timer/) <= 320 * 3.6, `${count(/timer/)} timers`);
+    assert.ok(count(/write/) >= 30 && count(/write/) <= 32, `${count(/write/)} writes`);
+    assert.equal(count(/create/), 1);
+    assert.ok(count(/^(?!timer|write)/) <= 6, `${count(/^(?!timer|write)/)} other file operations`);
+  }
+});
+
+for (const kind of ['create', 'write'] as const) {
+  scenario(`an idle node reports in time that it cannot ${kind} files`, async (world, { host }) => {
+    await world.sleep(60_000);
+    host.files.inject({ code: 'EIO', kinds: [kind], at: 1, repeat: true });
+    await world.expectKinds(['disk-failing'], 12_000);
+    host.files.heal();
+    await world.expectKinds([], 2000);
+  });
+}
+
+scenario('an idle node reports in time that writes hang', async (world, { host }) => {
+  await world.sleep(60_000);
+  host.files.delay({ kinds: ['write'], ms: Infinity });
+  // This cluster's election timeout is twice the default, which adds 4.5 s.
+  await world.expectKinds(['disk-unresponsive'], 20_500);
 });

@@ -104,7 +104,6 @@ ON_DESCRIPTOR(SYNC, int, fsync, (int fd), fd)
 ON_DESCRIPTOR(SYNC, int, fdatasync, (int fd), fd)
 
 ON_PATH(READ, access, (const char *path, int mode), path, mode)
-ON_PATH(READ, statfs64, (const char *path, struct statfs64 *result), path, result)
 ON_PATH(READ, scandir64, (const char *path, struct dirent64 ***list, entry_filter filter, entry_order order),
         path, list, filter, order)
 ON_PATH(CHANGE, link, (const char *from, const char *path), from, path)
@@ -112,6 +111,15 @@ ON_PATH(CHANGE, rename, (const char *from, const char *path), from, path)
 ON_PATH(CHANGE, mkdir, (const char *path, mode_t mode), path, mode)
 ON_PATH(CHANGE, rmdir, (const char *path), path)
 ON_PATH(CHANGE, unlink, (const char *path), path)
+
+/* Hides the type of the real file system, because a local one never blocks the `stat` of an open file. */
+int statfs64(const char *path, struct statfs64 *result) {
+  FIND_REAL(statfs64);
+  admit(READ, AT_FDCWD, path);
+  if (real(path, result) < 0) return -1;
+  if (control != NULL && is_on_disk(AT_FDCWD, path)) result->f_type = 0;
+  return 0;
+}
 
 int open64(const char *path, int flags, ...) {
   FIND_REAL(open64);
