@@ -43,6 +43,8 @@ export class LeaderMonitor {
   /** How long the leader may be silent before this node checks whether it is down. */
   #allowedSilenceMs = 0;
   #timer: Timer | undefined = undefined;
+  /** Whether `#timer` is pending, and only waits for the allowed silence to end. */
+  #isTimingSilence = false;
 
   constructor(loop: RaftLoop, options: LeaderMonitorOptions) {
     this.#loop = loop;
@@ -78,6 +80,12 @@ export class LeaderMonitor {
     if (this.#leader?.id === peer) this.#schedule(CHECK_DELAY_MS, () => this.#checkLeaderAlive());
   }
 
+  /** Moves the timer to the deadline that the latest heartbeat has set, so that it does not wake an idle process to do that. */
+  tick(): void {
+    if (this.#leader === undefined || !this.#isTimingSilence) return;
+    if (this.#allowedSilenceMs === this.#minAllowedSilenceMs) this.#checkSilence();
+  }
+
   stop(): void {
     this.#leader = undefined;
     this.#timer?.cancel();
@@ -102,9 +110,12 @@ export class LeaderMonitor {
   #checkSilence(): void {
     const { raft, clock } = this.#loop;
     const silentMs = clock.monotonicMs() - raft.leaderHeardMs;
+    this.#isTimingSilence = false;
+    this.#timer?.cancel();
     if (silentMs >= this.#allowedSilenceMs) return this.#checkLeaderAlive();
     this.#allowedSilenceMs = Math.max(this.#minAllowedSilenceMs, SILENCE_DECAY * this.#allowedSilenceMs);
     this.#schedule(Math.max(0, this.#allowedSilenceMs - silentMs), () => this.#checkSilence());
+    this.#isTimingSilence = true;
   }
 
   #checkLeaderAlive(): void {
@@ -142,6 +153,7 @@ export class LeaderMonitor {
   }
 
   #schedule(delayMs: number, work: () => void): void {
+    this.#isTimingSilence = false;
     this.#timer?.cancel();
     this.#timer = this.#loop.clock.setTimer(delayMs, () => {
       if (!this.#loop.isStopped) this.#loop.guard(work);

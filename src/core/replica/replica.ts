@@ -447,6 +447,7 @@ export class Replica implements Replicator, RaftLoop {
       if (this.#snapshots.hasPendingWork) this.#snapshots.takeIfDue();
       this.#pageMaintenance?.tick();
       this.#fileMonitor.tick();
+      this.#leaderMonitor.tick();
       this.erasureRequests.tick();
       this.eraser.tick();
       this.guard(() => this.witness.tick());
