@@ -77,21 +77,17 @@ test('repeats an access check after a change, and until it passes', { skip }, as
   await assert.rejects(deny, /denied/);
 });
 
-test(
-  'predicts a file creation only in a local directory with a free inode',
-  { skip: skip || usesQuotas() },
-  async t => {
-    const [files, directory] = [new NodejsFiles(), newDirectory(t)];
-    let statfs = {};
-    t.mock.method(fs.promises, 'statfs', async () => ({ type: EXT4, bsize: 4096, files: 10, ffree: 1, ...statfs }));
-    const predict = async (changes: object): Promise<boolean> => {
-      statfs = changes;
-      const lock = await files.lock(directory);
-      return files.canCreateFiles(directory).finally(() => lock.release());
-    };
-    assert.equal(await predict({}), true);
-    assert.equal(await predict({ ffree: 0 }), false);
-    assert.equal(await predict({ ffree: 0, files: 0 }), true, 'no limit on inodes');
-    assert.equal(await predict({ type: NFS }), false);
-  },
-);
+test('predicts a file creation only in a local directory with free inodes', { skip: skip || usesQuotas() }, async t => {
+  const [files, directory] = [new NodejsFiles(), newDirectory(t)];
+  let statfs = {};
+  t.mock.method(fs.promises, 'statfs', async () => ({ type: EXT4, bsize: 4096, files: 1000, ffree: 500, ...statfs }));
+  const predict = async (changes: object): Promise<boolean> => {
+    statfs = changes;
+    const lock = await files.lock(directory);
+    return files.canCreateFiles(directory).finally(() => lock.release());
+  };
+  assert.equal(await predict({}), true);
+  assert.equal(await predict({ ffree: 1 }), false);
+  assert.equal(await predict({ ffree: 0, files: 0 }), true, 'no limit on inodes');
+  assert.equal(await predict({ type: NFS }), false);
+});

@@ -15,6 +15,8 @@ import type { DirectoryLock, File, Files, FileStamp, OpenOptions } from './types
 
 /** Limit of buffers in one vectored write. Operating systems accept 1024. */
 const MAX_WRITEV_BUFFERS = 512;
+/** With so few free inodes, the disk probe must not keep one. */
+const SCARCE_INODES = 100;
 const FILE_MODE = 0o600;
 const DIRECTORY_MODE = 0o700;
 
@@ -283,7 +285,7 @@ export class NodejsFiles implements Files {
       // A listing needs a descriptor.
       await this.list(directory);
       const { freeInodes, totalInodes } = await diskSpace(directory);
-      return freeInodes > 0 || totalInodes === 0;
+      return freeInodes > SCARCE_INODES || totalInodes === 0;
     } catch {
       return false;
     }
