@@ -10,6 +10,10 @@ import { ONCE_TABLE as TABLE } from '../../base/lib/helper-tables.ts';
 
 const REQUEST_KEY_SQL = "CAST('request ' || ?1 AS BLOB)";
 const FENCE_KEY_SQL = "CAST('fence ' || ?1 AS BLOB)";
+/** The two parts of `ONCE_SQL.take`, for servers without RETURNING. */
+export const CLAIM_SQL: string = `INSERT INTO ${TABLE} (key, until) VALUES (?1, unixepoch() + ?2)
+  ON CONFLICT (key) DO UPDATE SET until = excluded.until, answer = NULL WHERE until < unixepoch() - ?3`;
+export const READ_FENCE_SQL: string = `SELECT answer FROM ${TABLE} WHERE key = ${FENCE_KEY_SQL}`;
 
 export const DEFAULT_KEY_RETENTION_SECONDS: number = 24 * 60 * 60;
 
@@ -24,9 +28,8 @@ export const ONCE_SQL: Readonly<Record<SqlName, string>> = {
    * Claims the key for ?2 seconds, and returns a row, if the key is new or expired more than ?3 seconds ago. Returning the
    * value of the fence row makes an optimistic transaction conflict at its COMMIT if `fence` has changed it.
    */
-  take: `INSERT INTO ${TABLE} (key, until) VALUES (?1, unixepoch() + ?2)
-  ON CONFLICT (key) DO UPDATE SET until = excluded.until, answer = NULL WHERE until < unixepoch() - ?3
-  RETURNING (SELECT answer FROM ${TABLE} WHERE key = ${FENCE_KEY_SQL})`,
+  take: `${CLAIM_SQL}
+  RETURNING (${READ_FENCE_SQL})`,
   /** Returns the stored result and the number of seconds since the key expired. */
   read: `SELECT answer, unixepoch() - until FROM ${TABLE} WHERE key = ?1`,
   /** Deletes up to 4 expired rows, twice as many as a call can add, so the table shrinks without slowing down any call. */

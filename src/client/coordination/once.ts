@@ -6,11 +6,12 @@
 
 import { sleep, type Clock } from '../../base/host/index.ts';
 import { DqliteError, type ErrorCode } from '../../base/lib/errors.ts';
+import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
 import type { OnceDatabase, StatementExecutor } from './database.ts';
 import { withHelperTable } from './helper-table.ts';
-import { DEFAULT_KEY_RETENTION_SECONDS, ONCE_SQL } from './once-table.ts';
+import { CLAIM_SQL, DEFAULT_KEY_RETENTION_SECONDS, ONCE_SQL, READ_FENCE_SQL } from './once-table.ts';
 
 export interface OnceOptions extends CallOptions {
   /** How long the key and the result are kept. Default 24 hours. */
@@ -57,6 +58,7 @@ class OnceCall<Transaction extends StatementExecutor> {
    * deposed leader may serve the preceding statements from a stale snapshot.
    */
   #uncertainCommit: DqliteError | undefined = undefined;
+  #usesReturning = true;
 
   constructor(db: OnceDatabase<Transaction>, { clock }: ClientHost, key: string, options: OnceOptions) {
     const { keepMs = 1000 * DEFAULT_KEY_RETENTION_SECONDS, signal, timeoutMs } = options;
@@ -76,6 +78,10 @@ class OnceCall<Transaction extends StatementExecutor> {
       try {
         return await withHelperTable(this.#db, ONCE_SQL.table, ONCE_SQL.definition, attempt);
       } catch (error) {
+        if (isReturningRejected(error) && this.#usesReturning) {
+          this.#usesReturning = false;
+          continue;
+        }
         const isUnknown = this.#isCommitting && error instanceof DqliteError && error.committed === 'unknown';
         if (isUnknown) this.#uncertainCommit = error;
         if (this.#uncertainCommit === undefined) throw error;
@@ -92,13 +98,9 @@ class OnceCall<Transaction extends StatementExecutor> {
     work: (transaction: Transaction) => Promise<unknown>,
   ): Promise<StoredResult> {
     this.#isCommitting = false;
-    const claimed = await transaction.query(
-      ONCE_SQL.take,
-      [this.#key, this.#retentionSeconds, this.#graceSeconds],
-      AS_ARRAYS,
-    );
+    const isClaimed = await this.#claim(transaction);
     let stored: StoredResult;
-    if (claimed.length === 0) {
+    if (!isClaimed) {
       const [row] = await transaction.query(ONCE_SQL.read, [this.#key], AS_ARRAYS);
       stored = row![0] as StoredResult;
     } else {
@@ -108,6 +110,15 @@ class OnceCall<Transaction extends StatementExecutor> {
     }
     this.#isCommitting = true;
     return stored;
+  }
+
+  async #claim(transaction: Transaction): Promise<boolean> {
+    const parameters = [this.#key, this.#retentionSeconds, this.#graceSeconds];
+    if (this.#usesReturning) return (await transaction.query(ONCE_SQL.take, parameters, AS_ARRAYS)).length > 0;
+    const { rowsAffected } = await transaction.exec(CLAIM_SQL, parameters);
+    // The leader may have changed to one that runs this transaction optimistically.
+    await transaction.query(READ_FENCE_SQL, [this.#key], AS_ARRAYS);
+    return rowsAffected > 0;
   }
 
   /** How long after its expiry the key still counts as stored, so that a retry recognizes this call's earlier attempt. */
@@ -133,6 +144,11 @@ class OnceCall<Transaction extends StatementExecutor> {
     if (stored === undefined) throw failure;
     return stored;
   }
+}
+
+/** C dqlite 1.17.3, 1.18.1 and cowsql fail every write that returns rows. */
+function isReturningRejected(error: unknown): boolean {
+  return error instanceof DqliteError && error.sqliteCode === SQLITE_ROW && error.sql === ONCE_SQL.take;
 }
 
 function unknownOutcomeError({ code, message, sqliteCode }: DqliteError, cause: unknown): DqliteError {
