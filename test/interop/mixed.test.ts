@@ -165,6 +165,19 @@ test('C nodes are replaced one by one with dqlite-node members while clients wri
   for (const database of databases) await cluster.sameEverywhere(database);
 });
 
+test('C nodes are replaced in place, with the first replaced node as the leader', async t => {
+  const cluster = await MixedCluster.start(t, ['c', 'c', 'c']);
+  const db = await cluster.client('x.db');
+  await db.exec(NOTE);
+  for (const [position, c] of cluster.members.toReversed().entries()) {
+    const ours = await cluster.exchange(c);
+    await write(db, 'replaced');
+    await cluster.sameEverywhere('x.db');
+    if (position === 0) await cluster.transfer(ours);
+  }
+  assert.equal((await noted(db)).length, 3);
+});
+
 test('VACUUM shrinks a database only when every member can apply that', async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
   const c = cluster.members[1]!;
