@@ -1,18 +1,17 @@
 /** Measures what idle nodes cost: context switches, CPU time and writes to the device. */
 
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, rmSync } from 'node:fs';
+import { mkdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { MIB } from '../../src/base/lib/bytes.ts';
 import type { Benchmark, Plan } from './plan.ts';
-import { contextSwitches, startCpuClocks } from './processes.ts';
+import { contextSwitches, deviceWrittenBytes, startCpuClocks } from './processes.ts';
 import { hasCNode, load, startOurCluster, startPeerCluster, stop, type Server } from './servers.ts';
 import { number, type Tables } from './tables.ts';
 
 const LOAD_SECONDS = 3;
 const DAY_SECONDS = 86_400;
-const SECTOR_BYTES = 512;
 
 interface IdleCluster {
   readonly name: string;
@@ -30,7 +29,6 @@ function unmountAll(): void {
 /** An ext4 file system on a loop device, whose counters include the journal and exclude other processes. */
 class Volume {
   readonly #directory: string;
-  readonly #device: string;
 
   constructor(directory: string) {
     const image = `${directory}.img`;
@@ -41,7 +39,6 @@ class Volume {
     mounted.push(directory);
     rmSync(path.join(directory, 'lost+found'), { recursive: true });
     this.#directory = directory;
-    this.#device = path.basename(execFileSync('findmnt', ['-no', 'SOURCE', directory], { encoding: 'utf8' }).trim());
   }
 
   sync(): void {
@@ -49,7 +46,7 @@ class Volume {
   }
 
   get writtenBytes(): number {
-    return SECTOR_BYTES * Number(readFileSync(`/sys/block/${this.#device}/stat`, 'utf8').trim().split(/\s+/)[6]);
+    return deviceWrittenBytes(this.#directory);
   }
 }
 
