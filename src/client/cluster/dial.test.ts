@@ -11,7 +11,7 @@ test('only the DUMP error of C dqlite 1.18.3 and later proves that a server can 
   const cases: [WireResponse | undefined, boolean | undefined][] = [
     [{ kind: 'failure', code: 1002, message: 'database does not exists' }, true],
     [{ kind: 'files', files: [] }, false],
-    [{ kind: 'failure', code: 1, message: 'failed to dump database' }, undefined],
+    [{ kind: 'failure', code: 1, message: 'failed to dump database' }, false],
     [undefined, undefined],
   ];
   for (const [response, expected] of cases) {

@@ -49,8 +49,8 @@ export function probeShrinking(host: ClientHost, address: string): Promise<boole
       await connection.call({ kind: 'dump', name: MISSING_DATABASE });
       return false;
     } catch (error) {
-      if (error instanceof DqliteError && error.message.startsWith('database does not exists')) return true;
-      throw error;
+      if (!(error instanceof DqliteError) || error.sqliteCode === undefined) throw error;
+      return error.message.startsWith('database does not exists');
     }
   });
 }

@@ -89,11 +89,11 @@ test('reconnects when the peer opens a new connection, unless the outgoing conne
   assert.equal(world.connections, 2);
 });
 
-test('does not carry entries over to the connection that replaces a silent one', async () => {
+test('does not carry an AppendEntries over to the connection that replaces a silent one', async () => {
   const world = new World();
   await world.sendFor(SILENCE_MS);
   await world.scheduler.runFor(SILENCE_MS);
-  const entries = [{ term: 1, type: 'command', data: new Uint8Array(8) }] as const;
-  world.link.send({ kind: 'appendEntries', term: 1, previousIndex: 0, previousTerm: 0, commitIndex: 0, entries });
+  for (const commitIndex of [8, 9])
+    world.link.send({ kind: 'appendEntries', term: 1, previousIndex: 0, previousTerm: 0, commitIndex, entries: [] });
   assert.deepEqual([world.lost, world.link.isIdle], [1, true]);
 });

@@ -61,6 +61,11 @@ export class PeerLink {
   acceptsDeltas: boolean = false;
   #connectedAtMs = 0;
   #connecting = false;
+  /**
+   * Set for the rest of the turn in which a silent connection was dropped. That turn's entries and commit index were chosen for
+   * the version that the peer ran, and the next connection may reach another one.
+   */
+  #discardsAppends = false;
   #dialedAtMs = 0;
   /** When the oldest unanswered message was sent, and the bytes sent since. Any data from the peer counts as an answer. */
   #firstUnackedMs: number | undefined = undefined;
@@ -93,9 +98,10 @@ export class PeerLink {
     if (this.#isSilent) {
       this.#silenceFactor = Math.min(this.#silenceFactor * 2, MAX_SILENCE_FACTOR);
       this.#dropConnection();
-      // These entries were chosen for the version that the peer ran, and the next connection may reach another one.
-      if (message.kind === 'appendEntries' && message.entries.length > 0) return;
+      this.#discardsAppends = true;
+      this.#options.clock.defer(() => (this.#discardsAppends = false));
     }
+    if (this.#discardsAppends && message.kind === 'appendEntries') return;
     const connection = this.#connection;
     if (connection !== undefined) {
       if (connection.pendingBytes > MAX_PENDING_BYTES) return;

@@ -137,5 +137,7 @@ test('sends a commit index beyond the matched entries only to a connected dqlite
   ours.reject(OURS);
   assert.deepEqual(commitsIn(ours.tick()), [BARRIER]);
   ours.disconnect();
-  assert.deepEqual(commitsIn(ours.tick()), [0]);
+  assert.deepEqual(commitsIn(ours.tick()), []);
+  ours.receive(2, { kind: 'readProbeResult', term: ours.raft.term, number: 0, lastIndex: 3, features: C });
+  assert.deepEqual(commitsIn(ours.tick()), [2]);
 });

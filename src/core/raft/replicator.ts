@@ -248,26 +248,27 @@ export class LogReplicator {
 
   #sendAppendEntries(progress: PeerProgress, previousIndex: LogIndex, entries: readonly RaftEntry[]): void {
     const core = this.#core;
+    const commitIndex = this.#commitIndexFor(progress, previousIndex + entries.length);
+    if (commitIndex === undefined) return this.#sendLivenessProbe(progress);
     const previousTerm = core.log.termAt(previousIndex) ?? 0;
     let bytes = 0;
     for (const entry of entries) bytes += entry.data.length;
     this.sentIndex = Math.max(this.sentIndex, previousIndex + entries.length);
     progress.lastSentMs = core.nowMs;
     progress.recordSent(previousIndex, entries.length, bytes, this.#barrierIndex);
-    const commitIndex = this.#commitIndexFor(progress, previousIndex + entries.length);
     const { term } = core;
     progress.announcedCommit = commitIndex;
     core.send(progress.peer, { kind: 'appendEntries', term, previousIndex, previousTerm, commitIndex, entries });
   }
 
-  /** Returns the commit index for a message whose entries end at `lastIndex`. */
-  #commitIndexFor(progress: PeerProgress, lastIndex: LogIndex): LogIndex {
+  /** Returns the commit index for a message whose entries end at `lastIndex`, or undefined if no value is safe. */
+  #commitIndexFor(progress: PeerProgress, lastIndex: LogIndex): LogIndex | undefined {
     const { commitIndex } = this.#core;
     if (commitIndex <= lastIndex || progress.match >= this.#barrierIndex) return commitIndex;
     // A C member commits its own log up to this index, including entries of another leader that follow this message's.
     if (progress.mayOverstateMatch(this.#barrierIndex)) return lastIndex;
-    // A dqlite-node member would conclude from `lastIndex` that it has caught up. If it may have restarted as C, report nothing.
-    return progress.isVersionKnown ? commitIndex : 0;
+    // A dqlite-node member would conclude from `lastIndex` that it has caught up. If it may have restarted as C, ask it first.
+    return progress.isVersionKnown ? commitIndex : undefined;
   }
 
   #requestDiskRead(progress: PeerProgress): void {
