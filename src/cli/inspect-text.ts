@@ -134,9 +134,9 @@ export function zeroedPagesText(zeroed: readonly DamagedPages[]): string {
 
 function shrinkEntryLines({ index, database }: NonNullable<DirectorySurvey['shrink']>): string[] {
   return [
-    `Do not start C dqlite before 1.18.3 or cowsql on this directory: entry ${index} makes ${JSON.stringify(database)} smaller,`,
-    'after which they crash or stop taking snapshots. Start dqlite-node on the directory and stop it with SIGTERM:',
-    'that replaces the entry with a snapshot.',
+    `Do not start C dqlite before 1.18.3 or cowsql on this directory: entry ${index} makes ${JSON.stringify(database)} smaller`,
+    'or deletes it, after which they crash or stop taking snapshots. Start dqlite-node on the directory, wait until it has',
+    'caught up with a leader, and stop it with SIGTERM: that replaces the entry with a snapshot.',
   ];
 }
 

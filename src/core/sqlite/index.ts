@@ -7,7 +7,7 @@ export type { PageSource } from './page-source.ts';
 export { ReadSet, type ReadDependencies } from './read-set.ts';
 export { Heap } from './internals/heap.ts';
 export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
-export { CANNOT_SHRINK_MESSAGE, type MainFile, type VersionSelector } from './main-file.ts';
+export { CANNOT_SHRINK_CAUSE, CANNOT_SHRINK_MESSAGE, type MainFile, type VersionSelector } from './main-file.ts';
 export {
   databasesFullMessage,
   LEGACY_MEMBER_TEXT,
