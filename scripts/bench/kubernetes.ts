@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import path from 'node:path';
 import { administer } from '../../src/client/index.ts';
 import { buildGo } from '../../test/support/builds/go.ts';
-import { compileCNode } from '../../test/support/cluster/peers.ts';
+import { C_NODE_PROGRAM, compileCNode } from '../../test/support/cluster/peers.ts';
 import { freePort } from '../../test/support/ports.ts';
 import { LoadProcess } from './load-process.ts';
 import { interleave, selected, warmUpInTurns, type Benchmark, type Plan } from './plan.ts';
@@ -124,6 +124,7 @@ export const kubernetes: Benchmark = {
       await stop(server);
     }
     const rounds = `${plan.rounds} rounds of ${number(plan.size)} writes, after ${number(plan['warm-up'])} to warm up`;
-    return { tables: [[`${rounds}. CPU time and the three nodes' disk writes are per write.`, table]] };
+    const c = C_NODE_PROGRAM === undefined ? "the system's libdqlite" : path.basename(C_NODE_PROGRAM);
+    return { tables: [[`${rounds}. C is ${c}. CPU time and the three nodes' disk writes are per write.`, table]] };
   },
 };

@@ -16,7 +16,7 @@ import { Connection } from '../client/connection.ts';
 export const FOUNDER_ID = 0x2dc171858c3155ben;
 
 /** A program with the interface of `test/interop/c-node.c`, which replaces Debian's C nodes. */
-const C_NODE_PROGRAM: string | undefined = process.env['DQLITE_C_NODE'];
+export const C_NODE_PROGRAM: string | undefined = process.env['DQLITE_C_NODE'];
 /** Whether that program runs C dqlite 1.18.3 or later. Tests need to know this independently of the leader's probe. */
 export const C_NODE_SHRINKS: boolean = process.env['DQLITE_C_NODE_SHRINKS'] === '1';
 
