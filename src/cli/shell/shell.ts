@@ -3,6 +3,7 @@
  * and can be interrupted. When the leader is lost, it opens a new session, and reports any lost transaction.
  */
 
+import { searchNameWarnings } from '../../base/sql/search-names.ts';
 import type { Cluster } from '../../client/index.ts';
 import { checkDatabaseExists, LeaderAccess } from '../../client/internal.ts';
 import type { Host } from '../../base/host/index.ts';
@@ -298,6 +299,7 @@ export class Shell {
     this.checkInterrupt();
     const { rows, changed } = await this.#runWithRetry(sql);
     await this.scriptForeignKeys.restoreSetting();
+    for (const warning of searchNameWarnings(sql)) this.notify(`Warning: ${warning}\n`);
     if (rows !== undefined) await (this.#showsPlanTree(sql) ? this.#showPlan(rows) : this.show(rows));
     if (changed !== undefined && this.options.reportsChanges && this.scriptDepth === 0)
       this.notify(`(${countWithNoun(changed, 'row')} changed)\n`);

@@ -4,6 +4,7 @@ import { sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../base/lib/sqlite-codes.ts';
 import { quoteText } from '../../base/sql/quote.ts';
+import { searchNameWarnings } from '../../base/sql/search-names.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
@@ -68,6 +69,8 @@ export async function applyMigration(
     );
     for (const loss of losses) warn(`the migration ${name} ${loss}`);
   }
+  for (const warning of script.statements.flatMap(({ text }) => searchNameWarnings(text)))
+    warn(`in the migration ${name}, ${warning}`);
   for (const pragma of script.omittedPragmas)
     warn(`the migration ${name} sets PRAGMA ${pragma}, which does not apply to a replicated database`);
   if (script.hasVacuum) {

@@ -64,7 +64,6 @@ import { SqlError, catchSqlError } from './error.ts';
 import { StatementAnalysis, VIRTUAL_TABLES_SQL, VirtualTables } from './statement-analysis.ts';
 import { MainFile, type VersionSelector } from './main-file.ts';
 import { PlannerStatistics } from './planner-statistics.ts';
-import { withSearchHint } from './search/catalog.ts';
 import { ConnectionSearch } from './search/connection-search.ts';
 import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
 import { CompiledStatement, type StatementOwner } from './statement.ts';
@@ -569,7 +568,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (code === SQLITE_AUTH && this.#analysis.limitError !== undefined)
       return new SqlError(SQLITE_TOOBIG, this.#analysis.limitError);
     const message = cause ?? heap.string(exports.sqlite3_errmsg(this.pointer)) ?? 'unknown error';
-    return new SqlError(code, withSearchHint(message), exports.sqlite3_error_offset(this.pointer));
+    const offset = exports.sqlite3_error_offset(this.pointer);
+    return new SqlError(code, this.search.explain(message), offset);
   }
 
   /** Releases this connection's resources in the page store without calling into the broken WASM instance. */

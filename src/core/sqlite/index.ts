@@ -16,7 +16,7 @@ export {
   transactionSizeError,
 } from './size-limits.ts';
 export * from './internals/value-layout.ts';
-export { SEARCH_FUNCTIONS, withSearchHint } from './search/catalog.ts';
+export { SEARCH_FUNCTIONS } from './search/catalog.ts';
 export { ConnectionSearch } from './search/connection-search.ts';
 export { SearchVisibility, type SearchFeature } from './search/visibility.ts';
 export type { StatementCost } from './statement.ts';

@@ -2,8 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
+import { SEARCH_FUNCTION_NAMES, searchNameWarnings } from '../../../src/base/sql/search-names.ts';
 import { splitStatements } from '../../../src/base/sql/words.ts';
 import type { Client } from '../../../src/client/index.ts';
+import { SEARCH_FUNCTIONS } from '../../../src/core/sqlite/index.ts';
 import { TestCluster, type MemberOptions } from '../../support/cluster/cluster.ts';
 import { within } from '../../support/wait.ts';
 
@@ -195,4 +197,65 @@ test('a schema cannot use the functions and collations', async t => {
   ])
     await assert.rejects(db.exec(sql), hint, sql);
   assert.equal(await valueOf(db, '(SELECT count(*) FROM sqlite_schema)'), 1);
+});
+
+test('the error names the object that uses a built-in function, also for a cached statement', async t => {
+  const db = await start(t);
+  await db.exec('CREATE TABLE t (a)');
+  const insert = "INSERT INTO t (a) VALUES ('a')";
+  for (const [create, use, object, drop] of [
+    ['CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT casefold(new.a); END', insert, 'trigger "r"', 'DROP TRIGGER r'],
+    ['ALTER TABLE t ADD g AS (unaccent(a))', 'SELECT * FROM t', 'table "t"', 'ALTER TABLE t DROP g'],
+    ["CREATE VIEW v AS SELECT a REGEXP 'b' FROM t", 'SELECT * FROM v', 'view "v"', 'DROP VIEW v'],
+    ["CREATE TABLE u (a DEFAULT (casefold('A')))", 'INSERT INTO u DEFAULT VALUES', 'table "u"', 'DROP TABLE u'],
+  ] as const) {
+    await db.query(insert);
+    await db.exec(create);
+    const expected = new RegExp(`store its result in a column. Remove it from the ${object}\\)`);
+    await assert.rejects(db.query(use), expected);
+    await assert.rejects(
+      db.transaction(async tx => await tx.query(use)),
+      expected,
+    );
+    await db.exec(drop);
+  }
+});
+
+test('a locale in a view or trigger fails only the statements that reach it', async t => {
+  const db = await start(t);
+  await db.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE other (a);
+    CREATE TABLE t (a, id REFERENCES parent ON DELETE CASCADE); INSERT INTO t (a) VALUES ('z'), ('ä');
+    CREATE VIEW v AS SELECT a FROM t ORDER BY a COLLATE de; CREATE VIEW outer_view AS SELECT * FROM V;
+    CREATE TRIGGER r AFTER DELETE ON T BEGIN SELECT old.a < 'b' COLLATE fr; END`);
+  for (const locale of ['de', 'fr']) {
+    assert.equal(await valueOf(db, `(SELECT a FROM t ORDER BY a COLLATE ${locale})`), 'ä');
+    await db.exec(`INSERT INTO other VALUES ('ä' < 'b' COLLATE ${locale})`);
+  }
+  for (const sql of ['SELECT * FROM v', 'SELECT * FROM outer_view ORDER BY a COLLATE de'])
+    await assert.rejects(db.query(sql), /Remove it from the view "v"/);
+  for (const sql of ['DELETE FROM t', 'DELETE FROM parent'])
+    await assert.rejects(db.exec(sql), /Remove it from the trigger "r"/);
+});
+
+test('only definitions that use a search function or a locale get a warning', () => {
+  assert.deepEqual([...SEARCH_FUNCTION_NAMES], [...SEARCH_FUNCTIONS.keys()]);
+  for (const [sql, ...expected] of [
+    [
+      'CREATE TRIGGER IF NOT EXISTS main.r AFTER INSERT ON t BEGIN SELECT CaseFold(1); END;',
+      'the trigger r uses the function casefold',
+    ],
+    ['ALTER TABLE t ADD g AS (unaccent(a))', 'the table t uses the function unaccent'],
+    ["CREATE TABLE t (a DEFAULT (vector('[1]')))", 'the table t uses the function vector'],
+    ['CREATE VIEW v AS SELECT a COLLATE "de" FROM t', 'the view v uses the collation "de"'],
+    ['CREATE TABLE t AS SELECT casefold(a) COLLATE de FROM u'],
+    ['ALTER TABLE t ADD e vector(3) COLLATE nocase'],
+    ["CREATE VIEW vector (a, b) AS SELECT regexp, 'casefold(a)' FROM t"],
+    ['CREATE TRIGGER r AFTER INSERT ON t BEGIN INSERT INTO vector (a) VALUES (new.regexp); END'],
+    ['UPDATE t SET a = casefold(a)'],
+  ])
+    assert.deepEqual(
+      searchNameWarnings(sql!).map(warning => warning.split(',')[0]),
+      expected,
+      sql,
+    );
 });

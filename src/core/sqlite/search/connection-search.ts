@@ -6,9 +6,11 @@
 
 import { SQLITE_ERROR, SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
 import { foldCase } from '../../../base/sql/quote.ts';
+import { storesExpressions } from '../../../base/sql/search-names.ts';
 import { firstWords } from '../../../base/sql/words.ts';
 import { catchSqlError, SqlError } from '../error.ts';
 import type { Pointer } from '../internals/wasm.ts';
+import { withSearchHint } from './catalog.ts';
 import { SchemaNames } from './schema-names.ts';
 import { withHeapCopy } from './sql-function.ts';
 import { NO_FEATURES, type SearchFeature, type SearchVisibility } from './visibility.ts';
@@ -117,13 +119,30 @@ export class ConnectionSearch {
     const names = (this.#schemaNames ??= new SchemaNames(this.#visibility.instance, this.#db));
     return this.#whileHidden(() => {
       const code = names.refresh();
-      const taken = features.find(({ kind, name }) => names.users[kind].has(name));
-      if (code !== SQLITE_OK || taken === undefined) return code;
-      const user = names.users[taken.kind].get(taken.name)!;
-      return this.#failAsMissing(
-        taken,
-        ` (the built-in one is disabled in this database, because ${user} uses that name: remove that use, or define your own)`,
-      );
+      if (code !== SQLITE_OK) return code;
+      for (const feature of features) {
+        const user = names.disabledBy(feature);
+        if (user !== undefined) {
+          return this.#failAsMissing(
+            feature,
+            ` (the built-in one is disabled in this database, because ${user} uses that name: remove that use, or define your own)`,
+          );
+        }
+        if (feature.kind !== 'function' && names.mayReach(statement, feature.name)) return this.#failAsMissing(feature);
+      }
+      return SQLITE_OK;
+    });
+  }
+
+  /** Adds a hint to one of SQLite's error messages. This can read the schema, which clears the connection's error. */
+  explain(message: string): string {
+    return withSearchHint(message, (kind, name) => {
+      const { instance } = this.#visibility;
+      const { exports } = instance;
+      // A read would pin the version of a deferred transaction that has not started.
+      if (exports.sqlite3_get_autocommit(this.#db) === 0 && exports.sqlite3_txn_state(this.#db, 0) === 0) return [];
+      const names = (this.#schemaNames ??= new SchemaNames(instance, this.#db));
+      return this.#whileHidden(() => names.refresh()) === SQLITE_OK ? names.usersOf({ kind, name }) : [];
     });
   }
 
@@ -158,11 +177,4 @@ export class ConnectionSearch {
     this.#visibility.instance.exports.sqlite3_set_errmsg(this.#db, code, message);
     return code;
   }
-}
-
-/** Whether a statement adds its text to a schema. CREATE TABLE ... AS stores only the names and types of its columns. */
-function storesExpressions(sql: string): boolean {
-  const keywords = firstWords(sql, 12).map(({ keyword }) => keyword);
-  if (keywords[0] !== 'create') return keywords[0] === 'alter';
-  return keywords.find(keyword => keyword === '(' || keyword === 'as') !== 'as';
 }

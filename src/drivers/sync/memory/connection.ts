@@ -6,7 +6,6 @@ import {
   ConnectionSearch,
   SearchVisibility,
   WasmInstance,
-  withSearchHint,
   type Pointer,
   type SearchFeature,
 } from '../../../core/sqlite/index.ts';
@@ -384,7 +383,10 @@ export class MemoryConnection implements SyncConnection {
     if (code === SQLITE_OK) return;
     if (thrown !== undefined) throw thrown.error;
     const { exports: c, heap } = this.#sqlite;
-    throw sqliteFailure(c.sqlite3_extended_errcode(this.#db), withSearchHint(heap.string(c.sqlite3_errmsg(this.#db))!));
+    throw sqliteFailure(
+      c.sqlite3_extended_errcode(this.#db),
+      this.#search.explain(heap.string(c.sqlite3_errmsg(this.#db))!),
+    );
   }
 
   #configure(option: number, isOn: boolean): void {
