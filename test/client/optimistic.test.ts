@@ -207,6 +207,107 @@ for (const sql of [
   });
 }
 
+test('an id that the application has not read is replaced without a conflict', async t => {
+  const { db } = await open(t, `${TABLE}; CREATE TABLE other (a)`);
+  const results: { lastInsertId: bigint }[] = [];
+  const work = async (tx: Transaction): Promise<void> => {
+    await tx.query("INSERT INTO t (v) VALUES ('a') RETURNING v");
+    for (let v = 0; v < 40; v++) {
+      results.push(await tx.exec('INSERT INTO t (v) VALUES (?)', [v]));
+      assert.equal((await tx.exec('INSERT INTO other VALUES (1)')).lastInsertId, BigInt(v + 1));
+    }
+  };
+  assert.equal(await around(db, work, () => insert('b')(db)), 1);
+  const reported = results.map(({ lastInsertId }, v) => `${lastInsertId}:${v}`);
+  assert.equal(await rowsOf(db), `42:b 43:a ${reported.join(' ')}`);
+});
+
+const RELATED = `${TABLE}; CREATE VIEW latest AS SELECT v FROM t WHERE v = 'none';
+  CREATE TABLE state (k UNIQUE, v); INSERT INTO state VALUES (1, 0), (2, 0);
+  CREATE TABLE keyed (k PRIMARY KEY, v) WITHOUT ROWID; INSERT INTO keyed VALUES (1, 0);
+  CREATE TABLE child (parent REFERENCES t); CREATE TABLE job (v);
+  CREATE TRIGGER touch AFTER INSERT ON job BEGIN UPDATE state SET v = new.v WHERE k = 1; END`;
+const SET = 'UPDATE state SET v = 1 WHERE k = 1';
+const UPSERT = 'INSERT INTO state VALUES (3, 1) ON CONFLICT DO UPDATE SET v = 1';
+const FILL = 'WITH n (i) AS (VALUES (3) UNION SELECT i + 1 FROM n LIMIT 10001) INSERT INTO state SELECT i, 0 FROM n';
+
+/** Inserts `a` after `mine`, while others run `theirs` and insert `b`. Returns the values by id. */
+async function orderAfter(t: TestContext, mine: string, theirs: (plain: Client) => unknown): Promise<string> {
+  const { db, plain } = await open(t, RELATED);
+  let attempts = 0;
+  await db.transaction(async tx => {
+    await tx.query(mine);
+    if (attempts === 0) await theirs(plain);
+    await insert('a')(tx);
+    if (attempts++ === 0) await insert('b')(db);
+  });
+  assert.ok(attempts <= 2);
+  return rowsOf(db, 'SELECT v FROM t ORDER BY id');
+}
+
+for (const [mine, theirs = 'INSERT INTO child VALUES (NULL)'] of [
+  ['SELECT * FROM latest'],
+  ["UPDATE t SET v = 'old' WHERE v = 'none'"],
+  ["DELETE FROM t WHERE v = 'none'"],
+  ["UPDATE state SET v = t.v FROM t WHERE t.v = 'none'"],
+  ['INSERT INTO state VALUES (3, (1, 1) IN t)'],
+  [SET, `${SET}; UPDATE state SET v = 0 WHERE k = 1`],
+  [SET, `BEGIN CONCURRENT; ${SET}; COMMIT`],
+  [SET, 'REPLACE INTO state VALUES (1, 0)'],
+  [SET, `BEGIN; ${FILL}; ${SET}; COMMIT`],
+  [UPSERT, UPSERT],
+  [UPSERT, `${UPSERT}; DELETE FROM state WHERE k = 3`],
+  [UPSERT, `${UPSERT}; DELETE FROM state`],
+  ['DELETE FROM state', SET],
+  ['INSERT INTO job VALUES (1)', 'INSERT INTO job VALUES (2)'],
+  ['UPDATE keyed SET v = 1', 'UPDATE keyed SET v = 2'],
+] as const) {
+  test(`a new row is the last one after "${mine}", beside "${theirs}"`, async t => {
+    assert.equal(await orderAfter(t, mine, plain => plain.exec(theirs)), 'b a');
+  });
+}
+
+test('a new row is the last one if a runner has changed the same row first', async t => {
+  assert.equal(await orderAfter(t, SET, plain => onRunner(() => plain.exec(SET))), 'b a');
+});
+
+for (const [mine, theirs] of [
+  [SET, 'UPDATE state SET v = 1 WHERE k = 2'],
+  ['INSERT INTO keyed VALUES (2, 0)', 'INSERT INTO keyed VALUES (3, 0)'],
+  ['INSERT INTO child VALUES (NULL), (NULL)', 'INSERT INTO child VALUES (NULL)'],
+] as const) {
+  test(`a new row keeps its id after "${mine}", beside "${theirs}"`, async t => {
+    assert.equal(await orderAfter(t, mine, plain => plain.exec(theirs)), 'a b');
+  });
+}
+
+test("a transaction's row follows the one that its trigger has inserted", async t => {
+  const trigger = "CREATE TRIGGER log AFTER INSERT ON job BEGIN INSERT INTO t (v) VALUES ('created'); END";
+  const { db } = await open(t, `${TABLE}; CREATE TABLE job (v); ${trigger}`);
+  let attempts = 0;
+  await db.transaction(async tx => {
+    await tx.exec('INSERT INTO job VALUES (1)');
+    if (attempts === 0) await db.transaction(insert('a'));
+    await insert('finished')(tx);
+    if (attempts++ === 0) await db.transaction(insert('b'));
+  });
+  assert.equal(await rowsOf(db, 'SELECT v FROM t ORDER BY id'), 'a b created finished');
+});
+
+test('a transaction with a search takes the lock on its second attempt, and top counts the conflict', async t => {
+  const { db, name } = await open(t, `${TABLE}; CREATE VIRTUAL TABLE words USING fts5 (v)`);
+  const locks: boolean[] = [];
+  const work = async (tx: Transaction): Promise<void> => {
+    await tx.query('SELECT v FROM words(?)', ['tea']);
+    locks.push(node.database(name).lock.owner !== undefined);
+    await tx.exec("UPDATE t SET v = 'a' WHERE id = 0");
+  };
+  await around(db, work, () => insert('b')(db));
+  assert.deepEqual(locks, [false, true]);
+  const { statements } = await db.cluster.statementStatistics({ database: name });
+  assert.equal(statements.find(({ sql }) => sql.includes('FROM words'))!.conflicts, 1);
+});
+
 test('ids that a client claims in sqlite_sequence are not used', async t => {
   const { db, plain } = await open(t, `${TABLE}; INSERT INTO t (v) VALUES ('a')`);
   await around(db, insert('b'), () => plain.exec('UPDATE sqlite_sequence SET seq = seq + 100'));
@@ -216,7 +317,7 @@ test('ids that a client claims in sqlite_sequence are not used', async t => {
 for (const [what, schema, sql] of [
   ['INSERT ... SELECT', TABLE, 'INSERT INTO t (v) SELECT ? RETURNING id'],
   ['a BEFORE trigger', `${TABLE}; CREATE TRIGGER b BEFORE INSERT ON t BEGIN SELECT new.id; END`, INSERT],
-  ['a hidden rowid', 'CREATE TABLE t (v)', 'INSERT INTO t VALUES (?) RETURNING rowid'],
+  ['a column named rowid', 'CREATE TABLE t (rowid)', 'INSERT INTO t VALUES (?) RETURNING oid'],
   ['a table of the product', TABLE.replace(' t ', ' dqlite_t '), INSERT.replace(' t ', ' dqlite_t ')],
 ] as const) {
   test(`with ${what}, ids stay in commit order, and the second attempt takes the lock`, async t => {
@@ -310,6 +411,19 @@ test('Drizzle needs only the option', async t => {
     await orm.transaction(inner => inner.insert(table).values({ v: 'b' }).returning());
   });
   assert.equal(await rowsOf(db), '1:a 2:b');
+});
+
+test("Kysely's inserts into a table with a text key do not conflict, and report their rowids", async t => {
+  const { db } = await open(t, 'CREATE TABLE t (v TEXT PRIMARY KEY)');
+  const kysely = new Kysely<{ t: { v: string } }>({ dialect: new DqliteDialect(db) });
+  const reported: string[] = [];
+  const add = (v: string): Promise<void> =>
+    transaction(kysely, async tx => {
+      const { insertId } = await tx.insertInto('t').values({ v }).executeTakeFirstOrThrow();
+      if (reported.push(`${insertId}:${v}`) === 1) await add('b');
+    });
+  await add('a');
+  assert.deepEqual([reported, await rowsOf(db, 'SELECT rowid, v FROM t')], [['1:a', '2:b'], '1:a 2:b']);
 });
 
 test("Kysely's transaction helper retries conflicts, and nothing else", async t => {

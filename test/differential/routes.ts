@@ -72,7 +72,7 @@ const MOVES: readonly Patch[] = [
 const SEQUENCES: readonly Patch[] = [
   { find: 'isNatural: first === natural', replace: 'isNatural: false' },
   { find: 'return first === natural ? undefined : first', replace: 'return first' },
-  { find: 'first >= natural || (mayFillGap && insert.isFree(first))', replace: 'first === natural' },
+  { find: 'first >= natural || (insert.isFree(first) && fillsGap(insert))', replace: 'first === natural' },
   { find: 'sequence.holders.size === 0 ? natural : sequence.next', replace: 'natural' },
   { find: ' && seesAllUses && ', replace: ' && ' },
 ].map(patch => ({ file: 'core/engine/database/rowid-sequences', ...patch }));

@@ -7,13 +7,27 @@ import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/
 import { run } from '../support/child.ts';
 
 const SEQUENCES = 'core/engine/database/rowid-sequences';
+const TRANSACTION = 'core/engine/session/optimistic-transaction';
 
 const MUTANTS: Readonly<Record<string, readonly [failure: RegExp, patch: Patch]>> = {
   'a deleted AUTOINCREMENT id counts as free': [
     /id was used twice/,
-    { file: SEQUENCES, find: '!mayBeDeleted && ', replace: '' },
+    { file: 'core/sqlite/changed-rows', find: 'action === ACTION_DELETE || isMoved', replace: 'isMoved' },
   ],
-  'a reserved id replaces a row': [/overwritten/, { file: SEQUENCES, find: ' && insert.isFree(first)', replace: '' }],
+  'a reserved id replaces a row': [/overwritten/, { file: SEQUENCES, find: 'insert.isFree(first) && ', replace: '' }],
+  'an unread id fills a gap': [/hides .* outbox/, { file: TRANSACTION, find: '!isSeen || ', replace: '' }],
+  'a gap is filled in a queried table': [
+    /hides .* ledger/,
+    { file: TRANSACTION, find: '...statement.queriedTables, ', replace: '' },
+  ],
+  "a gap is filled below a trigger's row": [
+    /hides .* job_log/,
+    { file: TRANSACTION, find: ', ...unreserved', replace: '' },
+  ],
+  'a gap is filled after an update of the same row': [
+    /hides .* history/,
+    { file: 'core/sqlite/changed-rows', find: 'action !== ACTION_INSERT', replace: 'false' },
+  ],
   'a statement commits behind OR ROLLBACK': [
     /items do not match|lost update/,
     { file: 'core/engine/session/client-state', find: ' && !this.prefersOptimistic', replace: '' },

@@ -1,6 +1,12 @@
 /** Runs the callback of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
 
-import { DqliteError, isError, messageOf, ROWID_CONFLICT_MESSAGE } from '../../base/lib/errors.ts';
+import {
+  DqliteError,
+  isError,
+  LOCK_CONFLICT_MESSAGE,
+  messageOf,
+  ROWID_CONFLICT_MESSAGE,
+} from '../../base/lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
 import { feature } from '../../protocol/wire/index.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
@@ -106,13 +112,17 @@ async function runAttempt<T>(
     // optimistic transaction detects a deposed leader by its failed ROLLBACK, which breaks the session.
     const mayBeStale = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.abortCause));
     const mayRecur = session.supports(feature.optimistic) ? isRowidConflict : isConflict;
-    const needsLock = ids?.wasRead === true && (mayRecur(failure) || mayRecur(transaction.abortCause));
+    const causes = [failure, transaction.abortCause];
+    const needsLock = causes.some(isLockConflict) || (ids?.wasRead === true && causes.some(mayRecur));
     return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), needsLock };
   }
 }
 
 const isConflict = (error: unknown): boolean =>
   error instanceof DqliteError && error.sqliteCode === SQLITE_BUSY_SNAPSHOT;
+
+const isLockConflict = (error: unknown): boolean =>
+  isConflict(error) && messageOf(error).includes(LOCK_CONFLICT_MESSAGE);
 
 const isRowidConflict = (error: unknown): boolean =>
   isConflict(error) && messageOf(error).includes(ROWID_CONFLICT_MESSAGE);

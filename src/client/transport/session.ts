@@ -510,7 +510,7 @@ export class LeaderSession {
     if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
       this.#beginResponse = this.execute(BEGIN_CONCURRENT, STORED_FORMAT, cancellation);
       this.#beginResponse.catch(() => {});
-      this.provisionalIds = new ProvisionalRowids();
+      this.provisionalIds = new ProvisionalRowids(this.supports(feature.optimistic));
     } else {
       await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED_FORMAT, cancellation);
     }

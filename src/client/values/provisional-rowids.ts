@@ -7,19 +7,28 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { ROWID_BITS_PER_WORD } from '../../protocol/wire/index.ts';
 
 export class ProvisionalRowids {
   /** The rowid of each RESULT in the transaction. */
   readonly #ids: bigint[] = [];
   /** The number of leading rowids that the application may have read, and that COMMIT must not change. */
   #pinnedCount = 0;
+  /** The positions that the application has not read, if those below `#pinnedCount` may change too. */
+  readonly #unread: Set<number> | undefined;
   #state: 'open' | 'committing' | 'unknown' | 'final' = 'open';
   /** Whether the application has read a provisional rowid. If so, an optimistic retry would probably conflict again. */
   wasRead = false;
 
+  /** With sequences, a pinned rowid can end up below a later one, so only those that were read are pinned. */
+  constructor(usesSequences: boolean) {
+    this.#unread = usesSequences ? new Set() : undefined;
+  }
+
   /** Adds the rowid of the next RESULT. Returns a getter for the application. */
   add(id: bigint): () => bigint {
     const position = this.#ids.push(id) - 1;
+    this.#unread?.add(position);
     return () => this.#readAndPin(position);
   }
 
@@ -29,21 +38,37 @@ export class ProvisionalRowids {
   }
 
   /** Returns the parameters of COMMIT (wire spec section 3.2.1). */
-  startCommit(): [count: number, seen: number] {
+  startCommit(): [count: number, seen: number, ...unread: number[]] {
     this.#state = 'committing';
-    return [this.#ids.length, Math.min(this.#pinnedCount, this.#ids.length)];
+    const seen = Math.min(this.#pinnedCount, this.#ids.length);
+    const masks: number[] = [];
+    for (let position = 0; position < seen; position++) {
+      if (this.#isPinned(position)) continue;
+      const word = Math.floor(position / ROWID_BITS_PER_WORD);
+      while (masks.length <= word) masks.push(0);
+      masks[word]! += 2 ** (position % ROWID_BITS_PER_WORD);
+    }
+    return [this.#ids.length, seen, ...masks];
   }
 
   /** Stores the rowids that COMMIT assigned, or that its outcome is unknown. Call this when the COMMIT has ended. */
   settle(assigned: readonly bigint[] | 'unknown'): void {
     this.#state = assigned === 'unknown' ? 'unknown' : 'final';
-    if (assigned !== 'unknown') for (const [i, id] of assigned.entries()) this.#ids[this.#pinnedCount + i] = id;
+    if (assigned === 'unknown' || assigned.length === 0) return;
+    // A leader before 0.12.0 ignores the masks, and reports only the last of these positions.
+    const positions = [...this.#ids.keys()].filter(position => !this.#isPinned(position)).slice(-assigned.length);
+    for (const [i, position] of positions.entries()) this.#ids[position] = assigned[i]!;
+  }
+
+  #isPinned(position: number): boolean {
+    return this.#pinnedCount === Infinity || (position < this.#pinnedCount && this.#unread?.has(position) !== true);
   }
 
   #readAndPin(position: number): bigint {
-    if (position >= this.#pinnedCount && this.#state !== 'final') {
+    if (!this.#isPinned(position) && this.#state !== 'final') {
       if (this.#state !== 'open') throw unassignedError(this.#state === 'unknown');
-      this.#pinnedCount = position + 1;
+      this.#pinnedCount = Math.max(this.#pinnedCount, position + 1);
+      this.#unread?.delete(position);
       this.wasRead = true;
     }
     return this.#ids[position]!;

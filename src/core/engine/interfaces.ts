@@ -14,6 +14,7 @@ import type { SlowWrites } from './text/statement-cache.ts';
 import type { EngineOptions } from './options.ts';
 import type { LockBarrier } from './database/lock-barrier.ts';
 import type { LongStepPause } from './database/pause.ts';
+import type { RecentWrites } from './database/recent-writes.ts';
 import type { LongReadExecutor } from './runners/runner-read.ts';
 import type { LongWriteExecutor } from './runners/write-messages.ts';
 import type { StatisticsStore } from './statistics/store.ts';
@@ -123,7 +124,7 @@ export interface DatabaseSession {
 
 /** The members of `ReplicatedDatabase` that its write group uses. */
 export interface GroupDatabase {
-  readonly sequences: { versionRecorded(base: number): void };
+  readonly recentWrites: RecentWrites;
   readonly slowWrites: SlowWrites;
   readonly store: PageStore;
   readonly lock: WriteLock;

@@ -546,6 +546,10 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return this.#virtualTables.fullTextNames.size > 0;
   }
 
+  isShadowTable(name: string): boolean {
+    return this.#virtualTables.isShadow(name);
+  }
+
   #flagIfFullText(table: Pointer): void {
     const name = this.sqlite.heap.string(table);
     if (name !== undefined && this.#virtualTables.fullTextNames.has(foldCase(name)))

@@ -1,5 +1,6 @@
 export * from './constants.ts';
 export * from './authorizer.ts';
+export { ChangedRows, MAX_CHANGED_ROWS } from './changed-rows.ts';
 export { ChangesDigest } from './changes-digest.ts';
 export { SqlConnection, type ClientCounters, type ConnectionRole, type SqlStatement } from './connection.ts';
 export { catchSqlError, SqliteCrashError, SqlError } from './error.ts';

@@ -50,6 +50,9 @@ export class StatementAnalysis {
   #createdTable: string | undefined = undefined;
   insertedTables: string[] = [];
   updatedTables: string[] = [];
+  /** The targets of UPDATE and DELETE, apart from the statement's own upsert. */
+  searchedTables: string[] = [];
+  deletesRows = false;
   readTables: string[] = [];
   #lastReadTable: Pointer = 0;
   usedColumns: Set<string> | undefined = undefined;
@@ -75,8 +78,12 @@ export class StatementAnalysis {
     return (this.#actions & DATA_ACTIONS) === 1 << ACTION_INSERT;
   }
 
+  get hasDirectSelect(): boolean {
+    return (this.#actions & (1 << ACTION_SELECT)) !== 0;
+  }
+
   get filledTable(): string | undefined {
-    return (this.#actions & (1 << ACTION_SELECT)) === 0 ? undefined : this.#createdTable;
+    return this.hasDirectSelect ? this.#createdTable : undefined;
   }
 
   /** Resets the findings for the next statement. */
@@ -89,6 +96,8 @@ export class StatementAnalysis {
     this.#changedTable = 0;
     this.insertedTables = [];
     this.updatedTables = [];
+    this.searchedTables = [];
+    this.deletesRows = false;
     this.readTables = [];
     this.#lastReadTable = 0;
     this.hasIndirectSelect = false;
@@ -115,6 +124,9 @@ export class StatementAnalysis {
       const table = this.#sqlite.heap.string(first)!;
       if (action === ACTION_INSERT || table === COUNTER_TABLE) this.insertedTables.push(table);
       else if (action === ACTION_UPDATE) this.updatedTables.push(table);
+      const isUpsert = trigger === 0 && (this.#actions & (1 << ACTION_INSERT)) !== 0;
+      if (action === ACTION_DELETE || (action === ACTION_UPDATE && !isUpsert)) this.searchedTables.push(table);
+      this.deletesRows ||= action === ACTION_DELETE;
     } else if (action === ACTION_READ && first !== this.#lastReadTable) {
       this.#lastReadTable = first;
       this.readTables.push(this.#sqlite.heap.string(first) ?? '');

@@ -62,6 +62,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly insertedTables: readonly string[];
   /** The table of each updated column. */
   readonly updatedTables: readonly string[];
+  /** Whether the statement, a trigger or a foreign key action has a DELETE. */
+  readonly deletesRows: boolean;
   /** The case-folded columns that the statement reads or updates. Set only if its double quotes can also mean strings. */
   readonly usedColumns: ReadonlySet<string> | undefined;
   /** The table that a CREATE TABLE ... AS creates. */
@@ -74,6 +76,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   statistics: object | undefined = undefined;
   #companions: CompiledStatement<Owner>[] | undefined = undefined;
   readonly #readTables: readonly string[];
+  readonly #searchedTables: readonly string[];
   readonly #searchFeatures: readonly SearchFeature[];
   #hasSelect: boolean | undefined;
   #hasWhere: boolean | undefined = undefined;
@@ -95,7 +98,10 @@ export class CompiledStatement<Owner extends StatementOwner> {
       insertsOneRow,
       insertedTables,
       updatedTables,
+      searchedTables,
+      deletesRows,
       readTables,
+      hasDirectSelect,
       hasIndirectSelect,
       usedColumns,
       filledTable,
@@ -109,9 +115,11 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.insertsOneRow = insertsOneRow;
     this.insertedTables = insertedTables;
     this.updatedTables = updatedTables;
+    this.#searchedTables = searchedTables;
+    this.deletesRows = deletesRows;
     this.#readTables = readTables;
     this.#searchFeatures = connection.search.features;
-    this.#hasSelect = hasIndirectSelect || undefined;
+    this.#hasSelect = hasIndirectSelect || (hasDirectSelect ? undefined : false);
     this.usedColumns = usedColumns;
     this.filledTable = filledTable;
     this.autoVacuumMode = autoVacuumMode;
@@ -261,10 +269,12 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return (this.#hasWhere ??= this.#hasKeyword(/where/i));
   }
 
-  /** The tables that a write may read in a subquery or a join. The authorizer alone would count VALUES as a SELECT. */
+  /** The tables whose rows the statement may look up. Without a query, RETURNING and foreign key checks do not count. */
   get queriedTables(): readonly string[] {
-    this.#hasSelect ??= this.#hasKeyword(/(?:select|join)/i);
-    return this.#hasSelect ? this.#readTables : [];
+    if (this.isReadOnly) return this.#readTables;
+    // The authorizer alone would count VALUES as a SELECT.
+    this.#hasSelect ??= this.#hasKeyword(/select|from|in/i);
+    return this.#hasSelect ? [...this.#readTables, ...this.#searchedTables] : this.#searchedTables;
   }
 
   #hasKeyword(pattern: RegExp): boolean {

@@ -245,3 +245,6 @@ export const rowsMarker = {
 
 /** The role numbers of the client protocol. They differ from the role numbers in the Raft configuration. */
 export const clientRole = { voter: 0, standby: 1, spare: 2 } as const;
+
+/** The size of each bit mask of unread rowids in the parameters of COMMIT (wire spec section 3.2.1). */
+export const ROWID_BITS_PER_WORD = 32;

@@ -3,10 +3,11 @@
 import assert from 'node:assert/strict';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { Client, Transaction } from '../../../src/client/index.ts';
+import { AppendCallers, APPENDS } from './append-callers.ts';
 import type { Instance, Stage } from './instance.ts';
 
 /** `issued` and `added` also remember the rows that were deleted or replaced. */
-export const ORDERS = `
+export const ORDERS: string = `${APPENDS};
   CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL);
   CREATE TABLE item (id INTEGER PRIMARY KEY ON CONFLICT REPLACE, parent INTEGER, name TEXT NOT NULL);
   CREATE TABLE added (name TEXT);
@@ -28,13 +29,19 @@ export class OrderCallers {
   readonly #stage: Stage;
   /** The id that each call has reported, or null if it has reported that it had no effect. */
   readonly #outcomes = new Map<string, number | null>();
+  readonly #appends: AppendCallers;
   #callCount = 0;
 
   constructor(stage: Stage) {
     this.#stage = stage;
+    this.#appends = new AppendCallers(stage);
   }
 
   async run(instance: Instance): Promise<void> {
+    await Promise.all([this.#placeOrders(instance), this.#appends.run(instance)]);
+  }
+
+  async #placeOrders(instance: Instance): Promise<void> {
     const { random } = this.#stage;
     const optimistic = instance.newClient({ optimistic: true });
     while (!this.#stage.isOver) {
@@ -51,8 +58,9 @@ export class OrderCallers {
     const place = async (tx: Transaction, name: string): Promise<number> => {
       const [before] = await tx.query<{ orders: number }>('SELECT orders FROM account WHERE id = ?', [account]);
       const id = Number((await tx.exec(ADD_ORDER, [name])).lastInsertId);
+      const returning = random.pick(['', 'RETURNING id']);
       await Promise.all([
-        tx.exec('INSERT INTO item (parent, name) VALUES (?1, ?2), (?1, ?2)', [id, name]),
+        tx.query(`INSERT INTO item (parent, name) VALUES (?1, ?2), (?1, ?2) ${returning}`, [id, name]).result(),
         tx.exec('INSERT OR ROLLBACK INTO item (parent, name) VALUES (?, ?)', [id, random.chance(0.05) ? null : name]),
         tx.exec('UPDATE account SET orders = ? WHERE id = ?', [before!.orders + 1, account]),
       ]);
@@ -86,7 +94,7 @@ export class OrderCallers {
       if (id !== undefined) this.#outcomes.set(name, id);
       this.#stage.count(`${kind}: committed`);
     } catch (error) {
-      if (!(error instanceof DqliteError)) throw error;
+      if (!(error instanceof DqliteError) || error.code === 'USAGE') throw error;
       assert.doesNotMatch(error.message, /UNIQUE/);
       if (error.committed === false) this.#outcomes.set(name, null);
       this.#stage.count(`${kind}: ${error.committed === false ? 'failed' : 'unknown'}`);
@@ -110,5 +118,6 @@ export class OrderCallers {
     assert.deepEqual(await db.query('SELECT sum(orders) AS n FROM account'), [{ n: orders.length }], 'a lost update');
     for (const [i, { id }] of orders.entries())
       if (id < (orders[i - 1]?.id ?? 0)) this.#stage.count('ids out of order');
+    await this.#appends.verify(db);
   }
 }

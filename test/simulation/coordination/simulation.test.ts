@@ -23,7 +23,13 @@ for (const seed of [1, 3]) {
 test('optimistic clients stay serializable and use no id twice, beside ordinary writers and under random faults', async () => {
   const { failure, counts } = await simulateOptimistic({ seed: 1 });
   assert.equal(failure, undefined, `npm run sim -- --kind optimistic --seed 1: ${failure?.stack}`);
-  for (const what of ['order: committed', 'order: failed', 'other: committed', 'ids out of order']) {
+  for (const what of [
+    'order: committed',
+    'order: failed',
+    'other: committed',
+    'append: committed',
+    'ids out of order',
+  ]) {
     assert.ok(counts[what]! > 0, `${what}: ${JSON.stringify(counts)}`);
   }
 });

@@ -42,6 +42,7 @@ import { InProcessReaders } from './in-process-readers.ts';
 import { keyToBytes } from '../text/sql-text.ts';
 import { WriteGroup } from './write-group.ts';
 import { WriteLock } from './write-lock.ts';
+import { RecentWrites } from './recent-writes.ts';
 import { RowidSequences } from './rowid-sequences.ts';
 
 /** A response that waits until a version is committed. */
@@ -74,6 +75,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   readonly schemaSize: SchemaSizeLimiter = new SchemaSizeLimiter();
   readonly slowWrites: SlowWrites = new SlowWrites();
   readonly sequences: RowidSequences = new RowidSequences(this);
+  readonly recentWrites: RecentWrites = new RecentWrites(this);
   readonly receipts: PendingReceipts = new PendingReceipts();
   readonly sessions: Set<DatabaseSession> = new Set();
   readonly #engine: DatabaseEngine<ReplicatedDatabase>;

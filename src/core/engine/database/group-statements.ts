@@ -83,6 +83,7 @@ export class GroupStatements {
       grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
       timeoutScope: mayMove ? 'pages' : undefined,
       chooseRowid,
+      changedRows: this.#database.recentWrites.ofLockOwner(),
     });
     const { lastInsertId, changes } = connection;
     const isFlushed = error !== undefined || !connection.hasFullTextTables || this.#flushFullText();

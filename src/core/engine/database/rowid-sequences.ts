@@ -4,7 +4,7 @@
  */
 
 import type { PageStore } from '../../pages/index.ts';
-import { COUNTER_TABLE, type Sqlite, type SqlStatement } from '../../sqlite/index.ts';
+import type { Sqlite, SqlStatement } from '../../sqlite/index.ts';
 import { readNextRowid, RowidInsert } from '../rows/rowid-insert.ts';
 import type { ReaderPool } from './readers.ts';
 import type { WriteLock } from './write-lock.ts';
@@ -15,24 +15,20 @@ interface SequenceDatabase {
   readerPool(sqlite: Sqlite): ReaderPool;
 }
 
-export interface RowidHolder {
-  /** Whether the transaction could notice, without a conflict, that its new rows are not the table's last ones. */
-  dependsOnOrderOf(table: string): boolean;
-}
+/** Decides whether a replayed INSERT may keep its reserved ids, although they are below an existing row. */
+export type GapPolicy = (insert: RowidInsert) => boolean;
 
 interface Sequence {
   next: number;
   /** The open transactions that have reserved ids. */
-  readonly holders: Set<RowidHolder>;
+  readonly holders: Set<object>;
   /** The newest version when a statement last inserted ids from this sequence under the write lock. */
   usedAtVersion: number;
-  /** All rows inserted after this version got distinct ids from this sequence. */
-  exclusiveSince: number;
 }
 
 export interface RowidReservation {
   readonly sequence: Sequence;
-  readonly holder: RowidHolder;
+  readonly holder: object;
   readonly first: number;
   /** The committed version that the transaction reads, in which the ids are above all that were ever used. */
   readonly version: number;
@@ -46,8 +42,6 @@ export class RowidSequences {
   readonly #sequences = new Map<string, Sequence>();
   /** The schema that the sequences belong to, as in `MainFile.schemaCookie`. */
   #schemaCookie = -1;
-  /** The newest version that the sequences take into account. */
-  #knownVersion = 0;
 
   constructor(database: SequenceDatabase) {
     this.#database = database;
@@ -59,7 +53,7 @@ export class RowidSequences {
   }
 
   /** Reserves ids for an INSERT that is about to run on the private pages of `holder`, if it can take them. Throws SqlError. */
-  reserve(statement: SqlStatement, holder: RowidHolder): RowidReservation | undefined {
+  reserve(statement: SqlStatement, holder: object): RowidReservation | undefined {
     const insert = RowidInsert.of(statement);
     const natural = insert?.nextRowid();
     if (insert === undefined || natural === undefined) return undefined;
@@ -70,11 +64,9 @@ export class RowidSequences {
     const sequence = this.#sequences.get(insert.table.name) ?? this.#create(insert.table.name);
     const { holders } = sequence;
     const seesAllUses = version > sequence.usedAtVersion || (version === store.newest && lock.owner === undefined);
-    if (natural < sequence.next && seesAllUses && holders.size === (holders.has(holder) ? 1 : 0)) {
-      // Without concurrency, leave no gap.
+    // Without concurrency, leave no gap.
+    if (natural < sequence.next && seesAllUses && holders.size === (holders.has(holder) ? 1 : 0))
       sequence.next = natural;
-      sequence.exclusiveSince = Math.max(sequence.exclusiveSince, version);
-    }
     if (!this.#advance(sequence, insert, natural)) return undefined;
     const first = sequence.next;
     sequence.next += insert.rowCount;
@@ -83,10 +75,7 @@ export class RowidSequences {
   }
 
   #create(table: string): Sequence {
-    const { store, lock } = this.#database;
-    // The lock's owner may already have inserted rows.
-    const exclusiveSince = store.newest + (lock.owner === undefined ? 0 : 1);
-    const sequence = { next: 1, holders: new Set<RowidHolder>(), usedAtVersion: 0, exclusiveSince };
+    const sequence = { next: 1, holders: new Set<object>(), usedAtVersion: 0 };
     this.#sequences.set(table, sequence);
     return sequence;
   }
@@ -115,53 +104,40 @@ export class RowidSequences {
   }
 
   /**
-   * A `RowidChooser` for every statement that runs under the write lock on the main thread. With `usesSequence`, an INSERT gets
-   * its reserved ids if they are still unused, and otherwise ids above all rows and reservations.
+   * A `RowidChooser` for a statement that runs under the write lock on the main thread. An INSERT gets its reserved ids if it may
+   * keep them, and otherwise ids above all rows and reservations.
    */
-  choose(statement: SqlStatement, usesSequence: boolean, reservation?: RowidReservation): number | undefined {
+  choose(statement: SqlStatement, reservation?: RowidReservation, fillsGap?: GapPolicy): number | undefined {
     this.#catchUp();
-    const { insertedTables } = statement;
-    const sequence = usesSequence ? this.#sequences.get(insertedTables[0]!) : undefined;
+    const sequence = this.#sequences.get(statement.insertedTables[0]!);
     const insert = sequence && RowidInsert.of(statement);
     const natural = insert?.nextRowid();
-    const first = natural === undefined ? undefined : this.#take(sequence!, insert!, natural, reservation);
-    this.recordInserts(insertedTables, first !== undefined);
+    if (sequence === undefined || insert === undefined || natural === undefined) return undefined;
+    this.recordUse({ sequence });
+    const isReserved = reservation?.sequence === sequence && sequence.holders.has(reservation.holder);
+    const kept = isReserved ? this.#keep(reservation, insert, natural, fillsGap!) : undefined;
+    const first = kept ?? this.#takeNext(sequence, insert, natural);
     return first === natural ? undefined : first;
   }
 
-  #take(sequence: Sequence, insert: RowidInsert, natural: number, reservation?: RowidReservation): number | undefined {
-    if (reservation?.sequence === sequence && sequence.holders.has(reservation.holder)) {
-      const { first, version, holder } = reservation;
-      // A free id below the AUTOINCREMENT counter may belong to a deleted row.
-      const mayBeDeleted = insert.table.isAutoincrement && sequence.exclusiveSince > version;
-      const mayFillGap = !mayBeDeleted && !holder.dependsOnOrderOf(insert.table.name);
-      if (first >= natural || (mayFillGap && insert.isFree(first))) return first;
-      // Give up the transaction's other ids too, so that its rows keep their order.
-      this.release(reservation);
-    }
+  #keep(reservation: RowidReservation, insert: RowidInsert, natural: number, fillsGap: GapPolicy): number | undefined {
+    const { first } = reservation;
+    if (first >= natural || (insert.isFree(first) && fillsGap(insert))) return first;
+    // Give up the transaction's other ids too, so that its rows keep their order.
+    this.release(reservation);
+    return undefined;
+  }
+
+  #takeNext(sequence: Sequence, insert: RowidInsert, natural: number): number | undefined {
     if (!this.#advance(sequence, insert, natural)) return undefined;
     const first = sequence.holders.size === 0 ? natural : sequence.next;
     sequence.next = Math.max(sequence.next, first + insert.rowCount);
     return first;
   }
 
-  /** Records that the lock's owner inserts into these tables. With `usesSequence`, the first of them gets ids from its sequence. */
-  recordInserts(tables: readonly string[], usesSequence: boolean): void {
-    const { newest } = this.#database.store;
-    // A new counter can claim ids of any table.
-    if (tables.includes(COUNTER_TABLE)) this.#voidProofsBefore(newest + 1);
-    for (const [i, table] of tables.entries()) {
-      const sequence = this.#sequences.get(table);
-      if (sequence === undefined) continue;
-      if (usesSequence && i === 0) sequence.usedAtVersion = newest;
-      else sequence.exclusiveSince = newest + 1;
-    }
-  }
-
-  /** Declares that all inserts between `base` and the newest version were recorded. Any other version may have inserted anything. */
-  versionRecorded(base: number): void {
-    this.#skipTo(base);
-    this.#knownVersion = this.#database.store.newest;
+  /** Records that the lock's owner inserts ids from a sequence. */
+  recordUse({ sequence }: Pick<RowidReservation, 'sequence'>): void {
+    sequence.usedAtVersion = this.#database.store.newest;
   }
 
   #catchUp(): void {
@@ -169,17 +145,5 @@ export class RowidSequences {
     const cookie = store.schemaGenerationAt(store.newest) * 2 ** 32 + store.schemaCookieAt(store.newest);
     if (cookie !== this.#schemaCookie) this.#sequences.clear();
     this.#schemaCookie = cookie;
-    this.#skipTo(store.newest);
-  }
-
-  #skipTo(version: number): void {
-    if (version === this.#knownVersion) return;
-    this.#knownVersion = version;
-    this.#voidProofsBefore(version);
-  }
-
-  #voidProofsBefore(version: number): void {
-    for (const sequence of this.#sequences.values())
-      sequence.exclusiveSince = Math.max(sequence.exclusiveSince, version);
   }
 }

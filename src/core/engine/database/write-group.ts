@@ -108,7 +108,7 @@ export class WriteGroup implements LockOwner {
     const isCreator = file.published > 0;
     const version = isCreator ? file.published : this.#baseVersion;
     const results = this.#end();
-    this.#database.sequences.versionRecorded(this.#baseVersion);
+    this.#database.recentWrites.versionRecorded(this.#baseVersion);
     if (isCreator) this.#database.changes.published();
     for (const { member, outcome } of results) member.groupCommitted(outcome, version, isCreator);
     this.#database.lock.release(this);

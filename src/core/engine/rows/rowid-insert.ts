@@ -22,6 +22,7 @@ const P3_COLUMN = 4;
 interface TableFacts {
   readonly name: string;
   readonly columns: readonly string[];
+  /** The INTEGER PRIMARY KEY, or else `rowid`. */
   readonly idColumn: string;
   readonly isAutoincrement: boolean;
 }
@@ -31,6 +32,8 @@ const analyzed = new WeakMap<SqlStatement, RowidInsert | undefined>();
 export class RowidInsert {
   readonly table: TableFacts;
   readonly rowCount: number;
+  /** Whether RETURNING has the id as a column. */
+  readonly returnsId: boolean;
   /** The companion, whose rows get consecutive ids from `Sqlite.firstRowid`. */
   readonly statement: SqlStatement;
   /** Selects the id that SQLite would choose next. */
@@ -72,6 +75,7 @@ export class RowidInsert {
     const next = `SELECT max(${highest}, coalesce(${counter}, -1)) + 1`;
     this.table = table;
     this.rowCount = rowCount;
+    this.returnsId = returnsColumn(original, table.idColumn);
     this.nextRowidSql = toSqlSource(encodeUtf8(next), false);
     connection.defineRowidFunction();
     this.statement = prepare(sql);
@@ -114,14 +118,20 @@ function readNumber(query: SqlStatement): number {
 const compile = (connection: SqlConnection, sql: string): SqlStatement =>
   connection.prepare(encodeUtf8(sql), 0, true).statement!;
 
-/** Returns undefined unless the table has an INTEGER PRIMARY KEY. Throws SqlError if it has no rowid. */
+function returnsColumn({ connection, pointer, columnCount }: SqlStatement, name: string): boolean {
+  const { exports, heap } = connection.sqlite;
+  const origins = Array.from({ length: columnCount }, (_, i) => exports.sqlite3_column_origin_name(pointer, i));
+  return origins.some(origin => heap.string(origin) === name);
+}
+
+/** Returns undefined if the table cannot take chosen ids. Throws SqlError if it has no rowid. */
 function tableFacts(connection: SqlConnection, name: string): TableFacts | undefined {
   // SQLite names the rowid in a result after the column that is its alias.
   const query = compile(connection, `SELECT rowid, * FROM main.${quoteName(name)}`);
   const names = Array.from({ length: query.columnCount }, (_, i) => decodeUtf8(query.columnName(i)));
   query.finalize();
-  if (names.some(column => foldCase(column) === 'rowid')) return undefined;
   const [idColumn, ...columns] = names;
+  if (columns.some(column => foldCase(column) === 'rowid')) return undefined;
   const isAutoincrement = usesCounter(connection, name);
   return isAutoincrement === undefined ? undefined : { name, columns, idColumn: idColumn!, isAutoincrement };
 }

@@ -33,7 +33,7 @@ import {
   STMT_INTEGRITY_CHECK,
   STMT_MAY_WRITE,
 } from '../../sqlite/index.ts';
-import type { ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
+import type { ChangedRows, ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
 import { foreignKeyActionError, lostPragmaError, rowsFromExecError, type ForeignKeyGuard } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../unread.ts';
@@ -54,6 +54,8 @@ export interface RequestRules extends StatementRules {
   readonly maxSpoolBytes: number;
   /** Called before a statement that may insert rows. */
   readonly chooseRowid?: RowidChooser | undefined;
+  /** Receives the rows that the statement changes. */
+  readonly changedRows?: ChangedRows | undefined;
 }
 
 /**
@@ -123,7 +125,7 @@ export function runRequest(
     return { result: undefined, error: statement };
   }
   const { form, mode } = request;
-  const { kind, inTransaction } = rules;
+  const { kind, inTransaction, changedRows } = rules;
   const hasColumns = statement.columnCount > 0;
   const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
@@ -131,7 +133,9 @@ export function runRequest(
   // A write with RETURNING needs a savepoint: it makes all its changes before its first row, so resetting it after its rows
   // are rejected would commit the changes. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
-  const outcome = runStatement<ByteWriter | undefined>(statement, client, rules, bind, step, isAtomic);
+  const run = (): StepOutcome<ByteWriter | undefined> =>
+    runStatement<ByteWriter | undefined>(statement, client, rules, bind, step, isAtomic);
+  const outcome = changedRows !== undefined && kind === 'change' ? changedRows.watch(statement, client, run) : run();
   if (statement !== original) {
     original.finishCompanion(statement);
     // Other databases share the instance.

@@ -38,7 +38,7 @@ import type { RecordedStatement, ReplayCheck, TransactionStatement } from './wri
 
 export type ReplayLimits = TimeLimits &
   Pick<EngineOptions, 'maxSpoolBytes' | 'maxRowBytes'> &
-  Pick<RequestRules, 'chooseRowid'>;
+  Pick<RequestRules, 'chooseRowid' | 'changedRows'>;
 export type EncodedRowsOutcome = StepOutcome<ByteWriter | undefined>;
 
 export interface CheckedOutcome {
@@ -155,7 +155,15 @@ const parameterCursors = new WeakMap<ReadJob, ParameterCursor | undefined>();
 export function runInTransaction(
   statement: SqlStatement,
   { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, foreignKeyGuard }: TransactionStatement,
-  { maxStepMs, grantedMs = maxStepMs, timeoutScope, maxSpoolBytes, maxRowBytes, chooseRowid }: ReplayLimits,
+  {
+    maxStepMs,
+    grantedMs = maxStepMs,
+    timeoutScope,
+    maxSpoolBytes,
+    maxRowBytes,
+    chooseRowid,
+    changedRows,
+  }: ReplayLimits,
   changes: ChangesDigest | undefined,
   isAtomic = true,
 ): CheckedOutcome {
@@ -175,6 +183,7 @@ export function runInTransaction(
     grantedMs,
     timeoutScope,
     chooseRowid: chooseRowid ?? (firstRowid === undefined ? undefined : () => firstRowid),
+    changedRows,
   };
   return runChecked(statement, kind, timeAndSeed, changes, () => {
     if (mode !== 'query' || !isRead(statement, kind)) return runRequest(statement, request, parameters, client, rules);

@@ -221,7 +221,7 @@ export class ClientState implements ClientCounters {
   /** Returns the `RowidChooser` for a statement of `request` that runs under the write lock. */
   rowidChooser(request: SqlSource): RowidChooser | undefined {
     const { sequences } = this.database;
-    return sequences.isEmpty ? undefined : statement => sequences.choose(statement, this.usesSequences(request));
+    return sequences.isEmpty || !this.usesSequences(request) ? undefined : statement => sequences.choose(statement);
   }
 
   /** Ends optimistic mode, because the transaction has taken the lock or ended. */

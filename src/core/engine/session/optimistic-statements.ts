@@ -42,7 +42,7 @@ export class OptimisticStatements {
     if (rejection === undefined && kind !== 'commit') return this.#runAndRecord(transaction, compiled, kind);
     client.finish(request.key, compiled);
     if (rejection !== undefined) throw rejection;
-    transaction.allowNewRowids(request);
+    transaction.rowids.declare(request);
     return this.#commitInGroup(transaction, tail) ? 'stop' : 'needs lock';
   }
 
@@ -78,7 +78,7 @@ export class OptimisticStatements {
       }
       throw error;
     }
-    response.newRowids = optimistic.newRowids;
+    response.newRowids = optimistic.rowids.reassigned;
     // Keep no record at COMMIT. It would be needed only if the COMMIT failed and the transaction continued, which is rare.
     client.record = optimistic.lockedRecord(kind !== 'commit');
     client.endOptimistic();
@@ -98,7 +98,7 @@ export class OptimisticStatements {
     // Only a read may run unrecorded. A replay would lose any other effect, such as a temporary table or ATTACH.
     if (outcome === undefined && isRead(statement) && !transaction.hasWritten) {
       statement.reset();
-      transaction.hasUnrecordedRead = true;
+      transaction.skipRead(statement, this.#currentStatement(kind), tail);
       return 'as usual';
     }
     client.finish(request.key, compiled);
@@ -179,7 +179,7 @@ class OptimisticCommit extends GroupRequest {
     }
     this.response.groupPublished(version, isCreator && error === undefined);
     if (error !== undefined) return this.response.fail(error);
-    this.response.newRowids = this.#transaction.newRowids;
+    this.response.newRowids = this.#transaction.rowids.reassigned;
     this.response.succeed(false);
   }
 }

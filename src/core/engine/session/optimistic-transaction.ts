@@ -20,6 +20,7 @@ import {
   STMT_DEDICATED,
   STMT_THREAD_LOCAL,
   COUNTER_TABLE,
+  ChangedRows,
   ChangesDigest,
   SqlError,
   type ClientCounters,
@@ -28,24 +29,30 @@ import {
 } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
-import { leadingIntegersOf } from '../rows/bind.ts';
+import type { RecentWrites } from '../database/recent-writes.ts';
 import { countersOf, isRead } from '../rows/run-statement.ts';
 import { MAX_OPTIMISTIC_BYTES, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { checkOf, hasEffect, isRepeatableError, replay, runInTransaction } from '../runners/replay.ts';
 import type { EncodedRowsOutcome, StatementCompiler } from '../runners/replay.ts';
 import type { RecordedStatement, ReplayCheck, TransactionStatement } from '../runners/write-messages.ts';
+import { ReportedRowids, type RowidEntry } from './reported-rowids.ts';
 import { recordedBytesOf, TransactionRecord } from './transaction-record.ts';
-import { CONFLICT_MESSAGE, ROWID_CONFLICT_MESSAGE } from '../../../base/lib/errors.ts';
-import type { RowidHolder, RowidReservation, RowidSequences } from '../database/rowid-sequences.ts';
-import type { RowidChooser } from '../rows/rowid-insert.ts';
+import { CONFLICT_MESSAGE, LOCK_CONFLICT_MESSAGE, ROWID_CONFLICT_MESSAGE } from '../../../base/lib/errors.ts';
+import type { RowidReservation, RowidSequences } from '../database/rowid-sequences.ts';
+import type { RowidChooser, RowidInsert } from '../rows/rowid-insert.ts';
 import { normalize } from '../statistics/normalize.ts';
 import type { SqlSource } from '../text/sql-text.ts';
 
 /** The members of `ClientState` that an optimistic transaction uses. */
 interface OptimisticClient extends ClientCounters, StatementCompiler {
   readonly engine: SessionEngine;
-  readonly database: { readonly key: string; readonly store: PageStore; readonly sequences: RowidSequences };
+  readonly database: {
+    readonly key: string;
+    readonly store: PageStore;
+    readonly sequences: RowidSequences;
+    readonly recentWrites: RecentWrites;
+  };
   readonly storedValues: boolean;
   readonly hasConnectionState: boolean;
   readonly prefersOptimistic: boolean;
@@ -62,40 +69,38 @@ export interface RequestStatement {
   readonly kind: StatementKind;
 }
 
-interface RecordEntry extends RecordedStatement {
+interface RecordEntry extends RowidEntry {
   /** Whether the statement may have changed the transaction. */
   readonly hasEffect: boolean;
-  /** Undefined if the statement did not compile. */
-  readonly facts: Pick<SqlStatement, 'insertedTables' | 'usedColumns'> | undefined;
+  readonly usedColumns: SqlStatement['usedColumns'];
   readonly reservation: RowidReservation | undefined;
   /** The run that has produced the current pages, if it was a replay. */
   replayed: RecordedStatement | undefined;
-  /** `last_insert_rowid()` after the first run, and after the latest replay. */
-  readonly rowid: bigint;
-  replayedRowid: bigint;
 }
 
 /** Statements with any flag other than these are not recorded. */
 const RECORDABLE_FLAGS = STMT_DEDICATED | STMT_INTROSPECTS | STMT_THREAD_LOCAL | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 
-export class OptimisticTransaction implements RowidHolder {
+export class OptimisticTransaction {
   readonly #client: OptimisticClient;
   /** The client's counters and settings at BEGIN. */
   readonly #countersAtBegin: ClientCounters;
   readonly #flagsAtBegin: number;
   readonly #entries: RecordEntry[] = [];
   readonly #reservations: RowidReservation[] = [];
-  /** The case-folded tables that subqueries of writes read. A replay cannot compare those results. */
-  readonly #queriedTables = new Set<string>();
+  readonly rowids: ReportedRowids = new ReportedRowids();
+  /** The case-folded tables in which new rows must be the last: those that are queried, or get a row without a reservation. */
+  readonly #orderedTables = new Set<string>();
+  /** The rows that the first run has changed, and those of the latest replay. */
+  readonly #changedRows = new ChangedRows();
+  #replayedRows = this.#changedRows;
+  /** The index in `#entries` of an INSERT to which the latest replay has given an id below an existing row. */
+  #gapPosition: number | undefined = undefined;
   /** Whether further statements follow the replay. */
   #continuesWithLock = false;
-  /** Whether a replay has given an inserted row another id. */
+  /** Whether a replay could not keep the id of an inserted row. */
   #hasNewRowid = false;
-  /** The length of `#entries` at each RESULT response, which identifies the statement whose rowid was reported. */
-  readonly #resultPositions: number[] = [];
-  /** The number of leading `#resultPositions` whose rowid the application may have seen. */
-  #seenResultCount = Infinity;
   /** The memory for the record and the private pages. */
   #bytes = 0;
   #pageBytes = 0;
@@ -112,8 +117,8 @@ export class OptimisticTransaction implements RowidHolder {
   #replayFromVersion: number | undefined = undefined;
   /** The index in `#entries` of the next statement that `convertToLocked` replays. Undefined until that replay begins. */
   #replayPosition: number | undefined = undefined;
-  /** Whether the client ran an unrecorded read. If so, COMMIT requires that the version it read is still the newest. */
-  hasUnrecordedRead = false;
+  /** The normalized SQL of the first unrecorded read. After one, COMMIT requires that the version it read is still the newest. */
+  #unrecordedRead: string | undefined = undefined;
   hasWritten = false;
 
   constructor(client: OptimisticClient, connection: SqlConnection) {
@@ -121,6 +126,7 @@ export class OptimisticTransaction implements RowidHolder {
     this.#lockedRecord = new TransactionRecord(client, true);
     this.#countersAtBegin = countersOf(client);
     this.#flagsAtBegin = connection.flags;
+    if (client.prefersOptimistic) client.database.recentWrites.transactionBegan(this);
   }
 
   /** Runs a statement on the private version and records it. Returns undefined if it cannot be recorded. */
@@ -145,6 +151,7 @@ export class OptimisticTransaction implements RowidHolder {
       maxSpoolBytes,
       maxRowBytes,
       chooseRowid,
+      changedRows: this.#changedRows,
     };
     const { outcome, check } = runInTransaction(statement, input, limits, new ChangesDigest(statement));
     this.#executionMs += engine.clock.monotonicMs() - startMs;
@@ -156,16 +163,13 @@ export class OptimisticTransaction implements RowidHolder {
       return undefined;
     }
     this.hasWritten ||= !isReadOnly;
-    if (!isReadOnly && this.#client.prefersOptimistic)
-      for (const table of statement.queriedTables) this.#queriedTables.add(foldCase(table));
+    const reservation = this.#reservations[reservedBefore];
+    if (this.#client.prefersOptimistic) {
+      const unreserved = statement.insertedTables.slice(reservation === undefined ? 0 : 1);
+      for (const table of [...statement.queriedTables, ...unreserved]) this.#orderedTables.add(foldCase(table));
+    }
     this.#client.copyCounters(connection);
-    this.#record(
-      input,
-      check,
-      hasEffect(statement, part.kind, error),
-      { insertedTables: statement.insertedTables, usedColumns: statement.usedColumns },
-      this.#reservations[reservedBefore],
-    );
+    this.#record(input, check, hasEffect(statement, part.kind, error), statement.usedColumns, reservation);
     const pageBytes = (connection.file.writeSet?.pageCount ?? 0) * PAGE_SIZE;
     this.#addBytes(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
@@ -177,12 +181,6 @@ export class OptimisticTransaction implements RowidHolder {
     if (reservation === undefined) return undefined;
     this.#reservations.push(reservation);
     return reservation.isNatural ? undefined : reservation.first;
-  }
-
-  dependsOnOrderOf(table: string): boolean {
-    return (
-      this.#continuesWithLock || this.#queriedTables.has(foldCase(table)) || this.#queriedTables.has(COUNTER_TABLE)
-    );
   }
 
   #requireReplay(connection: SqlConnection, version: number): void {
@@ -199,23 +197,12 @@ export class OptimisticTransaction implements RowidHolder {
 
   /** Records that the last recorded statement ends a request whose response is RESULT. */
   resultSent(): void {
-    this.#resultPositions.push(this.#entries.length);
+    this.rowids.add(this.#entries.at(-1)!);
   }
 
-  /**
-   * Reads the parameters of COMMIT, which let the replay reassign rowids that the application has not read (wire spec
-   * section 3.2.1). They are ignored if the client's count of results differs from the server's.
-   */
-  allowNewRowids({ parameters }: ExecutionRequest): void {
-    const [count, seen] = leadingIntegersOf(parameters);
-    if (count === this.#resultPositions.length && seen !== undefined && seen >= 0) this.#seenResultCount = seen;
-  }
-
-  /** The final rowids of the results that the application has not read; undefined if the replay has changed none. */
-  get newRowids(): bigint[] | undefined {
-    const unseen = this.#resultPositions.slice(this.#seenResultCount).map(length => this.#entries[length - 1]!);
-    const isSame = unseen.every(({ rowid, replayedRowid }) => rowid === replayedRowid);
-    return isSame ? undefined : unseen.map(({ replayedRowid }) => replayedRowid);
+  /** Records that a read, whose SQL ends at `end`, runs without being recorded. */
+  skipRead({ usedColumns }: SqlStatement, { request, offset }: RequestStatement, end: number): void {
+    this.#unrecordedRead ??= normalize(request, offset, end, usedColumns);
   }
 
   /** Releases the record's memory and its rowids, because the transaction has ended or holds the lock now. */
@@ -223,6 +210,7 @@ export class OptimisticTransaction implements RowidHolder {
     this.#client.engine.optimisticBytes -= this.#bytes;
     this.#bytes = 0;
     for (const reservation of this.#reservations) this.#client.database.sequences.release(reservation);
+    this.#client.database.recentWrites.transactionEnded(this);
   }
 
   /**
@@ -236,7 +224,10 @@ export class OptimisticTransaction implements RowidHolder {
     this.#continuesWithLock = mayMove;
     if (this.#replayPosition === undefined) {
       const isNewest = !connection.autocommit && (this.#replayFromVersion ?? file.version) === database.store.newest;
-      if (!isNewest && this.hasUnrecordedRead) throw this.#conflictError();
+      if (!isNewest && this.#unrecordedRead !== undefined) {
+        this.#countConflict(this.#unrecordedRead);
+        throw new SqlError(SQLITE_BUSY_SNAPSHOT, LOCK_CONFLICT_MESSAGE);
+      }
       const keepsPages = isNewest && connection.isWriting && this.#replayFromVersion === undefined;
       if (!keepsPages && !connection.autocommit) connection.rollBack();
       file.writesPrivately = false;
@@ -244,8 +235,8 @@ export class OptimisticTransaction implements RowidHolder {
       if (keepsPages) {
         // Restore the original rowids, because an earlier replay in a write group may have changed them and been rolled back.
         for (const recorded of this.#entries) recorded.replayedRowid = recorded.rowid;
-        for (const { facts, reservation } of this.#entries)
-          database.sequences.recordInserts(facts?.insertedTables ?? [], reservation !== undefined);
+        for (const reservation of this.#reservations) database.sequences.recordUse(reservation);
+        database.recentWrites.ofLockOwner()?.addWritesOf(this.#changedRows);
         return true;
       }
       connection.selectVersion('newest');
@@ -253,7 +244,7 @@ export class OptimisticTransaction implements RowidHolder {
       connection.beginImmediate();
       // Restore the settings, because the rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flagsAtBegin;
-      connection.loadCounters(this.#countersAtBegin);
+      this.#beginReplay(connection);
       this.#replayPosition = 0;
     }
     const endMs = engine.clock.monotonicMs() + SLICE_MS;
@@ -262,6 +253,7 @@ export class OptimisticTransaction implements RowidHolder {
       this.#replayPosition++;
       if (engine.clock.monotonicMs() >= endMs) return false;
     }
+    if (!this.#finishReplay()) throw this.#conflictError();
     this.#client.copyCounters(connection);
     return true;
   }
@@ -280,7 +272,7 @@ export class OptimisticTransaction implements RowidHolder {
    */
   get mayJoinGroup(): boolean {
     const { engine, hasConnectionState } = this.#client;
-    if (hasConnectionState || this.#usesConnectionState || this.hasUnrecordedRead) return false;
+    if (hasConnectionState || this.#usesConnectionState || this.#unrecordedRead !== undefined) return false;
     return this.#replayPosition === undefined && this.#executionMs < engine.options.maxFastWriteMs;
   }
 
@@ -288,14 +280,44 @@ export class OptimisticTransaction implements RowidHolder {
   runInGroup(statements: GroupStatements): GroupOutcome {
     const { connection } = statements;
     connection.savepoint('begin');
-    connection.loadCounters(this.#countersAtBegin);
-    const isSame = this.#entries.every((_, position) => this.#replay(connection, position, statements, false));
+    this.#beginReplay(connection);
+    const isSame =
+      this.#entries.every((_, position) => this.#replay(connection, position, statements, false)) &&
+      this.#finishReplay();
     const counters = countersOf(connection);
     // SQLite rolls back the whole group if it runs out of memory or space.
     if (connection.autocommit) return outcomeOf(counters, this.#conflictError(), true);
     if (!isSame) connection.savepoint('rollBack');
     connection.savepoint('release');
     return isSame ? outcomeOf(counters, undefined, false) : outcomeOf(this.#client, this.#conflictError(), false);
+  }
+
+  #beginReplay(connection: SqlConnection): void {
+    connection.loadCounters(this.#countersAtBegin);
+    this.#replayedRows = new ChangedRows();
+    this.#gapPosition = undefined;
+  }
+
+  /** Checks the conditions for an id below an existing row (design rules, "Rowid sequences"). `#finishReplay` checks the last. */
+  #tryFillGap(position: number, { table, returnsId }: RowidInsert): boolean {
+    const isSeen = returnsId || this.rowids.isSeen(this.#entries[position]!);
+    const isOrdered = this.#orderedTables.has(foldCase(table.name)) || this.#orderedTables.has(COUNTER_TABLE);
+    if (!isSeen || isOrdered || this.#continuesWithLock) return false;
+    this.#gapPosition ??= position;
+    return true;
+  }
+
+  /** Returns false if a new row could hide below that of a transaction which has changed the same rows first. */
+  #finishReplay(): boolean {
+    const { recentWrites } = this.#client.database;
+    const position = this.#gapPosition;
+    if (position !== undefined && recentWrites.mayHaveChanged(this.#replayedRows, this.#reservations[0]!.version)) {
+      this.#hasNewRowid = true;
+      this.#countConflict(this.#normalizedSql(position));
+      return false;
+    }
+    recentWrites.ofLockOwner()?.addWritesOf(this.#replayedRows);
+    return true;
   }
 
   /** Runs a recorded statement again. Returns whether its result is the same. */
@@ -306,45 +328,44 @@ export class OptimisticTransaction implements RowidHolder {
     const { maxStepMs, maxSpoolBytes, maxRowBytes } = engine.options;
     const counters = isExact ? countersOf(connection) : undefined;
     let firstRowid: number | undefined;
-    const chooseRowid: RowidChooser = statement =>
-      (firstRowid = database.sequences.choose(statement, this.#client.usesSequences(input.job), reservation));
+    const chooseRowid: RowidChooser = statement => {
+      if (!this.#client.usesSequences(input.job)) return undefined;
+      firstRowid = database.sequences.choose(statement, reservation, insert => this.#tryFillGap(position, insert));
+      return firstRowid;
+    };
     const { check } = replay(
       connection,
       compiler,
       recorded,
-      { maxStepMs, maxSpoolBytes, maxRowBytes, chooseRowid },
+      { maxStepMs, maxSpoolBytes, maxRowBytes, chooseRowid, changedRows: this.#replayedRows },
       isExact,
     );
     if (counters !== undefined) recorded.replayed = { input: { ...input, counters, firstRowid }, check };
     recorded.replayedRowid = connection.lastInsertId;
     this.#hasNewRowid ||= recorded.replayedRowid !== recorded.rowid;
     const isSame = !engine.sqlite.timedOut && check.resultDigest === recorded.check.resultDigest;
-    if (isSame && (check.rowid === recorded.check.rowid || position >= this.#seenStatementCount)) return true;
-    this.#countConflict(position);
+    if (isSame && (check.rowid === recorded.check.rowid || !this.rowids.isSeen(recorded))) return true;
+    this.#countConflict(this.#normalizedSql(position));
     return false;
   }
 
-  /** Charges the conflict to the statement whose result has changed. */
-  #countConflict(position: number): void {
-    const { engine, database } = this.#client;
-    const { input, facts } = this.#entries[position]!;
+  #normalizedSql(position: number): string {
+    const { input, usedColumns } = this.#entries[position]!;
     const { job, offset } = input;
     const next = this.#entries[position + 1]?.input;
-    const entry = engine.statistics.find(
-      database.key,
-      normalize(job, offset, next?.job === job ? next.offset : job.sql.length, facts?.usedColumns),
-    );
+    return normalize(job, offset, next?.job === job ? next.offset : job.sql.length, usedColumns);
+  }
+
+  /** Charges the conflict to the statement that has caused it. */
+  #countConflict(normalizedSql: string): void {
+    const { engine, database } = this.#client;
+    const entry = engine.statistics.find(database.key, normalizedSql);
     if (entry !== undefined) entry.conflicts++;
   }
 
   #conflictError(): SqlError {
     const isRowid = this.#hasNewRowid && this.#client.prefersOptimistic;
     return new SqlError(SQLITE_BUSY_SNAPSHOT, isRowid ? ROWID_CONFLICT_MESSAGE : CONFLICT_MESSAGE);
-  }
-
-  /** The number of leading recorded statements whose rowids must not change in a replay. */
-  get #seenStatementCount(): number {
-    return this.#seenResultCount === 0 ? 0 : (this.#resultPositions[this.#seenResultCount - 1] ?? Infinity);
   }
 
   #inputOf({ request, offset, usedParameters }: RequestStatement): TransactionStatement {
@@ -365,7 +386,7 @@ export class OptimisticTransaction implements RowidHolder {
     input: TransactionStatement,
     check: ReplayCheck,
     isEffective: boolean,
-    facts?: RecordEntry['facts'],
+    usedColumns?: RecordEntry['usedColumns'],
     reservation?: RowidReservation,
   ): void {
     const rowid = this.#client.lastInsertId;
@@ -373,7 +394,7 @@ export class OptimisticTransaction implements RowidHolder {
       input,
       check,
       hasEffect: isEffective,
-      facts,
+      usedColumns,
       reservation,
       replayed: undefined,
       rowid,

@@ -40,10 +40,10 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   if (client.inTransaction && (!isReadOnly || needsLock)) client.transaction.mayHaveWritten = true;
   const isAnalyze = kind === 'other' && statementName(request.sql, position.offset) === 'ANALYZE';
   if (isAnalyze || isOptimize(statement)) connection.statistics.invalidate();
-  const { store, sequences } = client.database;
+  const { store, recentWrites } = client.database;
   const base = store.newest;
   const outcome = tryRunOnMainThread(running, statement, kind, slowPath !== 'none');
-  if (!client.transaction.hasMoved && !client.transaction.hasShippedPages) sequences.versionRecorded(base);
+  if (!client.transaction.hasMoved && !client.transaction.hasShippedPages) recentWrites.versionRecorded(base);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
     movedWrite.begin(kind, flags);
@@ -90,6 +90,7 @@ function tryRunOnMainThread(
     grantedMs,
     timeoutScope: mayMove ? 'pages' : undefined,
     chooseRowid,
+    changedRows: kind === 'change' && statement.needsLock ? database.recentWrites.ofLockOwner() : undefined,
   });
   const startMs = clock.monotonicMs();
   const outcome = runRecorded(running, statement, kind, mayMove, chooseRowid =>

@@ -1,0 +1,97 @@
+/** Appends rows with `optimistic: true`, in the ways after which the highest id of a topic must be its latest row. */
+
+import assert from 'node:assert/strict';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import type { Client, Transaction } from '../../../src/client/index.ts';
+import type { Instance, Stage } from './instance.ts';
+
+/** A trigger's rowids are never reserved, so `appended` is in commit order. */
+const appendedTable = (name: string, key = 'id INTEGER PRIMARY KEY,'): string => `
+  CREATE TABLE ${name} (${key} topic, value);
+  CREATE TRIGGER ${name}_appended AFTER INSERT ON ${name} BEGIN
+    INSERT INTO appended VALUES ('${name}', new.topic, new.rowid);
+  END`;
+
+export const APPENDS: string = `
+  CREATE TABLE appended (name, topic, id);
+  ${['outbox', 'ledger', 'history', 'job_log'].map(name => appendedTable(name)).join(';')};
+  ${appendedTable('star_log', '')};
+  CREATE TABLE ticket (id INTEGER PRIMARY KEY, status);
+  INSERT INTO ticket VALUES (0, 0), (1, 0);
+  CREATE TABLE star (topic UNIQUE);
+  CREATE TABLE job (topic);
+  CREATE TRIGGER job_created AFTER INSERT ON job BEGIN INSERT INTO job_log (topic) VALUES (new.topic); END`;
+
+const CALLS_PER_BURST = 4;
+
+const append = (tx: Transaction, table: string, topic: number, value = 0): PromiseLike<unknown> =>
+  tx.query(`INSERT INTO ${table} (topic, value) VALUES (?, ?) RETURNING rowid`, [topic, value]);
+
+/** Each depends on one of the conditions in the design rules, "Rowid sequences". */
+const PATTERNS: readonly ((tx: Transaction, call: number) => PromiseLike<unknown>)[] = [
+  async (tx, call) => {
+    await tx.exec('INSERT INTO outbox (topic) VALUES (0)');
+    return (await tx.exec('INSERT INTO job_log (topic) VALUES (?)', [call])).lastInsertId;
+  },
+  async (tx, call) => {
+    const [last] = await tx.query<{ value: number }>('SELECT value FROM ledger ORDER BY id DESC LIMIT 1');
+    await append(tx, 'ledger', 0, (last?.value ?? 0) + (call % 3) - 1);
+  },
+  async (tx, call) => {
+    if (call % CALLS_PER_BURST === 0) await tx.exec('INSERT INTO job VALUES (?)', [call]);
+    if (call % CALLS_PER_BURST === 1) for (let i = 0; i < 3; i++) await tx.query('SELECT 1');
+    await append(tx, 'job_log', call);
+  },
+  async (tx, call) => {
+    await tx.exec('UPDATE ticket SET status = ? WHERE id = ?', [call % 3, call % 2]);
+    await append(tx, 'history', call % 2);
+  },
+  async tx => {
+    const { rowsAffected } = await tx.exec('DELETE FROM star WHERE topic = 0');
+    if (rowsAffected === 0) await tx.exec('INSERT INTO star VALUES (0)');
+    await append(tx, 'star_log', 0);
+  },
+];
+
+export class AppendCallers {
+  readonly #stage: Stage;
+  #callCount = 0;
+
+  constructor(stage: Stage) {
+    this.#stage = stage;
+  }
+
+  async run(instance: Instance): Promise<void> {
+    const { random } = this.#stage;
+    const db = instance.newClient({ optimistic: true });
+    while (!this.#stage.isOver) {
+      const pattern = random.pick(PATTERNS);
+      await Promise.all(Array.from({ length: CALLS_PER_BURST }, () => this.#call(instance, db, pattern)));
+      await instance.sleep(random.float() * 600);
+    }
+  }
+
+  async #call(instance: Instance, db: Client, pattern: (typeof PATTERNS)[number]): Promise<void> {
+    const { random } = this.#stage;
+    const call = this.#callCount++;
+    try {
+      await db.transaction(async tx => {
+        await pattern(tx, call);
+        await instance.sleep(random.float() * random.pick([0, 80]));
+        this.#stage.committing(instance);
+      });
+      this.#stage.count('append: committed');
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code === 'USAGE' || error.sqliteName === 'SQLITE_ERROR') throw error;
+    }
+  }
+
+  async verify(db: Client): Promise<void> {
+    const hidden = await db.query<{ name: string }>(`SELECT DISTINCT name FROM (
+      SELECT name, id < lag(id) OVER (PARTITION BY name, topic ORDER BY rowid) AS isHidden FROM appended) WHERE isHidden`);
+    assert.ok(
+      hidden.length === 0,
+      `a newer row hides below an older one in ${hidden.map(({ name }) => name).join(', ')}`,
+    );
+  }
+}
