@@ -88,6 +88,7 @@ async function importFile(files: SourceFiles, options: Omit<DatabaseImportOption
   };
   try {
     let read = 0;
+    let isCopying = false;
     const source = await SourceDatabase.open({ ...files, onRead: size => (read += size) });
     process.once('SIGINT', stop);
     process.once('SIGTERM', stop);
@@ -99,6 +100,9 @@ async function importFile(files: SourceFiles, options: Omit<DatabaseImportOption
         isStopped: () => isStopped,
         checkSource: () => files.checkUnchanged(),
         onProgress: ({ bytes, table, rows }) => {
+          // The checks before the copy read the file too.
+          if (!isCopying) read = 0;
+          isCopying = true;
           if (table === undefined) update(bytes, source.size);
           else update(read, source.size, `${formatBytes(read)}, ${rows} rows, ${table}`);
         },

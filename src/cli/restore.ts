@@ -5,15 +5,16 @@ import { nodejsHost } from '../base/host/index.ts';
 import { commandText } from '../base/lib/command-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { checkDirectoryIsFree, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
+import { checkDirectoryIsFree, checkOutput, clusterListText, shortId, SourceDatabase } from '../recovery/index.ts';
 import { listClusters, listMoments } from '../recovery/point-in-time/index.ts';
 import type { PastOptions, PlaceOptions, Span } from '../recovery/point-in-time/index.ts';
+import { openSource } from '../recovery/source/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { openRestorePoint, withRestoreProgress } from './archive-reader.ts';
 import { showChanges, isoTime } from './changes.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { nonEmptyVariable } from './environment.ts';
-import { printLine } from './print.ts';
+import { printLine, printNotice } from './print.ts';
 import { atOption } from './restore-point.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -71,9 +72,23 @@ export async function run(args: string[]): Promise<number> {
         ? await withRestoreProgress(past, () => past.saveAll(target, { force }))
         : [{ database, file: target }];
     for (const one of saved) printLine(`${one.database} as of entry ${entry}: written to ${one.file}`);
+    // The files are restored even if they cannot be checked.
+    for (const { file } of saved) await warnOfIndexProblems(file).catch(() => {});
     return 0;
   } finally {
     await past.close();
+  }
+}
+
+async function warnOfIndexProblems(file: string): Promise<void> {
+  const files = openSource(file);
+  let source: SourceDatabase | undefined;
+  try {
+    source = await SourceDatabase.open(files);
+    for (const problem of source.indexProblems()) printNotice(`warning: ${file}: ${problem}`);
+  } finally {
+    source?.close();
+    files.close();
   }
 }
 

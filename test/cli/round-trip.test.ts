@@ -14,7 +14,14 @@ import { inMemoryFile } from '../../src/recovery/transfer/wal-overlay.ts';
 import { nodejsHost } from '../../src/base/host/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { importFiles, ReplicatedFiles } from '../../src/drivers/register/index.ts';
-import { fileOf, openApplication, randomParts, resultsOf, type Part } from '../support/archive/random-databases.ts';
+import {
+  fileOf,
+  openApplication,
+  randomParts,
+  resultsOf,
+  type Part,
+  fileWithEmptyIndex,
+} from '../support/archive/random-databases.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { seeds } from '../support/seeds.ts';
@@ -226,4 +233,37 @@ test('a failed commit of import --add removes only the tables that the import cr
   await assert.rejects(importDatabase(options), /the response was lost; the partially imported data was removed/);
   assert.equal(await ok('sql', ['app', 'SELECT name FROM sqlite_schema']), 'mine\n');
   assert.equal(await ok('sql', ['app', 'SELECT v FROM mine']), 'kept\n');
+});
+
+test('a first import rejects an index without entries, and succeeds after the repair', async t => {
+  const { run, ok, save, firstStart } = await start(t);
+  const file = fileWithEmptyIndex('libsql_vector_idx(v)');
+  assert.match((await run('import', ['app', save('vector.db', file)])).stderr, /with DROP INDEX "i"; nothing was/);
+  save('plain.db', fileWithEmptyIndex('v', 'PRAGMA page_size = 512'));
+  assert.match((await run('import', ['--add', 'app', 'plain.db'])).stderr, /with REINDEX "i"; nothing was/);
+  // The second start finds the original in its place.
+  for (let i = 0; i < 2; i++) await assert.rejects(firstStart('vector.db'), /DROP INDEX "i"/);
+  const repaired = openApplication(file).exec('DROP INDEX "i"');
+  await firstStart(save('vector.db', repaired.serialize()));
+  repaired.close();
+  assert.equal(await ok('sql', ['vector.db', 'SELECT count(*) FROM t']), '2\n');
+});
+
+test('a backup with an index without entries is restored with all rows and a warning', async t => {
+  const archive = temporaryDirectory(t);
+  const { ok, save, archived, targetOf } = await start(t, archive);
+  const file = fileWithEmptyIndex('libsql_vector_idx(v)');
+  assert.match(await ok('import', ['--replace', 'app', save('backup', file)]), /2 rows.*\nnote: .*DROP INDEX "i"/);
+  await archived();
+  const args = ['restore', '--from', archive, '--database', 'app', 'restored'];
+  const { code, stderr } = await new CommandLine(t).run(args, { cwd: temporaryDirectory(t) });
+  assert.equal(code, 0);
+  assert.match(stderr, /warning: .*DROP INDEX "i"/);
+  const copiedWithSql = fileWithEmptyIndex('v', 'PRAGMA page_size = 512', 'WITHOUT ROWID');
+  for (const [name, content] of Object.entries({ file, copiedWithSql })) {
+    const source = await SourceDatabase.open({ main: inMemoryFile(content) });
+    await fork(source, name, targetOf(name));
+    source.close();
+    assert.equal(await ok('sql', [name, 'SELECT v FROM t']), 'a\nb\n');
+  }
 });

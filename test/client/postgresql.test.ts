@@ -83,3 +83,20 @@ test('.import --postgresql reads NULL, booleans and bytea, and is suggested when
   await load('--postgresql', 'line', '\n \n""\n\n');
   assert.deepEqual((await db.query('SELECT a FROM line ORDER BY rowid', [], ARRAYS)).flat(), [null, ' ', '', null]);
 });
+
+test('.import --postgresql converts vectors, and reports the text format', async t => {
+  const commandLine = new CommandLine(t);
+  await using db = await connect({ servers: [address()], database: 'vectors' });
+  const load = async (text: string): Promise<string> => {
+    const args = ['sql', '-s', address(), 'vectors', '.import --postgresql --tsv t.tsv t'];
+    return (await commandLine.run(args, { cwd: directory({ 't.tsv': text }) })).stderr;
+  };
+  await db.exec('CREATE TABLE t (a TEXT, b BLOB, c vector(1))');
+  assert.equal(await load('[1]\t[1,-2e0]\t[2]\n"\\N"\t\t\n'), '');
+  assert.match(await load('a\t[1e99]\t\n'), /line 1: element 1 of a vector is Infinity/);
+  assert.match(await load('a\\nb\t\t\n\\N\t\t\n'), /line 1: \\n is stored as written.*\n.*line 2: \\N is a NULL/);
+  assert.deepEqual(await db.query('SELECT a, hex(b), hex(c) FROM t', [], ARRAYS), [
+    ['[1]', '0000803F000000C0', '00000040'],
+    ['\\N', '', ''],
+  ]);
+});

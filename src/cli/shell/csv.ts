@@ -21,6 +21,8 @@ export interface CsvRecord {
   readonly isBlank: boolean;
   /** With `postgresql`, whether each field is NULL. */
   readonly areNull?: readonly boolean[];
+  /** With `postgresql`, whether each field is in quotes. */
+  readonly areQuoted?: readonly boolean[];
 }
 
 const SEPARATOR_LINE = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
@@ -45,7 +47,7 @@ export async function* csvRecords(
   let isAfterQuote = false;
   let field = '';
   let fields: string[] = [];
-  let areNull: boolean[] = [];
+  let areQuoted: boolean[] = [];
   let startLine = 1;
   const begin = (): void => {
     const [first = '', named = ','] = postgresql ? [] : (SEPARATOR_LINE.exec(text) ?? []);
@@ -55,7 +57,7 @@ export async function* csvRecords(
     hasBegun = true;
   };
   const endField = (): void => {
-    if (postgresql) areNull.push(field === '' && !isAfterQuote);
+    if (postgresql) areQuoted.push(isAfterQuote);
     fields.push(trim && !isAfterQuote ? field.trimEnd() : field);
     field = '';
     isAfterQuote = false;
@@ -63,8 +65,9 @@ export async function* csvRecords(
   const endRecord = (): CsvRecord => {
     const isBlank = !postgresql && fields.length === 0 && !isAfterQuote && field.trim() === '';
     endField();
-    const record = { fields, line: startLine, isBlank, areNull };
-    areNull = [];
+    const areNull = areQuoted.map((hasQuotes, i) => !hasQuotes && fields[i] === '');
+    const record = { fields, line: startLine, isBlank, areNull, areQuoted };
+    areQuoted = [];
     fields = [];
     return record;
   };

@@ -5,7 +5,13 @@ import { countWithNoun } from '../../base/lib/counted.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import type { CsvOptions, CsvRecord } from './csv.ts';
 import { isLocalizedNumber, isSqliteNumber, toSqliteNumberText, type DecimalSign } from './import-numbers.ts';
-import { fromPostgresql, needsPostgresqlOption, POSTGRESQL_HINT, type ImportValue } from './import-postgresql.ts';
+import {
+  fromPostgresql,
+  needsPostgresqlOption,
+  POSTGRESQL_HINT,
+  type ImportValue,
+  checkForTextFormat,
+} from './import-postgresql.ts';
 
 export interface HeaderOptions extends Pick<CsvOptions, 'separator' | 'postgresql'> {
   /** Whether the first record names the target columns of an existing table. */
@@ -45,6 +51,7 @@ export class ImportColumns {
   #firstNonNumeric = '';
   /** The first line with a boolean or bytea of PostgreSQL that is imported as text. */
   #unconvertedLine: number | undefined = undefined;
+  #hasWarnedOfTextFormat = false;
 
   /** `isNew`: the import creates the table. `fieldCountHint`: the hint for a record with a wrong field count. */
   constructor(
@@ -65,7 +72,8 @@ export class ImportColumns {
   }
 
   /** Returns the value for each column. Throws DqliteError USAGE. */
-  valuesOf({ fields, line, areNull }: CsvRecord): readonly ImportValue[] {
+  valuesOf(record: CsvRecord): readonly ImportValue[] {
+    const { fields, line, areNull } = record;
     const { postgresql = false } = this.#options;
     const { length } = this.names;
     // Accept extra empty fields, because spreadsheets and scripts often end lines with separators.
@@ -84,6 +92,11 @@ export class ImportColumns {
       this.#options.notify(
         `(line ${line}: "${localized}" is stored as text in the new table. To store numbers, create the table first and use --decimal)\n`,
       );
+    }
+    const warning = postgresql ? checkForTextFormat(record, this.#options.separator) : undefined;
+    if (warning !== undefined && !this.#hasWarnedOfTextFormat) {
+      this.#hasWarnedOfTextFormat = true;
+      this.#options.notify(`(${warning})\n`);
     }
     if (!postgresql && this.#hasUnconverted(fields)) this.#unconvertedLine ??= line;
     return this.#types.map((type, i) => {

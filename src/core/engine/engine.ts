@@ -6,6 +6,7 @@
  * guarantees that no client sees a change before it is committed, and that no committed change is undone.
  */
 
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { EPOCHS_DATABASE, PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import type { Clock, Logger, Threads } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
@@ -58,7 +59,7 @@ import { ReadRunners } from './runners/read-runners.ts';
 import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type HandshakeOptions } from './session/session.ts';
 import { StatisticsStore } from './statistics/store.ts';
-import { bytesToKey } from './text/sql-text.ts';
+import { bytesToKey, keyToBytes } from './text/sql-text.ts';
 import { UnreadResponses } from './unread.ts';
 import { Upload } from './database/upload.ts';
 import { EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
@@ -411,6 +412,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       writeRejection: () => this.writeRejection(),
       permissionError: () => this.epochs.fencingError(epoch) ?? this.permissions.replacementRejection(user, key),
       wasErased: () => erasures.lastIndex > lastIndex && erasures.indexOf(key) > lastIndex,
+      warn: problem =>
+        this.#logger.warn({ database: decodeUtf8(keyToBytes(key)), problem }, 'an uploaded file has a damaged index'),
       uploads: this.uploads,
       maxBytes: Math.min(
         this.options.sqlite.maxTransactionBytes,

@@ -18,6 +18,7 @@ export {
 } from './size-limits.ts';
 export * from './internals/value-layout.ts';
 export { SEARCH_FUNCTIONS } from './search/catalog.ts';
+export { checkFinite, parseVector } from './search/vector-format.ts';
 export { ConnectionSearch } from './search/connection-search.ts';
 export { SearchVisibility, type SearchFeature } from './search/visibility.ts';
 export type { StatementCost } from './statement.ts';

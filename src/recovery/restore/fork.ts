@@ -47,5 +47,5 @@ export async function fork(source: SourceDatabase, sourceName: string, target: D
   await checkForkTarget(target);
   // Prefer a plain upload, because `importDatabase` would also count the rows and reject unknown virtual table modules.
   if (isUploadable(source) && (await upload(target, { source, replacesDatabase: false }))) return;
-  await importDatabase({ source, target, sourceName, replace: false, add: false, restart: false });
+  await importDatabase({ source, target, sourceName, replace: false, add: false, restart: false, isBackup: true });
 }

@@ -34,6 +34,8 @@ export interface DatabaseImportOptions {
   readonly restart: boolean;
   /** Whether the file replaces the contents of the database. */
   readonly replace: boolean;
+  /** Whether the file is a copy of a cluster's database. As with `replace`, a damaged index then only causes a note. */
+  readonly isBackup?: boolean;
   /** Keeps the file's `auto_vacuum` setting. By default it is dropped, because older members cannot shrink a database. */
   readonly keepsAutoVacuum?: boolean;
   /** Where to write a converted copy of the file. Without it, the file is not converted. */
@@ -75,10 +77,17 @@ const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
 /** Rejects with a DqliteError whose message says what state the failure left the database in. */
 export async function importDatabase(options: DatabaseImportOptions): Promise<ImportResult> {
   const plan = planImport(options.source);
+  const problems = options.source.indexProblems();
+  if (problems.length > 0 && !options.replace && options.isBackup !== true) {
+    throw new DqliteError('DAMAGED', `${problems.join('; ')}; ${NOTHING_CHANGED}`, {
+      hint: 'run that SQL on the file with sqlite3 and try again, or restore a backup as it is with "dqlite-node import --replace"',
+    });
+  }
   const server = await connectToLeader(options.target);
   const run = new ImportRun(options, plan, server);
   try {
-    return await run.load();
+    const result = await run.load();
+    return { ...result, notes: [...result.notes, ...problems] };
   } finally {
     run.server.close();
   }

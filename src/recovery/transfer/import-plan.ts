@@ -171,7 +171,11 @@ function planTableCopy(source: SourceDatabase, table: string, withoutRowid: bool
     .map(([name]) => foldCase(name!));
   // Copy the rowid, because other tables can refer to it. It is inaccessible if columns shadow all three of its names.
   const rowid = withoutRowid ? undefined : ROWID_NAMES.find(name => !all.includes(name));
-  return planRowCopy(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
+  // Read the table itself, because a covering index of a backup may be missing entries.
+  const keySql = `SELECT name FROM pragma_index_list(${quoteText(table)}) WHERE origin = 'pk'`;
+  const access = withoutRowid ? `INDEXED BY ${quoteName(source.queryStrings(keySql)[0]![0]!)}` : 'NOT INDEXED';
+  const names = columns.map(quoteName);
+  return planRowCopy(table, rowid === undefined ? names : [rowid, ...names], `${quoteName(table)} ${access}`);
 }
 
 function planVirtualTableCopies(source: SourceDatabase, table: string, sql: string): RowCopyPlan[] {

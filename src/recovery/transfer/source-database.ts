@@ -5,6 +5,8 @@
  */
 
 import type { TemporaryFile } from '../../base/host/index.ts';
+import { describeMiscountedIndex, miscountedIndexOf, STRUCTURE_HEADING } from '../../base/sql/index-counts.ts';
+import { quoteText } from '../../base/sql/quote.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import { WasmInstance, SqlError, withStubFunctions } from '../../core/sqlite/index.ts';
 import { DBCONFIG_DQS_DDL, DBCONFIG_DQS_DML, OPEN_MAIN_DB, OPEN_READWRITE_CREATE } from '../../core/sqlite/index.ts';
@@ -75,6 +77,7 @@ export class SourceDatabase {
   readonly #onClose: SourceOptions['onClose'];
   readonly #instance: WasmInstance;
   readonly #dbPointer: Pointer;
+  #stubCallback: Pointer | undefined = undefined;
 
   private constructor(file: VirtualFile, { fetchMissed, onClose, isScratch, output }: ConnectionOptions) {
     const instance = new WasmInstance();
@@ -132,11 +135,8 @@ export class SourceDatabase {
   vacuumInto(file: TemporaryFile): number {
     const output: VacuumOutput = { file, size: 0 };
     const copier = new SourceDatabase(this.#file, { output });
-    const instance = copier.#instance;
-    // Stubs for application-defined functions fail when called, so that the copy never depends on a made-up result.
-    const fail = (context: Pointer): void => instance.exports.sqlite3_result_error_code(context, SQLITE_ERROR);
     try {
-      withStubFunctions(instance, copier.#dbPointer, instance.installCallback(fail, 'v(pip)'), () => {
+      copier.#withStubFunctions(() => {
         output.size = 0;
         file.truncate(0);
         copier.exec(`PRAGMA page_size = ${PAGE_SIZE}`);
@@ -149,6 +149,51 @@ export class SourceDatabase {
       copier.close();
     }
     return output.size;
+  }
+
+  /** Describes each index that has the wrong number of entries. Reads all tables that have an index, and blocks meanwhile. */
+  indexProblems(): string[] {
+    const indexes = this.queryStrings("SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index'");
+    if (indexes.length === 0) return [];
+    const checker = new SourceDatabase(this.#file, {});
+    try {
+      checker.queryStrings('PRAGMA ignore_check_constraints = ON');
+      // Check each table separately, so that one that SQLite cannot check does not hide the others.
+      const tables = new Set(indexes.map(([, table]) => table!));
+      const miscounted = new Set([...tables].flatMap(table => checker.#miscountedIndexes(table)));
+      return indexes
+        .filter(([name]) => miscounted.has(name!))
+        .map(([name, , sql]) => describeMiscountedIndex(name!, sql));
+    } finally {
+      checker.close();
+    }
+  }
+
+  #miscountedIndexes(table: string): string[] {
+    const indexes: string[] = [];
+    try {
+      this.#withStubFunctions(() => {
+        for (const [value] of this.query(`PRAGMA quick_check(${quoteText(table)})`)) {
+          const finding = textOf(value!);
+          // The counts of a corrupt B-tree mean nothing.
+          if (finding.startsWith(STRUCTURE_HEADING)) return;
+          const index = miscountedIndexOf(finding);
+          if (index !== undefined) indexes.push(index);
+        }
+      });
+    } catch (error) {
+      // The check of the rows comes after the counts, and can fail on a healthy file. The import itself reports unreadable pages.
+      if (!(error instanceof DqliteError)) throw error;
+    }
+    return indexes;
+  }
+
+  /** Stubs for application-defined functions fail when called, so that nothing depends on a made-up result. */
+  #withStubFunctions(work: () => void): void {
+    const instance = this.#instance;
+    const fail = (context: Pointer): void => instance.exports.sqlite3_result_error_code(context, SQLITE_ERROR);
+    this.#stubCallback ??= instance.installCallback(fail, 'v(pip)');
+    withStubFunctions(instance, this.#dbPointer, this.#stubCallback, work);
   }
 
   /** Runs `work`. If it needed pages that had not been fetched, fetches them and runs it again. */

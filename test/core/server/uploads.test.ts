@@ -6,6 +6,7 @@ import { after, before, test } from 'node:test';
 import { UPLOAD_CHUNK_BYTES } from '../../../src/core/engine/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { EXTENSION_ID, feature, uploadOption } from '../../../src/protocol/wire/index.ts';
+import { fileWithEmptyIndex } from '../../support/archive/random-databases.ts';
 import { ask } from '../../support/http/http.ts';
 import { TestNode } from '../../support/cluster/node.ts';
 import { until } from '../../support/wait.ts';
@@ -162,4 +163,10 @@ test('the response to uploading a WAL-mode file warns that data may be missing',
     await put('wal', wal, false),
     /^201 \d+ bytes\nnote: .* latest changes are in the -wal file and were\nnot uploaded/,
   );
+});
+
+test('an index without entries fails an HTTP upload, unless it restores a backup', async () => {
+  const body = fileWithEmptyIndex('libsql_vector_idx(v)');
+  assert.match(await put('vectors', body, false), /^4\d\d .*REINDEX .*DROP INDEX/);
+  assert.match(await put('vectors', body, true), /^201 .*\nwarning: the index "i"/);
 });

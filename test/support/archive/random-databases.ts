@@ -215,3 +215,13 @@ export function resultsOf(file: Buffer, parts: readonly Part[]): unknown[] {
     db.close();
   }
 }
+
+/** Returns a file whose table `t` has two rows, and whose index `i` on `expression` has no entries. */
+export function fileWithEmptyIndex(expression: string, layout = '', tableOptions = ''): Buffer {
+  const condition = 'WHERE 0';
+  const partial = `${'(v)'.padEnd(expression.length + 2)}${condition}`;
+  const file = fileOf(`${layout}; CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT) ${tableOptions};
+    CREATE INDEX i ON t ${partial}; INSERT INTO t VALUES (1, 'a'), (2, 'b')`);
+  file.write(`(${expression})`.padEnd(partial.length), file.indexOf(partial));
+  return file;
+}

@@ -13,6 +13,7 @@ import type { Clock } from '../../../base/host/types.ts';
 import {
   SQLITE_BUSY,
   SQLITE_CONSTRAINT,
+  SQLITE_CORRUPT,
   SQLITE_ERROR,
   SQLITE_FULL,
   SQLITE_NOTADB,
@@ -69,6 +70,8 @@ export interface FileUploadOptions {
   readonly permissionError: () => SqlError | undefined;
   /** Returns whether the database was erased after the upload began. */
   readonly wasErased: () => boolean;
+  /** Logs a problem of a file that was accepted. */
+  readonly warn: (problem: string) => void;
   /** The uploads in progress. An upload adds and removes itself. */
   readonly uploads: Set<Upload>;
   /** The maximum size of one transaction, in bytes. */
@@ -102,6 +105,10 @@ export class Upload implements LockOwner {
   #cancellationError: SqlError | undefined = undefined;
   /** Whether the uploaded file is in WAL mode, in which case its newest pages may be missing from it. */
   isWalMode = false;
+  /** Whether `indexProblems` fail the upload. They must not if the file may be a backup, or come from undo or fork. */
+  rejectsIndexProblems = false;
+  /** Describes the indexes with a wrong entry count, once the file is checked. */
+  indexProblems: readonly string[] = [];
 
   constructor(options: FileUploadOptions) {
     this.#options = options;
@@ -281,8 +288,16 @@ export class Upload implements LockOwner {
   #checkAndPublish(file: SharedVersion, done: DoneCallback): void {
     const { runners, clock } = this.#options;
     if (runners?.isAvailable !== true) return this.#publishFinalTransaction(done);
-    const checked: DoneCallback = error => (error === undefined ? this.#publishFinalTransaction(done) : done(error));
-    checkFileIntegrity(runners, file, clock.wallMs(), checked);
+    checkFileIntegrity(runners, file, clock.wallMs(), (error, indexProblems) => {
+      if (error !== undefined) return done(error);
+      if (this.rejectsIndexProblems && indexProblems.length > 0) {
+        const remedy = 'Repair the file and upload it again, or restore a backup as it is with "?replace"';
+        return done(new SqlError(SQLITE_CORRUPT, `${indexProblems.join('; ')}. ${remedy}`));
+      }
+      this.indexProblems = indexProblems;
+      for (const problem of indexProblems) this.#options.warn(problem);
+      return this.#publishFinalTransaction(done);
+    });
   }
 
   // --- Transactions ---------------------------------------------------------------------------------------------

@@ -45,6 +45,7 @@ export function withSearchHint(
     return `${message} (${COLLATION_HINT}${removalHint(usersOf('collation sequence', name))})`;
   if (LOCALE_LIKE_NAME.test(collation ?? '')) return `${message} (${LOCALE_HINT})`;
   if (VECTOR_INDEX_ERROR.test(message)) return `${message} (${VECTOR_INDEX_HINT})`;
+  if (name === 'libsql_vector_idx') return `${message} (libSQL's vector indexes are not supported: use DROP INDEX)`;
   if (VECTOR_FORMAT_ERROR.test(message)) return `${message} (only float32 vectors are supported: use vector32)`;
   return message;
 }

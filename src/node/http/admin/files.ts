@@ -54,7 +54,9 @@ export async function receiveFile(
   database: string,
 ): Promise<void> {
   const { request, response, user, readToken } = exchange;
-  const upload = engine.beginUpload(database, user, hasReplaceParameter(exchange));
+  const replacesContent = hasReplaceParameter(exchange);
+  const upload = engine.beginUpload(database, user, replacesContent);
+  upload.rejectsIndexProblems = !replacesContent;
   const held = new RequestReservation(memory, () => response.destroy());
   let size = 0;
   try {
@@ -72,7 +74,8 @@ export async function receiveFile(
     upload.close();
   }
   response.setHeader(READ_TOKEN_HEADER, readToken());
-  sendText(exchange, 201, `${size} bytes\n${upload.isWalMode ? WAL_NOTE : ''}`);
+  const warnings = upload.indexProblems.map(problem => `warning: ${problem}\n`).join('');
+  sendText(exchange, 201, `${size} bytes\n${warnings}${upload.isWalMode ? WAL_NOTE : ''}`);
 }
 
 function hasReplaceParameter(exchange: HttpExchange): boolean {
