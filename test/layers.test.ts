@@ -193,3 +193,17 @@ test('the layer check rejects forbidden imports and accepts the others', () => {
   ];
   for (const [file, text, count] of cases) assert.equal(violations(file, text).length, count, `${file}: ${text}`);
 });
+
+test('only the listed files write to stdout or stderr directly, because names must be escaped (cli/print.ts)', () => {
+  const writers = [...sources].filter(([, text]) => /\bstd(?:out|err)\.write\(|\bwriteSync\([12],/.test(text));
+  assert.deepEqual(writers.map(([file]) => file).sort(), [
+    'base/host/stderr-logger.ts',
+    'base/host/terminate.ts',
+    'cli/match.ts',
+    'cli/progress.ts',
+    'cli/secret.ts',
+    'cli/shell/io.ts',
+    'cli/sql.ts',
+    'drivers/register/hook/print.ts',
+  ]);
+});

@@ -5,6 +5,7 @@ import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { clientProtectionOf, serversOf, type CONNECTION_OPTIONS } from './connection-options.ts';
 import { nonEmptyVariable } from './environment.ts';
 import { section, text, type OptionValues, type OptionTable } from './options.ts';
+import { printErrorText } from './print.ts';
 import { withProgress } from './progress.ts';
 
 export const ARCHIVE_READER_OPTIONS: typeof S3_OPTIONS & OptionTable<{ from: string; cluster: string }> = section(
@@ -37,7 +38,7 @@ export async function openRestorePoint(options: PastOptions): Promise<Past> {
     openPast({ ...options, onProgress: (entry, last, share) => update(share, 1, `entry ${entry} of ${last}`) }),
   );
   if (past.at !== past.entry) {
-    console.error(
+    printErrorText(
       `this restore point is entry ${past.entry} of an earlier timeline (cluster ${past.cluster}): specify it by time, not by entry number`,
     );
   }

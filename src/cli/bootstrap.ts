@@ -4,6 +4,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { LeaderAccess } from '../client/internal.ts';
 import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
+import { printText, printErrorText } from './print.ts';
 
 export const USAGE: string = `dqlite-node bootstrap -s <host:port,...>
 
@@ -34,7 +35,7 @@ export async function run(args: string[]): Promise<number> {
   const onWait = ({ message, sqliteName }: DqliteError): void => {
     if (message === printed || performance.now() - startMs < WAIT_NOTICE_DELAY_MS) return;
     printed = message;
-    console.error(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${STARTUP_WAIT_MS / 1000}s`}: ${message}`);
+    printErrorText(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${STARTUP_WAIT_MS / 1000}s`}: ${message}`);
   };
   const { cluster } = new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: STARTUP_WAIT_MS });
   const isNew = await cluster.bootstrap({ timeoutMs: RESPONSE_TIMEOUT_MS, onWait }).catch((error: unknown) => {
@@ -45,14 +46,14 @@ export async function run(args: string[]): Promise<number> {
     });
   });
   if (isNew) {
-    console.log(`${servers[0]} bootstrapped a new cluster; the other nodes in its --join list are joining it`);
+    printText(`${servers[0]} bootstrapped a new cluster; the other nodes in its --join list are joining it`);
     return 0;
   }
-  console.log(`${servers.join(' or ')} already belongs to a cluster: nothing was changed`);
+  printText(`${servers.join(' or ')} already belongs to a cluster: nothing was changed`);
   // A node that starts without --join bootstraps a single-node cluster, which the user may not have intended.
   const members = await cluster.servers({ timeoutMs: MEMBER_LIST_TIMEOUT_MS }).catch(() => []);
   if (members.length === 1) {
-    console.log(`${members[0]!.address} is the only member of the cluster so far. To add nodes, start every node with the same
+    printText(`${members[0]!.address} is the only member of the cluster so far. To add nodes, start every node with the same
 --join list, and give the new nodes empty directories.`);
   }
   return 0;

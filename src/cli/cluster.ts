@@ -11,6 +11,7 @@ import { LeaderAccess, type ClientHost } from '../client/internal.ts';
 import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
 import { resolveClient, parsePermission, permissionsTable, enforcementText } from './permissions.ts';
+import { printData, printText, printErrorText } from './print.ts';
 import { quotasTable, runQuota } from './quota.ts';
 import {
   describeServers,
@@ -181,9 +182,9 @@ async function runSubcommand(
       const isMissing = third !== undefined && (await cluster.databases()).every(({ name }) => name !== third);
       await printPermissions(mode, await cluster.grant({ ...client, right, database: third }));
       if (isMissing)
-        console.error(`database "${third}" does not exist yet: the permission will apply once it is created`);
+        printErrorText(`database "${third}" does not exist yet: the permission will apply once it is created`);
       if (isMissing && third.includes('*'))
-        console.error('a grant does not take a pattern: grant each database by its name');
+        printErrorText('a grant does not take a pattern: grant each database by its name');
       break;
     }
     case 'revoke': {
@@ -195,9 +196,9 @@ async function runSubcommand(
 }
 
 async function printPermissions(mode: OutputMode, permissions: ClusterPermissions): Promise<void> {
-  if (mode === 'json') return console.log(toJson(permissions));
+  if (mode === 'json') return printData(toJson(permissions));
   if (permissions.grants.length > 0) await printTable(mode, permissionsTable(permissions));
-  console.log(enforcementText(permissions));
+  printText(enforcementText(permissions));
 }
 
 async function printTable(mode: OutputMode, { columns, rows }: TextTable): Promise<void> {
@@ -226,10 +227,10 @@ async function runWitness(argument: string | undefined, target: ClusterTarget, i
     ? clusterStatus(target.host, target.servers)
     : statusAfterPromotion(target));
   if (members.length === 0) throw new DqliteError('CONNECTION', problems.join('; '));
-  if (isJson) return console.log(toJson(witness ?? null));
-  console.log(witness === undefined ? 'the cluster has no witness' : witnessText(witness));
-  if (witness?.reason !== undefined) console.log(witness.reason);
-  if (witness?.state === 'waiting') console.log(problems.join('\n'));
+  if (isJson) return printData(toJson(witness ?? null));
+  printText(witness === undefined ? 'the cluster has no witness' : witnessText(witness));
+  if (witness?.reason !== undefined) printText(witness.reason);
+  if (witness?.state === 'waiting') printText(problems.join('\n'));
 }
 
 /** Waits for the standby promotion that a new witness triggers, then returns the final status. */

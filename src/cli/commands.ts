@@ -1,9 +1,10 @@
 /** The command line: runs a subcommand, prints errors and sets the exit code (1 for a failure, 2 for a usage error). */
 
+import { inspect } from 'node:util';
 import { FileError } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { VERSION } from '../base/lib/version.ts';
-import { escapeControls } from './shell/width.ts';
+import { printText, printErrorText } from './print.ts';
 import { didYouMean, HelpRequest, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node: dqlite (replicated SQLite) for Node.js
@@ -82,16 +83,16 @@ async function main(args: string[]): Promise<number> {
   const [name, ...rest] = args;
   if (name === 'help' && rest.length === 1 && Object.hasOwn(COMMANDS, rest[0]!)) return main([rest[0]!, '--help']);
   if (name === undefined || name === '--help' || name === '-h' || name === 'help') {
-    console.log(USAGE);
+    printText(USAGE);
     return name === undefined ? 2 : 0;
   }
   if (name === '--version' || name === '-v' || name === 'version') {
-    console.log(VERSION);
+    printText(VERSION);
     return 0;
   }
   if (!Object.hasOwn(COMMANDS, name)) {
-    console.error(`unknown command "${name}"${didYouMean(name, Object.keys(COMMANDS))}\n`);
-    console.error('dqlite-node <command> [options]\n\nRun "dqlite-node --help" for the list of commands.');
+    printErrorText(`unknown command "${name}"${didYouMean(name, Object.keys(COMMANDS))}\n`);
+    printErrorText('dqlite-node <command> [options]\n\nRun "dqlite-node --help" for the list of commands.');
     return 2;
   }
   const command = await COMMANDS[name]!();
@@ -99,13 +100,13 @@ async function main(args: string[]): Promise<number> {
     return await command.run(rest);
   } catch (error) {
     if (error instanceof HelpRequest) {
-      console.log(command.USAGE);
+      printText(command.USAGE);
       return 0;
     }
     if (!(error instanceof UsageError)) throw error;
     // Print only the synopsis, because the list of options would push the error message off the screen.
     const [synopsis] = command.USAGE.split('\n\n');
-    console.error(`${error.message}\n\n${synopsis}\n\nRun "dqlite-node ${name} --help" for details.`);
+    printErrorText(`${error.message}\n\n${synopsis}\n\nRun "dqlite-node ${name} --help" for details.`);
     return 2;
   }
 }
@@ -119,13 +120,11 @@ export async function runCommandLine(args: string[]): Promise<void> {
     process.exitCode = await main(args);
   } catch (error) {
     if (error instanceof DqliteError) {
-      console.error(
-        escapeControls(`dqlite-node: ${error.message}${error.hint === undefined ? '' : `\n  hint: ${error.hint}`}`),
-      );
+      printErrorText(`dqlite-node: ${error.message}${error.hint === undefined ? '' : `\n  hint: ${error.hint}`}`);
     } else if (error instanceof FileError) {
-      console.error(escapeControls(`dqlite-node: ${error.message}`));
+      printErrorText(`dqlite-node: ${error.message}`);
     } else {
-      console.error(error);
+      printErrorText(inspect(error));
     }
     process.exitCode = 1;
   }

@@ -4,6 +4,7 @@ import { nodejsHost, silentLogger } from '../base/host/index.ts';
 import { convertToFullSnapshot, surveyDirectory } from '../recovery/index.ts';
 import { compatibilitySections } from './inspect-text.ts';
 import { parseArguments } from './options.ts';
+import { printText } from './print.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments } from './usage.ts';
 
@@ -19,7 +20,7 @@ export async function run(args: string[]): Promise<number> {
   const [directory] = positionalArguments(parseArguments(args, {}).positionals, ['dir']);
   const host = nodejsHost();
   const isConverted = await withProgress('converting', update => convertToFullSnapshot(host, directory, update));
-  console.log(
+  printText(
     isConverted
       ? `Converted ${directory} to the snapshot format of C dqlite.`
       : `Nothing to convert: ${directory} does not use the page file.`,
@@ -28,7 +29,7 @@ export async function run(args: string[]): Promise<number> {
     surveyDirectory({ ...host, directory, logger: silentLogger, onProgress }),
   );
   const sections = compatibilitySections(report);
-  for (const lines of sections) console.log(`\n${lines.join('\n')}`);
-  if (sections.length > 0) console.log('\nThen run "dqlite-node convert" again.');
+  for (const lines of sections) printText(`\n${lines.join('\n')}`);
+  if (sections.length > 0) printText('\nThen run "dqlite-node convert" again.');
   return 0;
 }

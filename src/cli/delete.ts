@@ -10,7 +10,7 @@ import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { erase } from './erase.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
-import { printLine, printNotice } from './print.ts';
+import { printLine, printNotice, printText } from './print.ts';
 import { SqlSession } from './shell/session.ts';
 import { positionalArguments } from './usage.ts';
 
@@ -49,7 +49,7 @@ export async function run(args: string[]): Promise<number> {
       `The database ${database}${size} will be ${values.erase === true ? 'erased' : 'deleted'} from the cluster at ${address}.`,
     );
     if (!(await askConfirmation())) {
-      console.log('Nothing was changed.');
+      printText('Nothing was changed.');
       return 1;
     }
   }

@@ -9,6 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { connect, DqliteError, type Client } from '../client/index.ts';
 import { FailoverWriter } from './demo-failover.ts';
 import { flag, integer, optionsHelp, parseOptions } from './options.ts';
+import { printText } from './print.ts';
 import { waitForStopSignal } from './serve.ts';
 import { alignColumns } from './shell/width.ts';
 
@@ -152,21 +153,21 @@ async function runDemo(
   void stopped.then(() => client.close({ timeoutMs: 0 }));
   try {
     await waitForVoters(client, nodes.length);
-    console.log(`Three nodes are running, each in its own process, with their data in ${directory}:`);
+    printText(`Three nodes are running, each in its own process, with their data in ${directory}:`);
     const leader = await client.cluster.leader();
     for (const { number, address } of nodes) {
-      console.log(`  node ${number} at ${address}${address === leader.address ? ' (leader)' : ''}`);
+      printText(`  node ${number} at ${address}${address === leader.address ? ' (leader)' : ''}`);
     }
     // Use the last node, whose console stays up while node 1, the leader, is down.
     const page = nodes.at(-1)!.consoleUrl;
-    if (!isOnce) console.log(`\nWatch them in a browser: ${page}`);
+    if (!isOnce) printText(`\nWatch them in a browser: ${page}`);
     const isWatched = !isOnce && (openInBrowser(page) || process.stdout.isTTY);
     await loadSampleData(client);
     await printQuery(client, SAMPLE_QUERY);
     if (!isOnce) void simulateVisitors(client);
     await demonstrateFailover(client, nodes, isWatched ? VIEWING_PAUSE_MS : 0);
     if (isOnce) return;
-    console.log(nextStepsText(servers));
+    printText(nextStepsText(servers));
     await stopped;
   } finally {
     await client.close();
@@ -192,28 +193,28 @@ async function demonstrateFailover(client: Client, nodes: readonly DemoNode[], p
   const writer = await FailoverWriter.start(client);
   await writer.waitForWrites(200);
   const victim = byAddress((await client.cluster.leader()).address);
-  if (pauseMs > 0) console.log(`The leader, node ${victim.number}, will be killed in ${pauseMs / 1000}s ...`);
+  if (pauseMs > 0) printText(`The leader, node ${victim.number}, will be killed in ${pauseMs / 1000}s ...`);
   await sleepUnref(pauseMs);
-  console.log(`A client is inserting rows continuously. Killing node ${victim.number}, the leader, with SIGKILL ...`);
+  printText(`A client is inserting rows continuously. Killing node ${victim.number}, the leader, with SIGKILL ...`);
   const before = writer.acknowledged;
   await victim.kill('SIGKILL');
   await writer.waitForWrites(before + 200);
   const successor = byAddress((await client.cluster.leader()).address);
-  console.log(
+  printText(
     `Node ${successor.number} is the new leader. Longest pause between acknowledged writes: ${writer.longestGapMs}ms.`,
   );
   await sleepUnref(pauseMs);
   await victim.start();
-  console.log(`Node ${victim.number} restarted and rejoined as a follower.`);
+  printText(`Node ${victim.number} restarted and rejoined as a follower.`);
   await writer.waitForWrites(writer.acknowledged + 100);
   const { acknowledged, unconfirmed, found, lost } = await writer.end();
-  console.log(
+  printText(
     `Rows acknowledged: ${acknowledged}; found: ${found}; lost: ${lost}.` +
       (unconfirmed === 0
         ? ''
         : ` Writes in flight when the leader died (may or may not have been committed): ${unconfirmed}.`),
   );
-  console.log('');
+  printText('');
 }
 
 function nextStepsText(servers: readonly string[]): string {
@@ -229,7 +230,7 @@ or from a program:
 
   import { connect } from 'dqlite-node/client';
   const db = await connect({ servers: ['${first}'], database: '${DATABASE}' });
-  console.log(await db.sql\`SELECT * FROM planet WHERE moons > \${1}\`);
+  printText(await db.sql\`SELECT * FROM planet WHERE moons > \${1}\`);
   await db.close();
 
 Every commit is archived. Delete some rows, then restore them with these commands or on the console's Backup page:
@@ -252,14 +253,14 @@ async function loadSampleData(client: Client): Promise<void> {
     const insert = 'INSERT INTO planet (name, discovered, radius_km, moons) VALUES (?, ?, ?, ?)';
     for (const planet of PLANETS) await transaction.exec(insert, planet);
   });
-  console.log(`\nLoaded ${PLANETS.length} planets into ${DATABASE}, in one transaction.\n`);
+  printText(`\nLoaded ${PLANETS.length} planets into ${DATABASE}, in one transaction.\n`);
 }
 
 async function printQuery(client: Client, sql: string): Promise<void> {
   const { columns, rows } = await client.query(sql).result();
   const names = columns.map(({ name }) => name);
   const cells = rows.map(row => names.map(name => String(row[name])));
-  console.log(`> ${sql}\n${alignColumns([names, ...cells]).join('\n')}\n`);
+  printText(`> ${sql}\n${alignColumns([names, ...cells]).join('\n')}\n`);
 }
 
 const BROWSER_COMMANDS: Readonly<Partial<Record<NodeJS.Platform, readonly string[]>>> = {

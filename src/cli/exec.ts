@@ -9,6 +9,7 @@ import { readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { pathWithShim, envWithHook, repairFiles } from '../drivers/register/index.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
+import { printErrorText } from './print.ts';
 import { parseEndpoint, probeEndpoint, spawnFailure } from './supervisor/index.ts';
 import { withUsageErrors, UsageError } from './usage.ts';
 
@@ -119,7 +120,7 @@ async function runCommand(program: string, words: readonly string[], env: NodeJS
       child.once('exit', (code, signal) => resolve(code ?? 128 + constants.signals[signal!]));
       child.once('error', error => {
         const { code, text } = spawnFailure(program, error);
-        console.error(`dqlite-node: the command ${text}`);
+        printErrorText(`dqlite-node: the command ${text}`);
         resolve(code);
       });
     });

@@ -2,6 +2,7 @@
 
 import { countWithNoun } from '../base/lib/counted.ts';
 import { HELPER_TABLES } from '../base/lib/helper-tables.ts';
+import { onOneLine } from '../base/lib/terminal-text.ts';
 import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
 import { entryJson, historyWindows, openEntry, rowJson } from '../recovery/point-in-time/internal.ts';
 import type { EntryRow, HistoryDatabases, HistoryOptions, PastOptions } from '../recovery/point-in-time/internal.ts';
@@ -14,7 +15,6 @@ import { restorePointOption } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments } from './options.ts';
 import { withProgress } from './progress.ts';
 import { writeLine } from './shell/io.ts';
-import { onOneLine } from './shell/width.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {

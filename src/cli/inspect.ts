@@ -7,7 +7,7 @@ import { assessDirectory, dumpDatabase, surveyDirectory } from '../recovery/inde
 import type { DirectoryDumpOptions, EntryReport } from '../recovery/index.ts';
 import { entryText, inspectText, zeroedPagesText } from './inspect-text.ts';
 import { flag, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
-import { printLine } from './print.ts';
+import { printLine, printData, printText } from './print.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -57,9 +57,9 @@ async function printReport(directory: string, withEntries: boolean, asJson: bool
   });
   if (asJson) {
     const value = { ...report, ...(withEntries ? { entries } : {}), state };
-    console.log(toJson(value, 2));
+    printData(toJson(value, 2));
   } else {
-    console.log(inspectText(report, state, withEntries ? entries.map(entryText) : undefined));
+    printText(inspectText(report, state, withEntries ? entries.map(entryText) : undefined));
   }
   return state.kind === 'damaged' ? 1 : 0;
 }
@@ -73,6 +73,6 @@ async function runDump(options: Omit<DirectoryDumpOptions, 'host' | 'onProgress'
     }),
   );
   printLine(`${options.database} as of entry ${index}: ${pages} pages written to ${options.path}`);
-  if (zeroed.length > 0) console.log(zeroedPagesText(zeroed));
+  if (zeroed.length > 0) printText(zeroedPagesText(zeroed));
   return 0;
 }

@@ -7,7 +7,7 @@ import { isProblem } from '../client/internal.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, printAboveProgress, runOnMatchingDatabases } from './match.ts';
 import { flag, repeated, text, optionsHelp, parseArguments, type OptionValues } from './options.ts';
-import { printNotice } from './print.ts';
+import { printNotice, printLine, printText, printErrorText } from './print.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -55,16 +55,16 @@ export async function run(args: string[]): Promise<number> {
     baseline: to ?? baseline,
     dryRun,
     ignoreHistory,
-    applying: name => console.log(name),
-    warning: message => console.error(`dqlite-node: warning: ${message}`),
+    applying: name => printText(name),
+    warning: message => printNotice(`dqlite-node: warning: ${message}`),
   });
   if (dryRun && names.length > 0) {
     // Print the summary to stderr, because scripts read the migration names from stdout.
     const count = countWithNoun(names.length, 'migration');
-    console.error(`Dry run: would ${baseline ? `mark ${count} as applied` : `apply ${count}`}. Nothing was changed.`);
+    printErrorText(`Dry run: would ${baseline ? `mark ${count} as applied` : `apply ${count}`}. Nothing was changed.`);
   }
-  if (names.length === 0) console.log(baseline ? 'nothing to mark' : 'nothing to apply');
-  else if (baseline || dryRun) console.log(names.join('\n'));
+  if (names.length === 0) printText(baseline ? 'nothing to mark' : 'nothing to apply');
+  else if (baseline || dryRun) printText(names.join('\n'));
   return 0;
 }
 
@@ -80,7 +80,7 @@ async function checkNotPattern(name: string, options: Omit<ConnectOptions, 'data
 
 async function printStatus(db: Client, directory: string, options: MigrateOptions): Promise<number> {
   const entries = await db.migrationStatus(directory, options);
-  for (const line of entries.flatMap(statusLines)) console.log(line);
+  for (const line of entries.flatMap(statusLines)) printLine(line);
   return entries.some(isProblem) ? 1 : 0;
 }
 

@@ -8,6 +8,7 @@ import { reportsUnreplicatedFiles } from '../drivers/register/index.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { duration, flag, text, optionsHelp, parseArguments } from './options.ts';
+import { printText } from './print.ts';
 import { resolveServer } from './shell/cluster-admin.ts';
 import { requestLease } from './supervisor/index.ts';
 import { positionalArguments } from './usage.ts';
@@ -64,7 +65,7 @@ export async function run(args: string[]): Promise<number> {
     const json = await withLeader(requestReport).catch(() => undefined);
     const status = json === undefined ? undefined : parseNodeReport(json).applications?.find(one => one.name === name);
     if (status === undefined || !isMoveComplete(status, address, epoch)) continue;
-    console.log(`${name} is running on ${address}`);
+    printText(`${name} is running on ${address}`);
     return 0;
   }
   throw new DqliteError('TIMEOUT', `"${name}" is not running on ${address} after ${seconds} s`, {

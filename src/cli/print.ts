@@ -1,7 +1,8 @@
-/** Prints lines that contain names. Clients choose the names, so control characters and line breaks are escaped. */
+/** Prints the output of commands with control characters escaped. The linter forbids `console` in the commands themselves. */
 
-import { onOneLine } from './shell/width.ts';
+import { escapeControls, onOneLine } from '../base/lib/terminal-text.ts';
 
+/** Prints one line. Line breaks are escaped too, so that a name cannot forge another line. */
 export function printLine(line: string): void {
   console.log(onOneLine(line));
 }
@@ -9,4 +10,19 @@ export function printLine(line: string): void {
 /** Like `printLine`, but prints to stderr. */
 export function printNotice(line: string): void {
   console.error(onOneLine(line));
+}
+
+/** Prints text that may have several lines. */
+export function printText(text: string): void {
+  console.log(escapeControls(text));
+}
+
+/** Like `printText`, but prints to stderr. */
+export function printErrorText(text: string): void {
+  console.error(escapeControls(text));
+}
+
+/** Prints machine-readable output. A pipe or a file receives it unchanged. */
+export function printData(text: string): void {
+  console.log(process.stdout.isTTY ? escapeControls(text) : text);
 }

@@ -1,7 +1,7 @@
 /** Draws a progress bar on stderr if stderr is a terminal. */
 
 import { formatBytes } from '../base/lib/bytes-text.ts';
-import { onOneLine } from './shell/width.ts';
+import { onOneLine } from '../base/lib/terminal-text.ts';
 
 const REDRAW_INTERVAL_MS = 100;
 const BAR_WIDTH = 24;

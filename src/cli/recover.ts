@@ -15,6 +15,7 @@ import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { askConfirmation } from './confirm.ts';
 import { checkMemberAddress } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseOptions } from './options.ts';
+import { printText, printErrorText } from './print.ts';
 import { idOption, requiredOption, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -63,25 +64,25 @@ export async function run(args: string[]): Promise<number> {
     isCopy: values.copy === true,
     s3,
   });
-  console.log(recoveryPlanText(dir, present, configuration));
-  if (witness.plan.length > 0) console.log(`${witness.plan.join('\n')}\n`);
+  printText(recoveryPlanText(dir, present, configuration));
+  if (witness.plan.length > 0) printText(`${witness.plan.join('\n')}\n`);
   if (values.yes !== true && !(await askConfirmation())) {
-    console.log('Nothing was changed.');
+    printText('Nothing was changed.');
     return 1;
   }
   const index = await forceConfiguration(host, dir, configuration);
-  console.log(`Wrote the new membership to ${dir} as entry ${index}.`);
+  printText(`Wrote the new membership to ${dir} as entry ${index}.`);
   if (self !== undefined) {
     const change = { from: present.configuration, to: configuration, index };
     if (values.copy === true) await clearExcluded(idFile, self);
     else await writeRecovery(idFile, self, nextRecovery(idFile, change, host.clock.wallMs()));
   }
-  for (const warning of await witness.finish(index)) console.error(`warning: ${warning}`);
+  for (const warning of await witness.finish(index)) printErrorText(`warning: ${warning}`);
   const goFiles = GO_DQLITE_FILES.filter(file => existsSync(path.join(dir, file)));
   if (goFiles.length > 0) {
-    console.log(`Check the addresses in ${goFiles.join(' and ')}, which recover does not update.`);
+    printText(`Check the addresses in ${goFiles.join(' and ')}, which recover does not update.`);
   }
-  console.log(nextSteps(configuration));
+  printText(nextSteps(configuration));
   return 0;
 }
 

@@ -2,6 +2,7 @@
 
 import { parseRestorePoint, formatLocalTime } from '../base/host/index.ts';
 import type { RestoreTarget } from '../recovery/index.ts';
+import { printErrorText } from './print.ts';
 import { withUsageErrors } from './usage.ts';
 
 /** An entry number this large may be a Unix time (2001 or later) given by mistake. Few clusters have that many entries. */
@@ -23,6 +24,6 @@ export function parsedTargetText(target: RestoreTarget): string | undefined {
 export function atOption(text: string | undefined): RestoreTarget {
   const target = restorePointOption(text, Date.now());
   const line = parsedTargetText(target);
-  if (line !== undefined) console.error(line);
+  if (line !== undefined) printErrorText(line);
   return target;
 }

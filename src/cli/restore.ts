@@ -14,7 +14,7 @@ import { openRestorePoint, withRestoreProgress } from './archive-reader.ts';
 import { showChanges, isoTime } from './changes.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { nonEmptyVariable } from './environment.ts';
-import { printLine, printNotice } from './print.ts';
+import { printLine, printNotice, printText } from './print.ts';
 import { atOption } from './restore-point.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -63,7 +63,7 @@ export async function run(args: string[]): Promise<number> {
     if (dir !== undefined) {
       await withRestoreProgress(past, () => past.saveDirectory(dir, address!));
       printLine(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
-      console.log(startInstructions(dir, address!, options.secretFile));
+      printText(startInstructions(dir, address!, options.secretFile));
       return 0;
     }
     if (database !== undefined) await withRestoreProgress(past, () => past.save(database, target, { force }));
@@ -132,16 +132,16 @@ function checkOutputDirectory(directory: string): void {
 async function listArchive(options: PastOptions & { readonly archive: PlaceOptions }): Promise<number> {
   const clusters = options.cluster === undefined ? await listClusters(options.archive) : [];
   if (clusters.length > 1) {
-    console.log(clusterListText(clusters));
-    console.log(`To list the restore points of a cluster, add its ID: --cluster ${shortId(clusters[0]!.cluster)}`);
+    printText(clusterListText(clusters));
+    printText(`To list the restore points of a cluster, add its ID: --cluster ${shortId(clusters[0]!.cluster)}`);
     return 0;
   }
   const { cluster, spans, abandoned = [] } = await listMoments(options);
-  console.log(`cluster ${cluster}`);
-  if (spans.length === 0) console.log('nothing can be restored yet: a base snapshot is still being written');
+  printText(`cluster ${cluster}`);
+  if (spans.length === 0) printText('nothing can be restored yet: a base snapshot is still being written');
   printRestorableRanges(spans, '');
   for (const { untilMs, spans: earlier } of abandoned.toReversed()) {
-    console.log(
+    printText(
       `At ${timeText(untilMs)} the cluster was reverted to older data. To restore an abandoned state, specify a time:`,
     );
     printRestorableRanges(earlier, '  ');
@@ -151,9 +151,9 @@ async function listArchive(options: PastOptions & { readonly archive: PlaceOptio
 
 function printRestorableRanges(spans: readonly Span[], indent: string): void {
   for (const [position, { first, last, fromMs, toMs, isLate }] of spans.entries()) {
-    if (position > 0) console.log(`${indent}entries ${spans[position - 1]!.last + 1} to ${first - 1} are missing`);
+    if (position > 0) printText(`${indent}entries ${spans[position - 1]!.last + 1} to ${first - 1} are missing`);
     const note = isLate ? ' (some times are estimates, because the entries were archived late)' : '';
-    console.log(`${indent}entries ${first} to ${last}, from ${timeText(fromMs)} to ${timeText(toMs)}${note}`);
+    printText(`${indent}entries ${first} to ${last}, from ${timeText(fromMs)} to ${timeText(toMs)}${note}`);
   }
 }
 

@@ -10,6 +10,7 @@ import {
   type SecretKeys,
 } from '../base/host/index.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
+import { printErrorText } from './print.ts';
 import { UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -54,7 +55,7 @@ export async function run(args: string[]): Promise<number> {
   if (!CLIENT_NAME_PATTERN.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"');
   const { text, client } = issueClientFile(keys, name, former === undefined ? undefined : readSecretKeys(former));
   printSecret(text);
-  console.error(`${name} is ${client}`);
+  printErrorText(`${name} is ${client}`);
   return 0;
 }
 

@@ -7,6 +7,7 @@ import { Node, type NodeOptions } from '../node/index.ts';
 import { worldReadableKeyFiles, protectionOf } from './connection-options.ts';
 import { NODE_OPTIONS, nodeOptionsOf, type NodeValues } from './node-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
+import { printText } from './print.ts';
 import { rehearseCommand } from './rehearsal.ts';
 
 export const USAGE: string = `dqlite-node serve --address <host:port> --dir <path> [--join <host:port,...>] [options]
@@ -39,8 +40,8 @@ export async function run(args: string[]): Promise<number> {
   const stopped = waitForStopSignal();
   void stopped.then(startShutdownTimer);
   const { node, failed, close } = await startNode(values, { ...options, isStandalone: true }, logger);
-  if (node.httpAddress !== undefined) console.log(`http ${node.httpAddress}`);
-  console.log(`ready ${node.boundAddress}`);
+  if (node.httpAddress !== undefined) printText(`http ${node.httpAddress}`);
+  printText(`ready ${node.boundAddress}`);
   const outcome = await Promise.race([stopped, failed]);
   if (outcome !== 'stopped') startShutdownTimer();
   await close();

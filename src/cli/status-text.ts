@@ -1,12 +1,13 @@
 /** Formats the text report of `dqlite-node status`. */
 
+import { onOneLine } from '../base/lib/terminal-text.ts';
 import { REPLACE_AFTER_MS, writesText } from '../client/cluster/index.ts';
 import type { ArchiveReport, ClusterStatus, MemberStatus, WitnessStatus } from '../client/cluster/index.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { formatBytes } from '../base/lib/bytes-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import type { Finding } from '../base/lib/finding.ts';
-import { alignColumns, onOneLine } from './shell/width.ts';
+import { alignColumns } from './shell/width.ts';
 import { durationText } from './units.ts';
 
 const STATE_LABELS: Readonly<Record<MemberStatus['state'], string>> = {

@@ -4,6 +4,7 @@ import { nodejsHost, sleep, type Protection } from '../base/host/index.ts';
 import { isSameAddress } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { Node } from '../node/index.ts';
+import { printErrorText } from './print.ts';
 
 /** How long to wait for a majority of the cluster. */
 const QUORUM_TIMEOUT_MS = 60_000;
@@ -51,7 +52,7 @@ async function startWhenUnlocked(directory: string, start: () => Promise<Node>):
       if (clock.monotonicMs() - startMs >= LOCK_TIMEOUT_MS) return undefined;
     }
     if (attempt === 1)
-      console.error(`waiting up to ${LOCK_TIMEOUT_MS / 1000}s for the application that is using ${directory}`);
+      printErrorText(`waiting up to ${LOCK_TIMEOUT_MS / 1000}s for the application that is using ${directory}`);
     await sleep(clock, RETRY_DELAY_MS, true);
   }
 }

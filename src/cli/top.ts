@@ -3,13 +3,14 @@
 import { countWithNoun } from '../base/lib/counted.ts';
 import { MAX_EXPLAINED_STATEMENTS, MAX_STATEMENTS } from '../base/lib/statement-statistics.ts';
 import type { StatementStatistics, StatementTotals, StatisticsReport } from '../base/lib/statement-statistics.ts';
+import { onOneLine } from '../base/lib/terminal-text.ts';
 import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { addressOption, CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { matchOption } from './match.ts';
 import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { ShellOutput } from './shell/io.ts';
 import { planLines } from './shell/plan.ts';
-import { displayWidth, onOneLine, padEnd, padStart } from './shell/width.ts';
+import { displayWidth, padEnd, padStart } from './shell/width.ts';
 import { positionalArguments, numberOption, UsageError } from './usage.ts';
 
 const SORT_ORDERS = {

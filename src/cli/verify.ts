@@ -3,6 +3,7 @@
 import { LeaderAccess } from '../client/internal.ts';
 import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
+import { printText } from './print.ts';
 
 export const USAGE: string = `dqlite-node verify -s <host:port,...>
 
@@ -16,7 +17,7 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = clusterTargetOf(values);
   const { cluster } = new LeaderAccess(host, servers);
   const { entry, defect } = await cluster.verifyArchive();
-  console.log(
+  printText(
     defect === undefined
       ? `the archive matches the databases up to entry ${entry}`
       : `entry ${entry} cannot be restored: ${defect}`,

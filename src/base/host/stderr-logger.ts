@@ -1,9 +1,11 @@
 /** Writes log lines in logfmt to stderr. */
 
 import { writeSync } from 'node:fs';
+import { isatty } from 'node:tty';
 import { isMainThread } from 'node:worker_threads';
 import { isError } from '../lib/errors.ts';
 import { toJson } from '../lib/json.ts';
+import { escapeControls } from '../lib/terminal-text.ts';
 import type { Logger } from './types.ts';
 
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
@@ -19,7 +21,7 @@ export function stderrLogger(level: LogLevel, name?: string): Logger {
       for (const [key, value] of Object.entries(fields)) {
         if (value !== undefined) line += ` ${key}=${quoteIfNeeded(formatValue(value))}`;
       }
-      writeLine(line);
+      writeLine(isatty(2) ? escapeControls(line) : line);
     };
   };
   return {

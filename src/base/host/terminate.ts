@@ -1,12 +1,13 @@
 /** Ends the whole process from any thread. */
 
 import { writeSync } from 'node:fs';
+import { escapeControls } from '../lib/terminal-text.ts';
 
 /** Prints a line and kills the process. No handler of the application runs. */
 export function terminate(message: string): void {
   try {
     // Write directly, because a worker's `console` goes through the main thread, which may be blocked.
-    writeSync(2, `${message}\n`);
+    writeSync(2, `${escapeControls(message)}\n`);
   } finally {
     process.kill(process.pid, 'SIGKILL');
   }

@@ -5,6 +5,7 @@ import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { onOneLine } from '../../base/lib/terminal-text.ts';
 import {
   RESPONSE_TIMEOUT_MS,
   describeServers,
@@ -23,7 +24,7 @@ import { OUTPUT_MODES, type OutputMode } from './modes.ts';
 import { asyncItems } from './session.ts';
 import { ShellScript } from './script.ts';
 import { AlreadyReported, type Shell } from './shell.ts';
-import { displayWidth, onOneLine, padEnd } from './width.ts';
+import { displayWidth, padEnd } from './width.ts';
 
 interface Command {
   readonly usage: string;

@@ -1,8 +1,9 @@
 /** Locates an error in a statement and underlines it. */
 
+import { onOneLine } from '../../base/lib/terminal-text.ts';
 import { tokensOf } from '../../base/sql/tokens.ts';
 import { foldCase, unquote } from '../../base/sql/quote.ts';
-import { displayWidth, onOneLine } from './width.ts';
+import { displayWidth } from './width.ts';
 
 export interface SqlSpan {
   readonly start: number;

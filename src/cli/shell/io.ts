@@ -5,8 +5,8 @@ import { open } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
 import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { escapeControls } from '../../base/lib/terminal-text.ts';
 import { StreamingTextDecoder } from '../../base/lib/user-text.ts';
-import { escapeControls } from './width.ts';
 
 /** Thrown when the process that reads the output has exited. */
 export class OutputClosed extends Error {
@@ -103,5 +103,6 @@ export async function* fileText(path: string, encoding?: string): AsyncGenerator
 
 /** Resolves once the line is written, or with false if the pipe is closed, as after `| head`. */
 export function writeLine(line: string): Promise<boolean> {
-  return new Promise(resolve => process.stdout.write(`${line}\n`, error => resolve(!error)));
+  const text = process.stdout.isTTY ? escapeControls(line) : line;
+  return new Promise(resolve => process.stdout.write(`${text}\n`, error => resolve(!error)));
 }

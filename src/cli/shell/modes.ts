@@ -4,8 +4,9 @@
  * known, values are wrapped to fit.
  */
 
+import { onOneLine } from '../../base/lib/terminal-text.ts';
 import type { ShellValue } from './session.ts';
-import { displayWidth, onOneLine, padEnd, padStart, wrapText } from './width.ts';
+import { displayWidth, padEnd, padStart, wrapText } from './width.ts';
 import { isBareIdentifier } from '../../base/sql/keywords.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 

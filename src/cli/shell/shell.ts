@@ -3,6 +3,7 @@
  * and can be interrupted. When the leader is lost, it opens a new session, and reports any lost transaction.
  */
 
+import { escapeControls } from '../../base/lib/terminal-text.ts';
 import { searchNameWarnings } from '../../base/sql/search-names.ts';
 import type { Cluster } from '../../client/index.ts';
 import { checkDatabaseExists, LeaderAccess } from '../../client/internal.ts';
@@ -22,7 +23,6 @@ import { createFormatter, type FormatSettings, type OutputMode } from './modes.t
 import { planLines } from './plan.ts';
 import { isInterrupted, SqlSession, type ShellResult, type ShellRows } from './session.ts';
 import { ScriptForeignKeys } from './script-keys.ts';
-import { escapeControls } from './width.ts';
 
 /** Thrown when a `.read` script stops at an error that has already been printed. */
 export class AlreadyReported extends Error {

@@ -1,12 +1,10 @@
-/** Measures, wraps and pads text for a terminal, and escapes control characters. */
+/** Measures, wraps and pads text for a terminal. */
 
 const PRINTABLE_ASCII = /^[\x20-\x7e]*$/;
 const WIDE_CHARACTER =
   /[\u1100-\u115f\u2e80-\u303e\u3041-\u4dbf\u4e00-\ua4cf\ua960-\ua97f\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{20000}-\u{3fffd}]|\p{Emoji_Presentation}|\ufe0f/u;
 /** Combining marks, and characters that only change how others are displayed. */
 const ZERO_WIDTH = /^[\p{Mark}\p{Default_Ignorable_Code_Point}]+$/u;
-const CONTROL_CHARACTERS = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
-const CONTROL_WITH_NEWLINES = /[\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
 
 /** Created on demand, because every command loads this module. */
 let segmenter: Intl.Segmenter | undefined;
@@ -61,21 +59,4 @@ export function alignColumns(rows: readonly (readonly string[])[]): string[] {
       .join('  ')
       .trimEnd(),
   );
-}
-
-function escapeControl(character: string): string {
-  const code = character.charCodeAt(0);
-  if (code < 0x20) return `^${String.fromCharCode(code + 0x40)}`;
-  if (code === 0x7f) return '^?';
-  return `\\u${code.toString(16).padStart(4, '0')}`;
-}
-
-/** Escapes characters that would move the cursor, change colors or reverse the text. Newlines and tabs are kept. */
-export function escapeControls(text: string): string {
-  return text.replaceAll(CONTROL_CHARACTERS, escapeControl);
-}
-
-/** Like `escapeControls`, but also escapes newlines and tabs. */
-export function onOneLine(text: string): string {
-  return PRINTABLE_ASCII.test(text) ? text : text.replaceAll(CONTROL_WITH_NEWLINES, escapeControl);
 }

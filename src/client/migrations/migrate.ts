@@ -1,6 +1,7 @@
 /** Applies each migration in a directory exactly once, even if many instances start at the same time. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { escapeControls } from '../../base/lib/terminal-text.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import { withHelperTable } from '../coordination/helper-table.ts';
 import type { ClientHost } from '../host.ts';
@@ -28,7 +29,8 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly dryRun?: boolean | undefined;
 }
 
-export const emitMigrationWarning = (message: string): void => process.emitWarning(message, 'DqliteMigrationWarning');
+export const emitMigrationWarning = (message: string): void =>
+  process.emitWarning(escapeControls(message), 'DqliteMigrationWarning');
 
 /** Returns the state of each migration, and of every other entry of the directory. Writes nothing. */
 export async function migrationStatus(

@@ -9,6 +9,7 @@ import path from 'node:path';
 import { realClock } from '../../../base/host/index.ts';
 import { SQLITE_CANTOPEN } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure, type SqlFailure } from '../connection.ts';
+import { printNotice } from '../print.ts';
 import type { ReplicatedConnection, OpenSettings } from './connection.ts';
 import { runningNodeOptions } from './node.ts';
 import { getDriverMetadata } from './metadata.ts';
@@ -47,7 +48,7 @@ export function reportUnusedFile(file: string, options: OpenSettings): void {
   if (metadata.rows(IS_FILE_RECORDED_SQL, database, address, absolute).length > 0) return;
   metadata.run(RECORD_OPEN_SQL, database, address, absolute);
   const advice = 'Move the file elsewhere if its data is already in the cluster; otherwise import it under a new name';
-  console.error(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);
+  printNotice(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);
 }
 
 /** Creates the database unless a machine has a file to import, in which case it waits for the import. Throws SqlFailure. */
@@ -69,7 +70,7 @@ export function createDatabase(connection: ReplicatedConnection, file: string, o
       const reason = `${database} must first be imported from ${withFile[1]} on the machine at ${withFile[0]}`;
       if (waitedMs >= STARTUP_TIMEOUT_MS)
         throw cannotOpenError(`${reason}. Start the application on that machine to see the import command`);
-      if (!isReported) console.error(`dqlite-node is waiting up to ${STARTUP_TIMEOUT_MS / 1000} s: ${reason}`);
+      if (!isReported) printNotice(`dqlite-node is waiting up to ${STARTUP_TIMEOUT_MS / 1000} s: ${reason}`);
       isReported = true;
     } else if (!isNew || waitedMs >= PEER_WAIT_MS || join.every(other => openings.has(other)))
       return connection.create();

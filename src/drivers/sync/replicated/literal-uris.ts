@@ -7,6 +7,7 @@
 import path from 'node:path';
 import { SQLITE_CANTOPEN } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure } from '../connection.ts';
+import { printNotice } from '../print.ts';
 import { ReplicatedConnection, type OpenSettings } from './connection.ts';
 import { findLiteralUriDatabases } from './files.ts';
 import { hasData, importRequiredError } from './first-use.ts';
@@ -17,7 +18,7 @@ const warnedDatabases = new Set<string>();
 function warnOnce(name: string, database: string, advice: string): void {
   if (warnedDatabases.has(database)) return;
   warnedDatabases.add(database);
-  console.error(
+  printNotice(
     `dqlite-node opens ${name} as the database "${database}", because an earlier version stored its data there. ${advice}`,
   );
 }

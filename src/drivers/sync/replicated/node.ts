@@ -19,6 +19,7 @@ import {
 import type { Thread, Timer } from '../../../base/host/index.ts';
 import type { Environment } from '../../../base/lib/environment.ts';
 import { SqlFailure } from '../connection.ts';
+import { printNotice } from '../print.ts';
 import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
 import { withEnvironmentDefaults, directoryOf, type ThreadNodeOptions } from './options.ts';
 import { SiblingProcesses } from './siblings.ts';
@@ -55,7 +56,7 @@ export class NodeThreadProxy {
     const thread: Thread = new NodejsThreads().start(
       { module: new URL('../thread/sync-thread.js', import.meta.url).href },
       {
-        received: this.rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),
+        received: this.rpc.serve<ThreadCallbacks>({ print: notice => printNotice(notice) }),
         ended: error => {
           this.#hasExited = true;
           this.rpc.rejectAll(threadExitedError());

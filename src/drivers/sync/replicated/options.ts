@@ -6,6 +6,7 @@ import { commandText } from '../../../base/lib/command-text.ts';
 import { readEnvAddresses, readEnvStrict, readEnvOptional, type Environment } from '../../../base/lib/environment.ts';
 import { withoutQuotes } from '../../../base/lib/user-text.ts';
 import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
+import { printNotice } from '../print.ts';
 
 /** The node options that can be sent to another thread. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
@@ -151,7 +152,7 @@ export function dataDirectoryOf(env: Environment): string | undefined {
     );
   }
   if (used !== intended) {
-    console.error(
+    printNotice(
       `dqlite-node uses ${shown(used)} for ${name}, because that directory contains the node's data. Rename it to ${shown(intended)}`,
     );
   }

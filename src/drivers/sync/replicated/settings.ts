@@ -6,6 +6,7 @@
 import { applicationEnv } from '../../../base/host/index.ts';
 import { parsePragmaBoolean, pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
 import { STORAGE_PRAGMAS, type EmulatedPragma } from '../../../base/sql/storage-pragmas.ts';
+import { printNotice } from '../print.ts';
 
 /** The driver implements `busy_timeout` and `query_only`. The others do not affect results, so it only stores their values. */
 const EMULATED_PRAGMAS: Readonly<Record<string, EmulatedPragma>> = {
@@ -126,7 +127,7 @@ export function rewriteWritableSchema(sql: string): string {
   // Warn, because an operator who runs a third-party application would otherwise see only a failed migration.
   if (parsePragmaBoolean(value) && applicationEnv()['DQLITE_REPLICATE'] !== undefined && !hasWarnedOfWritableSchema) {
     hasWarnedOfWritableSchema = true;
-    console.error(
+    printNotice(
       'dqlite-node ignores PRAGMA writable_schema, so changes to sqlite_master will fail. To allow them, set DQLITE_WRITABLE_SCHEMA=1',
     );
   }

@@ -9,6 +9,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { isMainThread } from 'node:worker_threads';
 import { realClock } from '../../../base/host/index.ts';
+import { printNotice } from '../print.ts';
 
 /** How long a process assumes that it still has no siblings. A new sibling waits this long before its first statement. */
 const SIBLING_SCAN_INTERVAL_MS = 20;
@@ -42,7 +43,7 @@ export class SiblingProcesses {
     try {
       return new SiblingProcesses(nodeDirectory);
     } catch (error) {
-      console.error(
+      printNotice(
         `dqlite-node: this process may miss recent commits of others unless DQLITE_READS=leader: ${String(error)}`,
       );
       return undefined;

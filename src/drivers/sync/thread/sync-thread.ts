@@ -3,6 +3,7 @@
  * application is blocked, so applications that wait for each other's nodes cannot deadlock.
  */
 
+import { inspect } from 'node:util';
 import {
   applicationEnv,
   createClientHost,
@@ -17,6 +18,7 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
+import { printNotice } from '../print.ts';
 import { HEARTBEAT_SLOT, ACTIVITY_SLOT, HANDLE_ID_SLOT } from '../replicated/messages.ts';
 import type { DriverArguments, DriverMethod, ThreadMethods, ThreadCallbacks } from '../replicated/messages.ts';
 import type { ThreadNodeOptions } from '../replicated/options.ts';
@@ -163,7 +165,7 @@ class SyncThread implements NodeAccess {
     if (this.#isSupervised) return false;
     const onFailure = (error: unknown): void => {
       // This thread is useless without its node. The application gets an error on its next call.
-      console.error('the node has stopped', error);
+      printNotice(`the node has stopped ${inspect(error)}`);
       process.exit(1);
     };
     try {
