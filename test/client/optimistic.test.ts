@@ -251,6 +251,7 @@ for (const [mine, theirs = 'INSERT INTO child VALUES (NULL)'] of [
   ["DELETE FROM t WHERE v = 'none'"],
   ["UPDATE state SET v = t.v FROM t WHERE t.v = 'none'"],
   ['INSERT INTO state VALUES (3, (1, 1) IN t)'],
+  ['INSERT INTO state VALUES (3, 1 IN (SELECT id FROM t))'],
   [SET, `${SET}; UPDATE state SET v = 0 WHERE k = 1`],
   [SET, `BEGIN CONCURRENT; ${SET}; COMMIT`],
   [SET, 'REPLACE INTO state VALUES (1, 0)'],

@@ -8,13 +8,22 @@ import { run } from '../support/child.ts';
 
 const SEQUENCES = 'core/engine/database/rowid-sequences';
 const TRANSACTION = 'core/engine/session/optimistic-transaction';
+const IGNORES_OVERWRITES: Patch = {
+  file: 'core/sqlite/changed-rows',
+  find: 'action !== ACTION_INSERT',
+  replace: 'false',
+};
 
-const MUTANTS: Readonly<Record<string, readonly [failure: RegExp, patch: Patch]>> = {
+const MUTANTS: Readonly<Record<string, readonly [failure: RegExp, ...patches: Patch[]]>> = {
   'a deleted AUTOINCREMENT id counts as free': [
     /id was used twice/,
     { file: 'core/sqlite/changed-rows', find: 'action === ACTION_DELETE || isMoved', replace: 'isMoved' },
   ],
-  'a reserved id replaces a row': [/overwritten/, { file: SEQUENCES, find: 'insert.isFree(first) && ', replace: '' }],
+  'a reserved id replaces a row': [
+    /overwritten/,
+    { file: SEQUENCES, find: 'insert.isFree(first) && ', replace: '' },
+    IGNORES_OVERWRITES,
+  ],
   'an unread id fills a gap': [/hides .* outbox/, { file: TRANSACTION, find: '!isSeen || ', replace: '' }],
   'a gap is filled in a queried table': [
     /hides .* ledger/,
@@ -24,21 +33,18 @@ const MUTANTS: Readonly<Record<string, readonly [failure: RegExp, patch: Patch]>
     /hides .* job_log/,
     { file: TRANSACTION, find: ', ...unreserved', replace: '' },
   ],
-  'a gap is filled after an update of the same row': [
-    /hides .* history/,
-    { file: 'core/sqlite/changed-rows', find: 'action !== ACTION_INSERT', replace: 'false' },
-  ],
+  'a gap is filled after an update of the same row': [/hides .* history/, IGNORES_OVERWRITES],
   'a statement commits behind OR ROLLBACK': [
     /items do not match|lost update/,
     { file: 'core/engine/session/client-state', find: ' && !this.prefersOptimistic', replace: '' },
   ],
 };
 
-assertPatchesApply(Object.values(MUTANTS).map(([, patch]) => patch));
+assertPatchesApply(Object.values(MUTANTS).flatMap(([, ...patches]) => patches));
 
-for (const [what, [failure, patch]] of Object.entries(MUTANTS)) {
+for (const [what, [failure, ...patches]] of Object.entries(MUTANTS)) {
   test(`detects the injected bug: ${what}`, async t => {
-    const sim = path.join(patchedBuild(t, [patch]), 'dist/scripts/sim.js');
+    const sim = path.join(patchedBuild(t, patches), 'dist/scripts/sim.js');
     const args = ['--kind', 'optimistic', '--seed', '1', '--runs', '10', '--bail'];
     const { stderr } = await run(t, process.execPath, [sim, ...args], { deadlineMs: 900_000 });
     t.diagnostic(stderr.split('\n')[0]!);

@@ -78,12 +78,8 @@ export class StatementAnalysis {
     return (this.#actions & DATA_ACTIONS) === 1 << ACTION_INSERT;
   }
 
-  get hasDirectSelect(): boolean {
-    return (this.#actions & (1 << ACTION_SELECT)) !== 0;
-  }
-
   get filledTable(): string | undefined {
-    return this.hasDirectSelect ? this.#createdTable : undefined;
+    return (this.#actions & (1 << ACTION_SELECT)) === 0 ? undefined : this.#createdTable;
   }
 
   /** Resets the findings for the next statement. */

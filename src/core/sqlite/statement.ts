@@ -101,7 +101,6 @@ export class CompiledStatement<Owner extends StatementOwner> {
       searchedTables,
       deletesRows,
       readTables,
-      hasDirectSelect,
       hasIndirectSelect,
       usedColumns,
       filledTable,
@@ -119,7 +118,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.deletesRows = deletesRows;
     this.#readTables = readTables;
     this.#searchFeatures = connection.search.features;
-    this.#hasSelect = hasIndirectSelect || (hasDirectSelect ? undefined : false);
+    this.#hasSelect = hasIndirectSelect || undefined;
     this.usedColumns = usedColumns;
     this.filledTable = filledTable;
     this.autoVacuumMode = autoVacuumMode;
@@ -272,7 +271,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   /** The tables whose rows the statement may look up. Without a query, RETURNING and foreign key checks do not count. */
   get queriedTables(): readonly string[] {
     if (this.isReadOnly) return this.#readTables;
-    // The authorizer alone would count VALUES as a SELECT.
+    // The authorizer alone would count VALUES as a SELECT, and miss an IN that uses an index.
     this.#hasSelect ??= this.#hasKeyword(/select|from|in/i);
     return this.#hasSelect ? [...this.#readTables, ...this.#searchedTables] : this.#searchedTables;
   }
