@@ -1,6 +1,7 @@
 /**
  * Runs the compiled tests of one suite (`test/suites.ts`) from one queue, and prints the counts as its last line. If
- * SUMMARY_FILE is set, it appends a line "# file: test: error" for each failure, and then the counts.
+ * SUMMARY_FILE is set, it appends a line "# file: test: error" for each failure, what the gate has deferred, and then
+ * the counts.
  */
 
 import { appendFileSync } from 'node:fs';
@@ -75,6 +76,7 @@ const journal = orUsage(USAGE, () => openJournal(values.resume, settings));
 
 const env = { GATE: suite === 'gate' ? '1' : '' };
 const total = { passed: 0, failed: 0, skipped: 0 };
+const deferred = { tests: 0, repetitions: 0 };
 const resumed = selected.flatMap(file => journal?.get(file) ?? []);
 for (const { passed, skipped } of resumed) {
   total.passed += passed;
@@ -96,6 +98,8 @@ async function runFile(file: string): Promise<void> {
   total.passed += passed;
   total.failed += failures.length;
   total.skipped += skips.length;
+  deferred.tests += result.deferred.tests;
+  deferred.repetitions += result.deferred.repetitions;
   durations.set(file, seconds);
   for (const { name, detail } of failures) summarize(`# ${file}: ${name}: ${detail.split('\n')[0]}`);
   if (failures.length === 0) journal?.add(file, { passed, skipped: skips.length });
@@ -109,6 +113,12 @@ if (values['record-durations'] === true) recordDurations(durations);
 if (durations.size > SLOWEST_SHOWN) {
   const slowest = [...durations].toSorted(([, a], [, b]) => b - a).slice(0, SLOWEST_SHOWN);
   console.log(`slowest files: ${slowest.map(([file, seconds]) => `${file} ${seconds.toFixed(1)} s`).join(', ')}`);
+}
+if (suite === 'gate') {
+  const omitted = filesOf('full').length - filesOf('unit').length - filesOf('gate').length;
+  const line = `deferred to --full: ${deferred.tests} tests, ${deferred.repetitions} seeds or rounds, and ${omitted} whole files`;
+  console.log(line);
+  summarize(line);
 }
 console.log(`${total.passed} passed, ${total.failed} failed, ${total.skipped} skipped`);
 summarize(`${total.passed} ${total.failed} ${total.skipped}`);

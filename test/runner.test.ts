@@ -31,6 +31,17 @@ test('counts each test once, also after output without a line break', async t =>
   assert.match(failures[0]!.detail, /^Error: wrong/);
 });
 
+test('the gate counts the tests and repetitions that it defers, and other runs defer nothing', async t => {
+  const source = `import { fullTest, gateTestIf, repetitions } from '${new URL('support/gate.js', import.meta.url).href}';
+    fullTest('a', () => {});
+    for (const isInGate of [true, false]) gateTestIf(isInGate)('b', () => {});
+    for (let left = repetitions(5, { gate: 2 }); left > 0; left--) test('c', () => {});`;
+  const gate = await runSource(t, source, { env: { GATE: '1' } });
+  assert.deepEqual([gate.passed, gate.skips, gate.deferred], [3, [], { tests: 2, repetitions: 3 }]);
+  const full = await runSource(t, source, { env: { GATE: '' } });
+  assert.deepEqual([full.passed, full.deferred], [8, { tests: 0, repetitions: 0 }]);
+});
+
 const FAILURES = {
   'throws while loading': "throw new Error('wrong');",
   'fails in its last hook': "test('a', () => {}); after(() => { throw new Error('wrong'); });",

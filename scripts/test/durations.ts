@@ -1,4 +1,4 @@
-/** The recorded durations of the slow test files. They only decide the start order, so they need not be current. */
+/** The durations of the slow test files, measured or estimated. They only decide the start order, so they need not be current. */
 
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

@@ -2,11 +2,17 @@
 
 export interface TestEvent {
   /** `done` is the last event of a process that was not cut short. */
-  readonly type: 'start' | 'end' | 'pass' | 'fail' | 'skip' | 'diagnostic' | 'done';
-  /** The name of the test, or the text of a diagnostic. */
+  readonly type: 'start' | 'end' | 'pass' | 'fail' | 'skip' | 'defer' | 'diagnostic' | 'done';
+  /** The name of the test, the text of a diagnostic, or a key of `Deferred`. */
   readonly name: string;
-  /** The error of a failure, or the reason for a skip. */
+  /** The error of a failure, the reason for a skip, or the deferred count. */
   readonly detail?: string;
+}
+
+/** What a file leaves to `.ci/run --full` (test/support/gate.ts). */
+export interface Deferred {
+  tests: number;
+  repetitions: number;
 }
 
 const MARKER = '\x1etest-event:';

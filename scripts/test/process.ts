@@ -8,7 +8,7 @@ import { once } from 'node:events';
 import { constants } from 'node:os';
 import path from 'node:path';
 import { ROOT } from '../../test/support/paths.ts';
-import { parseLine, type TestEvent } from './events.ts';
+import { parseLine, type Deferred, type TestEvent } from './events.ts';
 import { SIMULATION_FLAGS } from './v8-flags.ts';
 
 export interface TestProcess {
@@ -29,6 +29,7 @@ export interface ProcessResult {
   passed: number;
   readonly failures: Outcome[];
   readonly skips: Outcome[];
+  readonly deferred: Deferred;
   readonly diagnostics: string[];
   /** The end of what the process printed. */
   output: string;
@@ -76,7 +77,15 @@ export function testFileArguments(file: string): string[] {
 }
 
 class Collector {
-  readonly result: ProcessResult = { passed: 0, failures: [], skips: [], diagnostics: [], output: '', seconds: 0 };
+  readonly result: ProcessResult = {
+    passed: 0,
+    failures: [],
+    skips: [],
+    deferred: { tests: 0, repetitions: 0 },
+    diagnostics: [],
+    output: '',
+    seconds: 0,
+  };
   readonly unfinished = new Set<string>();
   isDone = false;
   #partialLine = '';
@@ -111,6 +120,7 @@ class Collector {
     else if (type === 'pass') this.result.passed++;
     else if (type === 'fail') this.result.failures.push({ name, detail });
     else if (type === 'skip') this.result.skips.push({ name, detail });
+    else if (type === 'defer') this.result.deferred[name as keyof Deferred] += Number(detail);
     else if (type === 'done') this.isDone = true;
     else this.result.diagnostics.push(name);
   }

@@ -11,6 +11,7 @@ import { messageOf } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { Disorder } from '../support/client/disorder.ts';
 import { seeds } from '../support/seeds.ts';
+import { repetitions } from '../support/gate.ts';
 
 const CALLS = 40;
 const CHANGES = 8;
@@ -151,7 +152,7 @@ function checkOutcome({ commits }: Disorder, sql: string, error: unknown): void 
 }
 
 test('every call settles and no connection leaks under random faults', async () => {
-  for (const seed of seeds(30)) {
+  for (const seed of seeds(repetitions(30, { gate: 10 }))) {
     try {
       await run(seed);
     } catch (error) {

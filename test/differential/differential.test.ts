@@ -8,17 +8,24 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
-import { IS_GATE } from '../support/gate.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { EXECUTES, PATHS, SHARED, type ExecutionPath } from './paths.ts';
 import { ROUTES } from './routes.ts';
 import { runRoute } from './run-route.ts';
+import { IS_GATE, repetitions, gateTestIf } from '../support/gate.ts';
 
 const { ROUTE } = process.env;
 /** A short run need not take every path, and coverage slows a long one down. */
 const checksPaths = USES_DEFAULT_SEEDS && !IS_GATE;
 const MAX_ROUNDS = 16;
+/** The other routes only combine the APIs and paths of these. */
+const GATE_ROUTES = new Set([
+  ...Object.values(PATHS).map(({ route }) => route),
+  'sequences',
+  'http',
+  'sync-leader-reads',
+]);
 
 interface Coverage {
   readonly result: { url: string; functions: { functionName: string; ranges: { count: number }[] }[] }[];
@@ -49,12 +56,13 @@ function timesTaken({ file, witness, threadOf }: ExecutionPath, threads: readonl
 }
 
 for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
-  test(`execution path ${route} returns the same results as SQLite (SEED=${FIRST_SEED})`, async t => {
+  const routeTest = gateTestIf(GATE_ROUTES.has(route));
+  routeTest(`execution path ${route} returns the same results as SQLite (SEED=${FIRST_SEED})`, async t => {
     let missing = checksPaths ? Object.entries(PATHS).filter(([, one]) => one.route === route) : [];
     // A few seeds can miss a rare path. Further ones follow until the route has taken all of its paths.
     for (let round = 0; round === 0 || (missing.length > 0 && round < MAX_ROUNDS); round++) {
       const coverage = checksPaths ? temporaryDirectory(t) : undefined;
-      const seeds = seedCount(IS_GATE ? 1 : 4);
+      const seeds = seedCount(repetitions(4, { gate: 1 }));
       const outcome = await runRoute(t, { route, firstSeed: FIRST_SEED + round * seeds, seeds, coverage });
       if ('difference' in outcome) assert.fail(outcome.difference);
       t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);

@@ -7,13 +7,13 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { allTestFiles } from '../../scripts/test/suites.ts';
 import { defaultEngineOptions } from '../../src/core/engine/index.ts';
 import { run } from '../support/child.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
 import { playDisasters } from '../support/docs/disasters.ts';
 import { play } from '../support/docs/play.ts';
 import { blocksOf, commandsOf } from '../support/docs/readme.ts';
-import { fullTest } from '../support/gate.ts';
 
 /** Each page uses the nodes and the database of the previous ones. */
 const PLAYED = [
@@ -106,11 +106,7 @@ test('all documented commands and options exist', async t => {
 });
 
 test('every documented test filter matches a test file', () => {
-  const files = ['src', 'test']
-    .flatMap(folder =>
-      readdirSync(path.join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map(file => path.join(folder, file)),
-    )
-    .filter(file => file.endsWith('.test.ts'));
+  const files = allTestFiles().map(file => path.normalize(file));
   let count = 0;
   for (const document of ['docs/reference/guarantees.md', 'docs/internals/testing.md']) {
     for (const [command, suite, parts] of read(document).matchAll(/npm (?:run )?(test|interop|stress) -- ([^`]+)`/g)) {
@@ -184,4 +180,4 @@ test("the README's commands and programs work as described", t =>
     server: '127.0.0.1:9010',
   }));
 
-fullTest('the disaster recovery runbooks bring the data back', { skip: process.platform === 'win32' }, playDisasters);
+test('the disaster recovery runbooks bring the data back', { skip: process.platform === 'win32' }, playDisasters);

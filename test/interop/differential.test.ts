@@ -7,13 +7,14 @@ import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
 import { needPrograms } from '../support/cluster/peers.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { repetitions } from '../support/gate.ts';
 
 before(() => needPrograms('sqlite3'));
 
 /** DIFFERENTIAL_SECONDS extends the run. */
 const SECONDS = Number(process.env['DIFFERENTIAL_SECONDS'] ?? 0);
 /** The share of failed statements varies too much between single batches. */
-const MIN_BATCHES = seedCount(50);
+const MIN_BATCHES = seedCount(repetitions(50, { gate: 12 }));
 
 test('random statements have the same outcome as in stock SQLite', { timeout: (SECONDS + 300) * 1000 }, async t => {
   const folder = temporaryDirectory(t);

@@ -9,14 +9,14 @@ import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import type { UndoOptions } from '../../src/recovery/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
-import { IS_GATE } from '../support/gate.ts';
 import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
 import { RandomSchema } from '../support/archive/random-accidents.ts';
 import { RandomMoves } from '../support/archive/random-moves.ts';
 import { RandomOwners } from '../support/archive/random-owners.ts';
 import { UndoScene } from '../support/archive/undo.ts';
+import { repetitions } from '../support/gate.ts';
 
-const RUNS = seedCount(IS_GATE ? 21 : 60);
+const RUNS = seedCount(repetitions(60, { gate: 9 }));
 /** A database with the ballast is too large to be replaced as a file, so it is restored by SQL. */
 const MAX_TRANSACTION_BYTES = 1024 * 1024;
 const BALLAST = 'INSERT INTO ballast VALUES (zeroblob(600000))';

@@ -14,6 +14,7 @@ import { SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation
 import type { ObjectRequest } from '../../src/base/simulation/objects.ts';
 import { seeds } from '../support/seeds.ts';
 import { ArchiveWorld, CLUSTER, type Checkpoint } from './archive-world.ts';
+import { repetitions } from '../support/gate.ts';
 
 /** Checks after every removal that the intact objects still hold each promised entry. It shares no logic with readers. */
 class Checker {
@@ -90,7 +91,7 @@ async function keepRestoring(world: ArchiveWorld, checker: Checker, isOver: () =
   return count;
 }
 
-for (const seed of seeds(3)) {
+for (const seed of seeds(repetitions(3, { gate: 1 }))) {
   test(`seed ${seed}: no archived entry is lost and no restore fails under all faults at once`, async t => {
     const world = new ArchiveWorld({ seed, days: 1, secret: seed % 2 === 0 ? new Uint8Array(32) : undefined });
     const { objects, random, nodes } = world;

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
-import { fullTest } from '../support/gate.ts';
 import { MonthsRun } from './archive-months.ts';
+import { fullTest, repetitions } from '../support/gate.ts';
 
 for (const [name, months] of [
-  ['quiet', { count: 5, days: 4, commitEveryMs: 3 * HOUR_MS }],
-  ['busy', { count: 4, days: 1, commitEveryMs: MINUTE_MS }],
+  ['quiet', { count: repetitions(5, { gate: 3 }), days: 4, commitEveryMs: 3 * HOUR_MS }],
+  ['busy', { count: repetitions(4, { gate: 3 }), days: 1, commitEveryMs: MINUTE_MS }],
 ] as const) {
   test(`the archive of a ${name} cluster covers its retention period at a constant cost`, t =>
     new MonthsRun(months).run((month, number) => t.diagnostic(`${number}: ${JSON.stringify(month)}`)));

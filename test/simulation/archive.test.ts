@@ -16,8 +16,9 @@ import { openArchive, openRestoredState, RestoredSource } from '../../src/recove
 import type { PageReader } from '../../src/recovery/archive/index.ts';
 import { seeds } from '../support/seeds.ts';
 import { ClusterWorld } from './cluster-world.ts';
+import { repetitions } from '../support/gate.ts';
 
-const SEEDS = seeds(3);
+const SEEDS = seeds(repetitions(3, { gate: 1 }));
 const KILLS = 4;
 const ROWS_PER_LIFE = 40;
 const LIST_LAG_MS = 3000;

@@ -8,9 +8,10 @@ import { FeedCopy } from '../support/client/feed-copy.ts';
 import type { ClusterWorld, ClusterWorldOptions } from './cluster-world.ts';
 import { clientOf, feedWorld, fillSegment, simulateFeed } from './feed-simulation.ts';
 import { seeds, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
+import { repetitions } from '../support/gate.ts';
 
 test('change feed consumers neither miss nor repeat events while leaders are killed', async t => {
-  for (const seed of seeds(2)) {
+  for (const seed of seeds(repetitions(2, { gate: 1 }))) {
     const counts = await simulateFeed(seed, 4);
     t.diagnostic(JSON.stringify(counts));
     if (USES_DEFAULT_SEEDS) assert.ok(counts['changes']! > 500, JSON.stringify(counts));

@@ -10,6 +10,7 @@ import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { seeds } from '../support/seeds.ts';
 import type { ClusterWorld } from './cluster-world.ts';
 import { clientOf, cutOff, feedWorld, killLeader } from './feed-simulation.ts';
+import { repetitions } from '../support/gate.ts';
 
 const ROUNDS = 3;
 const INSERT = 'INSERT INTO t VALUES (?)';
@@ -94,5 +95,5 @@ async function simulate(seed: number): Promise<void> {
   await world.scheduler.run(Promise.race([world.answered(live(), 'the rounds', 400_000), world.violation]));
 }
 
-for (const seed of seeds(2))
+for (const seed of seeds(repetitions(2, { gate: 1 })))
   test(`a frozen database keeps its rows across faults (SEED=${seed})`, () => simulate(seed));

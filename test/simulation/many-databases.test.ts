@@ -11,6 +11,7 @@ import { seeds } from '../support/seeds.ts';
 import type { ClusterWorld } from './cluster-world.ts';
 import { cutOff, feedWorld, fillSegment, killLeader } from './feed-simulation.ts';
 import { Paging } from './paging.ts';
+import { repetitions } from '../support/gate.ts';
 
 /** Each database changes rarely, so that a later write does not hide a missed one. */
 const TENANTS = 40;
@@ -114,7 +115,7 @@ async function simulate(seed: number): Promise<void> {
   await world.scheduler.run(Promise.race([live(), world.violation]));
 }
 
-for (const seed of seeds(2))
+for (const seed of seeds(repetitions(2, { gate: 1 })))
   test(`subscribers miss no changed database across faults (SEED=${seed})`, () => simulate(seed));
 
 type Next = () => Promise<Omit<DatabaseChanges, 'position'>>;

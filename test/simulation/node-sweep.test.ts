@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { countPageEvents } from './page-events.ts';
 import { closeWhileFull, startWhileFull, sweepColdReads, sweepCrashes, sweepFaults } from './node-sweep.ts';
+import { gateTestIf } from '../support/gate.ts';
 
 test('a node keeps all acknowledged writes after a kill or power failure at any operation', async () => {
   const operations = await sweepCrashes({ stride: 29 });
@@ -12,10 +13,14 @@ test('a node keeps all acknowledged writes after a kill or power failure at any 
 
 for (const code of ['ENOSPC', 'EIO'] as const) {
   for (const repeat of [false, true]) {
-    test(`acknowledged writes survive ${code} at any disk write${repeat ? ' and all later writes' : ''}`, async () => {
-      const operations = await sweepFaults(code, repeat, { stride: 11 });
-      assert.ok(operations > 20, `${operations} operations`);
-    });
+    // The gate tests a disk that stays full, and a single I/O error.
+    gateTestIf(repeat === (code === 'ENOSPC'))(
+      `acknowledged writes survive ${code} at any disk write${repeat ? ' and all later writes' : ''}`,
+      async () => {
+        const operations = await sweepFaults(code, repeat, { stride: 11 });
+        assert.ok(operations > 20, `${operations} operations`);
+      },
+    );
   }
 }
 

@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict';
 import { cpSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { administer } from '../../src/client/index.ts';
 import { createSecret } from '../../src/base/host/index.ts';
 import { listHistory } from '../../src/recovery/point-in-time/index.ts';
@@ -23,11 +23,11 @@ import {
   releasesSince,
   type Release,
 } from '../support/builds/earlier-versions.ts';
-import { fullTest, IS_GATE } from '../support/gate.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
+import { fullTest, repetitions, gateTestIf } from '../support/gate.ts';
 
 const DEADLINE_MS = 60_000;
 const MIB = 1024 * 1024;
@@ -297,8 +297,7 @@ for (const release of RELEASES) {
     check,
   } of STATES) {
     if (!releasesSince(since).includes(release)) continue;
-    if (IS_GATE && !inGate.includes(version)) continue;
-    test(`a node opens data written by version ${version}: ${name}`, async t => {
+    gateTestIf(inGate.includes(version))(`a node opens data written by version ${version}: ${name}`, async t => {
       const folder = temporaryDirectory(t);
       writeFileSync(path.join(folder, 'cluster.secret'), createSecret(), { mode: 0o600 });
       const address = `127.0.0.1:${await freePort()}`;
@@ -310,7 +309,8 @@ for (const release of RELEASES) {
       await last?.(address, node.directory);
       await node.end(end);
 
-      if (!IS_GATE) {
+      // The second round opens a copy with the page file.
+      if (repetitions(2, { gate: 1 }) === 2) {
         const copy = temporaryDirectory(t);
         cpSync(folder, copy, { recursive: true });
         const paged = new DataNode(t, address, copy, ['--id', '1', '--snapshot-threshold', '1', ...args(copy)]);
@@ -336,9 +336,7 @@ for (const release of RELEASES) {
     });
   }
 
-  if (IS_GATE) continue;
-
-  test(`a node opens data that version ${version} left when it was killed during a large transaction`, async t => {
+  fullTest(`a node opens data that version ${version} left when it was killed during a large transaction`, async t => {
     const address = `127.0.0.1:${await freePort()}`;
     const node = new DataNode(t, address, temporaryDirectory(t), ['--id', '1']);
     await node.start(mainOf(releaseFolder(release)));
@@ -358,7 +356,7 @@ for (const release of RELEASES) {
     reader.close();
   });
 
-  test(`nodes open the data of a three-node cluster written by version ${version}`, async t => {
+  fullTest(`nodes open the data of a three-node cluster written by version ${version}`, async t => {
     const folder = temporaryDirectory(t);
     const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
     const nodes = addresses.map((address, i) => {

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict';
 import path from 'node:path';
-import { test } from 'node:test';
 import {
   LAST_RELEASE,
   releaseFolder,
@@ -11,10 +10,10 @@ import {
   type Release,
 } from '../support/builds/earlier-versions.ts';
 import { run } from '../support/child.ts';
-import { IS_GATE } from '../support/gate.ts';
 import { ROOT } from '../support/paths.ts';
 import { play, type Guide } from '../support/docs/play.ts';
 import { blocksOf } from '../support/docs/readme.ts';
+import { gateTestIf } from '../support/gate.ts';
 
 interface Guides extends Pick<Guide, 'server' | 'corrections'> {
   /** Each document uses the nodes and databases of the previous ones. */
@@ -50,9 +49,10 @@ const GUIDES: Readonly<Record<Release['version'], Guides>> = {
   '0.11.1': { documents: ['README.md', 'docs/quick-start.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
 };
 
-for (const release of IS_GATE ? [LAST_RELEASE] : RELEASES) {
+for (const release of RELEASES) {
   const { version } = release;
-  test(`the examples in the guides of version ${version} still work`, t => {
+  const releaseTest = gateTestIf(release === LAST_RELEASE);
+  releaseTest(`the examples in the guides of version ${version} still work`, t => {
     const { documents, ...guide } = GUIDES[version];
     const root = releaseFolder(release);
     const blocks = documents.flatMap(document => blocksOf(document, root));
@@ -60,8 +60,9 @@ for (const release of IS_GATE ? [LAST_RELEASE] : RELEASES) {
   });
 }
 
-for (const release of IS_GATE ? [LAST_RELEASE] : releasesSince('0.2.0')) {
-  test(`programs for version ${release.version} with embedded nodes and HTTPS servers still work`, async t => {
+for (const release of releasesSince('0.2.0')) {
+  const releaseTest = gateTestIf(release === LAST_RELEASE);
+  releaseTest(`programs for version ${release.version} with embedded nodes and HTTPS servers still work`, async t => {
     const env = { ...process.env, GUIDES: releaseFolder(release) };
     const file = path.join(ROOT, 'dist/test/docs/programs.test.js');
     // As a child of a test, Node would report to the parent's runner.

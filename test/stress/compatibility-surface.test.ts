@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { apiReference } from '../../scripts/api.ts';
 import { run } from '../support/child.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { LAST_RELEASE, mainOf, releaseFolder, RELEASES, releasesSince } from '../support/builds/earlier-versions.ts';
-import { IS_GATE } from '../support/gate.ts';
 import { ROOT } from '../support/paths.ts';
+import { gateTestIf } from '../support/gate.ts';
 
 const commandLine = new CommandLine({ after });
 
@@ -58,10 +58,11 @@ function has(all: ReadonlyMap<string, Declared>, name: string, member: string): 
   return declared !== undefined && (declared.members.has(member) || declared.parents.some(up => has(all, up, member)));
 }
 
-for (const release of IS_GATE ? [LAST_RELEASE] : RELEASES) {
+for (const release of RELEASES) {
   const { version } = release;
 
-  test(`every API declaration of version ${version} still exists`, () => {
+  const releaseTest = gateTestIf(release === LAST_RELEASE);
+  releaseTest(`every API declaration of version ${version} still exists`, () => {
     const pages = apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true });
     const now = declarations([...pages.values()].join('\n'));
     const gone: string[] = [];
@@ -77,7 +78,7 @@ for (const release of IS_GATE ? [LAST_RELEASE] : RELEASES) {
     );
   });
 
-  test(`every command and option of version ${version} still exists`, async t => {
+  releaseTest(`every command and option of version ${version} still exists`, async t => {
     const main = mainOf(releaseFolder(release));
     const help = async (...args: string[]): Promise<string> =>
       (await run(t, process.execPath, [main, ...args, '--help'])).stdout;
@@ -97,7 +98,7 @@ for (const release of IS_GATE ? [LAST_RELEASE] : RELEASES) {
 
   if (!releasesSince('0.2.0').includes(release)) continue;
   const routes = path.join('docs', 'openapi.yaml');
-  test(`every HTTP route of version ${version} still exists`, () => {
+  releaseTest(`every HTTP route of version ${version} still exists`, () => {
     const folder = releaseFolder(release);
     const now = readFileSync(path.join(ROOT, routes), 'utf8');
     const before = readFileSync(path.join(folder, routes), 'utf8').match(/^ {2}\/.*$/gm) ?? [];

@@ -23,17 +23,18 @@ import {
 } from './log.test.helpers.ts';
 import { checkDirectory, ended, life, live, Model, randomLife, sample } from './scenario.test.helpers.ts';
 import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../../../test/support/seeds.ts';
+import { repetitions } from '../../../test/support/gate.ts';
 
 const TIMES = Number(process.env['CRASH_TIMES'] ?? 1);
 /** Some operations can leave many different states on the disk. They get more seeds. */
-const MANY_SEEDS = 3 * TIMES;
+const MANY_SEEDS = repetitions(3, { gate: 1 }) * TIMES;
 const FEW_SEEDS = TIMES;
 const MANY_OUTCOMES = /^(?:create|rename|remove|syncDirectory)/;
 /** Only one of this many operations is tried. */
 const STRIDE = TIMES === 1 ? 3 : 1;
-const RANDOM_TIMES = 40 * TIMES;
+const RANDOM_TIMES = repetitions(40, { gate: 15 }) * TIMES;
 /** Seeds for each operation of a short sweep. */
-const SWEEP_SEEDS = 4 * TIMES;
+const SWEEP_SEEDS = repetitions(4, { gate: 2 }) * TIMES;
 
 test(`the log recovers from a crash or kill at 1 in ${STRIDE} file operations and at each kind of operation`, async () => {
   const isTried = await sample(STRIDE);

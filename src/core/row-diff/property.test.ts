@@ -7,8 +7,9 @@ import { attempt, numbers, World } from '../sqlite/sqlite.test.helpers.ts';
 import { changedTables, diffRows, MalformedPageError, PageHints, type DiffVersion } from './index.ts';
 import { rowText, Subject, versionOf, withoutPauses } from './row-diff.test.helpers.ts';
 import { FIRST_SEED, seedCount, seeds, USES_DEFAULT_SEEDS } from '../../../test/support/seeds.ts';
+import { repetitions } from '../../../test/support/gate.ts';
 
-const SEEDS = seedCount(8);
+const SEEDS = seedCount(repetitions(8, { gate: 2 }));
 const STEPS = 40;
 
 const TABLES: Readonly<Record<string, string>> = {

@@ -7,9 +7,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Interleaving, type Counts } from '../../support/engine/interleaving.ts';
 import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
+import { repetitions } from '../../support/gate.ts';
 
 const SECONDS = Number(process.env['INTERLEAVING_SECONDS'] ?? 0);
-const SEEDS = seedCount(8);
+const SEEDS = seedCount(repetitions(8, { gate: 3 }));
 const STEPS = 800;
 const RUNNERS = ['none', 'right', 'writes'] as const;
 

@@ -6,6 +6,7 @@ import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { FileContent } from '../../../src/base/simulation/file-content.ts';
 import { insertRows, PagedWorld, type PagedNode } from './paged-world.ts';
 import { seeds } from '../../support/seeds.ts';
+import { repetitions } from '../../support/gate.ts';
 
 /** One check interval, and time for the check. */
 const NOTICED_MS = 2600;
@@ -84,7 +85,7 @@ test('a node is healthy again without a repair when a missing file is put back',
   }));
 
 test('a node keeps all rows when random files are moved away and restored during writes', async () => {
-  for (const seed of seeds(12)) {
+  for (const seed of seeds(repetitions(12, { gate: 4 }))) {
     const random = new SeededRandom(seed);
     const engine = seed % 2 === 0 ? { flushBytes: 1 << 24 } : {};
     const options = { engine, snapshotThreshold: random.pick([3, 1000]), snapshotTrailing: random.pick([0, 1000]) };

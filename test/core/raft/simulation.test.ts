@@ -10,10 +10,11 @@ import { SafetyError } from './checker.ts';
 import type { Mutation } from './cluster.ts';
 import { losingDisks } from './lost-disks.ts';
 import { seeds, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
+import { repetitions } from '../../support/gate.ts';
 
-const SEEDS = 200;
+const SEEDS = repetitions(200, { gate: 50 });
 /** The number of seeds for slower runs. */
-const LONG_SEEDS = 40;
+const LONG_SEEDS = repetitions(40, { gate: 12 });
 /** A broken rule must be detected within this many seeds. */
 const MUTATION_SEEDS = 400;
 

@@ -1,9 +1,8 @@
 /** Calls that would fail on an ordinary database file fail in the same way on a replicated path. */
 
-import { test } from 'node:test';
-import { fullTest } from '../../support/gate.ts';
 import { freePort } from '../../support/ports.ts';
 import { Machine, outputOf } from './machine.ts';
+import { gateTestIf } from '../../support/gate.ts';
 
 const SOURCE = `
   const { COPYFILE_EXCL, O_CREAT, O_EXCL, O_RDWR } = fs.constants;
@@ -34,7 +33,7 @@ const SOURCE = `
   assert.deepEqual(db.prepare('SELECT a FROM t').all(), [{ a: 1 }]);`;
 
 for (const [name, env] of Object.entries({ with: {}, without: { DQLITE_FILE_AGE: 'off' } })) {
-  void (name === 'with' ? fullTest : test)(
+  gateTestIf(name !== 'with')(
     `exclusive creation and a missing source have their usual errors ${name} a copy at the path`,
     async t => {
       await outputOf(new Machine(t, `127.0.0.1:${await freePort()}`, env).start(SOURCE));

@@ -18,6 +18,7 @@ import { serve } from '../../support/cluster/serve.ts';
 import { seeds } from '../../support/seeds.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { Disk, stored } from './file-disk.ts';
+import { repetitions } from '../../support/gate.ts';
 
 const node = serve({ after }, { directory: temporaryDirectory({ after }) });
 let databases = 0;
@@ -85,7 +86,7 @@ function* writeStore(disk: Disk, files: Record<string, string>): Generator<void>
   }
 }
 
-for (const seed of seeds(4)) {
+for (const seed of seeds(repetitions(4, { gate: 2 }))) {
   test(`the scan commits only states of a store that existed (SEED=${seed})`, async t => {
     const files = { 'db/pointer': '0 ', 'db/parts/0': '0 ' };
     const { disk, client, uploader, held } = await start(t, files);

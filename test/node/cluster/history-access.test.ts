@@ -99,7 +99,7 @@ test('a grant reaches the history of a database, but not of one that was deleted
   assert.match(await next.http('/shop/read', { sql: 'SELECT a FROM current_life' }), /^200 [^]*current_life/);
 });
 
-fullTest('an erasure closes the history even to an older grant, but not to administrators', async t => {
+test('an erasure closes the history even to an older grant, but not to administrators', async t => {
   const cluster = await tenantCluster(t);
   const everywhere = await new Tenant(cluster, 'everywhere').grant('owner');
   const admin = await new Tenant(cluster, 'admin').grant('admin');
@@ -112,7 +112,7 @@ fullTest('an erasure closes the history even to an older grant, but not to admin
   assert.deepEqual(await routesTo(cluster, admin, old, routes), routes);
 });
 
-fullTest('a restored cluster finds the deletion in the archive of its origin', async t => {
+test('a restored cluster finds the deletion in the archive of its origin', async t => {
   const cluster = await tenantCluster(t);
   const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
   const old = await newLife(cluster, former, 'old_life');

@@ -11,7 +11,6 @@ import { Archiver } from '../../../src/recovery/archive/index.ts';
 import { parameters, requests } from '../../support/client/connection.ts';
 import type { TestCluster } from '../../support/cluster/cluster.ts';
 import { DELETE_DATABASE, Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
-import { fullTest } from '../../support/gate.ts';
 import { begin, execute } from '../../support/http/http.ts';
 import { HranaClient } from '../../support/http/websocket.ts';
 
@@ -217,7 +216,7 @@ async function assertIsolated(responsesFor: (database: string) => Promise<string
   assert.deepEqual(comparable(PRESENT), comparable(MISSING));
 }
 
-fullTest('no response reveals a database that the client may not read', async t => {
+test('no response reveals a database that the client may not read', async t => {
   const scene = await createScene(t);
   const { cluster, tenant, after } = scene;
   await t.test('wire requests', () => assertIsolated(name => wireResponses(scene, name)));

@@ -15,10 +15,11 @@ import { freePort } from '../../support/ports.ts';
 import { dqliteNode, serve, serveAndFail, type ServedNode, type ServeOptions } from '../../support/cluster/serve.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
+import { repetitions } from '../../support/gate.ts';
 
 const WAIT_MS = 30_000;
 /** How often a node loses its disk: `WIPES=50 npm test -- cluster/join` for a longer run. */
-const WIPES = Number(process.env['WIPES'] ?? 3);
+const WIPES = Number(process.env['WIPES'] ?? repetitions(3, { gate: 2 }));
 
 async function clientOf(t: TestContext, { addresses }: JoiningCluster): Promise<Client> {
   const client = await connect({ servers: addresses, database: 'x.db', acquireTimeoutMs: WAIT_MS });

@@ -22,7 +22,7 @@ import {
   versionWithoutRights,
 } from '../../support/builds/earlier-versions.ts';
 import { until } from '../../support/wait.ts';
-import { IS_GATE } from '../../support/gate.ts';
+import { gateTestIf } from '../../support/gate.ts';
 
 const DEADLINE_MS = 60_000;
 const TABLE_OF_3000 = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 3000) SELECT i FROM n';
@@ -116,45 +116,49 @@ async function startWriters(t: TestContext, addresses: string[], old: string) {
   return { more, stop };
 }
 
-for (const release of IS_GATE ? [LAST_RELEASE] : [releaseOf('0.1.0'), LAST_RELEASE]) {
-  test(`a rolling upgrade from version ${release.version} works under load, and a member can be downgraded`, async t => {
-    const old = releaseFolder(release);
-    const oldMain = mainOf(old);
-    const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
-    const members = addresses.map(address => new Member(t, address));
-    const oldArgs = (i: number): string[] => ['--id', String(i + 1), ...(i === 0 ? [] : ['--join', addresses[0]!])];
-    const admin = administer({ servers: addresses, acquireTimeoutMs: DEADLINE_MS });
-    const whole = (): Promise<void> =>
-      until(
-        async () => {
-          const servers = await admin.servers();
-          return servers.length === 3 && servers.every(({ role }) => role === 'voter');
-        },
-        'three voters',
-        DEADLINE_MS,
-      );
-    for (const [i, member] of members.entries()) await member.start(oldMain, ...oldArgs(i));
-    await whole();
+for (const release of [releaseOf('0.1.0'), LAST_RELEASE]) {
+  const releaseTest = gateTestIf(release === LAST_RELEASE);
+  releaseTest(
+    `a rolling upgrade from version ${release.version} works under load, and a member can be downgraded`,
+    async t => {
+      const old = releaseFolder(release);
+      const oldMain = mainOf(old);
+      const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
+      const members = addresses.map(address => new Member(t, address));
+      const oldArgs = (i: number): string[] => ['--id', String(i + 1), ...(i === 0 ? [] : ['--join', addresses[0]!])];
+      const admin = administer({ servers: addresses, acquireTimeoutMs: DEADLINE_MS });
+      const whole = (): Promise<void> =>
+        until(
+          async () => {
+            const servers = await admin.servers();
+            return servers.length === 3 && servers.every(({ role }) => role === 'voter');
+          },
+          'three voters',
+          DEADLINE_MS,
+        );
+      for (const [i, member] of members.entries()) await member.start(oldMain, ...oldArgs(i));
+      await whole();
 
-    const { more, stop } = await startWriters(t, addresses, old);
+      const { more, stop } = await startWriters(t, addresses, old);
 
-    await more();
-    for (const [i, member] of members.entries()) {
-      for (const args of [oldArgs(i), ['--join', addresses.join(',')]]) {
-        await member.stop();
-        await more();
-        await member.start(MAIN, ...args);
-        await whole();
-        await more();
+      await more();
+      for (const [i, member] of members.entries()) {
+        for (const args of [oldArgs(i), ['--join', addresses.join(',')]]) {
+          await member.stop();
+          await more();
+          await member.start(MAIN, ...args);
+          await whole();
+          await more();
+        }
       }
-    }
-    // Downgrade, as after an unrelated problem with the new version.
-    await members[2]!.stop();
-    await members[2]!.start(oldMain, ...oldArgs(2));
-    await members[1]!.stop();
-    await more();
-    await stop();
-  });
+      // Downgrade, as after an unrelated problem with the new version.
+      await members[2]!.stop();
+      await members[2]!.start(oldMain, ...oldArgs(2));
+      await members[1]!.stop();
+      await more();
+      await stop();
+    },
+  );
 }
 
 test('two voters with a witness are upgraded from the last release under load, and each version takes over from the other', async t => {

@@ -4,9 +4,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seeds } from '../../support/seeds.ts';
 import { simulateLiveness } from './simulation.ts';
+import { repetitions } from '../../support/gate.ts';
 
 test('a working majority resumes writes in time while all other faults last', async () => {
-  for (const seed of seeds(12)) {
+  for (const seed of seeds(repetitions(12, { gate: 4 }))) {
     const { failure } = await simulateLiveness({ seed });
     assert.equal(failure, undefined, `npm run sim -- --kind liveness --seed ${seed}: ${failure?.stack}`);
   }

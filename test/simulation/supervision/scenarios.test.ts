@@ -6,6 +6,7 @@ import { LeaseClient } from '../../../src/cli/supervisor/lease-client.ts';
 import type { SupervisorOptions } from '../../../src/cli/supervisor/supervisor.ts';
 import type { Member } from '../cluster-world.ts';
 import { IdleInstance, SupervisedWorld } from './world.ts';
+import { repetitions } from '../../support/gate.ts';
 
 type World = SupervisedWorld<IdleInstance>;
 
@@ -50,7 +51,8 @@ const LOSSES: Readonly<Record<string, readonly [limitMs: number, lose: (world: W
 for (const [loss, [limitMs, lose]] of Object.entries(LOSSES)) {
   test(`the application starts on another machine within ${limitMs} ms when the active machine is ${loss}`, async t => {
     const times: number[] = [];
-    for (let seed = 1; seed <= 4; seed++) {
+    const runs = repetitions(4, { gate: 2 });
+    for (let seed = 1; seed <= runs; seed++) {
       await play({ seed }, async world => {
         const { member } = await world.serving(0);
         await world.until(() => world.leader() === member, 'leadership follows the application');

@@ -3,10 +3,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { simulateWitness } from './simulation.ts';
+import { repetitions } from '../../support/gate.ts';
 
 test('two voters with a witness lose no write and serve no stale read, under random faults', async () => {
   let takeovers = 0;
-  for (let seed = 1; seed <= 4; seed++) {
+  const runs = repetitions(4, { gate: 2 });
+  for (let seed = 1; seed <= runs; seed++) {
     const { failure, counts } = await simulateWitness({ seed });
     assert.equal(failure, undefined, `npm run sim -- --kind witness --seed ${seed}: ${failure?.stack}`);
     takeovers += counts['"this node continues without the other voter"'] ?? 0;

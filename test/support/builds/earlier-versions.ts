@@ -83,9 +83,21 @@ function versionAt(commit: string): string | undefined {
 
 function compile(folder: string): void {
   const project = path.join(folder, 'tsconfig.src.json');
+  const compilerOptions = {
+    declaration: false,
+    declarationMap: false,
+    isolatedDeclarations: false,
+    incremental: false,
+    tsBuildInfoFile: null,
+  };
   writeFileSync(
     project,
-    JSON.stringify({ extends: './tsconfig.json', include: ['src', CONSOLE_SCRIPT], exclude: ['src/**/*.test.*'] }),
+    JSON.stringify({
+      extends: './tsconfig.json',
+      compilerOptions,
+      include: ['src', CONSOLE_SCRIPT],
+      exclude: ['src/**/*.test.*'],
+    }),
   );
   const compiler = path.join(ROOT, 'node_modules/typescript/bin/tsc');
   execFileSync(process.execPath, [compiler, '-p', project, '--noCheck'], { cwd: folder });

@@ -8,8 +8,10 @@ import { listClusters } from '../../../src/recovery/point-in-time/index.ts';
 import { CommandLine } from '../cli/command-line.ts';
 import { until } from '../wait.ts';
 import { Runbook } from './runbook.ts';
+import { fullTest, IS_GATE } from '../gate.ts';
 
 const SINGLE = '127.0.0.1:9004';
+const FIRST_RUNBOOK = 'all disks lost';
 
 const serveCommand = (number: number): string =>
   `npx dqlite-node serve --join $NODES --archive $ARCHIVE --dir data/node${number} --address 127.0.0.1:900${number}`;
@@ -50,8 +52,9 @@ export async function playDisasters(t: TestContext): Promise<void> {
     await book.stop('SIGKILL');
     rmSync(data(), { recursive: true });
   };
-  /** Each runbook continues with the cluster of the previous one. */
+  /** Each runbook continues with the cluster of the previous one, so the gate runs the first. */
   const runbook = async (name: string, play: () => Promise<void>): Promise<void> => {
+    if (IS_GATE && name !== FIRST_RUNBOOK) return fullTest(name);
     let hasPassed = false;
     await t.test(`the runbook recovers the data: ${name}`, async () => {
       await play();
@@ -67,7 +70,7 @@ export async function playDisasters(t: TestContext): Promise<void> {
   variables['TIME'] = new Date().toISOString();
   await archived('second');
 
-  await runbook('all disks lost', async () => {
+  await runbook(FIRST_RUNBOOK, async () => {
     await loseAll();
     await startAll();
     assert.match(await book.play('bootstrap', 1), /--auto-restore.*--archive-ignore/);
@@ -160,5 +163,5 @@ export async function playDisasters(t: TestContext): Promise<void> {
     assert.equal(await tickets(single), 'shared abandoned');
   });
 
-  assert.deepEqual(book.remaining, []);
+  if (!IS_GATE) assert.deepEqual(book.remaining, []);
 }

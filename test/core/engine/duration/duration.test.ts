@@ -7,12 +7,13 @@ import { findDifference, formatDifference } from './compare.ts';
 import { ProgramGenerator } from './generator.ts';
 import { listPragmas, type Path } from './run.ts';
 import { shrink } from './shrink.ts';
+import { repetitions } from '../../../support/gate.ts';
 
 const pragmaNames = await listPragmas();
 const paths = new Set<Path>();
 let failures = 0;
 
-for (const seed of seeds(60)) {
+for (const seed of seeds(repetitions(60, { gate: 20 }))) {
   test(`slow statements do not change the outcome of a random program, seed ${seed}`, async () => {
     const difference = await findDifference(new ProgramGenerator(seed, pragmaNames).generate(), paths);
     if (difference === undefined) return;
