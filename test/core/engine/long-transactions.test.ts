@@ -681,3 +681,15 @@ test('an optimistic transaction can move if its first statement did not compile'
   assert.deepEqual(caller.rows('SELECT value = 5 FROM t'), caller.rows('SELECT 1'));
   caller.close();
 });
+
+test('a moved transaction rejects a transition to shipped pages or to optimistic mode, and stays intact', async () => {
+  const db = await Caller.create();
+  const { client } = [...(db.world.database('x').sessions as Set<Session>)].at(-1)!;
+  db.run('BEGIN');
+  db.move();
+  assert.throws(() => client.acceptShippedPages(), /went from moved to shipped/);
+  assert.throws(() => client.beginOptimistic(), /went from moved to optimistic/);
+  db.run('COMMIT');
+  assert.deepEqual(db.rows('SELECT count(*) FROM log'), [[1]]);
+  db.close();
+});

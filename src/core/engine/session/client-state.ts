@@ -34,6 +34,7 @@ import { StatementCache } from '../text/statement-cache.ts';
 import { OptimisticTransaction } from './optimistic-transaction.ts';
 import { EarlyResponses } from './early-responses.ts';
 import type { LongTransaction } from './long-transaction.ts';
+import { assertTransition, IDLE, isOpen, type ClientTransactionMode } from './transaction-mode.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 import type { RowidChooser } from '../rows/rowid-insert.ts';
 import type { LostPragma } from '../lost-pragmas.ts';
@@ -44,14 +45,12 @@ const MAX_CACHED_STATEMENTS = 64;
 const CACHEABLE_FLAGS =
   (STMT_DEDICATED | STMT_INTROSPECTS | STMT_DEFINES_SCHEMA | CONNECTION_INDEPENDENT_FLAGS) & ~STMT_INTEGRITY_CHECK;
 
-/** The state of the client's open transaction. A fresh object replaces it when the transaction ends. */
+/** What the client's open transaction has done, in any mode. A fresh object replaces it when the transaction ends. */
 class TransactionState {
   /** Whether `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
   /** Whether the open transaction has tried to switch foreign keys off (`foreign-key-guard.ts`). */
   wantsForeignKeysOff = false;
-  /** Whether the client has shipped pages in the open transaction (`shipped-pages.ts`). */
-  hasShippedPages = false;
   /** Whether the open transaction has ever moved to a runner. */
   hasMoved = false;
   /** The log index on which shipped pages are based by default: the index that READINDEX returned in this transaction. */
@@ -90,15 +89,10 @@ export class ClientState implements ClientCounters {
   #hasTemporaryObjects = false;
   /** The latest value of `PRAGMA auto_vacuum`, which VACUUM applies on whichever connection it runs. */
   autoVacuumMode: string | undefined = undefined;
-  /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
-  #abortCause: string | undefined = undefined;
-  /** Set if the database was frozen when the server aborted the transaction. */
-  #abortingFreeze: SqlError | undefined = undefined;
   /** Every RESULT contains this and `changes`, even after statements that do not set them (wire spec section 5.10). */
   lastInsertId = 0n;
   changes = 0;
   totalChanges = 0;
-  #transactionSinceMs: number | undefined = undefined;
   /** The database's `proposedVersion` when the latest request started. */
   #proposedBeforeRequest = 0;
   /** Set from a transaction's first response under the write lock until the client gives up the lock. */
@@ -107,12 +101,7 @@ export class ClientState implements ClientCounters {
   #queuedConfirmation: LockConfirmation | undefined = undefined;
   #earlyResponses: EarlyResponses | undefined = undefined;
   transaction: TransactionState = new TransactionState();
-  /** The open optimistic transaction, until it takes the lock. */
-  optimistic: OptimisticTransaction | undefined = undefined;
-  /** The recorded statements of the open transaction, for a replay on a runner. Created with the first such statement. */
-  record: TransactionRecord | undefined = undefined;
-  /** Set while the open transaction is on a runner. */
-  longTransaction: LongTransaction | undefined = undefined;
+  #mode: ClientTransactionMode = IDLE;
   /** The client's `PERMISSION_LEVEL` on the database. */
   level: number;
   /** How long a write waits for the lock; undefined means the engine's default. */
@@ -206,13 +195,6 @@ export class ClientState implements ClientCounters {
     return new LockConfirmation(this.engine, this.database, this.#proposedBeforeRequest);
   }
 
-  /** Makes the transaction that was just opened optimistic: it writes private pages and is recorded for replay. */
-  beginOptimistic(): void {
-    const connection = this.#connection!;
-    connection.file.writesPrivately = true;
-    this.optimistic = new OptimisticTransaction(this, connection);
-  }
-
   /** Whether the INSERTs of a request take their ids from sequences. Long SQL is not worth compiling twice. */
   usesSequences({ key }: SqlSource): boolean {
     return this.prefersOptimistic && key !== NO_KEY && !this.isThreadBound;
@@ -224,21 +206,78 @@ export class ClientState implements ClientCounters {
     return sequences.isEmpty || !this.usesSequences(request) ? undefined : statement => sequences.choose(statement);
   }
 
-  /** Ends optimistic mode, because the transaction has taken the lock or ended. */
-  endOptimistic(): void {
-    if (this.optimistic === undefined) return;
-    this.optimistic.end();
-    this.optimistic = undefined;
-    if (this.#connection !== undefined) this.#connection.file.writesPrivately = false;
+  #transitionTo(mode: ClientTransactionMode): void {
+    const previous = this.#mode;
+    assertTransition(previous.kind, mode.kind);
+    this.#mode = mode;
+    if (previous.kind === 'optimistic') previous.optimistic.end();
+    if (this.#connection !== undefined) this.#connection.file.writesPrivately = mode.kind === 'optimistic';
+  }
+
+  /** The start time, which a transaction keeps when it changes its mode. */
+  get #openSinceMs(): number {
+    assert(isOpen(this.#mode), 'a transaction is open');
+    return this.#mode.sinceMs;
+  }
+
+  #beginLocal(record?: TransactionRecord): void {
+    this.#transitionTo({ kind: 'local', sinceMs: this.engine.clock.monotonicMs(), record });
+  }
+
+  /** Makes the transaction that was just opened optimistic: it writes private pages and is recorded for replay. */
+  beginOptimistic(): void {
+    const optimistic = new OptimisticTransaction(this, this.#connection!);
+    this.#transitionTo({ kind: 'optimistic', sinceMs: this.engine.clock.monotonicMs(), optimistic });
+  }
+
+  /** Continues an optimistic or moved transaction as an ordinary one. */
+  continueLocally(record: TransactionRecord): void {
+    this.#transitionTo({ kind: 'local', sinceMs: this.#openSinceMs, record });
+  }
+
+  moveToRunner(long: LongTransaction, record: TransactionRecord): void {
+    assert(this.ownsWriteLock, 'a transaction moves under the write lock');
+    this.#transitionTo({ kind: 'moved', sinceMs: this.#openSinceMs, record, long });
+    this.transaction.hasMoved = true;
+  }
+
+  acceptShippedPages(): void {
+    this.#transitionTo({ kind: 'shipped', sinceMs: this.#openSinceMs, record: this.record });
+  }
+
+  /** Keeps the record of the transaction's first recorded statement, which may be the SAVEPOINT that has just opened it. */
+  startRecord(record: TransactionRecord): void {
+    const mode = this.#mode;
+    if (!isOpen(mode)) return this.#beginLocal(record);
+    assert(mode.kind === 'local' || mode.kind === 'shipped', 'optimistic and moved transactions have a record');
+    mode.record = record;
+  }
+
+  /** The recorded statements of the open transaction, for a replay on a runner. */
+  get record(): TransactionRecord | undefined {
+    return 'record' in this.#mode ? this.#mode.record : undefined;
+  }
+
+  get optimistic(): OptimisticTransaction | undefined {
+    return this.#mode.kind === 'optimistic' ? this.#mode.optimistic : undefined;
+  }
+
+  get longTransaction(): LongTransaction | undefined {
+    return this.#mode.kind === 'moved' ? this.#mode.long : undefined;
+  }
+
+  get hasShippedPages(): boolean {
+    return this.#mode.kind === 'shipped';
   }
 
   get abortCause(): string | undefined {
-    return this.#abortCause;
+    return this.#mode.kind === 'aborted' ? this.#mode.cause : undefined;
   }
 
   /** Returns the error for work in an aborted transaction. A freeze keeps its code, by which clients recognize a move. */
   abortedError(cause: string): SqlError {
-    return this.#abortingFreeze ?? this.freezeError() ?? transactionAborted(cause);
+    const freeze = this.#mode.kind === 'aborted' ? this.#mode.freeze : undefined;
+    return freeze ?? this.freezeError() ?? transactionAborted(cause);
   }
 
   /** Returns the error for a write, if the database is frozen. */
@@ -259,16 +298,16 @@ export class ClientState implements ClientCounters {
 
   /** Whether even reads must run on the client's dedicated connection. */
   get needsDedicatedConnection(): boolean {
-    return this.#hasConnectionState || this.inTransaction || this.#abortCause !== undefined;
+    return this.#hasConnectionState || this.#mode.kind !== 'idle';
   }
 
   get inTransaction(): boolean {
-    return this.#transactionSinceMs !== undefined;
+    return isOpen(this.#mode);
   }
 
   /** When the open transaction began, on the monotonic clock. */
   get transactionSinceMs(): number | undefined {
-    return this.#transactionSinceMs;
+    return isOpen(this.#mode) ? this.#mode.sinceMs : undefined;
   }
 
   get ownsWriteLock(): boolean {
@@ -340,7 +379,7 @@ export class ClientState implements ClientCounters {
       this.#hasTemporaryObjects &&= connection.hasTemporaryObjects;
     }
     if (!connection.autocommit) {
-      this.#transactionSinceMs ??= this.engine.clock.monotonicMs();
+      if (!this.inTransaction) this.#beginLocal();
     } else if (this.inTransaction) {
       // A client ends its transaction with COMMIT, ROLLBACK, or a constraint violation under OR ROLLBACK. If the
       // transaction ends in any other way, the client must send ROLLBACK before it can continue. That includes OR ROLLBACK
@@ -355,13 +394,11 @@ export class ClientState implements ClientCounters {
   }
 
   #transactionEnded(abortCause: string | undefined): void {
-    this.endOptimistic();
-    this.#abortingFreeze = abortCause === undefined ? undefined : this.freezeError();
     this.longTransaction?.close(abortCause);
     this.record?.drop();
-    this.longTransaction = this.record = undefined;
-    this.#transactionSinceMs = undefined;
-    this.#abortCause = abortCause;
+    this.#transitionTo(
+      abortCause === undefined ? IDLE : { kind: 'aborted', cause: abortCause, freeze: this.freezeError() },
+    );
     if (this.transaction.hasNewSchema) this.#connection?.invalidateSchema();
     this.transaction = new TransactionState();
   }
@@ -371,12 +408,12 @@ export class ClientState implements ClientCounters {
    * the client may have pipelined further statements.
    */
   rejectUntilRollback(cause: string): void {
-    if (!this.inTransaction) this.#abortCause ??= cause;
+    if (this.#mode.kind === 'idle') this.#transitionTo({ kind: 'aborted', cause, freeze: undefined });
   }
 
   /** Accepts statements again, because the client has sent ROLLBACK for the transaction that the server had ended. */
   acknowledgeAbort(): void {
-    this.#abortCause = this.#abortingFreeze = undefined;
+    if (this.#mode.kind === 'aborted') this.#transitionTo(IDLE);
   }
 
   releaseLock(): void {

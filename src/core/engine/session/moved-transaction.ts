@@ -68,12 +68,12 @@ export class MovedTransaction {
   begin(kind: StatementKind, flags: number, isRead: boolean): void {
     const client = this.#client;
     const connection = client.connection();
-    const record = (client.record ??= new TransactionRecord(client, true));
+    const record = client.record ?? new TransactionRecord(client, true);
     this.#resetTransaction(connection, kind, true);
     connection.flags = flags;
     client.transaction.mayHaveWritten = true;
-    const long = (client.longTransaction = new LongTransaction(client, record));
-    client.transaction.hasMoved = true;
+    const long = new LongTransaction(client, record);
+    client.moveToRunner(long, record);
     this.run(kind);
     this.#isKnownWrite = !isRead;
     long.begin();
@@ -307,7 +307,7 @@ export class MovedTransaction {
     const connection = client.connection();
     const { flags } = connection;
     const statements = record!.statements();
-    client.longTransaction = undefined;
+    client.continueLocally(record!);
     long.close();
     this.#resetTransaction(connection, kind, record!.needsBegin, true);
     connection.statistics.invalidate();

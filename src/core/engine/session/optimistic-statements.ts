@@ -80,8 +80,7 @@ export class OptimisticStatements {
     }
     response.newRowids = optimistic.rowids.reassigned;
     // Keep no record at COMMIT. It would be needed only if the COMMIT failed and the transaction continued, which is rare.
-    client.record = optimistic.lockedRecord(kind !== 'commit');
-    client.endOptimistic();
+    client.continueLocally(optimistic.lockedRecord(kind !== 'commit'));
     return 'next';
   }
 

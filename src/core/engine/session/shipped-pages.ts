@@ -44,7 +44,7 @@ export function shipPages(
   }
   if (request.size > 0 || request.pages.length > 0)
     checkBaseVersion(client, request.base ?? client.transaction.defaultBaseIndex, commitIndex);
-  client.transaction.hasShippedPages = true;
+  client.acceptShippedPages();
   const { store } = file;
   writePages(file, file.writeSet, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
   const { firstPage } = file.writeSet;

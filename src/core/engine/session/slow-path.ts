@@ -33,7 +33,7 @@ const hasPrivatePages = ({ transaction, ownsWriteLock, optimistic }: ClientState
 function mayMoveTransaction(client: ClientState): boolean {
   const { database, transaction, record } = client;
   if (!client.ownsWriteLock || client.optimistic !== undefined || record?.isComplete === false) return false;
-  if (transaction.hasShippedPages || transaction.deleteOnCommit || client.isHalfClosed) return false;
+  if (client.hasShippedPages || transaction.deleteOnCommit || client.isHalfClosed) return false;
   // A transaction that has read an old version must fail, instead of starting again on the newest one.
   return client.connection().file.version === database.store.newest;
 }

@@ -33,6 +33,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   const slowPath = slowPathOf(client, statement, kind);
   if (isRead(statement, kind) && (slowPath !== 'none' || request.mode === 'query'))
     return runRead(running, compiled, kind, slowPath);
+  const wasInTransaction = client.inTransaction;
   const isOptimistic = client.optimistic !== undefined;
   const { flags } = connection;
   connection.file.published = 0;
@@ -43,12 +44,13 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   const { store, recentWrites } = client.database;
   const base = store.newest;
   const outcome = tryRunOnMainThread(running, statement, kind, slowPath !== 'none');
-  if (!client.transaction.hasMoved && !client.transaction.hasShippedPages) recentWrites.versionRecorded(base);
+  if (!client.transaction.hasMoved && !client.hasShippedPages) recentWrites.versionRecorded(base);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
     movedWrite.begin(kind, flags);
     return 'stop';
   }
+  if (!wasInTransaction) position.isAfterBegin = kind === 'begin';
   applyEffects(running, compiled, kind, outcome.error);
   if (outcome.error !== undefined) throw outcome.error;
   if (position.advance(compiled.tail, statement.parameterCount)) return 'next';
@@ -133,7 +135,7 @@ function runRecorded(
   const timeAndSeed = sqlite.timeAndSeed();
   const checked = runChecked(statement, kind, timeAndSeed, new ChangesDigest(statement), run);
   const { outcome } = checked;
-  if (inTransaction || !connection.autocommit) client.record = record;
+  if (client.record === undefined && (inTransaction || !connection.autocommit)) client.startRecord(record);
   if (sqlite.timedOut || (mayMove && outcome.error?.message === STEP_TIMEOUT_MESSAGE)) {
     // Success after a timeout means that SQLite continued past a failed allocation, which a replay could not reproduce.
     if (!mayMove && outcome.error === undefined) record.drop();
@@ -170,9 +172,8 @@ function applyEffects(
 ): void {
   const { statement, tail } = compiled;
   const { connection } = statement;
-  const { database, inTransaction } = client;
+  const { database } = client;
   const { sql } = request;
-  if (!inTransaction) position.isAfterBegin = kind === 'begin';
   if (kind === 'pragma') recordPragma(client, sql.subarray(position.offset, tail));
   const isConcurrent =
     kind === 'begin' && failure === undefined && parseBeginConcurrent(sql, position.offset) !== undefined;

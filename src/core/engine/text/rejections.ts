@@ -24,7 +24,7 @@ export function writeRejection(
   if (rejection !== undefined) return rejection;
   if (transaction.deleteOnCommit) return deleteNotAloneError();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
-  if (transaction.hasShippedPages)
+  if (client.hasShippedPages)
     return new SqlError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
   const { maxSchemaBytes } = engine.options;
   if ((sqlFlags & STMT_DEFINES_SCHEMA) !== 0) return database.schemaSize.limitError(connection, length, maxSchemaBytes);
