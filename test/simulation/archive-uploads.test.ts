@@ -16,7 +16,7 @@ import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader } from '../../src/core/disk-format/index.ts';
 import { Model, ZEROS } from '../support/archive/model.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
-import { failOnArchiveViolation } from './world.ts';
+import { failOnViolation } from './world.ts';
 
 /** A node whose snapshots have `parts` parts, and whose writes fail while `fails` returns true. */
 class Uploader {
@@ -52,7 +52,7 @@ class Uploader {
     };
     const freeBytes = async (): Promise<number> => this.freeBytes;
     const options: Partial<ArchiverOptions> = { objects, node, freeBytes, clock: world.clock, logger: silentLogger };
-    const logger = { ...silentLogger, error: failOnArchiveViolation.bind(undefined, world.scheduler) };
+    const logger = { ...silentLogger, error: failOnViolation.bind(undefined, world.scheduler) };
     this.#writer = new SnapshotWriter(
       options as ArchiverOptions,
       new InvariantViolations({ clock: world.clock, logger }),

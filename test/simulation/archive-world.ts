@@ -30,7 +30,7 @@ import { SimulatedThreads } from '../../src/base/simulation/threads.ts';
 import { decodeRange, withDamageErrors } from '../../src/recovery/archive/jobs.ts';
 import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
 import { Model, Workload } from '../support/archive/model.ts';
-import { failOnArchiveViolation } from './world.ts';
+import { failOnViolation } from './world.ts';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
 const SNAPSHOT_ENTRIES = 1000;
@@ -120,7 +120,7 @@ export class ModelNode implements ArchivedNode {
     clock.stepWallClock(this.wallOffsetMs);
     const record = (fields: object, message: string): void => {
       world.logged.set(message, fields);
-      if (world.options.allowsViolations !== true) failOnArchiveViolation(world.scheduler, fields, message);
+      if (world.options.allowsViolations !== true) failOnViolation(world.scheduler, fields, message);
     };
     const logger: Logger = { ...silentLogger, warn: record, error: record };
     const threads = hasInlineThreads ? inlineThreads() : new SimulatedThreads(clock, world.random, () => false);

@@ -10,7 +10,6 @@ import {
   randomStreamFor,
   type SimulatedHost,
 } from '../../src/base/simulation/index.ts';
-import { VIOLATION_MESSAGE } from '../../src/recovery/archive/violations.ts';
 import { SCHEMA, Violation, type History } from './history.ts';
 import type { SimulatedClient } from './simulated-client.ts';
 
@@ -73,7 +72,7 @@ export abstract class World {
       (fields: object, message: string): void => {
         note(fields);
         this.onLog(name, fields, message);
-        failOnArchiveViolation(this.scheduler, fields, message);
+        failOnViolation(this.scheduler, fields, message);
         this.trace(`${name} ${level}: ${message}`);
         if ('error' in fields) this.trace(`${name} cause: ${messageOf(fields.error)}`);
       };
@@ -81,9 +80,9 @@ export abstract class World {
   }
 }
 
-/** A node survives a violated archive invariant and only logs it. The error is thrown in an event, where no node can catch it. */
-export function failOnArchiveViolation(scheduler: Scheduler, fields: object, message: string): void {
-  if (message !== VIOLATION_MESSAGE) return;
+/** A node survives a violated archive or erasure invariant and only logs it. The error is thrown in an event, where no node can catch it. */
+export function failOnViolation(scheduler: Scheduler, fields: object, message: string): void {
+  if (!message.includes('invariant was violated')) return;
   scheduler.schedule(0, () => {
     throw new Violation(`${message}: ${JSON.stringify(fields)}`);
   });

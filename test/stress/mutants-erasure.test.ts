@@ -39,6 +39,20 @@ const MUTANTS = [
     patch: { file: ERASER, find: '!this.isArchived(index)', replace: 'false' },
     failure: /compacted before they were archived/,
   },
+  {
+    what: 'slots in use are overwritten',
+    patch: {
+      file: 'core/log/slot-wipe',
+      find: 'const slots = this.#withheld;',
+      replace: 'const slots = this.#withheld.map(slot => slot + 1);',
+    },
+    failure: /an erasure overwrites no slot that is in use/,
+  },
+  {
+    what: 'writers can take the slots that are being overwritten',
+    patch: { file: 'core/log/slot-wipe', find: 'return this.#withheld;', replace: 'return [];' },
+    failure: /an erasure overwrites no slot that a writer can take/,
+  },
 ];
 
 assertPatchesApply(MUTANTS.map(({ patch }) => patch));

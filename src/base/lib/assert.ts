@@ -11,6 +11,12 @@ export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message);
 }
 
+/** Like `assert`, before a step that deletes or overwrites data (design rules, "Destructive steps"). Users see the message. */
+export function assertInvariant(condition: boolean, invariant: string): asserts condition {
+  if (!condition)
+    throw new AssertionError(`an invariant was violated (${invariant}), so the step was aborted: report this bug`);
+}
+
 /** For the default branch of an exhaustive `switch`. */
 export function unreachable(value: never): never {
   throw new AssertionError(`unreachable: ${String(value)}`);

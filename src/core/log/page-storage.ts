@@ -6,6 +6,7 @@ import {
   DamagedSlotError,
   PAGE_SIZE,
   PageFile,
+  type PageSet,
   type StoredDatabase,
   type StoredVersion,
   type SweepObserver,
@@ -144,6 +145,17 @@ export class PageStorage {
     }
     this.#takenBeforeSync = Math.min(this.#takenBeforeSync, slots.takenSinceSweep);
     for (const slot of slots.freeSlots) this.file.uncache(slot);
+  }
+
+  /** Returns one of `slots` that holds a page or page table of these versions. Skips the pages of unreadable tables. */
+  async findUsedSlot(slots: PageSet, versions: readonly StoredVersion[]): Promise<number | undefined> {
+    for (const [slot, checksum] of tablesOf(versions)) {
+      if (slots.has(slot)) return slot;
+      const table = await this.#readUnlessDamaged(slot, checksum);
+      const used = table?.find((word, i) => i % 2 === 0 && slots.has(word));
+      if (used !== undefined) return used;
+    }
+    return undefined;
   }
 
   async #readUnlessDamaged(slot: number, checksum: number): Promise<Int32Array | undefined> {

@@ -3,7 +3,8 @@
  * them from the free list, so no writer can take one meanwhile. A slot that a later version refers to is already overwritten.
  */
 
-import { PAGE_SIZE, type PageSet, type SweepObserver } from '../pages/index.ts';
+import { assertInvariant } from '../../base/lib/assert.ts';
+import { PAGE_SIZE, PageSet, type StoredVersion, type SweepObserver } from '../pages/index.ts';
 import type { PageStorage } from './page-storage.ts';
 
 /** One step withholds half of the remaining slots, or this many (64 MiB). Writers can use the others. */
@@ -17,13 +18,16 @@ const ZEROS = new Uint8Array(PAGE_SIZE);
 
 export class SlotWipe implements SweepObserver {
   readonly #pages: PageStorage;
+  readonly #neededVersions: () => Iterable<StoredVersion>;
   readonly #window = new Uint8Array(WINDOW_SLOTS * PAGE_SIZE);
   /** The slots that may still have their old content, in ascending order. Undefined before the first sweep. */
   #remaining: Int32Array | undefined = undefined;
   #withheld = new Int32Array(0);
 
-  constructor(pages: PageStorage) {
+  /** `neededVersions` asks the snapshots and databases themselves, so that a wrong reference count cannot cost their pages. */
+  constructor(pages: PageStorage, neededVersions: () => Iterable<StoredVersion>) {
     this.#pages = pages;
+    this.#neededVersions = neededVersions;
   }
 
   /**
@@ -35,6 +39,7 @@ export class SlotWipe implements SweepObserver {
     await pages.sweep(isCanceled, this);
     pages.isSweepWanted = true;
     const slots = this.#withheld;
+    if (slots.length > 0 && !isCanceled()) await this.#assertUnused(slots);
     let unsynced = 0;
     for (let first = 0, end = 0; first < slots.length && !isCanceled(); first = end) {
       while ((slots[end] ?? Infinity) < slots[first]! + WINDOW_SLOTS) end++;
@@ -64,6 +69,17 @@ export class SlotWipe implements SweepObserver {
     const last = this.#withheld.at(-1) ?? 0;
     this.#remaining = remaining.filter(slot => slot > last || !isFree(slot));
     return this.#withheld;
+  }
+
+  /** Reads the page tables again, instead of trusting the sweep. */
+  async #assertUnused(slots: Int32Array): Promise<void> {
+    const { freeSlots, retained } = this.#pages.file.slots;
+    const wiped = new PageSet();
+    for (const slot of slots) wiped.add(slot);
+    const free = freeSlots.find(slot => wiped.has(slot));
+    assertInvariant(free === undefined, `an erasure overwrites no slot that a writer can take: slot ${free}`);
+    const used = await this.#pages.findUsedSlot(wiped, [...retained, ...this.#neededVersions()]);
+    assertInvariant(used === undefined, `an erasure overwrites no slot that is in use: slot ${used}`);
   }
 
   /** Returns the number of slots written. It skips those that an earlier erasure has zeroed, and holes, which would need disk space. */

@@ -3,6 +3,7 @@
  * keeps no state but its result, so it starts over after a failure or a restart.
  */
 
+import { AssertionError } from '../../base/lib/assert.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { ErasureReport } from '../../protocol/report.ts';
@@ -235,7 +236,7 @@ export class Eraser {
   async #wipe(pages: PageStorage): Promise<void> {
     const { clock, engine } = this.#loop;
     const maintenance = this.#parts.pageMaintenance!;
-    const wipe = new SlotWipe(pages);
+    const wipe = new SlotWipe(pages, () => this.#harmlessVersions(new Set()));
     this.#waitsFor = 'unused pages are being overwritten';
     for (;;) {
       const startMs = clock.monotonicMs();
@@ -267,6 +268,8 @@ export class Eraser {
     const { clock, logger, isStopped } = this.#loop;
     this.#pausedUntilMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
     this.#waitsFor = messageOf(error);
-    if (!isStopped) logger.warn({ error: messageOf(error) }, 'an erasure failed: retrying');
+    if (error instanceof AssertionError)
+      logger.error({ invariant: error.message }, 'an erasure invariant was violated: report this bug');
+    else if (!isStopped) logger.warn({ error: messageOf(error) }, 'an erasure failed: retrying');
   }
 }

@@ -20,6 +20,8 @@ export interface CopyIdentity {
   /** The file's size and modification time, as `statSignature` returns them. */
   readonly stat: string;
   readonly fingerprint: string;
+  /** The hash of the file's header. Missing in the records of versions before 0.12.0. */
+  readonly header?: string | undefined;
 }
 
 export interface PublishRecord {

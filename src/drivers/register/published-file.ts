@@ -16,6 +16,7 @@ import { isMarkedCopy, markCopy } from './copy-mark.ts';
 import { CopyRecord, statSignature, syncDirectory, TEMP_PREFIX, WRITE_VERSION_OFFSET } from './copy-record.ts';
 import type { CopyIdentity } from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';
+import { assertUnwrittenCopy, headerHashOf } from './invariants.ts';
 import { transferTargetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 
@@ -125,7 +126,8 @@ export class PublishedFile {
       const isStable = statSignature(this.#file) === stat;
       if (!isStable && attemptsLeft > 1) return true;
       if (!isKnown || !isStable) throw this.#fileChangedError(suggestsImport);
-      if (isTouched) record.write({ ...published, copies: [{ stat: stat!, fingerprint }] });
+      if (isTouched)
+        record.write({ ...published, copies: [{ stat: stat!, fingerprint, header: headerHashOf(this.#file) }] });
       else this.#setAside(fingerprint);
       return false;
     });
@@ -212,6 +214,7 @@ export class PublishedFile {
       record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
       // Check again, because another program may have written the file while the record was being flushed.
       requireKnown();
+      assertUnwrittenCopy(record);
       fs.renameSync(temporary, this.#file);
       syncDirectory(directory);
       record.write({ token, atMs, copies: [copy] });
@@ -243,7 +246,11 @@ export class PublishedFile {
         stallMs: STALL_TIMEOUT_MS,
       });
       markCopy({ database: this.#database, file: temporary });
-      return await use(temporary, { stat: statSignature(temporary)!, fingerprint: await fingerprintOf(temporary) });
+      return await use(temporary, {
+        stat: statSignature(temporary)!,
+        fingerprint: await fingerprintOf(temporary),
+        header: headerHashOf(temporary),
+      });
     } finally {
       fs.rmSync(temporary, { force: true });
     }
@@ -271,12 +278,17 @@ export class PublishedFile {
     if (isStub(this.#file)) fs.rmSync(this.#file, { force: true });
   }
 
+  #deleteCopy(): void {
+    assertUnwrittenCopy(this.record);
+    fs.rmSync(this.#file, { force: true });
+  }
+
   /** Removes our copy when publishing is off, so that it cannot go stale. A file that only a glob lists is replaced by a stub. */
   async removeCopy(): Promise<void> {
     const { record } = this;
     if (record.read() !== undefined) {
       await record.withLock(() => {
-        if (record.state === 'ours') fs.rmSync(this.#file);
+        if (record.state === 'ours') this.#deleteCopy();
         record.remove();
       });
     }
@@ -304,7 +316,7 @@ export class PublishedFile {
       const { state } = record;
       const mayBeOld = record.appWriteTimeMs === undefined && (isStarting || record.read() !== undefined);
       this.removeStub();
-      if (state === 'ours') fs.rmSync(file, { force: true });
+      if (state === 'ours') this.#deleteCopy();
       else if (state === 'unknown' && mayBeOld) {
         const target = `${file}.deleted-${randomUUID().slice(0, 8)}`;
         for (const suffix of ['-wal', '-journal', ''])

@@ -8,6 +8,7 @@ import { quoteName } from '../../base/sql/quote.ts';
 import { sqliteCodeName } from '../../base/lib/errors.ts';
 import type { LockSignal } from './lock-signal.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
+import { assertInvariant } from '../../base/lib/assert.ts';
 
 export type RawValue = null | number | bigint | string | Uint8Array;
 
@@ -137,13 +138,26 @@ export interface WatchFormat {
   readonly error: (failure: SqlFailure) => unknown;
 }
 
+/** Throws AssertionError if `bytes` are shorter than their header states, because `file` may hold the previous backup. */
+export function assertCompleteBackup(bytes: Uint8Array, file: string): void {
+  if (bytes.length < 100) return;
+  const header = new DataView(bytes.buffer, bytes.byteOffset);
+  // The page count is valid only if the change counter equals the "version-valid-for" number.
+  const pageCount = header.getUint32(24) === header.getUint32(92) ? header.getUint32(28) : 0;
+  assertInvariant(bytes.length >= pageCount * pageSizeOf(bytes), `a backup has all its pages: ${file}`);
+}
+
+function pageSizeOf(database: Uint8Array): number {
+  const size = new DataView(database.buffer, database.byteOffset).getUint16(16);
+  return size === 1 ? 65_536 : size;
+}
+
 /** Writes a database to a file. Resolves with the number of pages. */
 export async function writeBackup(connection: SyncConnection, schema: string, file: string): Promise<number> {
   const bytes = connection.serialize(schema);
+  assertCompleteBackup(bytes, file);
   await writeFile(file, bytes);
-  if (bytes.length < 18) return 0;
-  const pageSize = new DataView(bytes.buffer, bytes.byteOffset).getUint16(16);
-  return bytes.length / (pageSize === 1 ? 65_536 : pageSize);
+  return bytes.length < 18 ? 0 : bytes.length / pageSizeOf(bytes);
 }
 
 export function pageCountOf(connection: SyncConnection, schema: string): number {

@@ -4,7 +4,7 @@ import { AssertionError } from '../../base/lib/assert.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import { DAY_MS, type ArchiverOptions } from './archived-node.ts';
 
-export const VIOLATION_MESSAGE = 'an archive invariant was violated: report this bug';
+const VIOLATION_MESSAGE = 'an archive invariant was violated: report this bug';
 /** Longer than the interval of any maintenance step, so that a recurring violation is reported without a break. */
 const REPORT_MS = DAY_MS;
 

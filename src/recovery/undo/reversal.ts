@@ -72,7 +72,7 @@ export class TableReversal {
   readonly #storedTable: UndoTable;
   /** `comparison.historical` is the state before the entry. */
   readonly #comparison: DatabaseComparison;
-  readonly #afterReader: RowReader;
+  readonly afterReader: RowReader;
   /** The rows whose reverted values differ from those before the entry, because they keep later changes or need a new hidden rowid. */
   readonly #rowOverrides = new Map<RowId, UndoRow>();
   readonly #updatedColumns = new Set<string>();
@@ -84,7 +84,7 @@ export class TableReversal {
     this.columns = columnsOf(table);
     this.#storedTable = table;
     this.#comparison = comparison;
-    this.#afterReader = afterReader;
+    this.afterReader = afterReader;
   }
 
   /** `ids` must include every row that the entry changed. With `isKeyed`, they are primary keys, not hidden rowids. */
@@ -182,7 +182,7 @@ export class TableReversal {
     const notes: string[] = [];
     for (const [reason, ids] of this.conflicts) {
       // Fall back to the state after the entry, because a row that the entry inserted exists only there.
-      const names = await describeRows(this.#comparison.historical.reader, this.table, ids, this.#afterReader);
+      const names = await describeRows(this.#comparison.historical.reader, this.table, ids, this.afterReader);
       notes.push(`${this.table.name}: some rows are not reverted because ${reason}: ${names}`);
     }
     return notes;

@@ -9,6 +9,7 @@ import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isUploadable, upload } from '../transfer/upload.ts';
 import { applyPlan } from './apply.ts';
 import { differencesOf, type TableDifference } from './differences.ts';
+import { assertKeepsLaterWrites, assertNoCascades, assertWithinRequest } from './invariants.ts';
 import type { UndoTarget } from './live-pages.ts';
 import { planUndo, type UndoPlan } from './plan.ts';
 import { UndoPlanner, type MakePlan } from './planner.ts';
@@ -88,7 +89,7 @@ async function withRevertPlanner<Result>(
     const reader = sourceReader((after = await openVersion(step.after)));
     const entry = await readRevertedEntry(step.entry, step, { reader, schema: await readSchema(reader) });
     const make: MakePlan = comparison => planRevert(comparison, entry, options);
-    return await withPlanner(before, target, { force }, make, work, step);
+    return await withPlanner(before, target, { tables, force }, make, work, step);
   } finally {
     before.close();
     after?.close();
@@ -168,12 +169,15 @@ async function runUndoTransaction(
     if (rejection !== undefined) throw rejection;
   };
   try {
+    await assertNoCascades(server);
     await planner.prepare();
     await server.exec('BEGIN IMMEDIATE');
     // This read waits until all that the transaction sees is committed, so the planner finds those commits in the log.
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
     check();
+    assertWithinRequest(plan, options);
+    for (const reversal of plan.reverted) await assertKeepsLaterWrites(server, reversal);
     await applyPlan(server, plan, { missing: options.missing === true, deferredIndexes, onCreateIndex });
     check();
     notes = await notesOf(plan, options);

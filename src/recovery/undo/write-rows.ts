@@ -2,8 +2,9 @@
 
 import { quoteName } from '../../base/sql/quote.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
+import { assertNoTriggers, assertSparesExisting } from './invariants.ts';
 import type { UndoPlan } from './plan.ts';
-import type { UndoRow } from './reader.ts';
+import type { RowReader, UndoRow } from './reader.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { batches, readRows, rowsById, rowsByIdSql, scanRows, highestRowid } from './rows.ts';
 import { columnsOf, type UndoTable } from './schema.ts';
@@ -11,7 +12,8 @@ import { columnsOf, type UndoTable } from './schema.ts';
 /** The current ids of the written rows, keyed by case-folded table name. */
 export type WrittenRows = ReadonlyMap<string, RowIds>;
 
-async function deleteRows(server: TransferConnection, table: UndoTable, ids: Iterable<RowId>): Promise<void> {
+async function deleteRows(server: TransferConnection, table: UndoTable, ids: RowIds): Promise<void> {
+  if (ids.length > 0) await assertNoTriggers(server, table);
   for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsByIdSql(table, batch)}`);
 }
 
@@ -42,10 +44,12 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
     else await copyTable(server, plan, table);
   }
   const targets = new Map<UndoTable, (id: RowId) => RowId>();
+  const existing = new Map<UndoTable, RowIds>();
   const tried = new Map(plan.missingRowTables.map(table => [table, RowIds.of(missingRows.restorableIds(table))]));
   for (const [table, ids] of tried) {
     const target = await rowidMappingFor(plan, table, ids);
     targets.set(table, target);
+    existing.set(table, await existingIds(live.reader, table, ids, target));
     if (table.key.length === 0) await copyTable(server, plan, table);
     else await copyRows(server, plan, table, ids, 'IGNORE', target);
     for (const batch of batches(ids)) {
@@ -58,10 +62,25 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
     const target = targets.get(table)!;
     const [kept, rejected] = [new RowIds(), new RowIds()];
     for (const id of ids) (missingRows.restorableIds(table).has(id) ? kept : rejected).add(target(id));
+    await assertSparesExisting(server, table, rejected, existing.get(table)!);
     await deleteRows(server, table, rejected);
     written.set(table.owner, kept);
   }
   return written;
+}
+
+/** Returns the keys of the live rows that occupy the targets of `ids`. */
+async function existingIds(
+  live: RowReader,
+  table: UndoTable,
+  ids: RowIds,
+  target: (id: RowId) => RowId,
+): Promise<RowIds> {
+  const existing = new RowIds();
+  for (const batch of batches(ids)) {
+    for (const id of (await rowsById(live, table, [], batch.map(target))).keys()) existing.add(id);
+  }
+  return existing;
 }
 
 /** Maps old rowids to new ones. Missing rows keep their hidden rowids if all are free, and are otherwise appended in order. */

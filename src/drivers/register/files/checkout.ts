@@ -2,6 +2,7 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
+import { assertPreserved } from '../invariants.ts';
 import { skipReason, hashOf, isFragmentOf, listFiles, readEntry, statsOf, yieldIfDue } from './disk.ts';
 import type { FileEntry, LocalFile } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
@@ -111,7 +112,10 @@ class FileCheckout {
     // Require a certain mount point unless the file is overwritten next, or a deleted file would return.
     const unlessMounted = (remove: () => void): void =>
       ignoring(this.#clusterFiles.has(file) ? MOUNT_POINT_CODES : ['EBUSY'], remove);
-    if (hash !== undefined && committedHashes.has(hash)) return unlessMounted(() => fs.unlinkSync(file));
+    if (hash !== undefined && committedHashes.has(hash)) {
+      assertPreserved(file, committedHashes);
+      return unlessMounted(() => fs.unlinkSync(file));
+    }
     if (stats.isDirectory() && fs.readdirSync(file).length === 0) return fs.rmdirSync(file);
     // Name the directory after the hash, so that a file that reappears in each new container is kept only once.
     const target = path.join(asideDirectory, (hash ?? hashOf(`${stats.ino} ${stats.ctimeMs}`)).slice(0, 16), file);
@@ -121,6 +125,7 @@ class FileCheckout {
     } catch (error) {
       if (!['EXDEV', ...MOUNT_POINT_CODES].includes((error as NodeJS.ErrnoException).code!)) throw error;
       fs.cpSync(file, target, { recursive: true, preserveTimestamps: true, verbatimSymlinks: true });
+      assertPreserved(file, committedHashes, target);
       if (stats.isDirectory()) fs.rmSync(file, { recursive: true });
       else unlessMounted(() => fs.unlinkSync(file));
     }

@@ -1,5 +1,6 @@
 /** Reads and writes the database that stores an application's replicated files (design rules, "Replicated files"). */
 
+import { assertInvariant } from '../../../base/lib/assert.ts';
 import { FILES_PREFIX } from '../../../base/lib/internal-databases.ts';
 import type { BatchStatement, Client } from '../../../client/index.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
@@ -19,6 +20,10 @@ const SCHEMA = [
 const ENTRIES_FROM_JSON_SQL = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
 /** A SQL condition that keeps a delayed import request from changing files after the import has finished. */
 const IS_IMPORTING_SQL = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)';
+/** Fails its transaction with `MISSING_CONTENT_ERROR` unless the database has the content of each listed hash. */
+const REQUIRE_CONTENTS_SQL =
+  'INSERT INTO content SELECT value, NULL FROM json_each(?) WHERE NOT EXISTS (SELECT 1 FROM content WHERE hash = value)';
+const MISSING_CONTENT_ERROR = 'NOT NULL constraint failed: content.data';
 /** A batch is sent once it has this many bytes of content, or `BATCH_FILES` files. */
 const BATCH_BYTES = 4 * 2 ** 20;
 const BATCH_FILES = 200;
@@ -188,7 +193,15 @@ export class FileStore {
         'DELETE FROM content WHERE hash IN (SELECT value FROM json_each(?)) AND NOT EXISTS (SELECT 1 FROM file WHERE file.hash = content.hash)',
         names.map(name => this.entries.get(name)?.hash),
       ),
-    ]);
+      withList(
+        REQUIRE_CONTENTS_SQL,
+        names.map(name => changes.get(name)?.hash),
+      ),
+    ]).catch((error: unknown) => {
+      const hasContents = !messageOf(error).includes(MISSING_CONTENT_ERROR);
+      assertInvariant(hasContents, `a file is replaced only by stored content: the commit of ${names[0]}`);
+      throw error;
+    });
     for (const [name, entry] of changes) {
       this.#adjustRefCount(this.entries.get(name), -1);
       this.#adjustRefCount(entry, 1);

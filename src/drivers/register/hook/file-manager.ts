@@ -12,6 +12,7 @@ import type { HookReports } from '../evidence.ts';
 import { directoryPrefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
 import type { PublisherMethods, PublisherCallbacks, PublisherOperations } from './publisher-thread.ts';
 import { print } from './print.ts';
+import { assertInvariant } from '../../../base/lib/assert.ts';
 
 /** Loads one of our modules on demand. The path is relative to this directory. */
 export const loadModule: (module: string) => unknown = createRequire(import.meta.url);
@@ -149,6 +150,7 @@ export class DatabaseFileManager {
   }
 
   delete(dbFile: ReplicatedFile): void {
+    assertInvariant(this.mayDelete, `a database is deleted only if deletion is enabled: ${dbFile.file}`);
     this.#callPublisher('delete', dbFile);
     this.#preparedDatabases.delete(dbFile.database);
     this.#markRecent(dbFile);
