@@ -5,7 +5,7 @@
 
 import { isBytes, decodeHex, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { unquote } from '../../base/sql/quote.ts';
-import { isKeyword, type WordTree } from './terms.ts';
+import { isKeyword, type WordTree } from '../../base/sql/word-tree.ts';
 import type { StoredField, FieldValue } from './record.ts';
 
 export type Affinity = 'integer' | 'text' | 'blob' | 'real' | 'numeric';

@@ -3,7 +3,7 @@
 import { foldCase } from '../../base/sql/quote.ts';
 import { affinityOf, defaultOf, type Affinity } from './defaults.ts';
 import type { StoredField, KeyOrder } from './record.ts';
-import { isKeyword, nameOf, splitAtCommas, parseWordTrees, type WordTree } from './terms.ts';
+import { isKeyword, nameOf, splitAtCommas, parseWordTrees, type WordTree } from '../../base/sql/word-tree.ts';
 
 export interface StoredColumn {
   readonly name: string;
@@ -97,7 +97,7 @@ function tableKeyConstraints(terms: readonly WordTree[], columns: readonly Colum
     const list = terms[i + (isPrimary ? 2 : 1)];
     if (!isKeyword(term, 'primary', 'unique') || !Array.isArray(list)) return [];
     const items = splitAtCommas(list).flatMap(item => {
-      const words = flatten(item).filter(word => !isKeyword(word, 'autoincrement'));
+      const words = item.flatMap(flatten).filter(word => !isKeyword(word, 'autoincrement'));
       const column = columns.find(({ name }) => foldCase(name) === foldCase(nameOf(words[0])));
       return column === undefined ? [] : [{ column, words }];
     });

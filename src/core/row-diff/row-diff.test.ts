@@ -108,6 +108,13 @@ test('the row diff identifies rows by primary key and lists deletions first', ()
   );
 });
 
+test('an external content table that is named like a shadow table is ordinary', () => {
+  const subject = subjectWith(
+    "CREATE TABLE page_content (v); CREATE VIRTUAL TABLE page USING fts5 (v, content='page_content')",
+  );
+  assert.equal(subject.hold().schema.tables.get('page_content')?.kind, 'ordinary');
+});
+
 test('the row diff classifies tables and compares only the requested tables', () => {
   const subject = subjectWith('CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); CREATE TABLE gone (a)');
   const before = subject.hold();

@@ -1,21 +1,19 @@
 /** Reads the tables of a database from its `sqlite_schema`. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { foldCase } from '../../base/sql/quote.ts';
+import { tableClassifier, type TableKind } from '../../base/sql/virtual-table.ts';
 import { isUtf16, readUint32 } from '../pages/index.ts';
 import { TreeCursor } from './cursor.ts';
 import { BtreeFile } from './file.ts';
 import { layoutOf, type TableLayout } from './layout.ts';
 import { decodeRecord, valueOf } from './record.ts';
-import { isKeyword, nameOf, parseWordTrees } from './terms.ts';
 import type { PageView, Pausable } from './view.ts';
 
 export interface DiffTable extends TableLayout {
   readonly name: string;
   readonly root: number;
   readonly sql: string;
-  /** A shadow table holds the data of a virtual table. The names of internal tables begin with `sqlite_`. */
-  readonly kind: 'ordinary' | 'shadow' | 'internal';
+  readonly kind: TableKind;
 }
 
 export interface DiffSchema {
@@ -35,19 +33,6 @@ export const EMPTY_VERSION: DiffVersion = {
   schema: { cookie: 0, tables: new Map() },
 };
 
-const SHADOW_SUFFIXES: readonly (readonly [module: RegExp, suffixes: readonly string[]])[] = [
-  [/^fts5$/, ['config', 'content', 'data', 'docsize', 'idx']],
-  [/^fts[34]$/, ['content', 'docsize', 'segdir', 'segments', 'stat']],
-  [/^(?:rtree|rtree_i32|geopoly)$/, ['node', 'parent', 'rowid']],
-];
-
-function shadowNames(name: string, sql: string): string[] {
-  const terms = parseWordTrees(sql);
-  const module = foldCase(nameOf(terms[terms.findIndex(term => isKeyword(term, 'using')) + 1]));
-  const suffixes = SHADOW_SUFFIXES.find(([pattern]) => pattern.test(module))?.[1] ?? [];
-  return suffixes.map(suffix => `${foldCase(name)}_${suffix}`);
-}
-
 /** Reads the tables and their layouts. Throws DqliteError for a UTF-16 database. */
 export function* readSchema(view: PageView): Pausable<DiffSchema> {
   if (view.size === 0) return EMPTY_VERSION.schema;
@@ -65,12 +50,11 @@ export function* readSchema(view: PageView): Pausable<DiffSchema> {
     if (type === 'table' && typeof name === 'string' && typeof sql === 'string')
       rows.push({ name, root: typeof root === 'bigint' ? Number(root) : 0, sql });
   }
-  const shadows = new Set(rows.flatMap(({ name, root, sql }) => (root === 0 ? shadowNames(name, sql) : [])));
+  const kindOf = tableClassifier(rows);
   const tables = new Map<string, DiffTable>();
   for (const row of rows.filter(({ root }) => root !== 0)) {
     const layout = layoutOf(row.sql, readUint32(file.header, 44) >= 4);
-    const kind = shadows.has(foldCase(row.name)) ? 'shadow' : 'ordinary';
-    tables.set(row.name, { ...layout, ...row, kind: foldCase(row.name).startsWith('sqlite_') ? 'internal' : kind });
+    tables.set(row.name, { ...layout, ...row, kind: kindOf(row.name) });
   }
   return { cookie: readUint32(file.header, 40), tables };
 }

@@ -20,7 +20,7 @@ import { RowIds } from './row-ids.ts';
 import { toRowId } from './rows.ts';
 import { storesRows, isSameDefinition } from './schema.ts';
 import type { UndoSchema, UndoSchemaObject, DatabaseVersion } from './schema.ts';
-import { isSameSql } from './sql-text.ts';
+import { isSameSql } from '../../base/sql/definitions.ts';
 import { planSearchIndexes } from './virtual-tables.ts';
 
 export interface RevertOptions {

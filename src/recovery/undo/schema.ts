@@ -1,12 +1,12 @@
 /** The schema information that undo needs: objects, keys, and the source tables of each virtual table. */
 
-import { COPYABLE_MODULES, moduleOf, fts5OptionOf, shadowTables } from '../../base/sql/virtual-table.ts';
+import { COPYABLE_MODULES, moduleOf, fts5OptionOf, tableClassifier } from '../../base/sql/virtual-table.ts';
 import { wordsOf, type Word } from '../../base/sql/words.ts';
 import { foldCase, quoteName, quoteText } from '../../base/sql/quote.ts';
 import { sqlLiteral } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { countRows, selectStrings, type RowReader } from './reader.ts';
-import { isSameSql, namesRead, parseTrigger, type TriggerBody } from './sql-text.ts';
+import { isSameSql, namesRead, parseTrigger, type TriggerBody } from '../../base/sql/definitions.ts';
 
 interface ObjectDefinition {
   readonly name: string;
@@ -199,13 +199,15 @@ export async function readSchema(reader: RowReader): Promise<UndoSchema> {
     ['type', 'name', 'tbl_name', 'sql'],
     "FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid",
   );
-  const shadows = new Set(rows.flatMap(([, name, , sql]) => shadowTables(name!, sql!)));
+  // The shadow tables of an opaque table are restored like ordinary tables, because its rows cannot be copied.
+  const definitions = rows.map(([, name, , sql]) => ({ name: name!, sql: sql! }));
+  const kindOf = tableClassifier(definitions.filter(({ sql }) => tableKindOf(sql) !== 'opaque'));
   const objects: UndoSchemaObject[] = [];
   for (const [type, name, owner, sql] of rows as [UndoSchemaObject['type'], string, string, string][]) {
     const definition = { name, owner: foldCase(owner), sql };
     if (type === 'trigger') objects.push({ ...definition, type, body: parseTrigger(sql) });
     else if (type !== 'table') objects.push({ ...definition, type });
-    else if (!shadows.has(foldCase(name))) objects.push(await readTable(reader, definition));
+    else if (kindOf(name) !== 'shadow') objects.push(await readTable(reader, definition));
   }
   return new UndoSchema(objects);
 }

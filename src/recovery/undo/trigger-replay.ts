@@ -11,7 +11,7 @@ import type { RowReader } from './reader.ts';
 import type { RowId, RowIds } from './row-ids.ts';
 import { batches, isSameValue, scanRows, rowsById } from './rows.ts';
 import { hasColumn, type UndoSchema, type UndoTable, type Trigger } from './schema.ts';
-import { namesRead, type TriggerBody } from './sql-text.ts';
+import { namesRead, type TriggerBody } from '../../base/sql/definitions.ts';
 
 /** The values of a row, keyed by case-folded column name. */
 type RowValues = ReadonlyMap<string, SourceValue>;

@@ -5,7 +5,7 @@
  */
 
 import type { StatementInfo } from '../../../base/sql/statements.ts';
-import { COPYABLE_MODULES } from '../../../base/sql/virtual-table.ts';
+import { shadowTables } from '../../../base/sql/virtual-table.ts';
 import { foldCase } from '../../../base/sql/quote.ts';
 import { wordsOf } from '../../../base/sql/words.ts';
 import { SEARCH_FUNCTIONS } from '../../../core/sqlite/index.ts';
@@ -29,7 +29,6 @@ const MISSING_DEFINITION_ERROR =
 const OBJECT_TYPES: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
 /** SQL operators that are implemented by a function of the same name, which an application can override. */
 const FUNCTION_OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', 'regexp', '->', '->>']);
-const SHADOW_SUFFIXES = Object.values(COPYABLE_MODULES).flat();
 
 interface CreatedObject {
   readonly type: string;
@@ -167,9 +166,7 @@ export class StatementPlacement {
     if (!created.isTemporary && !isOnTemporary) return;
     this.temporaryObjectLocation ??= location;
     this.#temporaryNames.add(created.name);
-    // A virtual table stores its content in shadow tables.
-    if (words[1] === 'virtual')
-      for (const suffix of SHADOW_SUFFIXES) this.#temporaryNames.add(`${created.name}_${suffix}`);
+    for (const shadow of shadowTables(created.name, sql)) this.#temporaryNames.add(shadow);
     this.#hasTemporaryTrigger ||= created.type === 'trigger';
   }
 }

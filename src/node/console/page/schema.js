@@ -2,12 +2,13 @@
 
 import { h, smallButton } from './dom.js';
 import { fetchJson } from './node.js';
+import { tableClassifier } from './table-kinds.js';
 
 /** Lists tables and views with their columns. It skips broken views (`ncol` is 0), which would fail the whole query. */
-const OBJECTS = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
+const OBJECTS = `SELECT m.name, iif(l.type = 'virtual', l.type, m.type), l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
   FROM pragma_table_list AS l CROSS JOIN sqlite_schema AS m CROSS JOIN pragma_table_xinfo(m.name) AS c
-  WHERE l.schema = 'main' AND l.type <> 'shadow' AND l.ncol > 0 AND m.name = l.name AND m.type IN ('table', 'view')
-  AND m.name NOT LIKE 'sqlite!_%' ESCAPE '!' AND c.hidden <> 1
+  WHERE l.schema = 'main' AND l.ncol > 0 AND m.name = l.name AND m.type IN ('table', 'view')
+  AND c.hidden <> 1
   ORDER BY m.name LIKE 'dqlite!_%' ESCAPE '!', m.name, c.cid`;
 const INDEXES = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
   WHERE m.type = 'index' GROUP BY m.name ORDER BY m.name`;
@@ -15,8 +16,10 @@ const INDEXES = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an ex
 /** Resolves with the tables and views by name, with the `dqlite_*` tables last. Rejects like `fetchJson`. */
 export async function readSchema(path) {
   const [objects, indexes] = await Promise.all([fetchJson(path, { sql: OBJECTS }), fetchJson(path, { sql: INDEXES })]);
+  const kindOf = tableClassifier(objects.rows.map(([name, , , sql]) => ({ name, sql })));
   const schema = new Map();
   for (const [name, type, withoutRowid, sql, column, declared, keyPosition, isNotNull] of objects.rows) {
+    if (['shadow', 'internal'].includes(kindOf(name))) continue;
     if (!schema.has(name)) schema.set(name, { type, withoutRowid, sql, columns: [], indexes: [] });
     const notes = [declared.toLowerCase(), keyPosition !== 0 && 'key', isNotNull !== 0 && 'not null'];
     schema.get(name).columns.push({ column, declared, keyPosition, about: notes.filter(Boolean).join(', ') });

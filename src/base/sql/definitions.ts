@@ -1,7 +1,7 @@
 /** Parses CREATE statements for information that SQLite's pragmas do not report. */
 
-import { unquote } from '../../base/sql/quote.ts';
-import { wordsOf, type Word } from '../../base/sql/words.ts';
+import { unquote } from './quote.ts';
+import { wordsOf, type Word } from './words.ts';
 
 /** Compares two definitions, ignoring spacing and the quotes around names, which ALTER TABLE ... RENAME adds. */
 export function isSameSql(a: string, b: string): boolean {
