@@ -2,7 +2,7 @@
 
 import { before, test } from 'node:test';
 import { run } from '../support/child.ts';
-import { CNode, needPrograms } from '../support/cluster/peers.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
 import { assertClassified } from '../support/shadow-tables.ts';
 
 before(() => needPrograms('sqlite3'));

@@ -1,5 +1,6 @@
 /** Finds the functions and collations that a definition names, and warns of the built-in ones that a schema cannot use. */
 
+import { isKeyword, nestWords } from './word-tree.ts';
 import { firstWords, statementWords, type Word } from './words.ts';
 
 export const SEARCH_FUNCTION_NAMES: ReadonlySet<string> = new Set([
@@ -39,11 +40,13 @@ export function* calledFunctions(
     const start = words.findIndex(({ keyword }) => keyword === opening);
     return yield* words.filter((_, i) => i > start && isCall(words, i)).map(({ name }) => name);
   }
-  let depth = 0;
-  for (const [i, { keyword, name }] of words.entries()) {
-    if (keyword === '(' && (depth > 0 || clauses.includes(words[i - 1]?.keyword ?? ''))) depth++;
-    else if (keyword === ')' && depth > 0) depth--;
-    else if (depth > 0 && isCall(words, i)) yield name;
+  const top = nestWords(words);
+  // ALTER TABLE has its clauses at the top level, and CREATE TABLE in its list of columns.
+  const expressions = [top, ...top.filter(term => Array.isArray(term))].flatMap(terms =>
+    terms.filter((term, i) => Array.isArray(term) && isKeyword(terms[i - 1], ...clauses)),
+  );
+  for (const [i, word] of words.entries()) {
+    if (isCall(words, i) && expressions.some(({ start, end }) => start < word.start && word.end < end)) yield word.name;
   }
 }
 

@@ -14,14 +14,16 @@ export type WordTree = Word | WordGroup;
 /** The comma-separated items of a list. */
 export type WordList = readonly (readonly WordTree[])[];
 
-/** Parses a single statement. An unclosed group extends to the end. */
-export function parseWordTrees(sql: string): WordTree[] {
+export const parseWordTrees = (statement: string): WordTree[] => nestWords(statementWords(statement));
+
+/** An unclosed group extends to the last word. */
+export function nestWords(words: readonly Word[]): WordTree[] {
   const top: WordTree[] = [];
   const open: WordGroup[] = [];
-  for (const word of statementWords(sql)) {
+  for (const word of words) {
     const terms = open.at(-1) ?? top;
     if (word.keyword === '(') {
-      const group = Object.assign([], { start: word.start, end: sql.length });
+      const group = Object.assign([], { start: word.start, end: words.at(-1)!.end });
       terms.push(group);
       open.push(group);
     } else if (word.keyword === ')' && open.length > 0) open.pop()!.end = word.end;

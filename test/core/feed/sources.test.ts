@@ -96,3 +96,10 @@ test('a feed retries nodes that reported damage, and fails if no node can read a
   await db.exec('DELETE FROM t');
   await assert.rejects(nextChanges(feed), /a damaged page/);
 });
+
+test('a feed includes an external content table that is named like a shadow table', async t => {
+  const db = await (await TestCluster.start(t, 1)).client('app');
+  await db.exec(`CREATE TABLE page_content (body); INSERT INTO page_content VALUES ('text');
+    CREATE VIRTUAL TABLE page USING fts5 (body, content='page_content')`);
+  assert.deepEqual(await nextChanges(db.changes({ initial: true })), ['insert 1']);
+});
