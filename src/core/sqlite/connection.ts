@@ -659,9 +659,10 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   #findVirtualTables(): void {
     const probe = (this.#virtualTablesProbe ??= this.prepareInternal(VIRTUAL_TABLES_SQL));
-    this.#virtualTables.clear();
-    while (probe.step() === SQLITE_ROW) this.#virtualTables.add(probe.text(0), probe.text(1) === '1');
+    const tables = [];
+    while (probe.step() === SQLITE_ROW) tables.push({ name: probe.text(0), sql: probe.text(1) });
     probe.reset();
+    this.#virtualTables.set(tables);
   }
 
   /**

@@ -1,6 +1,7 @@
 /** Collects a statement's flags and checks its trigger limits, from the authorizer calls during compilation. */
 
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
+import { moduleOf, tableClassifier, type TableDefinition } from '../../base/sql/virtual-table.ts';
 import {
   autoVacuumSetting,
   isRowChange,
@@ -162,33 +163,25 @@ export class StatementAnalysis {
   }
 }
 
-/** Matches the names of shadow tables, in which SQLite's modules store the content of a virtual table. */
-const SHADOW_TABLE_NAME = /^(.+)_(?:config|content|data|docsize|idx|node|parent|rowid|segdir|segments|stat)$/;
-
-/** Returns a row for each virtual table: its name, and whether it is a full-text table. */
-export const VIRTUAL_TABLES_SQL = `SELECT lower(name), sql LIKE '%USING%fts%' FROM sqlite_schema
+/** Returns the name and definition of each virtual table. */
+export const VIRTUAL_TABLES_SQL = `SELECT name, sql FROM sqlite_schema
   WHERE sql BETWEEN 'CREATE VIRTUAL' AND 'CREATE VIRTUAM'`;
 
 /** The virtual tables in a connection's schema. */
 export class VirtualTables {
-  /** The table names, folded with SQL's `lower()`, which returns the same result as `foldCase`. */
-  readonly #names = new Set<string>();
-  readonly fullTextNames: Set<string> = new Set();
+  #kindOf = tableClassifier([]);
+  /** The case-folded names of the full-text tables. */
+  fullTextNames: ReadonlySet<string> = new Set();
 
-  clear(): void {
-    this.#names.clear();
-    this.fullTextNames.clear();
-  }
-
-  add(name: string, isFullText: boolean): void {
-    this.#names.add(name);
-    if (isFullText) this.fullTextNames.add(name);
+  set(tables: readonly TableDefinition[]): void {
+    this.#kindOf = tableClassifier(tables);
+    const fullText = tables.filter(({ sql }) => moduleOf(sql)?.startsWith('fts') === true);
+    this.fullTextNames = new Set(fullText.map(({ name }) => foldCase(name)));
   }
 
   /** Returns whether `table` is a shadow table, which stores a virtual table's content and is changed only by SQLite. */
   isShadow(table: string): boolean {
-    const name = SHADOW_TABLE_NAME.exec(foldCase(table))?.[1];
-    return name !== undefined && this.#names.has(name);
+    return this.#kindOf(table) === 'shadow';
   }
 
   /** Returns queries that read a row of each full-text table. */

@@ -103,3 +103,14 @@ test("plain dqlite protocol clients get SQLite's default foreign key behavior", 
   assert.deepEqual(world.query(world.connect('x'), 'SELECT * FROM child0'), []);
   world.close();
 });
+
+test("protects a child table that is named like another module's shadow table", async () => {
+  for (const child of ['words_segments', 'words_stat', 'words_node', 'words_parent', 'boxes_data']) {
+    const { world, client } = await family([]);
+    const setup = `CREATE VIRTUAL TABLE words USING fts5 (v); CREATE VIRTUAL TABLE boxes USING rtree (id, a, b);
+      CREATE TABLE ${child} (parent REFERENCES parent ON DELETE CASCADE); INSERT INTO ${child} VALUES (1)`;
+    for (const sql of [setup, 'BEGIN', OFF]) assert.equal(failure(world, client, sql), 'result', sql);
+    assert.match(failure(world, client, 'DROP TABLE parent'), REFUSED, child);
+    world.close();
+  }
+});
