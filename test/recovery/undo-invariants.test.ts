@@ -87,3 +87,14 @@ for (const [key, old, newer] of [
     await scene.close();
   });
 }
+
+test('aborts an undo that mistakes an existing row for one that it has inserted', async t => {
+  const setup =
+    "CREATE TABLE t (k PRIMARY KEY, v) WITHOUT ROWID; CREATE TABLE child (id); INSERT INTO t VALUES (1, 'old')";
+  const scene = await UndoScene.play(cluster, setup, "REPLACE INTO t VALUES (1.0, 'newer')");
+  changePlans(t, plan => {
+    plan.missingRows.restorableIds(plan.missingRowTables[0]!).add('1');
+    return plan;
+  });
+  await assertAborted(scene, () => scene.undo({ tables: ['t'], missing: true }), /deletes no existing row: t/);
+});
