@@ -1,6 +1,6 @@
 /**
  * Packs the web console into `dist/src/node/console/files.js`. Only `editor.js` (CodeMirror) and `plot.js` (uPlot)
- * import packages. They are bundled with them and with their licenses. `table-kinds.js` is bundled with parts of `base/sql`.
+ * import packages. They are bundled with them and with their licenses. `kinds.js` is bundled with parts of `base/sql`.
  * The other files are served as they are written.
  */
 
@@ -45,7 +45,7 @@ for (const entry of Object.keys(BUNDLES)) {
   files.set(entry, licenses + code);
   allLicenses += licenses;
 }
-files.set('table-kinds.js', (await bundle('table-kinds.js')).code);
+files.set('kinds.js', (await bundle('kinds.js')).code);
 const plotStyles = read(ROOT, 'node_modules/uplot/dist/uPlot.min.css');
 files.set('plot.css', `/*! From uPlot. Its MIT license is at the top of plot.js. */\n${plotStyles}`);
 

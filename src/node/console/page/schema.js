@@ -2,7 +2,7 @@
 
 import { h, smallButton } from './dom.js';
 import { fetchJson } from './node.js';
-import { tableClassifier } from './table-kinds.js';
+import { tableClassifier } from './kinds.js';
 
 /** Lists tables and views with their columns. It skips broken views (`ncol` is 0), which would fail the whole query. */
 const OBJECTS = `SELECT m.name, iif(l.type = 'virtual', l.type, m.type), l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
