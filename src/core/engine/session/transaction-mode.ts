@@ -1,6 +1,6 @@
 /**
- * The modes of a client's transaction, and the allowed transitions. The write lock records its owner itself, because a client
- * also holds it for an autocommit write, and while its optimistic transaction is replayed.
+ * The modes of a client's transaction, and the allowed transitions (design rules, "Transaction modes"). The write lock records
+ * its owner itself, because a client also holds it for an autocommit write, and while its optimistic transaction is replayed.
  */
 
 import { AssertionError } from '../../../base/lib/assert.ts';
