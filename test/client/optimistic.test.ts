@@ -222,11 +222,26 @@ test('an id that the application has not read is replaced without a conflict', a
   assert.equal(await rowsOf(db), `42:b 43:a ${reported.join(' ')}`);
 });
 
+test('an id that may not have been read fills no gap', async t => {
+  const { db } = await open(t, `${TABLE}; CREATE TABLE other (a)`);
+  const script = async (tx: Transaction): Promise<bigint> =>
+    (await tx.exec("INSERT INTO t (v) VALUES ('b'); INSERT INTO other VALUES (1)")).lastInsertId;
+  assert.equal(await around(db, script, () => insert('a')(db)), 1);
+  let attempts = 0;
+  await db.transaction(async tx => {
+    await tx.exec("INSERT INTO t (v) VALUES ('d')");
+    if (attempts++ === 0) await insert('c')(db);
+    void tx.exec('INSERT INTO other VALUES (2)');
+  });
+  assert.equal(await rowsOf(db, 'SELECT v FROM t ORDER BY id'), 'a b c d');
+});
+
 const RELATED = `${TABLE}; CREATE VIEW latest AS SELECT v FROM t WHERE v = 'none';
   CREATE TABLE state (k UNIQUE, v); INSERT INTO state VALUES (1, 0), (2, 0);
   CREATE TABLE keyed (k PRIMARY KEY, v) WITHOUT ROWID; INSERT INTO keyed VALUES (1, 0);
   CREATE TABLE child (parent REFERENCES t); CREATE TABLE job (v);
-  CREATE TRIGGER touch AFTER INSERT ON job BEGIN UPDATE state SET v = new.v WHERE k = 1; END`;
+  CREATE TRIGGER touch AFTER INSERT ON job BEGIN UPDATE state SET v = new.v WHERE k = 1; END;
+  CREATE TABLE probe (v); CREATE TRIGGER look AFTER INSERT ON probe WHEN 9 IN (SELECT id FROM t) BEGIN UPDATE job SET v = 0; END`;
 const SET = 'UPDATE state SET v = 1 WHERE k = 1';
 const UPSERT = 'INSERT INTO state VALUES (3, 1) ON CONFLICT DO UPDATE SET v = 1';
 const FILL = 'WITH n (i) AS (VALUES (3) UNION SELECT i + 1 FROM n LIMIT 10001) INSERT INTO state SELECT i, 0 FROM n';
@@ -247,6 +262,10 @@ async function orderAfter(t: TestContext, mine: string, theirs: (plain: Client) 
 
 for (const [mine, theirs = 'INSERT INTO child VALUES (NULL)'] of [
   ['SELECT * FROM latest'],
+  ['SELECT k FROM state JOIN t USING (v)'],
+  ['INSERT INTO probe VALUES (1)'],
+  ['INSERT INTO keyed VALUES (2, (SELECT sum(v) FROM state))', SET],
+  ['UPDATE state SET v = 1 WHERE k = (SELECT min(k) FROM state WHERE v = 0)', SET],
   ["UPDATE t SET v = 'old' WHERE v = 'none'"],
   ["DELETE FROM t WHERE v = 'none'"],
   ["UPDATE state SET v = t.v FROM t WHERE t.v = 'none'"],
@@ -274,6 +293,7 @@ test('a new row is the last one if a runner has changed the same row first', asy
 
 for (const [mine, theirs] of [
   [SET, 'UPDATE state SET v = 1 WHERE k = 2'],
+  ['INSERT INTO keyed VALUES (2, (SELECT count(*) FROM state))', SET],
   ['INSERT INTO keyed VALUES (2, 0)', 'INSERT INTO keyed VALUES (3, 0)'],
   ['INSERT INTO child VALUES (NULL), (NULL)', 'INSERT INTO child VALUES (NULL)'],
 ] as const) {

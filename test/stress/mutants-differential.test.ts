@@ -45,7 +45,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'a rowid that the application has read is not the one that commits': {
     route: 'optimistic',
     file: OPTIMISTIC,
-    find: '!this.rowids.isSeen(recorded)',
+    find: '!this.rowids.isPinned(recorded)',
     replace: 'true',
   },
   'the client does not learn a reassigned rowid': {

@@ -34,6 +34,10 @@ const MUTANTS: Readonly<Record<string, readonly [failure: RegExp, ...patches: Pa
     { file: TRANSACTION, find: ', ...unreserved', replace: '' },
   ],
   'a gap is filled after an update of the same row': [/hides .* history/, IGNORES_OVERWRITES],
+  'a gap is filled with a newer value': [
+    /newer subtotal/,
+    { file: TRANSACTION, find: 'this.#hasNewChanges || isStale', replace: 'isStale' },
+  ],
   'a statement commits behind OR ROLLBACK': [
     /items do not match|lost update/,
     { file: 'core/engine/session/client-state', find: ' && !this.prefersOptimistic', replace: '' },

@@ -32,21 +32,21 @@ export class ProvisionalRowids {
     return () => this.#readAndPin(position);
   }
 
-  /** Treats all rowids as read, including future ones. */
+  /** Keeps COMMIT from changing any rowid, including future ones. */
   pinAll(): void {
     this.#pinnedCount = Infinity;
   }
 
   /** Returns the parameters of COMMIT (wire spec section 3.2.1). */
-  startCommit(): [count: number, seen: number, ...unread: number[]] {
+  startCommit(): number[] {
     this.#state = 'committing';
-    const seen = Math.min(this.#pinnedCount, this.#ids.length);
-    const masks: number[] = [];
-    for (let position = 0; position < seen; position++) {
-      if (this.#isPinned(position)) continue;
-      const word = Math.floor(position / ROWID_BITS_PER_WORD);
-      while (masks.length <= word) masks.push(0);
-      masks[word]! += 2 ** (position % ROWID_BITS_PER_WORD);
+    const seen = this.#pinnedCount;
+    // Without a declaration, the server changes no rowid, and assumes of none that it was read.
+    if (seen === Infinity) return [];
+    if (this.#unread === undefined) return [this.#ids.length, seen];
+    const masks = Array.from({ length: Math.ceil(seen / ROWID_BITS_PER_WORD) }, () => 0);
+    for (const position of this.#unread) {
+      if (position < seen) masks[Math.floor(position / ROWID_BITS_PER_WORD)]! += 2 ** (position % ROWID_BITS_PER_WORD);
     }
     return [this.#ids.length, seen, ...masks];
   }

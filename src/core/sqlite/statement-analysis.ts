@@ -126,7 +126,11 @@ export class StatementAnalysis {
       this.deletesRows ||= action === ACTION_DELETE;
     } else if (action === ACTION_READ && first !== this.#lastReadTable) {
       this.#lastReadTable = first;
-      this.readTables.push(this.#sqlite.heap.string(first) ?? '');
+      const table = this.#sqlite.heap.string(first) ?? '';
+      this.readTables.push(table);
+      // An IN that uses an index is reported only as a read. So are NEW and OLD, which belong to a changed table.
+      this.hasIndirectSelect ||=
+        trigger !== 0 && !this.insertedTables.includes(table) && !this.searchedTables.includes(table);
     }
     if (action === ACTION_READ || action === ACTION_UPDATE)
       this.usedColumns?.add(foldCase(this.#sqlite.heap.string(second) ?? ''));

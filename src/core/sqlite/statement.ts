@@ -79,6 +79,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly #searchedTables: readonly string[];
   readonly #searchFeatures: readonly SearchFeature[];
   #hasSelect: boolean | undefined;
+  #hasImplicitJoin: boolean | undefined = undefined;
   #hasWhere: boolean | undefined = undefined;
   #addsData: boolean | undefined = undefined;
   #isRunning = false;
@@ -268,12 +269,20 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return (this.#hasWhere ??= this.#hasKeyword(/where/i));
   }
 
+  /** Whether a write may run a query. The authorizer alone would count VALUES as a SELECT, and miss an IN that uses an index. */
+  get mayHaveSubquery(): boolean {
+    return !this.isReadOnly && (this.#hasSelect ??= this.#hasKeyword(/select|from|in/i));
+  }
+
+  /** Whether `queriedTables` may be incomplete, because the authorizer does not report the implicit columns of a join. */
+  get hasImplicitJoin(): boolean {
+    return (this.#hasImplicitJoin ??= this.#hasKeyword(/using|natural/i));
+  }
+
   /** The tables whose rows the statement may look up. Without a query, RETURNING and foreign key checks do not count. */
   get queriedTables(): readonly string[] {
-    if (this.isReadOnly) return this.#readTables;
-    // The authorizer alone would count VALUES as a SELECT, and miss an IN that uses an index.
-    this.#hasSelect ??= this.#hasKeyword(/select|from|in/i);
-    return this.#hasSelect ? [...this.#readTables, ...this.#searchedTables] : this.#searchedTables;
+    const hasQuery = this.isReadOnly || this.mayHaveSubquery;
+    return hasQuery ? [...this.#readTables, ...this.#searchedTables] : this.#searchedTables;
   }
 
   #hasKeyword(pattern: RegExp): boolean {

@@ -18,6 +18,8 @@ export const APPENDS: string = `
   ${appendedTable('star_log', '')};
   CREATE TABLE ticket (id INTEGER PRIMARY KEY, status);
   INSERT INTO ticket VALUES (0, 0), (1, 0);
+  CREATE TABLE payment (amount);
+  CREATE TABLE subtotal (id INTEGER PRIMARY KEY, value);
   CREATE TABLE star (topic UNIQUE);
   CREATE TABLE job (topic);
   CREATE TRIGGER job_created AFTER INSERT ON job BEGIN INSERT INTO job_log (topic) VALUES (new.topic); END`;
@@ -45,6 +47,10 @@ const PATTERNS: readonly ((tx: Transaction, call: number) => PromiseLike<unknown
   async (tx, call) => {
     await tx.exec('UPDATE ticket SET status = ? WHERE id = ?', [call % 3, call % 2]);
     await append(tx, 'history', call % 2);
+  },
+  async tx => {
+    await tx.exec('INSERT INTO payment VALUES (1)');
+    return (await tx.exec('INSERT INTO subtotal (value) VALUES ((SELECT sum(amount) FROM payment))')).lastInsertId;
   },
   async tx => {
     const { rowsAffected } = await tx.exec('DELETE FROM star WHERE topic = 0');
@@ -87,6 +93,11 @@ export class AppendCallers {
   }
 
   async verify(db: Client): Promise<void> {
+    const subtotals = await db.query<{ value: number }>('SELECT value FROM subtotal ORDER BY id');
+    assert.ok(
+      subtotals.every(({ value }, i) => value === i + 1),
+      'a newer subtotal has an older id',
+    );
     const hidden = await db.query<{ name: string }>(`SELECT DISTINCT name FROM (
       SELECT name, id < lag(id) OVER (PARTITION BY name, topic ORDER BY rowid) AS isHidden FROM appended) WHERE isHidden`);
     assert.ok(

@@ -69,10 +69,12 @@ export interface RequestStatement {
   readonly kind: StatementKind;
 }
 
-interface RecordEntry extends RowidEntry {
+interface RecordEntry extends RecordedStatement, RowidEntry {
   /** Whether the statement may have changed the transaction. */
   readonly hasEffect: boolean;
   readonly usedColumns: SqlStatement['usedColumns'];
+  /** Whether the statement is a write whose changes may depend on rows that its result does not show. */
+  readonly mayHaveSubquery: boolean;
   readonly reservation: RowidReservation | undefined;
   /** The run that has produced the current pages, if it was a replay. */
   replayed: RecordedStatement | undefined;
@@ -97,8 +99,10 @@ export class OptimisticTransaction {
   #replayedRows = this.#changedRows;
   /** The index in `#entries` of an INSERT to which the latest replay has given an id below an existing row. */
   #gapPosition: number | undefined = undefined;
-  /** Whether further statements follow the replay. */
-  #continuesWithLock = false;
+  /** Whether a write with a subquery has made other changes in the latest replay than in its first run. */
+  #hasNewChanges = false;
+  /** Whether `#orderedTables` may be incomplete, for example because further statements follow the replay. */
+  #mayQueryAnyTable = false;
   /** Whether a replay could not keep the id of an inserted row. */
   #hasNewRowid = false;
   /** The memory for the record and the private pages. */
@@ -167,9 +171,10 @@ export class OptimisticTransaction {
     if (this.#client.prefersOptimistic) {
       const unreserved = statement.insertedTables.slice(reservation === undefined ? 0 : 1);
       for (const table of [...statement.queriedTables, ...unreserved]) this.#orderedTables.add(foldCase(table));
+      this.#mayQueryAnyTable ||= statement.hasImplicitJoin;
     }
     this.#client.copyCounters(connection);
-    this.#record(input, check, hasEffect(statement, part.kind, error), statement.usedColumns, reservation);
+    this.#record(input, check, hasEffect(statement, part.kind, error), statement, reservation);
     const pageBytes = (connection.file.writeSet?.pageCount ?? 0) * PAGE_SIZE;
     this.#addBytes(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
@@ -221,7 +226,7 @@ export class OptimisticTransaction {
   convertToLocked(connection: SqlConnection, mayMove: boolean): boolean {
     const { engine, database } = this.#client;
     const { file } = connection;
-    this.#continuesWithLock = mayMove;
+    this.#mayQueryAnyTable ||= mayMove;
     if (this.#replayPosition === undefined) {
       const isNewest = !connection.autocommit && (this.#replayFromVersion ?? file.version) === database.store.newest;
       if (!isNewest && this.#unrecordedRead !== undefined) {
@@ -296,22 +301,24 @@ export class OptimisticTransaction {
     connection.loadCounters(this.#countersAtBegin);
     this.#replayedRows = new ChangedRows();
     this.#gapPosition = undefined;
+    this.#hasNewChanges = false;
   }
 
-  /** Checks the conditions for an id below an existing row (design rules, "Rowid sequences"). `#finishReplay` checks the last. */
+  /** Checks the conditions for an id below an existing row (design rules, "Rowid sequences"). `#finishReplay` checks the others. */
   #tryFillGap(position: number, { table, returnsId }: RowidInsert): boolean {
-    const isSeen = returnsId || this.rowids.isSeen(this.#entries[position]!);
+    const isSeen = returnsId || this.rowids.wasRead(this.#entries[position]!);
     const isOrdered = this.#orderedTables.has(foldCase(table.name)) || this.#orderedTables.has(COUNTER_TABLE);
-    if (!isSeen || isOrdered || this.#continuesWithLock) return false;
+    if (!isSeen || isOrdered || this.#mayQueryAnyTable) return false;
     this.#gapPosition ??= position;
     return true;
   }
 
-  /** Returns false if a new row could hide below that of a transaction which has changed the same rows first. */
+  /** Returns false if a new row could hide below that of a transaction on which this one depends. */
   #finishReplay(): boolean {
     const { recentWrites } = this.#client.database;
     const position = this.#gapPosition;
-    if (position !== undefined && recentWrites.mayHaveChanged(this.#replayedRows, this.#reservations[0]!.version)) {
+    const isStale = (rows: ChangedRows): boolean => recentWrites.mayHaveChanged(rows, this.#reservations[0]!.version);
+    if (position !== undefined && (this.#hasNewChanges || isStale(this.#changedRows) || isStale(this.#replayedRows))) {
       this.#hasNewRowid = true;
       this.#countConflict(this.#normalizedSql(position));
       return false;
@@ -333,18 +340,20 @@ export class OptimisticTransaction {
       firstRowid = database.sequences.choose(statement, reservation, insert => this.#tryFillGap(position, insert));
       return firstRowid;
     };
+    const comparesChanges = recorded.mayHaveSubquery && this.#reservations.length > 0;
     const { check } = replay(
       connection,
       compiler,
       recorded,
       { maxStepMs, maxSpoolBytes, maxRowBytes, chooseRowid, changedRows: this.#replayedRows },
-      isExact,
+      isExact || comparesChanges,
     );
+    this.#hasNewChanges ||= comparesChanges && check.changesDigest !== recorded.check.changesDigest;
     if (counters !== undefined) recorded.replayed = { input: { ...input, counters, firstRowid }, check };
     recorded.replayedRowid = connection.lastInsertId;
     this.#hasNewRowid ||= recorded.replayedRowid !== recorded.rowid;
     const isSame = !engine.sqlite.timedOut && check.resultDigest === recorded.check.resultDigest;
-    if (isSame && (check.rowid === recorded.check.rowid || !this.rowids.isSeen(recorded))) return true;
+    if (isSame && (check.rowid === recorded.check.rowid || !this.rowids.isPinned(recorded))) return true;
     this.#countConflict(this.#normalizedSql(position));
     return false;
   }
@@ -386,7 +395,7 @@ export class OptimisticTransaction {
     input: TransactionStatement,
     check: ReplayCheck,
     isEffective: boolean,
-    usedColumns?: RecordEntry['usedColumns'],
+    statement?: SqlStatement,
     reservation?: RowidReservation,
   ): void {
     const rowid = this.#client.lastInsertId;
@@ -394,7 +403,8 @@ export class OptimisticTransaction {
       input,
       check,
       hasEffect: isEffective,
-      usedColumns,
+      usedColumns: statement?.usedColumns,
+      mayHaveSubquery: this.#client.prefersOptimistic && statement?.mayHaveSubquery === true,
       reservation,
       replayed: undefined,
       rowid,
