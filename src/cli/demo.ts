@@ -230,7 +230,7 @@ or from a program:
 
   import { connect } from 'dqlite-node/client';
   const db = await connect({ servers: ['${first}'], database: '${DATABASE}' });
-  printText(await db.sql\`SELECT * FROM planet WHERE moons > \${1}\`);
+  console.log(await db.sql\`SELECT * FROM planet WHERE moons > \${1}\`);
   await db.close();
 
 Every commit is archived. Delete some rows, then restore them with these commands or on the console's Backup page:
