@@ -13,6 +13,7 @@ import { fork, importDatabase, previewUndo, SourceDatabase, undo } from '../../s
 import { inMemoryFile } from '../../src/recovery/transfer/wal-overlay.ts';
 import { nodejsHost } from '../../src/base/host/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
+import { markCopy } from '../../src/drivers/register/copy-mark.ts';
 import { importFiles, ReplicatedFiles } from '../../src/drivers/register/index.ts';
 import {
   fileOf,
@@ -239,6 +240,8 @@ test('a first import rejects an index without entries, and succeeds after the re
   const { run, ok, save, firstStart } = await start(t);
   const file = fileWithEmptyIndex('libsql_vector_idx(v)');
   assert.match((await run('import', ['app', save('vector.db', file)])).stderr, /with DROP INDEX "i"; nothing was/);
+  save('partial.db', fileWithEmptyIndex('libsql_vector_idx(v)) WHERE (id'));
+  assert.match((await run('import', ['app', 'partial.db'])).stderr, /with DROP INDEX "i"; nothing was/);
   save('plain.db', fileWithEmptyIndex('v', 'PRAGMA page_size = 512'));
   assert.match((await run('import', ['--add', 'app', 'plain.db'])).stderr, /with REINDEX "i"; nothing was/);
   // The second start finds the original in its place.
@@ -251,7 +254,7 @@ test('a first import rejects an index without entries, and succeeds after the re
 
 test('a backup with an index without entries is restored with all rows and a warning', async t => {
   const archive = temporaryDirectory(t);
-  const { ok, save, archived, targetOf } = await start(t, archive);
+  const { ok, save, archived, targetOf, firstStart } = await start(t, archive);
   const file = fileWithEmptyIndex('libsql_vector_idx(v)');
   assert.match(await ok('import', ['--replace', 'app', save('backup', file)]), /2 rows.*\nnote: .*DROP INDEX "i"/);
   await archived();
@@ -259,6 +262,11 @@ test('a backup with an index without entries is restored with all rows and a war
   const { code, stderr } = await new CommandLine(t).run(args, { cwd: temporaryDirectory(t) });
   assert.equal(code, 0);
   assert.match(stderr, /warning: .*DROP INDEX "i"/);
+  const published = path.join(temporaryDirectory(t), 'published.db');
+  writeFileSync(published, file);
+  markCopy({ database: 'published.db', file: published });
+  await firstStart(save('published.db', readFileSync(published)));
+  assert.equal(await ok('sql', ['published.db', 'SELECT v FROM t']), 'a\nb\n');
   const copiedWithSql = fileWithEmptyIndex('v', 'PRAGMA page_size = 512', 'WITHOUT ROWID');
   for (const [name, content] of Object.entries({ file, copiedWithSql })) {
     const source = await SourceDatabase.open({ main: inMemoryFile(content) });

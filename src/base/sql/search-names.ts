@@ -15,7 +15,8 @@ export const SEARCH_FUNCTION_NAMES: ReadonlySet<string> = new Set([
 ]);
 /** Other names are more likely the application's own collations. */
 export const LOCALE_LIKE_NAME: RegExp = /^[a-z]{2,3}(?:-|_[a-z]{2}$|$)/i;
-export const FUNCTION_REMEDY = 'call it in the statement itself, or store its result in a column';
+export const FUNCTION_REMEDY =
+  'call it in the statement itself, or store its result in a column with each INSERT and UPDATE';
 export const LOCALE_REMEDY = 'put COLLATE in the query itself';
 
 /** After these tokens, the word REGEXP can only be the name of a column or table. */

@@ -9,6 +9,7 @@ import {
   fromPostgresql,
   needsPostgresqlOption,
   POSTGRESQL_HINT,
+  TEXT_FORMAT_HINT,
   type ImportValue,
   checkForTextFormat,
 } from './import-postgresql.ts';
@@ -244,7 +245,11 @@ function uniqueNames(names: readonly string[], notify: (text: string) => void): 
   return renamed;
 }
 
-function separatorHint([first = '', ...others]: readonly string[], { separator }: HeaderOptions): string | undefined {
+function separatorHint(
+  [first = '', ...others]: readonly string[],
+  { separator, postgresql }: HeaderOptions,
+): string | undefined {
+  if (postgresql === true && separator === undefined && first.includes('\t')) return TEXT_FORMAT_HINT;
   if (separator !== undefined || others.length > 0) return undefined;
   return [...SEPARATOR_HINTS].find(([character]) => first.includes(character))?.[1];
 }

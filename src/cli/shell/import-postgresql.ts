@@ -16,7 +16,7 @@ const VECTOR_TYPE = /^(?:VECTOR|HALFVEC)\b/i;
 
 const TEXT_FORMAT_NULL = String.raw`\N`;
 const TEXT_FORMAT_ESCAPES = /\\[bfnrtv\\]/g;
-const TEXT_FORMAT_HINT = 'export the table with COPY ... (FORMAT csv)';
+export const TEXT_FORMAT_HINT = 'export the table with COPY ... (FORMAT csv)';
 
 const isBoolean = (field: string): boolean => field === 't' || field === 'f';
 const isBytea = (field: string): boolean => field.length % 2 === 0 && /^\\x[\da-fA-F]*$/.test(field);

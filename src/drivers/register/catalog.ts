@@ -8,7 +8,7 @@ import { openSource } from '../../recovery/source/index.ts';
 import type { CallOptions, Client, DatabaseSummary } from '../../client/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { CREATE_DATABASE_SCRIPT } from '../sync/replicated/pragmas.ts';
-import { CopyRecord } from './copy-record.ts';
+import { hasAnyMark } from './copy-mark.ts';
 import { transferTargetOf, type FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
 
@@ -254,14 +254,13 @@ export class FileCatalog {
         const sql = 'INSERT OR REPLACE INTO import VALUES (?, ?, ?, 0)';
         await this.#client.exec(sql, [database, fingerprint, `${file} on ${node.address}`]);
         report(`dqlite-node is importing ${file} as the database ${database}`);
-        const copies = new CopyRecord(node.directory, { database, file }).read()?.copies ?? [];
         const { notes } = await importDatabase({
           ...{ source, target: transferTargetOf(this.#options, database), sourceName: path.basename(file) },
           ...{
             add: false,
             restart: true,
             replace: false,
-            isBackup: copies.some(copy => copy.fingerprint === fingerprint),
+            isBackup: hasAnyMark(file),
             keepsAutoVacuum: true,
             temporaryDirectory: path.dirname(file),
           },

@@ -30,3 +30,10 @@ export function markCopy(copy: ReplicatedFile): void {
 
 export const isMarkedCopy = (copy: ReplicatedFile): boolean =>
   hasContent(copy.file) && headerOf(copy.file).subarray(MARK_OFFSET).equals(markOf(copy));
+
+/** Whether the file is a published copy or a duplicate of one, such as a restored backup: its header has no library version. */
+export function hasAnyMark(file: string): boolean {
+  if (!hasContent(file)) return false;
+  const version = headerOf(file).readUInt32BE(MARK_OFFSET);
+  return version !== 0 && Math.floor(version / 1_000_000) !== 3;
+}

@@ -87,7 +87,11 @@ export async function importDatabase(options: DatabaseImportOptions): Promise<Im
   const run = new ImportRun(options, plan, server);
   try {
     const result = await run.load();
-    return { ...result, notes: [...result.notes, ...problems] };
+    const readOnly = plan.readOnlyTables.map(
+      name =>
+        `the table ${name} is read-only, because it is named like a shadow table. To write to it, rename it in the file`,
+    );
+    return { ...result, notes: [...result.notes, ...problems, ...readOnly] };
   } finally {
     run.server.close();
   }
@@ -180,8 +184,8 @@ class ImportRun {
   }
 
   #wouldSqlImportFail(): boolean {
-    const { hasReadOnlyTable, tables, indexes } = this.#plan;
-    return hasReadOnlyTable || findRejectedDefinition([...tables, ...indexes]) !== undefined;
+    const { readOnlyTables, tables, indexes } = this.#plan;
+    return readOnlyTables.length > 0 || findRejectedDefinition([...tables, ...indexes]) !== undefined;
   }
 
   /** Uploads the file as is. Returns undefined if the import must use SQL instead. */

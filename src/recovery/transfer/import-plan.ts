@@ -41,8 +41,8 @@ export interface ImportPlan {
   readonly pragmas: readonly string[];
   /** Notes for the user on what will differ after the import. */
   readonly notes: readonly string[];
-  /** Whether an application table is named like a shadow table. SQLite rejects SQL writes to such a table. */
-  readonly hasReadOnlyTable: boolean;
+  /** The application's tables that are named like a shadow table. SQLite rejects SQL writes to them. */
+  readonly readOnlyTables: readonly string[];
 }
 
 /** A table that SQLite creates automatically, for AUTOINCREMENT or ANALYZE. */
@@ -96,7 +96,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
     internalTables,
     pragmas: ['user_version', 'application_id'].map(pragma => `PRAGMA ${pragma} = ${number(pragma)}`),
     notes: [...notes, ...layoutNotes(source)],
-    hasReadOnlyTable: tables.some(({ name }) => kinds.get(name)?.kind === 'shadow'),
+    readOnlyTables: tables.map(({ name }) => name).filter(name => kinds.get(name)?.kind === 'shadow'),
   };
 }
 

@@ -5,7 +5,12 @@
  */
 
 import type { TemporaryFile } from '../../base/host/index.ts';
-import { describeMiscountedIndex, miscountedIndexOf, STRUCTURE_HEADING } from '../../base/sql/index-counts.ts';
+import {
+  describeIndexProblems,
+  miscountedIndexOf,
+  STRUCTURE_HEADING,
+  VECTOR_INDEXES_SQL,
+} from '../../base/sql/index-counts.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import { WasmInstance, SqlError, withStubFunctions } from '../../core/sqlite/index.ts';
@@ -153,17 +158,14 @@ export class SourceDatabase {
 
   /** Describes each index that has the wrong number of entries. Reads all tables that have an index, and blocks meanwhile. */
   indexProblems(): string[] {
-    const indexes = this.queryStrings("SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index'");
-    if (indexes.length === 0) return [];
+    const tables = this.queryStrings("SELECT DISTINCT tbl_name FROM sqlite_schema WHERE type = 'index'").flat();
+    if (tables.length === 0) return [];
     const checker = new SourceDatabase(this.#file, {});
     try {
       checker.queryStrings('PRAGMA ignore_check_constraints = ON');
       // Check each table separately, so that one that SQLite cannot check does not hide the others.
-      const tables = new Set(indexes.map(([, table]) => table!));
-      const miscounted = new Set([...tables].flatMap(table => checker.#miscountedIndexes(table)));
-      return indexes
-        .filter(([name]) => miscounted.has(name!))
-        .map(([name, , sql]) => describeMiscountedIndex(name!, sql));
+      const miscounted = tables.flatMap(table => checker.#miscountedIndexes(table));
+      return describeIndexProblems(miscounted, this.queryStrings(VECTOR_INDEXES_SQL).flat());
     } finally {
       checker.close();
     }

@@ -211,7 +211,9 @@ test('the error names the object that uses a built-in function, also for a cache
   ] as const) {
     await db.query(insert);
     await db.exec(create);
-    const expected = new RegExp(`store its result in a column. Remove it from the ${object}\\)`);
+    const expected = new RegExp(
+      `store its result in a column with each INSERT and UPDATE. Remove it from the ${object}\\)`,
+    );
     await assert.rejects(db.query(use), expected);
     await assert.rejects(
       db.transaction(async tx => await tx.query(use)),

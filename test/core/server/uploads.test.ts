@@ -167,6 +167,11 @@ test('the response to uploading a WAL-mode file warns that data may be missing',
 
 test('an index without entries fails an HTTP upload, unless it restores a backup', async () => {
   const body = fileWithEmptyIndex('libsql_vector_idx(v)');
-  assert.match(await put('vectors', body, false), /^4\d\d .*REINDEX .*DROP INDEX/);
+  assert.match(await put('vectors', fileWithEmptyIndex('v'), false), /^4\d\d .*REINDEX \\"i/);
+  assert.match(await put('vectors', body, false), /^4\d\d .*DROP INDEX \\"i/);
+  assert.match(
+    await put('vectors', fileWithEmptyIndex('libsql_vector_idx(v)) WHERE (id'), false),
+    /^4\d\d .*DROP INDEX/,
+  );
   assert.match(await put('vectors', body, true), /^201 .*\nwarning: the index "i"/);
 });

@@ -2,7 +2,12 @@
 
 import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_CORRUPT, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
-import { describeMiscountedIndex, miscountedIndexOf, STRUCTURE_HEADING } from '../../../base/sql/index-counts.ts';
+import {
+  describeIndexProblems,
+  miscountedIndexOf,
+  STRUCTURE_HEADING,
+  VECTOR_INDEXES_SQL,
+} from '../../../base/sql/index-counts.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import { FrameParser, RowsReader, valueType } from '../../../protocol/wire/index.ts';
 import { SqlError } from '../../sqlite/index.ts';
@@ -15,6 +20,7 @@ const LEAKED_PAGE_ERROR = /never used$/;
 
 /** `indexProblems` describes the indexes with a wrong entry count. Row-level errors, such as a failed CHECK, are harmless. */
 type CheckCallback = (error: SqlError | undefined, indexProblems: readonly string[]) => void;
+type RowsCallback = (error: SqlError | undefined, rows: readonly string[]) => void;
 
 /** Calls back with SqlError if the file is corrupt or cannot be checked. For `wallMs`, see `ReadJob`. */
 export function checkFileIntegrity(
@@ -23,33 +29,40 @@ export function checkFileIntegrity(
   wallMs: number,
   done: CheckCallback,
 ): void {
+  const query = (sql: string, then: RowsCallback): void => queryFile(runners, file, wallMs, sql, then);
+  const checked: RowsCallback = (error, findings) => {
+    const corruption = error ?? firstCorruption(findings);
+    if (corruption !== undefined) return done(corruption, []);
+    const miscounted = findings.flatMap(finding => miscountedIndexOf(finding) ?? []);
+    return query(VECTOR_INDEXES_SQL, (failure, names) => done(failure, describeIndexProblems(miscounted, names)));
+  };
   // SQLite checks the structure, then the rows. The row check can fail on a healthy file, as when a virtual column
   // reads malformed JSON. That failure discards all findings, so retry with a limit of one error.
-  quickCheck(runners, file, wallMs, MAX_ERRORS, (error, indexProblems) => {
-    if (error?.code !== SQLITE_ERROR) return done(error, indexProblems);
-    return quickCheck(runners, file, wallMs, 1, (first, problems) =>
-      done(first?.code === SQLITE_ERROR ? undefined : first, problems),
+  query(`PRAGMA quick_check(${MAX_ERRORS})`, (error, findings) => {
+    if (error?.code !== SQLITE_ERROR) return checked(error, findings);
+    return query('PRAGMA quick_check(1)', (first, rows) =>
+      checked(first?.code === SQLITE_ERROR ? undefined : first, rows),
     );
   });
 }
 
-function quickCheck(
+function queryFile(
   runners: LongReadExecutor,
   file: SharedVersion,
   wallMs: number,
-  maxErrors: number,
-  done: CheckCallback,
+  sql: string,
+  done: RowsCallback,
 ): void {
-  const text = { sql: encodeUtf8(`PRAGMA quick_check(${maxErrors})`), key: '', strictNames: false };
+  const text = { sql: encodeUtf8(sql), key: '', strictNames: false };
   const job = { ...text, parameters: undefined, form: undefined, storedValues: false, wallMs, checksFile: true };
   const rows = new ByteWriter();
   let error: SqlError | undefined;
-  let indexProblems: string[] = [];
+  let findings: string[] = [];
   let isOver = false;
   let isReleased = false;
   // The caller may reuse the pages only after the runner has stopped reading them.
   const settle = (): void => {
-    if (isOver && isReleased) done(error, indexProblems);
+    if (isOver && isReleased) done(error, findings);
   };
   const release = (): void => {
     if (isReleased) return;
@@ -60,11 +73,7 @@ function quickCheck(
   const next = (): void => {
     try {
       if (!result.fill(rows)) return result.whenCanFill(next);
-      const findings = [...findingsOf(rows.written())];
-      error = firstCorruption(findings);
-      indexProblems = findings
-        .flatMap(finding => miscountedIndexOf(finding) ?? [])
-        .map(index => describeMiscountedIndex(index));
+      findings = [...findingsOf(rows.written())];
     } catch (failure) {
       if (!(failure instanceof SqlError)) throw failure;
       const what = (failure.code & 0xff) === SQLITE_CORRUPT ? 'is damaged' : 'cannot be checked';
