@@ -241,6 +241,7 @@ const RELATED = `${TABLE}; CREATE VIEW latest AS SELECT v FROM t WHERE v = 'none
   CREATE TABLE keyed (k PRIMARY KEY, v) WITHOUT ROWID; INSERT INTO keyed VALUES (1, 0);
   CREATE TABLE child (parent REFERENCES t); CREATE TABLE job (v);
   CREATE TRIGGER touch AFTER INSERT ON job BEGIN UPDATE state SET v = new.v WHERE k = 1; END;
+  CREATE VIEW joined AS SELECT k FROM state JOIN t USING (v);
   CREATE TABLE probe (v); CREATE TRIGGER look AFTER INSERT ON probe WHEN 9 IN (SELECT id FROM t) BEGIN UPDATE job SET v = 0; END`;
 const SET = 'UPDATE state SET v = 1 WHERE k = 1';
 const UPSERT = 'INSERT INTO state VALUES (3, 1) ON CONFLICT DO UPDATE SET v = 1';
@@ -262,6 +263,7 @@ async function orderAfter(t: TestContext, mine: string, theirs: (plain: Client) 
 
 for (const [mine, theirs = 'INSERT INTO child VALUES (NULL)'] of [
   ['SELECT * FROM latest'],
+  ['SELECT * FROM joined'],
   ['SELECT k FROM state JOIN t USING (v)'],
   ['INSERT INTO probe VALUES (1)'],
   ['INSERT INTO keyed VALUES (2, (SELECT sum(v) FROM state))', SET],

@@ -79,7 +79,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly #searchedTables: readonly string[];
   readonly #searchFeatures: readonly SearchFeature[];
   #hasSelect: boolean | undefined;
-  #hasImplicitJoin: boolean | undefined = undefined;
+  #mayJoinImplicitly: boolean | undefined;
   #hasWhere: boolean | undefined = undefined;
   #addsData: boolean | undefined = undefined;
   #isRunning = false;
@@ -120,6 +120,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.#readTables = readTables;
     this.#searchFeatures = connection.search.features;
     this.#hasSelect = hasIndirectSelect || undefined;
+    // The text of views and triggers is not at hand.
+    this.#mayJoinImplicitly = hasIndirectSelect || undefined;
     this.usedColumns = usedColumns;
     this.filledTable = filledTable;
     this.autoVacuumMode = autoVacuumMode;
@@ -275,8 +277,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   }
 
   /** Whether `queriedTables` may be incomplete, because the authorizer does not report the implicit columns of a join. */
-  get hasImplicitJoin(): boolean {
-    return (this.#hasImplicitJoin ??= this.#hasKeyword(/using|natural/i));
+  get mayJoinImplicitly(): boolean {
+    return (this.#mayJoinImplicitly ??= this.#hasKeyword(/using|natural/i));
   }
 
   /** The tables whose rows the statement may look up. Without a query, RETURNING and foreign key checks do not count. */

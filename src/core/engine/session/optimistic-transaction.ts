@@ -171,7 +171,7 @@ export class OptimisticTransaction {
     if (this.#client.prefersOptimistic) {
       const unreserved = statement.insertedTables.slice(reservation === undefined ? 0 : 1);
       for (const table of [...statement.queriedTables, ...unreserved]) this.#orderedTables.add(foldCase(table));
-      this.#mayQueryAnyTable ||= statement.hasImplicitJoin;
+      this.#mayQueryAnyTable ||= statement.mayJoinImplicitly;
     }
     this.#client.copyCounters(connection);
     this.#record(input, check, hasEffect(statement, part.kind, error), statement, reservation);
