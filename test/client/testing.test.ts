@@ -27,7 +27,7 @@ function unlinkedFiles(): number {
   const links = readdirSync('/proc/self/fd')
     .map(name => `/proc/self/fd/${name}`)
     .filter(link => existsSync(link));
-  return links.filter(link => /tmp-(?!probe)[\w-]+ \(deleted\)$/.test(readlinkSync(link))).length;
+  return links.filter(link => /tmp-[\w-]+ \(deleted\)$/.test(readlinkSync(link))).length;
 }
 
 // This comes first, because the node of the test databases keeps its files open.

@@ -5,7 +5,6 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { CachedInodes } from './cached-inodes.ts';
-import { usesQuotas } from './disk-space.ts';
 import { watchReadable } from './file-checks.ts';
 import { NodejsFiles } from './nodejs-files.ts';
 
@@ -75,19 +74,4 @@ test('repeats an access check after a change, and until it passes', { skip }, as
   fs.chmodSync(file, 0o400);
   await assert.rejects(deny, /denied/);
   await assert.rejects(deny, /denied/);
-});
-
-test('predicts a file creation only in a local directory with free inodes', { skip: skip || usesQuotas() }, async t => {
-  const [files, directory] = [new NodejsFiles(), newDirectory(t)];
-  let statfs = {};
-  t.mock.method(fs.promises, 'statfs', async () => ({ type: EXT4, bsize: 4096, files: 1000, ffree: 500, ...statfs }));
-  const predict = async (changes: object): Promise<boolean> => {
-    statfs = changes;
-    const lock = await files.lock(directory);
-    return files.canCreateFiles(directory).finally(() => lock.release());
-  };
-  assert.equal(await predict({}), true);
-  assert.equal(await predict({ ffree: 1 }), false);
-  assert.equal(await predict({ ffree: 0, files: 0 }), true, 'no limit on inodes');
-  assert.equal(await predict({ type: NFS }), false);
 });

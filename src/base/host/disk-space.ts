@@ -2,7 +2,6 @@
 
 import { execFileSync } from 'node:child_process';
 import fs from 'node:fs';
-import { readTextOrEmpty } from './processes.ts';
 
 export interface DiskCapacity {
   readonly freeBytes: number;
@@ -34,10 +33,6 @@ export const diskSpaceSync = (path: string): DiskCapacity => capacityFromStatfs(
 
 export const diskSpace = async (path: string): Promise<DiskCapacity> =>
   capacityFromStatfs(path, await fs.promises.statfs(path));
-
-/** Returns whether Linux tracks a disk quota on any file system. XFS has its own counter. */
-export const usesQuotas = (): boolean =>
-  ['/proc/sys/fs/quota/allocated_dquots', '/proc/fs/xfs/xqm'].some(file => /[1-9]/.test(readTextOrEmpty(file)));
 
 function capacityFromStatfs(path: string, statfs: Statfs): DiskCapacity {
   const { bavail, blocks, ffree, files } = statfs;

@@ -6,7 +6,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { NodejsBlockingFile } from './blocking-file.ts';
 import { retryWhileBusy } from './busy-files.ts';
 import { CachedInodes } from './cached-inodes.ts';
-import { diskSpace, usesQuotas } from './disk-space.ts';
+import { diskSpace } from './disk-space.ts';
 import { fileError } from './system-text.ts';
 import { lockDirectory } from './nodejs-lock.ts';
 import { realClock } from './real-clock.ts';
@@ -15,8 +15,6 @@ import type { DirectoryLock, File, Files, FileStamp, OpenOptions } from './types
 
 /** Limit of buffers in one vectored write. Operating systems accept 1024. */
 const MAX_WRITEV_BUFFERS = 512;
-/** With so few free inodes, the disk probe must not keep one. */
-const SCARCE_INODES = 100;
 const FILE_MODE = 0o600;
 const DIRECTORY_MODE = 0o700;
 
@@ -275,20 +273,6 @@ export class NodejsFiles implements Files {
     if (mode === 'create' || isWindows) return callFs(target, done => fs.access(target, permissions, done));
     const open = async (): Promise<void> => (await this.open(target, { mode })).close();
     await (this.#inodesOf(path.dirname(target))?.checkIfChanged(target, permissions, open) ?? open());
-  }
-
-  async canCreateFiles(directory: string): Promise<boolean> {
-    // The free space shows neither quotas nor the rules of a file server.
-    if (this.#inodesOf(directory) === undefined || usesQuotas()) return false;
-    try {
-      await this.checkAccess(directory, 'create');
-      // A listing needs a descriptor.
-      await this.list(directory);
-      const { freeInodes, totalInodes } = await diskSpace(directory);
-      return freeInodes > SCARCE_INODES || totalInodes === 0;
-    } catch {
-      return false;
-    }
   }
 
   remove(target: string): Promise<void> {

@@ -14,7 +14,7 @@ function tryRead<T>(read: () => T): T | undefined {
   }
 }
 
-export const readTextOrEmpty = (file: string): string => tryRead(() => readFileSync(file, 'utf8')) ?? '';
+const readTextOrEmpty = (file: string): string => tryRead(() => readFileSync(file, 'utf8')) ?? '';
 const listDirectoryOrEmpty = (directory: string): string[] => tryRead(() => readdirSync(directory)) ?? [];
 
 export const otherProcessIds = (): number[] =>

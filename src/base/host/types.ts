@@ -117,8 +117,6 @@ export interface Files {
   stamps?(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>>;
   /** Rejects with `FileError` unless a file could be opened in this mode, or files could be created in a directory. Changes nothing. */
   checkAccess?(path: string, mode: OpenOptions['mode']): Promise<void>;
-  /** Predicts without a write whether a file could be created in a locked directory. Resolves with false if in doubt. */
-  canCreateFiles?(directory: string): Promise<boolean>;
   /** Removes a file. Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
   /** Makes earlier file creations, renames and removals in a directory durable. */

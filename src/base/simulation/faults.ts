@@ -74,11 +74,6 @@ export class FaultPlan {
     this.#faults = [];
   }
 
-  /** Returns whether such an operation will fail, now or later. Does not count it. */
-  affects(kind: OperationKind, path: string): boolean {
-    return this.#faults.some(({ fault, countdown }) => matches(fault, kind, path) && (countdown > 0 || fault.repeat));
-  }
-
   /** Counts an operation. Returns the error code if it must fail. */
   nextFault(kind: OperationKind, path = ''): DiskFault['code'] | undefined {
     let code: DiskFault['code'] | undefined;

@@ -211,10 +211,6 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
     if (this.disk.deniedPaths.includes(resolvePath(path))) throw simulatedError('EACCES', path);
   }
 
-  async canCreateFiles(directory: string): Promise<boolean> {
-    return !this.#faults.affects('create', `${directory}/`);
-  }
-
   makeDirectory(path: string): Promise<void> {
     return this.perform<void>({
       kind: 'makeDirectory',

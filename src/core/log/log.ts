@@ -29,7 +29,7 @@ import { SegmentPreparer } from './segment-preparer.ts';
 import { LockedFiles } from './locked-files.ts';
 import { isQuarantined, METADATA_FILES, PAGE_FILE, PAGES_SUSPECT_FILE, UNEXPECTED_PREFIX } from './file-names.ts';
 import type { PageStorage } from './page-storage.ts';
-import { ProbeFile } from './probe-file.ts';
+import { writeProbeFile } from './replace.ts';
 import { firstRetainedIndex, ObsoleteSegments, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentLayout, findSegment } from './segment-layout.ts';
@@ -81,7 +81,6 @@ export class Log {
   readonly timedFiles: TimedFiles;
   readonly #options: LogOptions;
   readonly #files: LockedFiles;
-  readonly #probeFile: ProbeFile;
   readonly #watchedFiles: WatchedFiles;
   /** Maps a file name to the function that rewrites the file if it is lost. Only for files that a new snapshot cannot replace. */
   readonly #restorers = new Map<string, () => Promise<void>>();
@@ -125,7 +124,6 @@ export class Log {
     this.#options = options;
     this.#files = files;
     this.timedFiles = timed;
-    this.#probeFile = new ProbeFile(files, options.directory, () => timed.canCreateFiles(options.directory));
     this.#watchedFiles = watched;
     for (const name of METADATA_FILES) this.#restorers.set(name, () => metadata.restore());
     snapshots.isIntact = name => this.#isSnapshotIntact(name);
@@ -347,14 +345,14 @@ export class Log {
   }
 
   /**
-   * Waits for the running append, reads a page, and makes a test write (see `ProbeFile`). Resolves with the free bytes on
+   * Waits for the running append, reads a page, and writes a file as a new segment is written. Resolves with the free bytes on
    * the disk. Only one call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
    */
-  async probeDisk(isIdle: boolean): Promise<number> {
+  async probeDisk(): Promise<number> {
     const { directory } = this.#options;
     await this.#lastAppend.catch(() => {});
     await this.pages?.probeRead();
-    await this.#probeFile.write(isIdle);
+    await writeProbeFile(this.#files, directory);
     return this.timedFiles.freeBytes(directory);
   }
 
@@ -632,7 +630,6 @@ export class Log {
     await this.#lastAppend.catch(() => {});
     try {
       if (this.#state === 'idle') this.#retireActiveSegment();
-      await this.#probeFile.close();
       await this.#segmentCloser.idle;
       await this.#preparer.discard();
       await this.#activeSegment?.writer.abandon();

@@ -97,12 +97,6 @@ export class TimedFiles implements Files {
     return this.#track('check', path, false, this.#files.freeBytes(path));
   }
 
-  /** Returns false if the host cannot predict it. */
-  async canCreateFiles(path: string): Promise<boolean> {
-    if (this.#files.canCreateFiles === undefined) return false;
-    return this.#track('check', path, false, this.#files.canCreateFiles(path));
-  }
-
   join(...parts: string[]): string {
     return this.#files.join(...parts);
   }

@@ -60,8 +60,6 @@ export class DiskMonitor {
   /** The probe in progress. The promise never rejects. */
   #probing: Promise<void> | undefined = undefined;
   #lastProbeMs = -Infinity;
-  /** The log's last index when the latest probe began. */
-  #probedIndex: LogIndex | undefined = undefined;
   #probeFailure: { readonly error: FileError; readonly isRepeated: boolean } | undefined = undefined;
   #freeBytes = Infinity;
 
@@ -106,8 +104,7 @@ export class DiskMonitor {
     // The probe distinguishes a long bulk operation from a disk that hangs.
     const isWaiting = pending.some(({ waitedMs = 0 }) => waitedMs >= RECHECK_INTERVAL_MS);
     const pauseMs = isSuspect || isWaiting ? RECHECK_INTERVAL_MS : PROBE_INTERVAL_MS;
-    const isIdle = !isSuspect && !isWaiting && log.lastIndex === this.#probedIndex;
-    if (nowMs - this.#lastProbeMs >= pauseMs) void this.#probe(isIdle);
+    if (nowMs - this.#lastProbeMs >= pauseMs) void this.#probe();
     this.#update();
   }
 
@@ -156,15 +153,14 @@ export class DiskMonitor {
     return waits[0]?.ms ?? 0;
   }
 
-  #probe(isIdle = false): Promise<void> {
-    return (this.#probing ??= this.#runProbe(isIdle).finally(() => (this.#probing = undefined)));
+  #probe(): Promise<void> {
+    return (this.#probing ??= this.#runProbe().finally(() => (this.#probing = undefined)));
   }
 
-  async #runProbe(isIdle: boolean): Promise<void> {
+  async #runProbe(): Promise<void> {
     const { clock, log } = this.#loop;
-    this.#probedIndex = log.lastIndex;
     try {
-      this.#freeBytes = await log.probeDisk(isIdle);
+      this.#freeBytes = await log.probeDisk();
       this.#probeFailure = undefined;
     } catch (error) {
       if (!(error instanceof FileError)) return this.#loop.fail(error);

@@ -36,12 +36,12 @@ async function start(
   return { db, directory };
 }
 
-/** Counts the open, unlinked files in a directory, except for the disk probe. */
+/** Counts the open, unlinked files in a directory. */
 function unnamedFiles(directory: string): number {
   return fs.readdirSync('/proc/self/fd').filter(descriptor => {
     try {
       const target = fs.readlinkSync(`/proc/self/fd/${descriptor}`);
-      return target.startsWith(`${directory}/tmp-`) && target.endsWith('(deleted)') && !target.includes('tmp-probe');
+      return target.startsWith(`${directory}/tmp-`) && target.endsWith('(deleted)');
     } catch {
       return false;
     }

@@ -148,7 +148,7 @@ scenario('an unreachable archive is reported between uploads', async (world, { a
   assert.ok(findings.some(finding => finding.kind === 'archive-unusable' && finding.address === address));
 });
 
-scenario('an idle node fires few timers, and overwrites one block every 10 s', async world => {
+scenario('an idle node fires few timers, and writes one test file every 10 s', async world => {
   await world.sleep(60_000);
   const counters = world.site.machines.map(({ host: { clock, files } }) => {
     const [setTimer, perform] = [clock.setTimer.bind(clock), files.perform.bind(files)];
@@ -168,8 +168,8 @@ scenario('an idle node fires few timers, and overwrites one block every 10 s', a
   for (const count of counters) {
     assert.ok(count(/timer/) <= 320 * 3.6, `${count(/timer/)} timers`);
     assert.ok(count(/write/) >= 30 && count(/write/) <= 32, `${count(/write/)} writes`);
-    assert.equal(count(/create/), 1);
-    assert.ok(count(/^(?!timer|write)/) <= 6, `${count(/^(?!timer|write)/)} other file operations`);
+    assert.equal(count(/create/), count(/write/));
+    assert.equal(count(/^(?!timer|create|write|sync|close|remove)/), 0);
   }
 });
 
