@@ -97,3 +97,34 @@ test(
     assert.equal(existsSync(cache), false, "root wrote into another user's package");
   },
 );
+
+test(
+  'serving commands size the thread pool only for themselves, unless that is too late or the user has',
+  { skip: process.platform !== 'linux' },
+  async t => {
+    const probe = path.join(temporaryDirectory(t), 'probe.cjs');
+    writeFileSync(
+      probe,
+      `if (process.env.STARTS_POOL) require('node:fs').access('.', () => {});
+    process.on('exit', () => {
+      if (process.env.LATE_SIZE) process.env.UV_THREADPOOL_SIZE = process.env.LATE_SIZE;
+      const permits = require(${JSON.stringify(path.join(ROOT, 'dist/src/base/host/thread-pool.js'))}).processReadPermits();
+      let count = 0;
+      while (permits.tryTake()) count++;
+      console.log('permits', count, process.env.UV_THREADPOOL_SIZE);
+    });`,
+    );
+    for (const [command, env, expected] of [
+      ['run', {}, '16 undefined'],
+      ['serve', { UV_THREADPOOL_SIZE: '10' }, '6 10'],
+      ['serve', { STARTS_POOL: '1' }, '2 undefined'],
+      ['sql', { LATE_SIZE: '64' }, '2 64'],
+    ] as const) {
+      const args = ['--require', probe, path.join(ROOT, 'dist/src/cli/start.cjs'), command, '--help'];
+      const { stdout } = await run(t, process.execPath, args, {
+        env: { ...ENV, UV_THREADPOOL_SIZE: undefined, ...env },
+      });
+      assert.equal(/^permits (.*)$/m.exec(stdout)?.[1], expected);
+    }
+  },
+);

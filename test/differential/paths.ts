@@ -116,6 +116,8 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
     'paged-sync',
     'read in the thread of the synchronous driver',
   ),
+  'trial run': path('prefetch', 'core/engine/database/shadow', '#stepOnCachedPages'),
+  'request that waits for pages': path('prefetch', 'core/engine/session/response', 'waitForPages'),
   'write that spills': spill('paged-inline'),
   'read of a spilled page': path('paged-inline', 'core/pages/version-writer', 'read'),
   'write that spills on a runner': spill('paged-runners', 'pages of a runner'),

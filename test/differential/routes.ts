@@ -77,6 +77,19 @@ const SEQUENCES: readonly Patch[] = [
   { find: ' && seesAllUses && ', replace: ' && ' },
 ].map(patch => ({ file: 'core/engine/database/rowid-sequences', ...patch }));
 
+/** The disk counts as slow, every statement gets trial runs, and every seventh fetch fails. */
+const PREFETCH: readonly Patch[] = [
+  { file: 'core/engine/database/page-fetcher', find: 'return this.#slowUntilMs !== undefined', replace: 'return true' },
+  { file: 'core/engine/session/prefetch', find: 'this.#history.beginExecution()', replace: 'true' },
+  {
+    file: 'core/engine/database/page-fetcher',
+    find: 'read(buffer, slot)',
+    replace: 'read(buffer, (this.calls = (this.calls ?? 0) + 1) % 7 === 0 ? slot + 1 : slot)',
+  },
+];
+/** The cache has room for the pages of a short statement. */
+const PREFETCHED: Engine = { ...INLINE, ...PAGED, cacheBytes: 7 * PAGE_SIZE };
+
 export interface Route {
   /** Starts a node in `directory`. Returns a function that opens a new database. */
   start(scope: Scope, directory: string): Promise<(database: string) => Promise<Stage>>;
@@ -293,6 +306,12 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
   'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),
   'paged-local-reads': serverRoute({ ...INLINE, ...PAGED }, 'optimistic', 'local reads'),
+  prefetch: { ...serverRoute(PREFETCHED, 'lazy'), patches: PREFETCH },
+  'prefetch-optimistic': {
+    ...serverRoute(PREFETCHED, 'optimistic', 'sequences'),
+    patches: [...PREFETCH, ...SEQUENCES],
+  },
+  'prefetch-http': { ...serverRoute(PREFETCHED, 'locked', 'http'), patches: PREFETCH },
   'paged-sync': syncRoute('primary', 'local', { ...RUNNERS, ...PAGED }),
 };
 

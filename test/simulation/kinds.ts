@@ -4,6 +4,7 @@ import { DEFAULT_HAPPENINGS, simulateCluster } from './cluster-simulation.ts';
 import { DEFAULT_FAULTS, simulateCoordination, simulateLive, simulateOptimistic } from './coordination/simulation.ts';
 import { DEFAULT_ACCIDENTS, simulateHealth } from './health/simulation.ts';
 import { DEFAULT_LIVENESS_ROUNDS, simulateLiveness } from './liveness/simulation.ts';
+import { simulatePrefetching } from './prefetching.ts';
 import { DEFAULT_LOSSES, simulateRecovery } from './recovery-simulation.ts';
 import { DEFAULT_STEPS, simulate } from './simulation.ts';
 import { DEFAULT_SUPERVISION_FAULTS, simulateSupervision } from './supervision/simulation.ts';
@@ -36,6 +37,7 @@ export const SIMULATIONS: Readonly<Record<string, SimulationKind>> = {
     steps: DEFAULT_FAULTS,
     description: 'faults amid optimistic and ordinary writers',
   },
+  prefetch: { run: simulatePrefetching, steps: DEFAULT_HAPPENINGS, description: 'faults amid background fetches' },
   recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES, description: 'losses of all disks' },
   supervision: {
     run: simulateSupervision,

@@ -6,10 +6,11 @@ import { SQLITE_IOERR_READ } from '../../src/base/lib/sqlite-codes.ts';
 import { SlotAllocator } from '../../src/core/pages/slots.ts';
 import { fullTest } from '../support/gate.ts';
 import { simulateCluster } from './cluster-simulation.ts';
+import { simulatePrefetching } from './prefetching.ts';
 import { simulateRecovery } from './recovery-simulation.ts';
 import { simulate, type SimulationOptions } from './simulation.ts';
 
-const RUNS = { node: simulate, cluster: simulateCluster, recovery: simulateRecovery };
+const RUNS = { node: simulate, cluster: simulateCluster, prefetch: simulatePrefetching, recovery: simulateRecovery };
 const MAX_SEEDS = 20;
 const UPKEEP = ['cold reads', 'spilled transactions', 'flushes', 'root files', 'sweeps'];
 const SHRINKING = ['relocations', 'page file truncations'];
@@ -54,6 +55,16 @@ test('a cluster with failing page files keeps all acknowledged writes, and all n
     'dormant databases',
     'forks',
     'EIO in page file reads',
+  ]));
+
+test('a cluster with unreliable background fetches keeps all acknowledged writes, and no canceled ones', () =>
+  runUntilSeen('prefetch', { seed: 1, steps: 6 }, [
+    'fetched slots',
+    'failed fetches',
+    'slots reused during a fetch',
+    'writes canceled during a fetch',
+    'leaders deposed during a fetch',
+    'flushes that fetch page tables',
   ]));
 
 test('a cluster repairs a member whose page file is permanently damaged', () =>

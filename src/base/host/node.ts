@@ -10,6 +10,7 @@ import { objectsAt } from './objects.ts';
 import { NodejsBlockingFile } from './blocking-file.ts';
 import { realClock } from './real-clock.ts';
 import { NodejsTemporaryFile } from './temporary-file.ts';
+import { processReadPermits } from './thread-pool.ts';
 import { NodejsThreads } from './threads.ts';
 import { TlsNet } from './tls/tls-net.ts';
 import type { Host, Random, SameBytes } from './types.ts';
@@ -41,6 +42,7 @@ export function nodejsHost(): Host {
     objectsAt: location => objectsAt(own.clock, location),
     temporaryFile: directory => new NodejsTemporaryFile(directory),
     blockingFile: handle => new NodejsBlockingFile(handle),
+    readPermits: processReadPermits(),
     net: new NodejsNet(),
     threads: new NodejsThreads(directory => objectsAt(own.clock, directory)),
     memory: { residentBytes, usableBytes: usableMemory },

@@ -13,6 +13,7 @@ import { cpuTimeMs } from './cpu-time.ts';
 import { checkWorkingDirectory, watchReadable } from './file-checks.ts';
 import { errorCodeOf } from './system-text.ts';
 import { threadOptions, withoutRejectedOption } from './thread-options.ts';
+import { processReadPermits } from './thread-pool.ts';
 import type { ObjectStore, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
 
 export interface ThreadStartData {
@@ -118,6 +119,8 @@ function newWorker(options: WorkerOptions): Worker {
   for (;;) {
     try {
       const own = inherited && { execArgv: [], env: { ...process.env, NODE_OPTIONS: inherited.join(' ') } };
+      // The permits must exist before the thread does, or its node would get its own.
+      processReadPermits();
       return new Worker(first, { ...options, ...own });
     } catch (error) {
       inherited = inherited && withoutRejectedOption(inherited, error);

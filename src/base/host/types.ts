@@ -447,6 +447,12 @@ export interface Memory {
   usableBytes(): number;
 }
 
+/** Limits the optional file reads that run at once, so that other file operations always find a thread. */
+export interface ReadPermits {
+  tryTake(): boolean;
+  release(): void;
+}
+
 export interface Host {
   /**
    * Returns a TLS network. It also accepts plain-text connections, which have no `kind`, so that a server can reject
@@ -468,6 +474,7 @@ export interface Host {
   readonly clock: Clock;
   readonly random: Random;
   readonly files: Files;
+  readonly readPermits: ReadPermits;
   /** Creates a temporary file on the file system that contains `directory`. Throws `FileError`. */
   readonly temporaryFile: ((directory: string) => TemporaryFile) | undefined;
   /** Returns access to a file that another thread of this process keeps open. */

@@ -79,6 +79,11 @@ export class SimulatedHost implements Host {
   readonly temporaryFile: Host['temporaryFile'] = directory =>
     simulatedTemporaryFile(directory, kind => this.files.nextFault(kind));
   readonly threads: SimulatedThreads;
+  readonly readPermits: Host['readPermits'] = {
+    tryTake: () => this.#freePermits > 0 && this.#freePermits-- > 0,
+    release: () => void this.#freePermits++,
+  };
+  #freePermits = 2;
   readonly #machine: Machine;
 
   constructor(machine: Machine, files: SimulatedFiles) {

@@ -41,6 +41,8 @@ export class ParsedSql {
   needsLeader = false;
   /** Whether this is a read that was fast last time, and so may share a connection. */
   isFastRead = false;
+  /** Whether the server expects this statement to wait for the disk, which would delay the calls behind it. */
+  isCold = false;
   lastRowShape: RowShape | undefined = undefined;
   readonly #numbered: NumberedParameters | undefined;
 

@@ -107,7 +107,7 @@ export class RetryRunner {
     let lostServers = 0;
     for (let attempt = 1; ; attempt++) {
       // A call that can be canceled must not share a connection: an interrupt could stop another call's statement.
-      const canShare = plan.isFastRead && cancellation === undefined;
+      const canShare = plan.isFastRead && !plan.isCold && cancellation === undefined;
       const session =
         (attempt === 1 ? acquired : undefined) ??
         (canShare ? this.#pool.takeShared() : undefined) ??

@@ -135,6 +135,11 @@ export class WireConnection implements ConnectionHandlers {
     return this.#parser.transactionStatus;
   }
 
+  /** Whether the latest response has the cold flag. */
+  get isCold(): boolean {
+    return this.#parser.isCold;
+  }
+
   /** The error that closed the connection, if any. */
   get error(): DqliteError | undefined {
     return this.#error;

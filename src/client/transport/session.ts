@@ -127,6 +127,7 @@ export class LeaderSession {
         feature.provisionalIds |
         feature.transactionStatus |
         feature.lazyBegin |
+        feature.coldStatements |
         (options.optimistic === true ? feature.optimistic : 0) |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
@@ -379,6 +380,7 @@ export class LeaderSession {
     const isReported = this.supports(feature.transactionStatus);
     const reported = isReported ? this.connection.transactionStatus : undefined;
     this.#transactionStatus = reported ?? impliedTransactionStatus(plan, this.#transactionStatus, end.kind === 'done');
+    plan.isCold = this.connection.isCold && this.supports(feature.coldStatements);
     if (counters !== undefined) this.counters = counters;
     const ids = this.provisionalIds;
     if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {

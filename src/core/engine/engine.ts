@@ -48,6 +48,7 @@ import {
 } from './options.ts';
 import { DedicatedConnections } from './dedicated-connections.ts';
 import type { RetainedDiskSpace } from './old-reads.ts';
+import { PageFetcher, type BackgroundReader } from './database/page-fetcher.ts';
 import { LongStepPause } from './database/pause.ts';
 import { isLastSlice, SplitTransactions } from './database/batch-slice.ts';
 import type { InProcessReaders } from './database/in-process-readers.ts';
@@ -106,6 +107,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly uploads: Set<Upload> = new Set();
   readonly connections: DedicatedConnections = new DedicatedConnections(this);
   readonly #maintenance: EngineMaintenance;
+  fetcher: PageFetcher | undefined = undefined;
   readRunners: ReadRunners | undefined = undefined;
   writeRunners: WriteRunners | undefined = undefined;
   #mayShrink = true;
@@ -164,9 +166,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Enables eviction of pages to `file`. Must be called before any database exists. `sync` makes the file durable. */
-  usePageFile(file: PageFile, sync: () => Promise<void>): void {
+  usePageFile(file: PageFile, sync: () => Promise<void>, reader?: BackgroundReader): void {
     this.pool.file = file;
     this.flusher.sync = sync;
+    this.fetcher = reader && new PageFetcher(file, this.clock, reader);
   }
 
   start(replicator: Replicator): void {

@@ -13,6 +13,7 @@ import type { EntryBuffers } from './database/entry-buffers.ts';
 import type { SlowWrites } from './text/statement-cache.ts';
 import type { EngineOptions } from './options.ts';
 import type { LockBarrier } from './database/lock-barrier.ts';
+import type { PageFetcher } from './database/page-fetcher.ts';
 import type { LongStepPause } from './database/pause.ts';
 import type { RecentWrites } from './database/recent-writes.ts';
 import type { LongReadExecutor } from './runners/runner-read.ts';
@@ -67,6 +68,8 @@ export interface EngineBase {
   readonly observer: DurationObserver | undefined;
   readonly pause: LongStepPause;
   readonly pool: PagePool;
+  /** If undefined, every read of the page file blocks. */
+  readonly fetcher: PageFetcher | undefined;
   readonly sqlite: Sqlite;
   /** Runs work that calls into SQLite outside any request. If SQLite crashes, abandons the work and restarts SQLite. */
   guard(work: () => void): void;

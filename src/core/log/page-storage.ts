@@ -31,6 +31,7 @@ export class PageStorage {
   #lastSync: Promise<void> = Promise.resolve();
   /** `SlotAllocator.takenSinceSweep` when the last completed sync began. */
   #takenBeforeSync: number;
+  readonly #backgroundReads = new Set<Promise<unknown>>();
   #isClosed = false;
   /** Whether the databases have a damaged page. */
   isDamaged = false;
@@ -112,6 +113,16 @@ export class PageStorage {
   /** Reads consecutive slots without verifying them. Rejects with `FileError`. */
   async readUnchecked(target: Uint8Array, firstSlot: number): Promise<void> {
     await this.#file.read(target, firstSlot * PAGE_SIZE);
+  }
+
+  /** Like `readUnchecked`, but `close` may be called at any time. */
+  readInBackground(target: Uint8Array, slot: number): Promise<unknown> {
+    if (this.#isClosed) return Promise.reject(new Error('the page file is closed'));
+    const read = this.#file.read(target, slot * PAGE_SIZE);
+    const forget = (): boolean => this.#backgroundReads.delete(read);
+    this.#backgroundReads.add(read);
+    read.then(forget, forget);
+    return read;
   }
 
   /** Returns whether the open file is still at its path, where the next startup looks for it. Rejects with `FileError`. */
@@ -226,6 +237,7 @@ export class PageStorage {
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#lastSync.catch(() => {});
+    for (const read of this.#backgroundReads) await read.catch(() => {});
     await this.#file.close();
   }
 }

@@ -1,9 +1,9 @@
 /** Writes a version of a database to the page file, in steps. Methods throw like those of `PageFile`. */
 
-import type { PageFile } from './page-file.ts';
+import type { PageFile, SlotLocation } from './page-file.ts';
 import { COLD_IMAGE, type PagePool, type PageMapping } from './page-pool.ts';
 import { PAGE_SIZE } from './slabs.ts';
-import { PAGES_PER_TABLE, type StoredVersion } from './stored-version.ts';
+import { PAGES_PER_TABLE, pageTableOf, type StoredVersion } from './stored-version.ts';
 import { VersionWriter } from './version-writer.ts';
 import { sortedPages } from './write-set.ts';
 
@@ -30,6 +30,17 @@ export class Flush {
 
   get remainingPages(): number {
     return this.#unwrittenPages.length;
+  }
+
+  /** The stored version that the flush builds on. */
+  get base(): StoredVersion {
+    return this.#version.stored;
+  }
+
+  /** Returns the page tables of `base` that `step(count)` needs, and that are not cached. */
+  uncachedTables(count: number): SlotLocation[] {
+    const tables = new Set(this.#unwrittenPages.subarray(0, count).map(pageTableOf));
+    return [...tables].flatMap(table => this.#pool.file!.findUncachedTable(this.base, table) ?? []);
   }
 
   /** Writes up to `count` pages. Changed pages go into the cache, because they are likely to be read soon. */

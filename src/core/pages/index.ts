@@ -8,7 +8,7 @@
 
 export * from './header.ts';
 export { Flush, pagesToRelocate } from './flush.ts';
-export { PageFile } from './page-file.ts';
+export { PageFile, type SlotLocation } from './page-file.ts';
 export { PagePool, type PageLimits, type PageMapping } from './page-pool.ts';
 export { PageSet } from './page-set.ts';
 export { PageStore, type PageBatch, type VersionHold } from './page-store.ts';

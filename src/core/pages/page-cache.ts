@@ -87,6 +87,10 @@ export class PageCache {
     return this.#isUnchanged(line, counter);
   }
 
+  has(slot: number, checksum: number): boolean {
+    return this.#beginRead(slot % this.#lineCount, slot, checksum) >= 0;
+  }
+
   /** Whether the slot's cache line is empty, so that filling it evicts nothing. */
   hasRoomFor(slot: number): boolean {
     return this.#lines[LINE_WORDS * (slot % this.#lineCount) + SLOT_WORD] === 0;

@@ -17,6 +17,13 @@ export interface SharedPageFile {
   readonly counters: Int32Array;
 }
 
+export interface SlotLocation {
+  readonly slot: number;
+  readonly checksum: number;
+  /** Whether the slot holds a page table. */
+  readonly isTable: boolean;
+}
+
 /** Indexes in `counters`. */
 const HITS_WORD = 0;
 const MISSES_WORD = 1;
@@ -52,6 +59,10 @@ export class PageFile {
   avoidsCacheEviction = false;
   /** The expected checksums, by slot, of page tables confirmed to be damaged. `VersionWriter` replaces these tables. */
   readonly damagedTables: Map<number, number> = new Map();
+  /** Is called around each successful read of a single slot from the disk. */
+  readObserver: { readBegan(): void; readEnded(): void } | undefined = undefined;
+  /** The pages that were fetched since `takeCacheStats`. Their first read finds them cached, but counts as a miss. */
+  #fetchedPages = 0;
 
   /** Opens the file on the node's thread. `bytes` is its size. */
   static open(file: BlockingFile, bytes: number, cacheBytes: number): PageFile {
@@ -103,10 +114,45 @@ export class PageFile {
 
   /** Returns the approximate cache hits and misses of all threads since the last call. */
   takeCacheStats(): { readonly hits: number; readonly misses: number } {
+    const fetched = this.#fetchedPages;
+    this.#fetchedPages = 0;
     return {
-      hits: Atomics.exchange(this.#counters, HITS_WORD, 0),
-      misses: Atomics.exchange(this.#counters, MISSES_WORD, 0),
+      hits: Math.max(0, Atomics.exchange(this.#counters, HITS_WORD, 0) - fetched),
+      misses: Atomics.exchange(this.#counters, MISSES_WORD, 0) + fetched,
     };
+  }
+
+  /** Runs `work` without counting its cache hits. */
+  withoutCacheStats(work: () => void): void {
+    const hits = this.#counters[HITS_WORD]!;
+    work();
+    this.#counters[HITS_WORD] = hits;
+  }
+
+  /** Returns the first slot that `read` would need from the disk, if any. Neither blocks nor throws. */
+  findUncached(version: StoredVersion, page: number): SlotLocation | undefined {
+    const slot = version.root[2 * pageTableOf(page)] ?? 0;
+    const cache = this.#lazyCache();
+    if (slot === 0 || cache === undefined) return undefined;
+    const checksum = version.root[2 * pageTableOf(page) + 1]!;
+    if (!cache.readEntries(slot, checksum, tableEntryOf(page), scratchLocation))
+      return { slot, checksum, isTable: true };
+    return this.#unlessCached(scratchLocation[0]!, scratchLocation[1]!, false);
+  }
+
+  /** Like `findUncached`, for a page table. */
+  findUncachedTable({ root }: StoredVersion, table: number): SlotLocation | undefined {
+    return this.#unlessCached(root[2 * table] ?? 0, root[2 * table + 1]!, true);
+  }
+
+  #unlessCached(slot: number, checksum: number, isTable: boolean): SlotLocation | undefined {
+    return slot !== 0 && this.#lazyCache()?.has(slot, checksum) === false ? { slot, checksum, isTable } : undefined;
+  }
+
+  /** Caches the verified content of a slot that a retained version uses. */
+  cacheFetched({ slot, checksum, isTable }: SlotLocation, content: Uint8Array): void {
+    this.#cache?.fill(slot, checksum, content);
+    if (!isTable) this.#fetchedPages++;
   }
 
   /** Asks the node's thread to verify a slot that could not be read. */
@@ -192,7 +238,9 @@ export class PageFile {
 
   #readFromDisk(slot: number, checksum: number, target: Uint8Array): void {
     try {
+      this.readObserver?.readBegan();
       this.file.read(target, slot * PAGE_SIZE);
+      this.readObserver?.readEnded();
       if (checksumOf(target) !== checksum) throw new DamagedSlotError(slot);
     } catch (error) {
       this.reportSuspectSlot(slot);

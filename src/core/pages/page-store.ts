@@ -25,6 +25,7 @@ import { Flush } from './flush.ts';
 import { LOCK_BYTE_PAGE, rawPageCount, writeEmptyFirstPage } from './header.ts';
 import { ImageChains } from './image-chains.ts';
 import type { VersionPin } from './nodes.ts';
+import type { SlotLocation } from './page-file.ts';
 import { COLD_IMAGE, type PageLimits, type PageMapping, type PagePool } from './page-pool.ts';
 import { PageSet } from './page-set.ts';
 import type { PageQuota } from './quota.ts';
@@ -169,6 +170,12 @@ export class PageStore implements SqlitePages {
     if (image === COLD_IMAGE) return this.pool.copyCold(this.baseAt(version), page, target, at, from, size);
     this.pool.copy(image, target, at, from, size);
     return false;
+  }
+
+  /** Returns the first slot of the version's base that `read` would need from the disk, if any. */
+  findUncached(page: number, version: number): SlotLocation | undefined {
+    const isCold = page <= this.sizeAt(version) && this.#images.imageAt(page, version) === COLD_IMAGE;
+    return isCold ? this.pool.file!.findUncached(this.baseAt(version), page) : undefined;
   }
 
   unchangedSince(page: number, version: number): number {

@@ -112,6 +112,10 @@ export class SlotAllocator {
     if (version.size > 0) this.hasGarbage = true;
   }
 
+  isRetained(version: StoredVersion): boolean {
+    return this.#retained.has(version);
+  }
+
   get retained(): StoredVersion[] {
     return [...this.#retained.keys()];
   }

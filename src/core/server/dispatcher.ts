@@ -18,6 +18,7 @@ import {
   encodeResponse,
   EXTENSION_ID,
   feature,
+  setColdFlag,
   setTransactionStatus,
   writeEmpty,
   writeFailure,
@@ -105,6 +106,7 @@ export class Dispatcher implements ResponseSink {
       reportsKeptRows: false,
       hasLockTimeout: false,
       reportsTransaction: false,
+      reportsCold: false,
       hasLazyBegin: false,
     };
   }
@@ -115,11 +117,12 @@ export class Dispatcher implements ResponseSink {
     this.session?.terminate(DISCONNECTED);
   }
 
-  /** Adds the transaction status to the response in the output buffer, if the client has asked for it. */
+  /** Adds the transaction status and the cold flag to the response in the output buffer, if the client has asked for them. */
   reportTransaction(): void {
     const { session } = this;
     if (!this.#negotiated.reportsTransaction || session === undefined || session.isClosed) return;
     setTransactionStatus(this.#node.writer, session.transactionStatus);
+    if (session.client.isColdStatement && this.#negotiated.reportsCold) setColdFlag(this.#node.writer);
   }
 
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
@@ -491,6 +494,8 @@ interface NegotiatedFeatures {
   readonly hasLockTimeout: boolean;
   /** Whether responses report the transaction status. */
   readonly reportsTransaction: boolean;
+  /** Whether responses with a transaction status also have the cold flag. */
+  readonly reportsCold: boolean;
   /** Whether a statement can carry an implicit BEGIN IMMEDIATE (design rules, "Lazy BEGIN"). */
   readonly hasLazyBegin: boolean;
 }
@@ -520,6 +525,7 @@ function negotiate(
     reportsKeptRows: has(feature.keptRows),
     hasLockTimeout: has(feature.lockTimeout),
     reportsTransaction: has(feature.transactionStatus),
+    reportsCold: has(feature.coldStatements),
     hasLazyBegin: has(feature.lazyBegin),
   };
 }

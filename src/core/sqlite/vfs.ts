@@ -133,6 +133,8 @@ export class Vfs {
   timeAndSeed: TimeAndSeed | undefined = undefined;
   /** Records what the running statement reads, for live queries. */
   readSet: ReadSet | undefined = undefined;
+  /** Set during a trial run. If it returns false, the read fails instead of waiting for the disk. */
+  mayReadPage: ((page: number, version: number) => boolean) | undefined = undefined;
   /** Whether the running statement has published its transaction. If so, it must not be interrupted. */
   hasPublished: boolean = false;
   /** Whether the running statement has waited for the disk. That time counts toward its limit. */
@@ -285,6 +287,7 @@ export class Vfs {
         // A page within the size of the write set was allocated but never written: it is empty.
         return page > (writeSet?.size ?? 0) ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
       }
+      if (!isWritten && this.mayReadPage?.(page, version) === false) return SQLITE_IOERR_READ;
       if (!isWritten && version > store.committed) file.recordPageRead(page, version);
       const hasWaited = isWritten
         ? writeSet.read(page, heap, target, within, size)

@@ -170,7 +170,10 @@ async function newEngine(
   // Warm up only this engine: the warm-up is slow, and does not carry over to other threads.
   await warmUp(engine);
   engine.useThreads(threads, directory);
-  engine.usePageFile(pages.file, () => pages.sync());
+  engine.usePageFile(pages.file, () => pages.sync(), {
+    permits: host.readPermits,
+    read: (target, slot) => pages.readInBackground(target, slot),
+  });
   return engine;
 }
 

@@ -135,6 +135,8 @@ export const feature = {
   manyDatabases: 33_554_432,
   /** INSERTs take their rowids from a sequence, and every error that ends a transaction requires a ROLLBACK. */
   optimistic: 67_108_864,
+  /** The header of a response reports whether the statement has recently waited for the disk. */
+  coldStatements: 134_217_728,
 } as const;
 
 /** What a LIVE request does. */

@@ -69,6 +69,7 @@ export class FrameParser {
   readonly #bytes = new ByteQueue();
   readonly #maxBodySize: number;
   #statusCode = 0;
+  #flags = 0;
 
   /** `maxBodySize` is the size limit for a message body, in bytes. */
   constructor(maxBodySize: number) {
@@ -89,6 +90,11 @@ export class FrameParser {
   /** The transaction status in the message that `next` returned last, if that message reports one. */
   get transactionStatus(): TransactionStatus | undefined {
     return transactionStatusOf(this.#statusCode);
+  }
+
+  /** Whether the message that `next` returned last has the cold flag. */
+  get isCold(): boolean {
+    return (this.#flags & COLD_FLAG) !== 0;
   }
 
   /** Adds a chunk of bytes. It must not change afterwards, because messages refer to it. */
@@ -112,7 +118,9 @@ export class FrameParser {
     const { type, schema, bodySize } = header;
     if (bodySize > this.#maxBodySize) throw new MessageTooLargeError(bodySize, this.#maxBodySize);
     if (!this.#hasArrived(header)) return undefined;
-    this.#statusCode = (this.#bytes.uint32(4) >>> 16) & 0xff;
+    const extra = this.#bytes.uint32(4) >>> 16;
+    this.#statusCode = extra & 0xff;
+    this.#flags = extra >>> 8;
     this.#bytes.skip(HEADER_SIZE);
     return { type, schema, body: this.#bytes.take(bodySize) };
   }
@@ -146,8 +154,17 @@ export type TransactionStatus = 'idle' | 'open' | 'aborted';
 /** The transaction statuses, indexed by wire code. Code 0 means that the message reports no status. */
 const STATUS_BY_CODE = [undefined, 'idle', 'open', 'aborted'] as const;
 const STATUS_OFFSET = 6;
+const FLAGS_OFFSET = 7;
+const COLD_FLAG = 1;
 
 const transactionStatusOf = (code: number): TransactionStatus | undefined => STATUS_BY_CODE[code];
+
+/** Sets the cold flag (wire spec section 1.4) in the header of each complete message in `writer`. */
+export function setColdFlag({ view, offset }: ByteWriter): void {
+  for (let start = 0; start < offset; start += WORD_SIZE * (1 + view.getUint32(start, true))) {
+    view.setUint8(start + FLAGS_OFFSET, COLD_FLAG);
+  }
+}
 
 /** Sets the transaction status (wire spec section 1.4) in the header of each complete message in `writer` from offset `from` on. */
 export function setTransactionStatus({ view, offset }: ByteWriter, status: TransactionStatus, from = 0): void {

@@ -11,6 +11,7 @@ export {
   MessageTooLargeError,
   beginMessage,
   endMessage,
+  setColdFlag,
   setTransactionStatus,
   type TransactionStatus,
   writeHeader,

@@ -229,6 +229,7 @@ export class TestHost implements Host {
   readonly threads: Host['threads'];
   readonly blockingFile: Host['blockingFile'] = nodejsHost().blockingFile;
   readonly temporaryFile: Host['temporaryFile'] = undefined;
+  readonly readPermits: Host['readPermits'] = nodejsHost().readPermits;
   readonly accepts: Host['accepts'] = nodejsHost().accepts;
   readonly objectsAt: Host['objectsAt'] = nodejsHost().objectsAt;
   readonly serversAt: Host['serversAt'] = nodejsHost().serversAt;

@@ -30,7 +30,7 @@ import type {
   ClosableDatabase,
 } from '../interfaces.ts';
 import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
-import { SlowWrites } from '../text/statement-cache.ts';
+import { SlowWrites, StatementCache, TrialHistory } from '../text/statement-cache.ts';
 import { ChangeHub } from './changes.ts';
 import { LockBarrier } from './lock-barrier.ts';
 import { orderPagesForParts, isLastSlice, isPartialSlice, incompatibilityOf, type BatchSlice } from './batch-slice.ts';
@@ -72,6 +72,9 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   readonly barrierShadow: ShadowConnection;
   /** Repeats the lock holder's statements on the committed version. */
   readonly committedShadow: ShadowConnection;
+  /** Finds the pages to prefetch, on the committed version. */
+  readonly trialShadow: ShadowConnection;
+  #trialHistories: StatementCache<TrialHistory> | undefined = undefined;
   readonly schemaSize: SchemaSizeLimiter = new SchemaSizeLimiter();
   readonly slowWrites: SlowWrites = new SlowWrites();
   readonly sequences: RowidSequences = new RowidSequences(this);
@@ -124,6 +127,16 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#proposeWithoutDelay(version));
     this.barrierShadow = new ShadowConnection(this.store, this.barrier);
     this.committedShadow = new ShadowConnection(this.store, 'committed');
+    this.trialShadow = new ShadowConnection(this.store, 'committed');
+  }
+
+  /** Returns the history of an SQL string, which is kept as long as the shared connections are. */
+  trialHistoryOf(key: string): TrialHistory {
+    this.#engine.databaseUsed(this);
+    const histories = (this.#trialHistories ??= new StatementCache(() => {}));
+    let history = histories.get(key, this.store.schemaCookieAt(this.store.committed));
+    if (history === undefined) histories.set(key, (history = new TrialHistory()));
+    return history;
   }
 
   /** Returns the connections for autocommit reads of all clients, which are opened at first use. */
@@ -243,7 +256,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   closeSharedConnections(): void {
-    const hasShadow = this.barrierShadow.isOpen || this.committedShadow.isOpen;
+    const hasShadow = this.barrierShadow.isOpen || this.committedShadow.isOpen || this.trialShadow.isOpen;
     const isOpen = hasShadow || (this.#readerPool ?? this.#writeGroup) !== undefined;
     if (isOpen && !this.hasGroup) this.#retireSharedConnections();
   }
@@ -459,6 +472,8 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   #closeShadows(): void {
     this.barrierShadow.close();
     this.committedShadow.close();
+    this.trialShadow.close();
+    this.#trialHistories = undefined;
   }
 
   #afterCommit({ pages }: PageBatch): void {

@@ -110,7 +110,7 @@ export class Flusher {
   }
 
   async #write(flush: Flush): Promise<void> {
-    const { clock, options } = this.#engine;
+    const { clock, options, fetcher } = this.#engine;
     if (clock.monotonicMs() > this.#lastFlushEndMs + NEXT_DATABASE_MS) {
       // The commits before the first database count only as a sign of load.
       this.#committedPages = Math.min(this.#committedPages, PAGES_PER_BUSY_TURN);
@@ -122,6 +122,10 @@ export class Flusher {
       const isPaced = clock.monotonicMs() < this.#busyUntilMs && this.#owedPages < PAGES_PER_TURN;
       const perTurn = isPaced ? PAGES_PER_BUSY_TURN : PAGES_PER_TURN;
       const count = Math.min(flush.remainingPages, perTurn + this.#owedPages);
+      if (fetcher?.isDiskSlow() === true) {
+        await fetcher.fetchAll(flush.base, flush.uncachedTables(count));
+        this.#throwIfStopped();
+      }
       flush.step(count);
       this.#pagesInTurn += Math.max(0, count - this.#owedPages);
       this.#owedPages = Math.max(0, this.#owedPages - count);
@@ -156,6 +160,10 @@ export class Flusher {
       this.#unsyncedPages = 0;
       await this.sync();
     }
+    this.#throwIfStopped();
+  }
+
+  #throwIfStopped(): void {
     if (this.#isStopped) throw new Error('the node has stopped');
   }
 

@@ -1,12 +1,14 @@
 /**
  * A shadow connection runs a client's statement a second time, on another version of the database. Equal responses
  * prove that the client need not wait for a commit (design rules, "Lock barrier" and "Early responses"). Every failure
- * counts as a difference.
+ * counts as a difference. A trial run on a shadow connection finds the pages that a statement needs ("Prefetching").
  */
 
 import { ByteWriter } from '../../../base/lib/bytes.ts';
+import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import type { PageStore } from '../../pages/index.ts';
-import { SqlConnection, SqlError } from '../../sqlite/index.ts';
+import { catchSqlError, SqlConnection, SqlError } from '../../sqlite/index.ts';
+import { STMT_INTROSPECTS, STMT_MAY_WRITE, STMT_NEEDS_RUNNER, STMT_RANDOM } from '../../sqlite/index.ts';
 import type { ClientCounters, Sqlite, SqlStatement, VersionSelector } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
@@ -22,6 +24,11 @@ const MAX_COMPARISON_MS = 2;
 /** Longer SQL strings are not compared: they can be slow to compile, and SQLite's query planner cannot be interrupted. */
 const MAX_SQL_BYTES = 4096;
 const MAX_CACHED_STATEMENTS = 64;
+/** These statements cannot be stopped in time, or would read other pages in a trial run than in their real one. */
+const NO_TRIAL_FLAGS = STMT_NEEDS_RUNNER | STMT_RANDOM | STMT_INTROSPECTS | STMT_MAY_WRITE;
+
+/** The number of the first page that is not cached, or why a trial run has found none. */
+type TrialOutcome = number | 'complete' | 'unsuitable';
 
 export interface ShadowClient extends RequestClient {
   readonly engine: { readonly sqlite: Sqlite; readonly options: EngineOptions };
@@ -57,6 +64,9 @@ export class ShadowConnection {
   readonly #versionSelector: VersionSelector;
   #connection: SqlConnection | undefined = undefined;
   #cache = newCache();
+  #rollbackStatement: SqlStatement | undefined = undefined;
+  /** The first page that the current trial run could not read. */
+  #missingPage: number | undefined = undefined;
 
   /** `view` selects the version to run on. That version must have the committed schema whenever a statement runs. */
   constructor(store: PageStore, view: VersionSelector) {
@@ -113,8 +123,58 @@ export class ShadowConnection {
     return written;
   }
 
+  /** Runs a statement until it needs a page from the disk, and discards its rows, changes and errors. */
+  findMissingPage(request: ExecutionRequest, client: ShadowClient, mayWrite: boolean): TrialOutcome {
+    const { sqlite, options } = client.engine;
+    const outcome = this.#run(request, client, (statement): TrialOutcome => {
+      const { connection, isReadOnly, sqlFlags } = statement;
+      if ((sqlFlags & NO_TRIAL_FLAGS) !== 0) return 'unsuitable';
+      if (!isReadOnly && !mayWrite) return 'complete';
+      // The query plan must be that of the real run.
+      if (connection.refreshStatistics()) connection.readSchema();
+      connection.file.writesPrivately = true;
+      if (!isReadOnly) connection.savepoint('begin');
+      return this.#stepOnCachedPages(statement, request, options.maxStepMs);
+    });
+    // This also clears the trial's deadline and `timedOut`, which would make SQLite reject another connection's commit.
+    sqlite.withTimeLimits({ maxStepMs: options.maxStepMs }, () => this.rollBack());
+    if (this.isOpen && catchSqlError(() => this.#connection!.endLeftoverRead()) !== undefined) this.close();
+    return outcome ?? 'unsuitable';
+  }
+
+  #stepOnCachedPages(statement: SqlStatement, request: ExecutionRequest, maxStepMs: number): TrialOutcome {
+    const { connection } = statement;
+    const { sqlite } = connection;
+    const limits = { maxStepMs, grantedMs: MAX_COMPARISON_MS, timeoutScope: 'pages' } as const;
+    const stepToEnd = (): void => {
+      while (statement.step() === SQLITE_ROW);
+    };
+    this.#missingPage = undefined;
+    sqlite.vfs.mayReadPage = this.#isCached;
+    try {
+      connection.limitValueSize(maxValueBytesOf(statement));
+      bindParameters(statement, request);
+      this.#store.pool.file!.withoutCacheStats(() => sqlite.withTimeLimits(limits, stepToEnd));
+    } finally {
+      sqlite.vfs.mayReadPage = undefined;
+      connection.limitValueSize();
+    }
+    return this.#missingPage ?? (sqlite.timedOut ? 'unsuitable' : 'complete');
+  }
+
+  readonly #isCached = (page: number, version: number): boolean => {
+    if (this.#store.findUncached(page, version) === undefined) return true;
+    this.#missingPage ??= page;
+    return false;
+  };
+
   rollBack(): void {
-    if (this.inTransaction) this.#connection!.rollBack();
+    if (!this.inTransaction) return;
+    catchSqlError(() => {
+      this.#rollbackStatement ??= this.#connection!.prepareInternal('ROLLBACK');
+      this.#rollbackStatement.step();
+      this.#rollbackStatement.reset();
+    });
     if (this.inTransaction) this.close();
   }
 
@@ -135,6 +195,7 @@ export class ShadowConnection {
   #open(sqlite: Sqlite): SqlConnection {
     if (this.isOpen) return this.#connection!;
     this.#cache = newCache();
+    this.#rollbackStatement = undefined;
     this.#connection = new SqlConnection(sqlite, this.#store, 'shared');
     this.#connection.selectVersion(this.#versionSelector);
     return this.#connection;

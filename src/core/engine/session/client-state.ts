@@ -119,6 +119,8 @@ export class ClientState implements ClientCounters {
   /** Whether the client can no longer receive responses. */
   isDisconnected = false;
   isClosed = false;
+  /** Whether recent executions of the latest request's statement have needed the disk. */
+  isColdStatement = false;
   /** Measures the running request. */
   meter: StatementMeter | undefined = undefined;
 
@@ -157,6 +159,7 @@ export class ClientState implements ClientCounters {
   }
 
   onRequestStart(): void {
+    this.isColdStatement = false;
     this.#proposedBeforeRequest = this.database.proposedVersion;
     this.#queuedConfirmation = undefined;
   }

@@ -25,7 +25,7 @@ import type { ReadStatement } from '../database/readers.ts';
 import { expectsRows, checkNoTail, type ResponseSink, type ExecutionRequest } from '../request.ts';
 import { PendingResponse } from './response.ts';
 import { readBeforeBarrier, streamRead } from './shared-read.ts';
-import { hasStatement } from '../text/sql-text.ts';
+import { hasStatement, statementKind } from '../text/sql-text.ts';
 
 /** Longer SQL strings wait until a pause (`pause.ts`) ends. Shorter ones compile fast enough to run during it. */
 const LONG_SQL_BYTES = 4096;
@@ -133,12 +133,12 @@ export class RequestRouter {
 
   // --- From the session -----------------------------------------------------------------------------------------
 
-  /** Stops a request that waits for the lock or a retry, or runs on another thread. Returns `executed` if it is too late. */
+  /** Stops a request that waits for pages, the lock or a retry, or runs on another thread. Returns `executed` if it is too late. */
   interrupt(): 'stopped' | 'executed' {
     if (!this.mayCancelNow()) return 'executed';
     const { state } = this.response;
     if (state === 'draining') this.response.endStream(statementCanceled());
-    else if (!this.#isStoppable && state !== 'waitingToRetry') return 'executed';
+    else if (!this.#isStoppable && state !== 'waitingToRetry' && !this.waitsForPages) return 'executed';
     this.#dedicated?.stop();
     this.response.meter.fail();
     this.response.end();
@@ -176,9 +176,19 @@ export class RequestRouter {
     return this.response.state === 'waitingForLock';
   }
 
-  /** Fails a write that waits for the lock or runs on another thread, or ends the result of a read. */
+  get waitsForPages(): boolean {
+    return this.response.state === 'waitingForPages';
+  }
+
+  /** Fails a request that waits for pages or the lock, or a write on another thread, or ends the result of a read. */
   cancelWork(error: SqlError): void {
-    if (this.#isStoppable) this.failIfRunning(error);
+    if (this.#isStoppable || this.waitsForPages) this.failIfRunning(error);
+    else this.response.endStream(error);
+  }
+
+  /** Ends the result of a read, or its wait for pages. A write continues (design rules, "Clients that leave"). */
+  cancelRead(error: SqlError): void {
+    if (this.waitsForPages && statementKind(this.#request.sql) !== 'change') this.failIfRunning(error);
     else this.response.endStream(error);
   }
 
@@ -195,7 +205,7 @@ export class RequestRouter {
     const { state } = this.response;
     if (this.#isStoppable) this.#dedicated!.stop();
     else if (state === 'draining') this.response.endStream(error);
-    else if (state !== 'running' && state !== 'waitingToRetry') return;
+    else if (state !== 'running' && state !== 'waitingToRetry' && !this.waitsForPages) return;
     this.response.failNow(error);
   }
 }

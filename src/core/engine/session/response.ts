@@ -32,6 +32,7 @@ import { RowProducer } from './row-stream.ts';
 export type RequestState =
   | 'running'
   | 'waitingToRetry'
+  | 'waitingForPages'
   | 'inGroup'
   | 'waitingForLock'
   | 'inLongWrite'
@@ -44,6 +45,8 @@ export type RequestState =
 const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly RequestState[]>> = {
   /** The request will restart: after a pause, after the lock barrier, or after a commit that may create a table that it needs. */
   waitingToRetry: ['running'],
+  /** The request has not begun to run (`prefetch.ts`). */
+  waitingForPages: ['running'],
   /** The request's statement is part of a write group. */
   inGroup: ['running', 'waitingForCommit'],
   waitingForLock: ['running', 'waitingForCommit'],
@@ -376,6 +379,21 @@ export class PendingResponse implements StreamResponse {
   /** Restarts the request from the current statement when the pause after a long step is over (`pause.ts`). */
   retryAfterPause(start: () => void): void {
     this.#client.engine.pause.whenResumed(this.#waitToRetry(start), this.#client.isThreadBound);
+  }
+
+  /** Suspends a request that has not begun to run. Returns the callback that continues it with `proceed`. */
+  waitForPages(proceed: () => void): () => void {
+    this.transitionTo('waitingForPages');
+    this.meter.beginWait('disk');
+    return () =>
+      this.whenReady(() => {
+        const { database, isLocal } = this.#client;
+        this.transitionTo('running');
+        // The request has seen no data, so versions that were undone meanwhile do not concern it.
+        this.#version = isLocal ? 0 : database.store.newest;
+        this.#undoCount = database.undoCount;
+        proceed();
+      });
   }
 
   /** Suspends the request. Returns the callback that restarts it, or fails it with an error. */

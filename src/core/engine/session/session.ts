@@ -11,6 +11,7 @@ import { shipPages } from './shipped-pages.ts';
 import type { TransactionStatus } from '../../../protocol/wire/index.ts';
 import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
+import { Prefetch } from './prefetch.ts';
 import { RequestRouter } from './request-router.ts';
 import { noDatabaseError, noStatementError, resultCanceled } from '../failure.ts';
 import type { ConnectionHolder, DatabaseSession, SessionEngine } from '../interfaces.ts';
@@ -186,7 +187,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   execute(request: ExecutionRequest, sink: ResponseSink): void {
     assert(this.#router === undefined, 'a client has one request at a time');
     if (this.client.level < PERMISSION_LEVEL.read) return sink.failed(accessDenied(this.#database.key, 'read'));
-    if (this.#mustExist && this.#database.committedBytes === 0) {
+    if (this.#isDatabaseMissing()) {
       this.terminate(noDatabaseError());
       return sink.failed(noDatabaseError());
     }
@@ -195,10 +196,26 @@ export class Session implements DatabaseSession, ConnectionHolder {
       this.#observedRequest = { sql: request.sql, startMs, changes: this.client.totalChanges };
     }
     this.client.onRequestStart();
-    this.#router = new RequestRouter(this.client, request, sink);
+    const router = new RequestRouter(this.client, request, sink);
+    this.#router = router;
     // The heap limiter may end idle sessions. This session is safe, because setting `#router` has marked it as busy.
     this.#engine.heapLimiter.reclaimIfNeeded();
-    this.#router.start();
+    if (this.#engine.fetcher?.isDiskSlow() === true && Prefetch.appliesTo(this.client, request))
+      this.#prefetch(request, router);
+    else router.start();
+  }
+
+  #prefetch(request: ExecutionRequest, router: RequestRouter): void {
+    new Prefetch(this.client, request, router.response, () => {
+      // Repeat the checks of `execute`, because the request may have waited.
+      if (this.client.level < PERMISSION_LEVEL.read) router.failIfRunning(accessDenied(this.#database.key, 'read'));
+      else if (this.#isDatabaseMissing()) this.terminate(noDatabaseError());
+      else router.start();
+    }).start();
+  }
+
+  #isDatabaseMissing(): boolean {
+    return this.#mustExist && this.#database.committedBytes === 0;
   }
 
   /** Adds shipped pages to the open transaction. Throws SqlError. */
@@ -261,7 +278,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     const { longTransaction: long, isDisconnected } = this.client;
     if (long !== undefined && (isDisconnected || this.#router?.mayCancelNow() === true))
       this.#router?.endLongWrite(resultCanceled());
-    this.#router?.response.endStream(resultCanceled());
+    this.#router?.cancelRead(resultCanceled());
   }
 
   // --- Termination by the server --------------------------------------------------------------------------------
@@ -322,6 +339,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Aborts the client's transaction or its pending request. */
   cancelWork(cause: string): void {
+    if (this.#router?.waitsForPages === true) this.#abortTransaction(cause);
     if (this.client.inTransaction && this.idleSince !== undefined) this.#abortTransaction(cause);
     else this.#router?.cancelWork(new SqlError(SQLITE_INTERRUPT, cause));
   }

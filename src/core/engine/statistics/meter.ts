@@ -67,7 +67,7 @@ export class StatementMeter {
   /** The entries of earlier statements of a script, by their original text. */
   #entryCache: Map<string, StatisticsEntry | undefined> | undefined = undefined;
   #hasFailed = false;
-  #waitReason: 'lock' | 'commit' | 'runner' | undefined = undefined;
+  #waitReason: 'lock' | 'commit' | 'runner' | 'disk' | undefined = undefined;
   #waitStartMs = 0;
   #isSendable = true;
   #hasEnded = false;
@@ -134,7 +134,7 @@ export class StatementMeter {
   // --- Waiting --------------------------------------------------------------------------------------------------
 
   /** Starts timing a wait. Passing `nowMs` saves a clock read. */
-  beginWait(reason: 'lock' | 'commit' | 'runner', nowMs?: number): void {
+  beginWait(reason: 'lock' | 'commit' | 'runner' | 'disk', nowMs?: number): void {
     if (this.#waitReason === reason) return;
     this.endWait();
     this.#waitReason = reason;
@@ -148,7 +148,7 @@ export class StatementMeter {
     // Clamp to 0: the callbacks of one commit share `nowMs`, and an earlier one may have begun this wait later.
     const ms = Math.max(0, (nowMs ?? this.#store.clock.monotonicMs()) - this.#waitStartMs);
     if (reason === 'lock') this.#lockWaitMs += ms;
-    else if (reason === 'runner') this.#executionMs += ms;
+    else if (reason === 'runner' || reason === 'disk') this.#executionMs += ms;
     else if (this.#entry === undefined) this.#commitWaitMs += ms;
     else this.#entry.commitWaitMs += ms;
   }

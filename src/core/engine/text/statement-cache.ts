@@ -74,3 +74,37 @@ export class SlowWrites {
     this.#keys.delete(key);
   }
 }
+
+/** After this many executions without a cache miss, only one in this many gets a trial run. */
+const WARM_EXECUTIONS = 64;
+/** After a trial run that was of no use, this many executions get none. */
+const SKIPPED_EXECUTIONS = 16;
+
+/** Decides which executions of an SQL string get a trial run (design rules, "Prefetching"). */
+export class TrialHistory {
+  #executionsSinceMiss = 0;
+  #executionsToSkip = 0;
+  #hasMissed = false;
+
+  /** Whether a recent execution has needed the disk. */
+  get isCold(): boolean {
+    return this.#hasMissed && this.#executionsSinceMiss < WARM_EXECUTIONS;
+  }
+
+  /** Returns whether the execution gets a trial run. */
+  beginExecution(): boolean {
+    const count = ++this.#executionsSinceMiss;
+    if (this.#executionsToSkip === 0) return count < WARM_EXECUTIONS || count % WARM_EXECUTIONS === 0;
+    this.#executionsToSkip--;
+    return false;
+  }
+
+  recordMiss(): void {
+    this.#hasMissed = true;
+    this.#executionsSinceMiss = 0;
+  }
+
+  recordUnsuitable(): void {
+    this.#executionsToSkip = SKIPPED_EXECUTIONS;
+  }
+}

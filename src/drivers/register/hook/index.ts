@@ -25,7 +25,10 @@ import { guardAddons } from './native-guard.ts';
 /** Whether this process is the dqlite-node CLI, which runs without the hook so that it can import files that the hook rejects. */
 function isDqliteCli(): boolean {
   try {
-    return realpathSync(process.argv[1] ?? '') === fileURLToPath(new URL('../../../cli/main.js', import.meta.url));
+    const program = realpathSync(process.argv[1] ?? '');
+    return ['start.cjs', 'main.js'].some(
+      name => program === fileURLToPath(new URL(`../../../cli/${name}`, import.meta.url)),
+    );
   } catch {
     return false;
   }

@@ -1,0 +1,125 @@
+/** Detects a slow disk, and reads slots of the page file into the cache in the background (design rules, "Prefetching"). */
+
+import type { Clock, ReadPermits } from '../../../base/host/types.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import { checksumOf, PAGE_SIZE, type PageFile, type SlotLocation, type StoredVersion } from '../../pages/index.ts';
+
+/** A faster read blocks the thread for less time than a trial run and a fetch would take. */
+const SLOW_READ_MS = 0.2;
+/** The disk is slow if this fraction of the recent reads is. A mean duration would be dominated by one preempted read. */
+const SLOW_FRACTION = 0.2;
+const RECENT_READS = 32;
+/** After this time, a blocking read must show that the disk is still slow. The duration of a fetch includes other work. */
+const SLOW_PERIOD_MS = 2000;
+/** Bounds the memory of canceled requests while the disk hangs. */
+const MAX_WAITERS = 10_000;
+
+export interface BackgroundReader {
+  readonly permits: ReadPermits;
+  read(target: Uint8Array, slot: number): Promise<unknown>;
+}
+
+/** After a failure, the caller must read the page as usual, which reports the error. */
+type FetchCallback = (hasFailed: boolean) => void;
+
+interface SlotFetch {
+  readonly version: StoredVersion;
+  readonly location: SlotLocation;
+  readonly waiters: FetchCallback[];
+}
+
+export class PageFetcher {
+  readonly #file: PageFile;
+  readonly #clock: Clock;
+  readonly #reader: BackgroundReader;
+  /** The running and the queued fetches, by slot. */
+  readonly #fetches = new Map<number, SlotFetch>();
+  readonly #queue = new Queue<SlotFetch>();
+  readonly #buffers: Uint8Array[] = [];
+  #waiterCount = 0;
+  #readStartMs = 0;
+  #slowFraction = 0;
+  #slowUntilMs: number | undefined = undefined;
+  /** The number of slow reads that have blocked this thread. */
+  slowReads = 0;
+
+  constructor(file: PageFile, clock: Clock, reader: BackgroundReader) {
+    this.#file = file;
+    this.#clock = clock;
+    this.#reader = reader;
+    file.readObserver = this;
+  }
+
+  readBegan(): void {
+    this.#readStartMs = this.#clock.monotonicMs();
+  }
+
+  readEnded(): void {
+    const nowMs = this.#clock.monotonicMs();
+    const isSlow = nowMs - this.#readStartMs > SLOW_READ_MS;
+    this.#slowFraction += (Number(isSlow) - this.#slowFraction) / RECENT_READS;
+    if (!isSlow) return;
+    this.slowReads++;
+    if (this.#slowFraction > SLOW_FRACTION) this.#slowUntilMs = nowMs + SLOW_PERIOD_MS;
+  }
+
+  isDiskSlow(): boolean {
+    // While fetches are pending, only a completed one ends the period, so that no statement tests a disk that hangs.
+    if (this.#fetches.size === 0) this.#endPeriodIfDue();
+    return this.#slowUntilMs !== undefined;
+  }
+
+  #endPeriodIfDue(): void {
+    if (this.#slowUntilMs !== undefined && this.#clock.monotonicMs() > this.#slowUntilMs) this.#slowUntilMs = undefined;
+  }
+
+  /** Fetches a slot of a retained version, and calls back asynchronously. Returns false, and never calls back, if it cannot. */
+  fetch(version: StoredVersion, location: SlotLocation, callback: FetchCallback): boolean {
+    if (this.#waiterCount === MAX_WAITERS) return false;
+    let fetch = this.#fetches.get(location.slot);
+    if (fetch === undefined) {
+      const hasPermit = this.#reader.permits.tryTake();
+      // Never wait for the permits of another node in this process: its disk may hang.
+      if (!hasPermit && this.#fetches.size === 0) return false;
+      fetch = { version, location, waiters: [] };
+      this.#fetches.set(location.slot, fetch);
+      this.#queue.push(fetch);
+      if (hasPermit) this.#startNext();
+    }
+    fetch.waiters.push(callback);
+    this.#waiterCount++;
+    return true;
+  }
+
+  /** Like `fetch`, for several slots. Never rejects. */
+  async fetchAll(version: StoredVersion, locations: readonly SlotLocation[]): Promise<void> {
+    await Promise.all(
+      locations.map(location => new Promise(resolve => this.fetch(version, location, resolve) || resolve(true))),
+    );
+  }
+
+  /** Passes the caller's permit to the oldest queued fetch, or releases it. */
+  #startNext(): void {
+    const fetch = this.#queue.shift();
+    if (fetch === undefined) return this.#reader.permits.release();
+    const buffer = this.#buffers.pop() ?? new Uint8Array(PAGE_SIZE);
+    const { slot, checksum } = fetch.location;
+    this.#reader.read(buffer, slot).then(
+      () => this.#finish(fetch, buffer, checksumOf(buffer) === checksum),
+      () => this.#finish(fetch, buffer, false),
+    );
+  }
+
+  #finish({ version, location, waiters }: SlotFetch, buffer: Uint8Array, isIntact: boolean): void {
+    // A fetch does not retain its version, because an erasure skips the slots of retained versions. So the slot may have
+    // been reused, even for content with the same checksum.
+    const isCurrent = this.#file.slots.isRetained(version);
+    if (isCurrent && isIntact) this.#file.cacheFetched(location, buffer);
+    this.#buffers.push(buffer.fill(0));
+    this.#fetches.delete(location.slot);
+    this.#waiterCount -= waiters.length;
+    this.#startNext();
+    this.#endPeriodIfDue();
+    for (const waiter of waiters) waiter(isCurrent && !isIntact);
+  }
+}

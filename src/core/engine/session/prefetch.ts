@@ -1,0 +1,89 @@
+/**
+ * Delays a request until the pages of its first statement are cached (design rules, "Prefetching"). Trial runs on a shadow
+ * connection find those pages one at a time.
+ */
+
+import type { PageFetcher } from '../database/page-fetcher.ts';
+import { PERMISSION_LEVEL } from '../permissions.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { NO_KEY, statementKind, statementName } from '../text/sql-text.ts';
+import type { TrialHistory } from '../text/statement-cache.ts';
+import type { ClientState } from './client-state.ts';
+import type { PendingResponse } from './response.ts';
+
+/** Each trial run repeats the statement from its start. A statement that needs more pages is better served by a runner. */
+const MAX_FETCHES = 32;
+
+export class Prefetch {
+  readonly #fetcher: PageFetcher;
+  readonly #client: ClientState;
+  readonly #request: ExecutionRequest;
+  readonly #response: PendingResponse;
+  readonly #history: TrialHistory;
+  readonly #execute: () => void;
+  #fetchCount = 0;
+
+  /** Whether the request is a query or a change of rows that a shadow connection can repeat. */
+  static appliesTo(client: ClientState, { mode, key, sql }: ExecutionRequest): boolean {
+    if (mode === 'prepare' || key === NO_KEY || client.engine.pause.isActive) return false;
+    if (client.isThreadBound || client.longTransaction !== undefined || client.abortCause !== undefined) return false;
+    const kind = statementKind(sql);
+    return kind === 'change' || (kind === 'other' && statementName(sql, 0) === 'SELECT');
+  }
+
+  /** `execute` runs the request as if it had just arrived. */
+  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, execute: () => void) {
+    this.#fetcher = client.engine.fetcher!;
+    this.#client = client;
+    this.#request = request;
+    this.#response = response;
+    this.#history = client.database.trialHistoryOf(request.key);
+    this.#execute = execute;
+  }
+
+  start(): void {
+    if (this.#history.beginExecution()) this.#runTrial();
+    else this.#finish();
+  }
+
+  #runTrial(): void {
+    this.#response.guard(() => {
+      const client = this.#client;
+      if (client.level < PERMISSION_LEVEL.read) return;
+      const mayWrite = !client.isLocal && client.level >= PERMISSION_LEVEL.write;
+      const outcome = client.database.trialShadow.findMissingPage(this.#request, client, mayWrite);
+      if (outcome === 'complete') return;
+      if (outcome === 'unsuitable' || this.#fetchCount >= MAX_FETCHES) this.#history.recordUnsuitable();
+      else this.#fetch(outcome);
+    });
+    if (this.#response.state === 'running') this.#finish();
+  }
+
+  /** Suspends the request while a page or its page table is fetched. Returns false if no fetch has begun. */
+  #fetch(page: number): boolean {
+    const { store } = this.#client.database;
+    const location = store.findUncached(page, store.committed);
+    if (location === undefined) return false;
+    let hasFailed = false;
+    const hasBegun = this.#fetcher.fetch(store.baseAt(store.committed), location, failed => {
+      hasFailed = failed;
+      resume();
+    });
+    if (!hasBegun) return false;
+    this.#fetchCount++;
+    this.#history.recordMiss();
+    const resume = this.#response.waitForPages(() => {
+      if (hasFailed) this.#finish();
+      // After a page table, the page itself is known to be needed.
+      else if (!location.isTable || this.#fetchCount >= MAX_FETCHES || !this.#fetch(page)) this.#runTrial();
+    });
+    return true;
+  }
+
+  #finish(): void {
+    const { slowReads } = this.#fetcher;
+    this.#client.isColdStatement = this.#history.isCold;
+    this.#execute();
+    if (this.#fetcher.slowReads > slowReads) this.#history.recordMiss();
+  }
+}
