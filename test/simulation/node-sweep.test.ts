@@ -28,7 +28,14 @@ test('a node with a page file keeps all acknowledged writes after a crash at any
   const seen = new Set<string>();
   t.after(countPageEvents(what => seen.add(what)));
   await sweepCrashes({ stride: 47, paged: true });
-  for (const what of ['cold reads', 'spilled transactions', 'flushes', 'root files', 'sweeps']) {
+  for (const what of [
+    'cold reads',
+    'spilled transactions',
+    'flushes',
+    'root files',
+    'sweeps',
+    'slots taken in homes',
+  ]) {
     assert.ok(seen.has(what), what);
   }
 });

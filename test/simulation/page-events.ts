@@ -7,6 +7,7 @@ import { PageFileSink } from '../../src/core/log/page-file-sink.ts';
 import { SnapshotRoots } from '../../src/core/log/snapshot-roots.ts';
 import { Log } from '../../src/core/log/index.ts';
 import { Flush, PageStore, PinnedPages, SharedPages, WriteSet } from '../../src/core/pages/index.ts';
+import { FreeSlots } from '../../src/core/pages/free-slots.ts';
 import { ReadAhead } from '../../src/core/pages/read-ahead.ts';
 
 type Count = (what: string) => void;
@@ -31,6 +32,10 @@ export function countReadAhead(count: Count): () => void {
   return watch(ReadAhead, 'read', content => content && count('pages read ahead'));
 }
 
+export function countHomeSlots(count: Count): () => void {
+  return watch(FreeSlots, 'takeInHomes', slot => slot !== undefined && count('slots taken in homes'));
+}
+
 /** Counts the events of all nodes in this thread, until the returned function is called. */
 export function countPageEvents(count: Count): () => void {
   const after = <Result>(work: Promise<Result>, seen: (result: Result) => unknown): unknown =>
@@ -42,6 +47,7 @@ export function countPageEvents(count: Count): () => void {
     watch(PinnedPages, 'read', isCold => isCold && count('cold reads of read runners')),
     watch(SharedPages, 'read', isCold => isCold && count('cold reads of local readers')),
     countReadAhead(count),
+    countHomeSlots(count),
     watch(Flush, 'finish', () => count('flushes')),
     watch(PageStore, 'seal', ({ hasSpilled }) => hasSpilled && count('spilled transactions')),
     watch(PageStore, 'exportBatch', batch => 'stored' in batch && count('spilled transactions of runners')),

@@ -12,7 +12,7 @@ import { simulate, type SimulationOptions } from './simulation.ts';
 
 const RUNS = { node: simulate, cluster: simulateCluster, prefetch: simulatePrefetching, recovery: simulateRecovery };
 const MAX_SEEDS = 20;
-const UPKEEP = ['cold reads', 'spilled transactions', 'flushes', 'root files', 'sweeps'];
+const UPKEEP = ['cold reads', 'spilled transactions', 'flushes', 'root files', 'sweeps', 'slots taken in homes'];
 const SHRINKING = ['relocations', 'page file truncations'];
 const TRANSFERS = ['root files sent', 'databases received into the page file'];
 

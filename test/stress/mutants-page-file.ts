@@ -11,7 +11,13 @@ const UPKEEP = 'core/replica/page-maintenance';
 
 export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   // Slots
-  ['a sweep ignores the claims of runners', SLOTS, 'const claims = [...this.#claims];', 'const claims = [own];', MODEL],
+  [
+    'a sweep ignores the claims of runners',
+    SLOTS,
+    'const claims = [...this.#claims];',
+    'const claims = [...this.#claims].slice(-1);',
+    MODEL,
+  ],
   [
     'a sweep frees slots that are written while it runs',
     SLOTS,
@@ -19,7 +25,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'const claims = [...this.#claims].slice(0, -1);',
     MODEL,
   ],
-  ['two free lists overlap', SLOTS, 'listsInUse.has(claim.free)', 'false', MODEL],
+  ['two threads can take the same free slot', SLOTS, 'stillClaimed.has(claim.free)', 'false', MODEL],
   [
     'a sweep ignores reservations',
     SLOTS,
@@ -27,6 +33,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'const reservations = [];',
     MODEL,
   ],
+  ['a truncated slot stays free', SLOTS, 'this.#free.takeSlot(slot)', '', MODEL],
   ['a reservation is never closed', SLOTS, 'this.#reservations.delete(reservation);', '', MODEL],
   [
     'a finished page is overwritten in place',

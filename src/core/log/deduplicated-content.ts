@@ -4,15 +4,9 @@
  */
 
 import type { File } from '../../base/host/types.ts';
-import { PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
-import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
-import {
-  encodeDatabaseHeader,
-  encodePageSources,
-  encodeSnapshotHeader,
-  pageSourcesSize,
-} from '../disk-format/index.ts';
-import { contentSize, readSlots, readTable } from './stored-content.ts';
+import { PAGE_SIZE, PAGES_PER_TABLE, type StoredDatabase } from '../pages/index.ts';
+import { pageSourcesSize } from '../disk-format/index.ts';
+import { contentChunks, contentSize, streamLocations } from './stored-content.ts';
 
 /** For each database, the page sources (`encodePageSources`) of its page tables with shared pages, by number. */
 type PageSources = readonly Map<number, Int32Array>[];
@@ -35,7 +29,10 @@ export async function deduplicatedContent(
       for (const source of table) if (source !== 0) addedBytes -= PAGE_SIZE;
   }
   if (addedBytes >= 0) return undefined;
-  return { size: contentSize(databases) + addedBytes, chunks: () => chunksOf(file, databases, sources) };
+  const sourcesOf = (database: number, table: number): Int32Array =>
+    sources[database]!.get(table) ??
+    new Int32Array(Math.min(PAGES_PER_TABLE, databases[database]!.stored.size - table * PAGES_PER_TABLE));
+  return { size: contentSize(databases) + addedBytes, chunks: () => contentChunks(file, databases, sourcesOf) };
 }
 
 /** Finds the shared pages. Forks share a page only at the same page number, so only page tables of equal number are compared. */
@@ -44,8 +41,12 @@ async function findSharedPages(file: File, databases: readonly StoredDatabase[])
   let remaining = [...databases.entries()];
   for (let table = 0; remaining.length > 1; table++) {
     const owners = new Map<number, number>();
-    for (const [database, { stored }] of remaining) {
-      const locations = await locationsOf(file, stored, table);
+    const stream = streamLocations(
+      file,
+      remaining.map(([, { stored }]) => [stored, table]),
+    );
+    for (const [database] of remaining) {
+      const locations = (await stream.next()).value!;
       const found = new Int32Array(locations.length / 2);
       // Page 1 is always sent, because it states the size of its database.
       for (let entry = table === 0 ? 1 : 0; entry < found.length; entry++) {
@@ -58,31 +59,4 @@ async function findSharedPages(file: File, databases: readonly StoredDatabase[])
     remaining = remaining.filter(([, { stored }]) => stored.size > (table + 1) * PAGES_PER_TABLE);
   }
   return sources;
-}
-
-async function locationsOf(file: File, { size, root }: StoredVersion, table: number): Promise<Int32Array> {
-  const locations = await readTable(file, root[2 * table]!, root[2 * table + 1]!);
-  return locations.subarray(0, 2 * (size - table * PAGES_PER_TABLE));
-}
-
-async function* chunksOf(
-  file: File,
-  databases: readonly StoredDatabase[],
-  sources: PageSources,
-): AsyncGenerator<Uint8Array> {
-  yield encodeSnapshotHeader(databases.length, true);
-  for (const [database, { name, stored }] of databases.entries()) {
-    yield encodeDatabaseHeader({ name, pageCount: stored.size });
-    for (let table = 0; 2 * table < stored.root.length; table++) {
-      const locations = await locationsOf(file, stored, table);
-      const found = sources[database]!.get(table) ?? new Int32Array(locations.length / 2);
-      yield encodePageSources(found);
-      const pages = await readSlots(
-        file,
-        locations.filter((_, word) => found[word >> 1] === 0),
-      );
-      if (table === 0) pages.set(withHeaderPageCount(pages.subarray(0, PAGE_SIZE), stored.size));
-      if (pages.length > 0) yield pages;
-    }
-  }
 }

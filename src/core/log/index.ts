@@ -32,3 +32,4 @@ export {
 export type { SnapshotStream } from './snapshot-data.ts';
 export type { PendingOperation } from './timed-files.ts';
 export type { PageStorage } from './page-storage.ts';
+export type { PageTableRef } from './stored-content.ts';

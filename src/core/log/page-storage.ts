@@ -6,13 +6,14 @@ import {
   DamagedSlotError,
   PAGE_SIZE,
   PageFile,
+  tableRunsOf,
   type PageSet,
   type StoredDatabase,
   type StoredVersion,
   type SweepObserver,
 } from '../pages/index.ts';
 import { PAGE_FILE } from './file-names.ts';
-import { readSlots, readTable, readTablePages } from './stored-content.ts';
+import { readSlots, readTable, readTablePages, readTables } from './stored-content.ts';
 
 export interface PageStorageOptions {
   readonly cacheBytes: number;
@@ -148,35 +149,42 @@ export class PageStorage {
     const sweep = slots.sweep(observer);
     try {
       for (let step = sweep.next(); step.done !== true && !isCanceled();) {
-        step = sweep.next(await this.#readUnlessDamaged(...step.value));
+        step = sweep.next(await this.readIntactTables(step.value));
       }
     } catch (error) {
       slots.hasGarbage = true;
       throw error;
     }
     this.#takenBeforeSync = Math.min(this.#takenBeforeSync, slots.takenSinceSweep);
-    for (const slot of slots.freeSlots) this.file.uncache(slot);
+    slots.freeSlots.forEach(slot => this.file.uncache(slot));
   }
 
   /** Returns one of `slots` that holds a page or page table of these versions. Skips the pages of unreadable tables. */
   async findUsedSlot(slots: PageSet, versions: readonly StoredVersion[]): Promise<number | undefined> {
-    for (const [slot, checksum] of tablesOf(versions)) {
-      if (slots.has(slot)) return slot;
-      const table = await this.#readUnlessDamaged(slot, checksum);
-      const used = table?.find((word, i) => i % 2 === 0 && slots.has(word));
-      if (used !== undefined) return used;
+    for (const locations of tableRunsOf(versions)) {
+      for (const list of [locations, ...(await this.readIntactTables(locations))]) {
+        const used = list?.find((word, i) => i % 2 === 0 && slots.has(word));
+        if (used !== undefined) return used;
+      }
     }
     return undefined;
   }
 
-  async #readUnlessDamaged(slot: number, checksum: number): Promise<Int32Array | undefined> {
+  /** Reads the page tables at these locations. Reports each damaged one as suspect, and returns undefined in its place. */
+  async readIntactTables(locations: Int32Array): Promise<(Int32Array | undefined)[]> {
     try {
-      return await readTable(this.#file, slot, checksum);
+      return await readTables(this.#file, locations);
     } catch (error) {
       if (!(error instanceof DamagedSlotError || (error instanceof FileError && error.code === 'EIO'))) throw error;
-      this.file.reportSuspectSlot(slot);
-      return undefined;
     }
+    if (locations.length === 2) {
+      this.file.reportSuspectSlot(locations[0]!);
+      return [undefined];
+    }
+    const tables: (Int32Array | undefined)[] = [];
+    for (let i = 0; i < locations.length; i += 2)
+      tables.push(...(await this.readIntactTables(locations.subarray(i, i + 2))));
+    return tables;
   }
 
   /** Returns some of the free slots at the end of the file to the file system. Returns whether there were any. */
@@ -209,10 +217,11 @@ export class PageStorage {
   async verifySlot(slot: number, versions: readonly StoredVersion[]): Promise<void> {
     const tables = tablesOf(versions);
     if (tables.has(slot)) return void (await readTable(this.#file, slot, tables.get(slot)!));
-    for (const location of tables) {
-      const table = await readTable(this.#file, ...location);
-      const entry = table.findIndex((word, position) => position % 2 === 0 && word === slot);
-      if (entry !== -1) return void (await readSlots(this.#file, table.subarray(entry, entry + 2)));
+    for (const locations of tableRunsOf(versions)) {
+      for (const table of await readTables(this.#file, locations)) {
+        const entry = table.findIndex((word, position) => position % 2 === 0 && word === slot);
+        if (entry !== -1) return void (await readSlots(this.#file, table.subarray(entry, entry + 2)));
+      }
     }
   }
 

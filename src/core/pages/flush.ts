@@ -26,6 +26,7 @@ export class Flush {
       ...new Set(moved.filter(page => page <= size && !images.has(page))),
     ]);
     this.#writer = new VersionWriter(pool.file!, version.stored);
+    this.#writer.leaveHomes(moved);
   }
 
   get remainingPages(): number {

@@ -18,6 +18,7 @@ export { SharedPages } from './shared-pages.ts';
 export { SharedPageTable, type HeldVersion, type TableNotice } from './shared-table.ts';
 export { attachPool, shareVersion, type SharedVersion } from './shared-version.ts';
 export { PAGE_SIZE } from './slabs.ts';
+export { isRunInOrder, MAX_RUN_SLOTS, pageAt, runsOf, scatterRun, tableRunsOf, type SlotRun } from './slot-runs.ts';
 export type { SharedSlotState, SweepObserver } from './slots.ts';
 export { PartialMirrorTable } from './partial-mirror-table.ts';
 export type { Pin, SqlitePages } from './sqlite-pages.ts';

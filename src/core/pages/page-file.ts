@@ -172,8 +172,8 @@ export class PageFile {
     const checksum = found[1]!;
     if (this.#readCached(slot, checksum, target, at)) return false;
     const isScan = this.#readAhead.isScanning(page);
-    const hasAdvanced = isScan && this.#readAhead.advance(version, page, slot);
-    let content = isScan ? this.#readAhead.read(slot, checksum) : undefined;
+    const hasAdvanced = isScan && this.#readAhead.advance(version, page);
+    let content = isScan ? this.#readAhead.read(page, checksum) : undefined;
     const hasWaited = content === undefined || hasAdvanced;
     if (content === undefined) this.#readFromDisk(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
     else target.set(content, at);

@@ -1,20 +1,26 @@
 /**
  * Detects scans among the cache misses of one thread, and reads their pages in runs (design rules, "The page file").
  *
- * A scan advances through *windows* of consecutive page numbers. Each window costs one read, which starts at the slot of its
- * first page. Pages outside that read are read individually, so even a fragmented file is never read more than twice.
+ * A scan advances through *windows* of consecutive page numbers. The slots of a window are grouped into runs, and a run is
+ * read when the scan first needs one of its pages. A cache miss therefore never waits for more than one run.
  */
 
 import type { BlockingFile } from '../../base/lib/blocking-file.ts';
 import { PAGE_SIZE } from './slabs.ts';
-import { checksumOf, pageTableOf, type StoredVersion } from './stored-version.ts';
+import { isRunInOrder, MAX_RUN_SLOTS, pageAt, runsOf, scatterRun, type SlotRun } from './slot-runs.ts';
+import { checksumOf, PAGES_PER_TABLE, pageTableOf, type StoredVersion } from './stored-version.ts';
 
 /** This many consecutive cache misses on ascending pages count as a scan. */
 const MIN_SCAN_PAGES = 8;
 /** The pages of a table alternate with those of its indexes, so a scan may advance by this many pages at once. */
 const MAX_SCAN_STRIDE = 4;
-/** A window is as long as the scan so far, up to this many pages. */
-const WINDOW_PAGES = 64;
+/**
+ * A window is as long as the scan so far. After this many pages, it covers the rest of the page table, because updates shuffle the
+ * pages of a table among its homes.
+ */
+const LONG_SCAN_PAGES = 64;
+
+let runBuffer: Uint8Array | undefined;
 
 export class ReadAhead {
   readonly #file: BlockingFile;
@@ -24,10 +30,11 @@ export class ReadAhead {
   /** The only version for which the buffer is valid. Slots are reused, and new content can have the same checksum. */
   #version: StoredVersion | undefined = undefined;
   #firstPage = 0;
-  #endPage = 0;
-  #firstSlot = 0;
-  #slotCount = 0;
-  #buffer: Uint8Array | undefined = undefined;
+  /** The following fields have one item for each page of the window. */
+  #locations = new Int32Array(0);
+  /** `loaded` if the page is in the buffer, and undefined if the caller must read it. */
+  #runs: (SlotRun | 'loaded' | undefined)[] = [];
+  #buffer = new Uint8Array(0);
 
   constructor(file: BlockingFile, slotOf: (version: StoredVersion, page: number) => number) {
     this.#file = file;
@@ -41,48 +48,62 @@ export class ReadAhead {
     this.#lastPage = page;
     // Reads of interior B-tree pages interrupt a scan, so a jump only halves the count.
     this.#sequentialMisses = isNext
-      ? Math.min(this.#sequentialMisses + 1, 2 * WINDOW_PAGES)
+      ? Math.min(this.#sequentialMisses + 1, PAGES_PER_TABLE)
       : this.#sequentialMisses >> 1;
-    return isNext && this.#sequentialMisses >= MIN_SCAN_PAGES;
+    return (isNext || this.#isInWindow(page)) && this.#sequentialMisses >= MIN_SCAN_PAGES;
   }
 
-  /** Opens a new window if the page is outside the current window. Returns whether it opened one, which may have read the disk. */
-  advance(version: StoredVersion, page: number, slot: number): boolean {
-    const isOutside = version !== this.#version || page < this.#firstPage || page >= this.#endPage;
-    if (isOutside) this.#openWindow(version, page, slot);
-    return isOutside;
-  }
-
-  /** Returns a view of a verified page, valid until `advance`, or undefined if the caller must read the slot. */
-  read(slot: number, checksum: number): Uint8Array | undefined {
-    const index = slot - this.#firstSlot;
-    if (index < 0 || index >= this.#slotCount) return undefined;
-    const content = this.#buffer!.subarray(index * PAGE_SIZE, (index + 1) * PAGE_SIZE);
-    return checksumOf(content) === checksum ? content : undefined;
-  }
-
-  #openWindow(version: StoredVersion, page: number, slot: number): void {
-    const size = Math.min(this.#sequentialMisses, WINDOW_PAGES);
-    this.#version = version;
-    this.#firstPage = page;
-    this.#endPage = page + 1;
-    this.#firstSlot = slot;
-    this.#slotCount = 0;
-    let [count, useful] = [1, 1];
+  /** Loads the run with this page, unless it is loaded. Returns whether that may have read the disk. */
+  advance(version: StoredVersion, page: number): boolean {
+    const isOutside = version !== this.#version || !this.#isInWindow(page);
     try {
-      // Keep a window within one page table, so that a damaged page table affects only the reads that need it.
-      while (this.#endPage < page + size && pageTableOf(this.#endPage) === pageTableOf(page)) {
-        const index = this.#slotOf(version, this.#endPage++) - slot;
-        if (index <= 0 || index >= size) continue;
-        count = Math.max(count, index + 1);
-        useful++;
-      }
-      if (useful === 1 || 2 * useful < count) return;
-      this.#buffer ??= new Uint8Array(WINDOW_PAGES * PAGE_SIZE);
-      this.#file.read(this.#buffer.subarray(0, count * PAGE_SIZE), slot * PAGE_SIZE);
-      this.#slotCount = count;
+      if (isOutside) this.#openWindow(version, page);
+      const run = this.#runs[page - this.#firstPage];
+      if (run === undefined || run === 'loaded') return isOutside;
+      this.#load(run);
     } catch {
       // Ignore the error: the bad sector may be in a page that the scan skips. A needed page fails when read on its own.
     }
+    return true;
+  }
+
+  /** Returns a verified view of the page just passed to `advance`, or undefined if the caller must read its slot. */
+  read(page: number, checksum: number): Uint8Array | undefined {
+    if (this.#runs[page - this.#firstPage] !== 'loaded') return undefined;
+    const content = pageAt(this.#buffer, page - this.#firstPage);
+    return checksumOf(content) === checksum ? content : undefined;
+  }
+
+  #isInWindow(page: number): boolean {
+    return page >= this.#firstPage && page < this.#firstPage + this.#runs.length;
+  }
+
+  #openWindow(version: StoredVersion, page: number): void {
+    // Keep a window within one page table, so that a damaged page table affects only the reads that need it.
+    const restOfTable = (pageTableOf(page) + 1) * PAGES_PER_TABLE + 1 - page;
+    const isLong = this.#sequentialMisses >= LONG_SCAN_PAGES;
+    const size = isLong ? restOfTable : Math.min(this.#sequentialMisses, restOfTable);
+    this.#version = version;
+    this.#firstPage = page;
+    this.#runs = Array.from({ length: size });
+    this.#locations = new Int32Array(2 * size);
+    if (this.#buffer.length < size * PAGE_SIZE)
+      this.#buffer = new Uint8Array((isLong ? PAGES_PER_TABLE : LONG_SCAN_PAGES) * PAGE_SIZE);
+    for (let index = 0; index < size; index++) this.#locations[2 * index] = this.#slotOf(version, page + index);
+    for (const run of runsOf(this.#locations)) {
+      if (run.indexes.length > 1) for (const index of run.indexes) this.#runs[index] = run;
+    }
+  }
+
+  #load(run: SlotRun): void {
+    // A run that fails is not tried again.
+    for (const index of run.indexes) this.#runs[index] = undefined;
+    const isInOrder = isRunInOrder(run, this.#locations);
+    const target = isInOrder
+      ? this.#buffer.subarray(run.indexes[0]! * PAGE_SIZE)
+      : (runBuffer ??= new Uint8Array(MAX_RUN_SLOTS * PAGE_SIZE));
+    this.#file.read(target.subarray(0, (run.end - run.first) * PAGE_SIZE), run.first * PAGE_SIZE);
+    if (!isInOrder) scatterRun(run, this.#locations, target, this.#buffer);
+    for (const index of run.indexes) this.#runs[index] = 'loaded';
   }
 }

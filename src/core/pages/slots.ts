@@ -3,28 +3,24 @@
  * free space is stored on disk.
  *
  * A slot is in use if a *retained* version refers to it, if it is in the *reservation* of a writer on this thread, or if an open
- * *claim* may have taken it. A claim lets another thread take slots through atomic counters: first from the free list that was
- * current when the claim was opened, then in batches from the end of the file. A sweep excludes the free lists and batches of
- * open claims, so it never waits for a writer, and an old free list never overlaps with a newer free list. A reservation protects
+ * *claim* may have taken it. A claim lets another thread take slots through atomic operations: from the `FreeSlots` that were
+ * current when the claim was opened, or in batches from the end of the file. A sweep excludes the free slots and batches of
+ * open claims, so it never waits for a writer, and no slot is in two `FreeSlots` that are in use. A reservation protects
  * only its own slots, because a stalled upload can keep it open indefinitely.
  */
 
+import { allocateSharedWords, FreeSlots, localityOf, type FreeSlotMemory, type SlotPlacement } from './free-slots.ts';
 import { PageSet } from './page-set.ts';
+import { tableRunsOf } from './slot-runs.ts';
 import type { StoredVersion } from './stored-version.ts';
-
-/** The result of a sweep: free slots in ascending order. `next[0]` is the index of the next one to take. */
-export interface FreeList {
-  readonly slots: Int32Array;
-  readonly next: Int32Array;
-}
 
 /** The shared state that lets another thread allocate slots. */
 export interface SharedSlotState {
-  readonly free: FreeList;
+  readonly free: FreeSlotMemory;
   /** `end[0]` is the number of slots in the file. */
   readonly end: Int32Array;
-  /** The values of `free.next[0]` and `end[0]` when the claim was opened. */
-  readonly firstFree: number;
+  /** The values of `free.count[0]` and `end[0]` when the claim was opened. */
+  readonly freeCount: number;
   readonly firstNew: number;
   /**
    * Pairs of first slot and size, one for each batch taken from the end of the file. The first slot is 0 in an unused pair,
@@ -48,14 +44,17 @@ const MAX_BATCHES = 256;
 /** The slots that a writer has taken: for each group of 32 slots, one bit per slot. */
 export type Reservation = Map<number, number>;
 
-const allocateSharedWords = (count: number): Int32Array => new Int32Array(new SharedArrayBuffer(4 * count));
+/** A claim, and a bitmap that includes all slots that were free when it was opened. */
+type ClaimedSlots = readonly [claim: SharedSlotState, wereFree: Int32Array];
 
 export class SlotAllocator {
-  #free: FreeList;
+  #free: FreeSlots;
+  /** The bitmap of `#free` before any slot was taken. All claims share it, so that opening one copies nothing. */
+  #freeAfterSweep = new Int32Array(0);
   readonly #slotCount: Int32Array;
   /** The current batch, on a thread that has a claim. The slots from `next` to `end` are still unused. */
   readonly #batch: { readonly all: Int32Array; next: number; end: number } | undefined;
-  readonly #claims = new Set<SharedSlotState>();
+  readonly #claims = new Map<SharedSlotState, Int32Array>();
   readonly #reservations = new Set<Reservation>();
   /** The versions in use, with their reference counts. */
   readonly #retained = new Map<StoredVersion, number>();
@@ -65,11 +64,15 @@ export class SlotAllocator {
   #usedSlotsAfterSweep = 0;
   /** Whether a version or claim was released since the last sweep began, so that another sweep may free more slots. */
   hasGarbage = true;
+  /** Whether the last sweep saw a fragmented page table. */
+  isFragmented = false;
+  /** While this is set, every page goes to the lowest free slot, so that the end of the file becomes free. */
+  isShrinking = false;
 
   /** `source` is the number of slots in the file, or the claim that the node's thread has opened for this thread. */
   constructor(source: number | SharedSlotState) {
     const isNew = typeof source === 'number';
-    this.#free = isNew ? { slots: allocateSharedWords(0), next: allocateSharedWords(1) } : source.free;
+    this.#free = isNew ? FreeSlots.below(0, new PageSet(), new PageSet()) : new FreeSlots(source.free);
     this.#slotCount = isNew ? allocateSharedWords(1).fill(Math.max(1, source)) : source.end;
     this.#batch = isNew ? undefined : { all: source.batches, next: 0, end: 0 };
   }
@@ -81,12 +84,12 @@ export class SlotAllocator {
 
   /** The number of slots that are known to be free. */
   get freeCount(): number {
-    return Math.max(0, this.#free.slots.length - Atomics.load(this.#free.next, 0));
+    return this.#free.count;
   }
 
   /** The slots that are known to be free. */
   get freeSlots(): Int32Array {
-    return this.#free.slots.subarray(Atomics.load(this.#free.next, 0));
+    return this.#free.toArray();
   }
 
   /** The number of slots taken since the last sweep. Before the first sweep, all slots count. */
@@ -94,10 +97,9 @@ export class SlotAllocator {
     return this.count - 1 - this.freeCount - this.#usedSlotsAfterSweep;
   }
 
-  /** Returns the number of free slots below `limit`. They are taken first. */
+  /** Returns the number of free slots below `limit`. They are taken first while `isShrinking` is set. */
   countFreeBelow(limit: number): number {
-    const { slots, next } = this.#free;
-    return Math.max(0, slots.findLastIndex(slot => slot < limit) + 1 - Atomics.load(next, 0));
+    return this.#free.countBelow(limit);
   }
 
   /** Protects a version's slots from reuse until `release`. Call it while they are still otherwise protected. */
@@ -126,11 +128,12 @@ export class SlotAllocator {
     return reservation;
   }
 
-  /** Returns the lowest free slot, or a new one at the end of the file. */
-  take(reservation: Reservation): number {
-    const { slots, next } = this.#free;
-    const hasFree = Atomics.load(next, 0) < slots.length;
-    const slot = (hasFree ? slots[Atomics.add(next, 0, 1)] : undefined) ?? this.#takeNew();
+  /** Returns a free slot, preferably in one of `homes` (see `FreeSlots.takeInHomes`), or a new one at the end of the file. */
+  take(reservation: Reservation, placement: SlotPlacement = 'lowest', homes: number[] = []): number {
+    const free = this.isShrinking
+      ? this.#free.take('lowest', this.count)
+      : (this.#free.takeInHomes(homes) ?? this.#free.take(placement, this.count));
+    const slot = free ?? this.#takeNew();
     reservation.set(slot >>> 5, (reservation.get(slot >>> 5) ?? 0) | (1 << (slot & 31)));
     return slot;
   }
@@ -159,10 +162,10 @@ export class SlotAllocator {
   }
 
   openClaim(): SharedSlotState {
-    const free = this.#free;
+    const free = this.#free.memory;
     const batches = allocateSharedWords(2 * MAX_BATCHES);
-    const claim = { free, end: this.#slotCount, firstFree: Atomics.load(free.next, 0), firstNew: this.count, batches };
-    this.#claims.add(claim);
+    const claim = { free, end: this.#slotCount, freeCount: this.freeCount, firstNew: this.count, batches };
+    this.#claims.set(claim, this.#freeAfterSweep);
     return claim;
   }
 
@@ -172,17 +175,18 @@ export class SlotAllocator {
    */
   closeClaim(claim: SharedSlotState): void {
     this.#claims.delete(claim);
-    if (Atomics.load(claim.free.next, 0) > claim.firstFree || this.count > claim.firstNew) this.hasGarbage = true;
+    if (Atomics.load(claim.free.count, 0) < claim.freeCount || this.count > claim.firstNew) this.hasGarbage = true;
   }
 
   /**
-   * Finds the free slots. Yields the location of each page table in use; the caller resumes it with the table's content, or
-   * with undefined if that is unreadable. No other sweep and no `trim` may run meanwhile.
+   * Finds the free slots. Yields the locations of the page tables in use, a few at a time; the caller resumes it with their
+   * contents, with undefined for an unreadable one. No other sweep and no `trim` may run meanwhile.
    */
-  *sweep(observer?: SweepObserver): Generator<readonly [slot: number, checksum: number], void, Int32Array | undefined> {
+  *sweep(observer?: SweepObserver): Generator<Int32Array, void, readonly (Int32Array | undefined)[]> {
     // A version created during the sweep can use only slots that this sweep marks or that these claims can take.
     const versions = this.retained;
     const own = this.openClaim();
+    this.#claims.set(own, own.free.bits.slice());
     const claims = [...this.#claims];
     this.#claims.delete(own);
     this.hasGarbage = false;
@@ -190,26 +194,29 @@ export class SlotAllocator {
     used.add(0);
     const reservations = [...this.#reservations];
     const unreadable = new Map<number, number>();
-    for (const { root } of versions) {
-      for (let i = 0; i < root.length; i += 2) {
-        // Skip a page table that is already marked: versions share most of their tables.
-        if (used.has(root[i]!)) continue;
-        used.add(root[i]!);
-        const table = yield [root[i]!, root[i + 1]!];
-        if (table === undefined) unreadable.set(root[i]!, this.#unreadableTables.get(root[i]!) ?? own.firstNew);
-        else for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
+    const homes = new PageSet();
+    this.isFragmented = false;
+    for (const locations of tableRunsOf(versions)) {
+      const tables = yield locations;
+      for (let i = 0; 2 * i < locations.length; i++) {
+        const [slot, table] = [locations[2 * i]!, tables[i]];
+        used.add(slot);
+        if (table === undefined) unreadable.set(slot, this.#unreadableTables.get(slot) ?? own.firstNew);
+        else this.#markPages(table, used, homes);
       }
     }
     used.deleteAbove(own.firstNew - 1);
     observer?.marked(used, own.firstNew);
-    // Mark reserved slots only after the tables: a reserved slot can be a table, which the loop above must not skip.
-    for (const reservation of reservations) {
-      for (const [group, bits] of reservation) {
-        for (let bit = 0; bit < 32; bit++) if ((bits & (1 << bit)) !== 0) used.add(32 * group + bit);
-      }
-    }
+    for (const reservation of reservations) for (const [group, bits] of reservation) used.addWord(group, bits);
     this.#protectUnreadable(used, unreadable);
-    this.#finishSweep(used, claims, own.firstNew, observer);
+    this.#finishSweep(used, homes, claims, own.firstNew, observer);
+  }
+
+  #markPages(table: Int32Array, used: PageSet, homes: PageSet): void {
+    for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
+    const locality = localityOf(table);
+    for (const zone of locality.homes) homes.add(zone);
+    this.isFragmented ||= locality.isFragmented;
   }
 
   /**
@@ -228,25 +235,23 @@ export class SlotAllocator {
 
   #finishSweep(
     used: PageSet,
-    claims: readonly SharedSlotState[],
+    homes: PageSet,
+    claims: readonly ClaimedSlots[],
     countAtStart: number,
     observer: SweepObserver | undefined,
   ): void {
     const { count } = this;
-    const listsInUse = new Set([...this.#claims].map(({ free }) => free));
+    const stillClaimed = new Set([...this.#claims.keys()].map(({ free }) => free));
     let firstNew = countAtStart;
-    for (const claim of claims) {
-      const { slots, next } = claim.free;
-      const end = listsInUse.has(claim.free) ? slots.length : Atomics.load(next, 0);
-      for (const slot of slots.subarray(claim.firstFree, end)) used.add(slot);
+    for (const [claim, wereFree] of claims) {
+      markTakenSlots(wereFree, stillClaimed.has(claim.free) ? undefined : claim.free.bits, used);
       if (!markBatchesUsed(claim, used)) firstNew = Math.min(firstNew, claim.firstNew);
     }
     used.deleteAbove(firstNew - 1);
     for (const slot of observer?.withhold(each => each < firstNew && !used.has(each)) ?? []) used.add(slot);
-    const slots = allocateSharedWords(firstNew - used.size);
-    used.listMissing(slots);
-    this.#free = { slots, next: allocateSharedWords(1) };
-    this.#usedSlotsAfterSweep = count - 1 - slots.length;
+    this.#free = FreeSlots.below(firstNew, used, homes);
+    this.#freeAfterSweep = this.#free.memory.bits.slice();
+    this.#usedSlotsAfterSweep = count - 1 - this.freeCount;
     // This sweep skipped the slots of open claims, so a later sweep may find garbage among them.
     if (claims.length > 1 || this.#claims.size > 0) this.hasGarbage = true;
   }
@@ -254,16 +259,19 @@ export class SlotAllocator {
   /** Removes up to `maxSlots` free slots from the end of the file. Returns whether there were any. If `truncate` throws, they stay. */
   trim(maxSlots: number, truncate: (count: number) => void): boolean {
     if (this.#claims.size > 0) return false;
-    const { slots, next } = this.#free;
-    const { count, freeCount } = this;
+    const { count } = this;
     let trimmed = 0;
-    while (trimmed < Math.min(maxSlots, freeCount) && slots[slots.length - 1 - trimmed] === count - 1 - trimmed)
-      trimmed++;
+    while (trimmed < maxSlots && this.#free.has(count - 1 - trimmed)) trimmed++;
     if (trimmed > 0) truncate(count - trimmed);
-    this.#free = { slots: slots.subarray(0, slots.length - trimmed), next };
+    for (let slot = count - trimmed; slot < count; slot++) this.#free.takeSlot(slot);
     Atomics.sub(this.#slotCount, 0, trimmed);
     return trimmed > 0;
   }
+}
+
+/** Adds the slots of the bitmap `wereFree` to `used`, except those of `stayFree`. */
+function markTakenSlots(wereFree: Int32Array, stayFree: Int32Array | undefined, used: PageSet): void {
+  for (let word = 0; word < wereFree.length; word++) used.addWord(word, wereFree[word]! & ~(stayFree?.[word] ?? 0));
 }
 
 /** Adds the batches of a claim to `used`. Returns false if the claim's thread is in the middle of taking a batch. */

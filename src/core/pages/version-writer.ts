@@ -6,6 +6,7 @@
  * they are written again.
  */
 
+import { localityOf, MIN_HOME_PAGES, type SlotPlacement } from './free-slots.ts';
 import type { PageFile } from './page-file.ts';
 import { PageSet } from './page-set.ts';
 import { PAGE_SIZE } from './slabs.ts';
@@ -21,6 +22,18 @@ import {
 
 /** Changed tables are written out when there are more than this many (16 MiB, for 8 GiB of pages). */
 const MAX_CHANGED_TABLES = 4096;
+/** With less free disk space than this, the file does not grow while it has a free slot. */
+const MIN_FREE_DISK_BYTES = 256 * 2 ** 20;
+const SLOTS_PER_DISK_CHECK = 1024;
+
+/** The page table for whose pages a writer is choosing slots. */
+interface PlacedTable {
+  readonly number: number;
+  /** Its homes that may still have a free slot. */
+  readonly homes: number[];
+  /** The number of its pages that did not fit into them. */
+  overflow: number;
+}
 
 export class VersionWriter {
   readonly #file: PageFile;
@@ -34,6 +47,10 @@ export class VersionWriter {
   readonly #changedTables = new Map<number, Int32Array>();
   /** The pages whose slots belong only to the new version, so that they can be overwritten in place. */
   #exclusivePages = new PageSet();
+  readonly #movedTables = new Set<number>();
+  #placedTable: PlacedTable | undefined = undefined;
+  #takenSlots = 0;
+  #isDiskLow = false;
   #isClosed = false;
 
   /** Starts a new version on top of `base`. The caller must call `close`. */
@@ -65,6 +82,11 @@ export class VersionWriter {
     this.#size = size;
   }
 
+  /** Announces pages that are rewritten in order to move them. Their page tables get new homes. */
+  leaveHomes(pages: readonly number[]): void {
+    for (const page of pages) this.#movedTables.add(pageTableOf(page));
+  }
+
   /** Writes pages, which must be distinct and within the size. Ascending order keeps scans sequential on disk. */
   write(pages: Int32Array, content: (page: number) => Uint8Array, fillsCache = false): void {
     if (this.#changedTables.size > MAX_CHANGED_TABLES) this.#writeTables();
@@ -72,7 +94,7 @@ export class VersionWriter {
     const slots = pages.map((page, i) => {
       const previous = tables[i]![tableEntryOf(page)]!;
       this.#file.uncache(previous);
-      return this.#exclusivePages.has(page) ? previous : this.#takeSlot();
+      return this.#exclusivePages.has(page) ? previous : this.#placePage(pages, i, tables[i]!);
     });
     const checksums = this.#file.write(slots, i => content(pages[i]!), fillsCache);
     for (const [i, page] of pages.entries()) {
@@ -110,9 +132,25 @@ export class VersionWriter {
     for (const source of this.#sources) slots.release(source);
   }
 
-  #takeSlot(): number {
+  /** Takes a slot for `pages[index]`, near the other pages of its table (design rules, "Locality"). */
+  #placePage(pages: Int32Array, index: number, table: Int32Array): number {
+    const number = pageTableOf(pages[index]!);
+    if (this.#movedTables.has(number)) return this.#takeSlot('defragment');
+    if (this.#placedTable?.number !== number)
+      this.#placedTable = { number, homes: localityOf(table).homes, overflow: 0 };
+    const placed = this.#placedTable;
+    const lastOfHome = pages[index + Math.max(0, MIN_HOME_PAGES - 1 - placed.overflow)];
+    const fillsHome = lastOfHome !== undefined && pageTableOf(lastOfHome) === number;
+    const isAppended = pages[index]! > this.#base.size && this.#size >= MIN_HOME_PAGES;
+    const slot = this.#takeSlot(fillsHome || isAppended ? 'group' : 'single', placed.homes);
+    if (placed.homes.length === 0) placed.overflow++;
+    return slot;
+  }
+
+  #takeSlot(placement: SlotPlacement, homes?: number[]): number {
     if (this.#isClosed) throw new Error('the version writer is closed');
-    return this.#file.slots.take(this.#reservation);
+    if (this.#takenSlots++ % SLOTS_PER_DISK_CHECK === 0) this.#isDiskLow = isDiskLow(this.#file);
+    return this.#file.slots.take(this.#reservation, this.#isDiskLow ? 'lowest' : placement, homes);
   }
 
   #writableTable(number: number): Int32Array {
@@ -144,12 +182,23 @@ export class VersionWriter {
 
   #writeTables(): void {
     const tables = [...this.#changedTables];
-    const slots = Int32Array.from(tables, () => this.#takeSlot());
+    // Tables that are close together make a sweep cheap.
+    const placement = tables.length >= MIN_HOME_PAGES ? 'group' : 'single';
+    const slots = Int32Array.from(tables, () => this.#takeSlot(placement));
     const checksums = this.#file.write(slots, i => new Uint8Array(tables[i]![1].buffer), true);
     for (const [i, [number]] of tables.entries()) {
       this.#root[2 * number] = slots[i]!;
       this.#root[2 * number + 1] = checksums[i]!;
     }
     this.#changedTables.clear();
+  }
+}
+
+/** Whether the disk is too full to spend space on locality. An error does not mean that it is. */
+export function isDiskLow({ file }: PageFile): boolean {
+  try {
+    return file.freeBytes() < MIN_FREE_DISK_BYTES;
+  } catch {
+    return false;
   }
 }

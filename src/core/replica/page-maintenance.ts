@@ -6,12 +6,16 @@
 import type { MonitoredTask } from '../../base/host/index.ts';
 import { FileError } from '../../base/host/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import type { PageStorage } from '../log/index.ts';
+import type { PageStorage, PageTableRef } from '../log/index.ts';
 import { DamagedSlotError, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
-/** A sweep is due once the slots written since the last sweep exceed this fraction of the data. */
-const SWEEP_AFTER_FRACTION = 1 / 8;
+/**
+ * A sweep is due once the slots written since the last sweep exceed these fractions of the data and of `flushBytes`. Until then,
+ * the replaced pages occupy their homes, and about as many pages must go elsewhere.
+ */
+const SWEEP_AFTER_FRACTION = 1 / 64;
+const SWEEP_AFTER_FLUSH_FRACTION = 1 / 8;
 /** The pause after a sweep, as a multiple of its duration. */
 const SWEEP_PAUSE_RATIO = 10;
 /** The file is shrunk if it exceeds this multiple of the data size, plus `SPARE_FLUSHES` times `flushBytes`. */
@@ -47,8 +51,6 @@ const RESTORE_HINT =
 
 const DETACHED_HINT =
   'the node writes whole snapshots instead of root files. Restart it after the next "snapshot taken"';
-
-type PageTableRef = readonly [version: StoredVersion, number: number];
 
 export interface PageMaintenanceEvents {
   /** Requests snapshots that replace both root files on disk, so that the slots they refer to become free. */
@@ -228,6 +230,7 @@ export class PageMaintenance {
     // Do not shrink a damaged file, because damaged pages cannot be moved.
     const isSparse =
       this.damage === undefined && slots.count > SHRINK_ABOVE_RATIO * needed + SPARE_FLUSHES * flushPages;
+    slots.isShrinking = isSparse;
     if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(SHRINK_TARGET_RATIO * needed + flushPages));
     const sizes = `${slots.count} ${needed}`;
     if (isSparse && sizes !== this.#sizesAtLastRequest) {
@@ -236,8 +239,8 @@ export class PageMaintenance {
     }
     // Forks share slots, so the databases can be much larger than the file.
     const stored = Math.min(needed, slots.count);
-    const isDue =
-      slots.takenSinceSweep > SWEEP_AFTER_FRACTION * Math.max(stored, flushPages) || (isSparse && slots.hasGarbage);
+    const dueSlots = Math.max(SWEEP_AFTER_FRACTION * stored, SWEEP_AFTER_FLUSH_FRACTION * flushPages);
+    const isDue = slots.hasGarbage && (isSparse || slots.takenSinceSweep > dueSlots);
     const startMs = clock.monotonicMs();
     if (!(isDue || this.#pages.isSweepWanted) || startMs < this.#nextSweepMs) return;
     await this.#pages.sweep(() => this.#loop.isStopped);

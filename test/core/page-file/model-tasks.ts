@@ -5,6 +5,7 @@ import { DatabaseImage } from '../../../src/core/engine/database/database-image.
 import type { Flusher } from '../../../src/core/engine/database/flusher.ts';
 import { EngineSnapshot } from '../../../src/core/engine/database/snapshot.ts';
 import type { ReceivedSnapshot, Snapshot } from '../../../src/core/log/index.ts';
+import { SlotWipe } from '../../../src/core/log/slot-wipe.ts';
 import { pagesToRelocate, type Flush, type StoredDatabase, type StoredVersion } from '../../../src/core/pages/index.ts';
 import { SnapshotContentReader } from '../../../src/core/disk-format/index.ts';
 import { encodeState, newDatabase, sinkInto, type Content, type State } from './model-content.ts';
@@ -168,16 +169,22 @@ export class ModelTasks {
   async maintain(): Promise<void> {
     const { pages, catalog, random, history } = this.#process;
     if (random.chance(0.2)) await pages.sync();
+    if (random.chance(0.1)) {
+      await new SlotWipe(pages, () => catalog.baseVersions().map(([, base]) => base)).step(() => false);
+      history.count('erasures');
+    }
     await pages.sweep(() => false);
     history.count('sweeps');
     if (pages.trim()) history.count('truncations');
     if (random.chance(0.6)) return;
-    const limit = random.below(pages.file.slots.count);
+    const { slots } = pages.file;
+    slots.isShrinking = random.chance(0.5);
+    const limit = slots.isShrinking ? random.below(slots.count) : 1;
     const [key, base] = random.pick(catalog.baseVersions()) ?? [];
     if (key === undefined || base === undefined) return;
     const tables = Array.from({ length: base.root.length / 2 }, (_, table) => table);
     const moved = tables.flatMap(table => pagesToRelocate(pages.file, base, table, limit).slice(0, 20));
     await this.flushOne(key, moved);
-    if (moved.length > 0) history.count('relocations');
+    if (moved.length > 0) history.count(slots.isShrinking ? 'relocations' : 'defragmentations');
   }
 }

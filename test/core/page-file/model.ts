@@ -11,7 +11,7 @@ import { SnapshotStore } from '../../../src/core/log/index.ts';
 import { classifySnapshotFiles } from '../../../src/core/log/snapshot-inventory.ts';
 import { PAGE_SIZE, type StoredVersion } from '../../../src/core/pages/index.ts';
 import { SimulatedFiles, type OperationKind } from '../../../src/base/simulation/index.ts';
-import { countReadAhead } from '../../simulation/page-events.ts';
+import { countHomeSlots, countReadAhead } from '../../simulation/page-events.ts';
 import { hotPages, sinkInto, type State } from './model-content.ts';
 import { attempt, CLOCK, DIRECTORY, isFault, KEYS, ModelProcess, type Actor, type History } from './model-process.ts';
 import { checkNow, readOnRunner, readPinned, readShared } from './model-readers.ts';
@@ -42,14 +42,14 @@ export async function runModel(seed: number, counts: Counts): Promise<void> {
   const history = { random, hotPages: pages, states: new Map(), lastIndex: 0, durableIndex: 0, lastValue: 0, count };
   let files = new SimulatedFiles({ random });
   await files.makeDirectory(DIRECTORY);
-  const restore = countReadAhead(count);
+  const restores = [countReadAhead(count), countHomeSlots(count)];
   try {
     for (let number = 0; number < PROCESSES; number++) {
       files = await new Run(history, files).run();
       files.heal();
     }
   } finally {
-    restore();
+    for (const restore of restores) restore();
   }
 }
 
