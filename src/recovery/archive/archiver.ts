@@ -342,6 +342,11 @@ export class Archiver {
     return this.#options.node.isLeading || this.#deputy.isDeputy;
   }
 
+  /** Whether this node maintains the archive. */
+  get #isResponsible(): boolean {
+    return this.#isWriter || this.#followerWrites?.isLasting === true;
+  }
+
   /** The monotonic time at which `#archivePending` is next due, unless more entries are applied first. */
   get #nextWorkMs(): number {
     const { node } = this.#options;
@@ -387,8 +392,11 @@ export class Archiver {
     // Start the worker thread while the first requests are in flight.
     if (term !== undefined) this.#packer.start();
     if (writer.isArchiveEndStale) {
+      const mayHaveGap = (writer.lastArchivedIndex ?? 0) < node.log.firstIndex - 1;
       await writer.findArchiveEnd();
       this.#lastEndCheckMs = clock.monotonicMs();
+      // The leader may have skipped the gap before this follower looked.
+      if (mayHaveGap && !this.#isWriter) this.#clusterTasks!.maintenance.standBy(writer.lastArchivedIndex!);
     }
     const isRelieved =
       writer.lastArchivedIndex !== this.#followerWrites?.end &&
@@ -432,7 +440,8 @@ export class Archiver {
         violations: this.#violations,
         requestSnapshot: index => {
           check.recordGap({ first: writer.lastArchivedIndex! + 1, last: index });
-          maintenance.requestSnapshot(index);
+          if (this.#isResponsible) maintenance.requestSnapshot(index);
+          else maintenance.standBy(index);
         },
       });
       const check: RestoreCheck = new RestoreCheck(options, writer, {
@@ -455,7 +464,7 @@ export class Archiver {
           onSnapshot: () => check.recheck(),
           formats: this.#memberFormats,
           violations: this.#violations,
-          isResponsible: () => this.#isWriter || this.#followerWrites?.isLasting === true,
+          isResponsible: () => this.#isResponsible,
           wake: () => this.#wake(),
         },
       );

@@ -29,6 +29,7 @@ import { CloneDetector } from './clone-detector.ts';
 import { MERGE_DELAY_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
 import { REMOVAL_GRACE_MS, Merger } from './merger.ts';
 import { ArchiveRetention } from './retention.ts';
+import { SnapshotStandby } from './snapshot-standby.ts';
 import { SnapshotWriter, isSnapshotDue } from './snapshot-writer.ts';
 
 /** With a long backlog of chunks, merging yields to the other steps after this long. */
@@ -62,6 +63,7 @@ export class ArchiveMaintenance {
   readonly #deps: MaintenanceDependencies;
   readonly #retention: ArchiveRetention;
   readonly #snapshots: SnapshotWriter;
+  readonly #standby: SnapshotStandby;
   readonly #cloneDetector: CloneDetector;
   readonly #unreadablePaths = new Set<string>();
   readonly #listing = new RollingListing();
@@ -89,6 +91,11 @@ export class ArchiveMaintenance {
     this.#writer = writer;
     this.#deps = dependencies;
     this.#snapshots = new SnapshotWriter(options, dependencies.violations);
+    this.#standby = new SnapshotStandby(options, {
+      timeline: () => writer.timeline,
+      isResponsible: dependencies.isResponsible,
+      takeOver: index => this.requestSnapshot(index),
+    });
     this.#retention = new ArchiveRetention(options);
     this.#cloneDetector = new CloneDetector(options, writer.cluster);
   }
@@ -119,9 +126,18 @@ export class ArchiveMaintenance {
     this.#deps.wake();
   }
 
+  /** Uploads a base snapshot only if no other member makes entry `index` restorable. */
+  standBy(index: LogIndex): void {
+    this.#standby.waitFor(index);
+  }
+
   /** Starts whatever is due. Returns the monotonic time at which to call it again. */
   tick(): number {
-    return Math.min(this.#tickCycle(), this.#shouldDetectClones ? this.#cloneDetector.tick() : Infinity);
+    return Math.min(
+      this.#tickCycle(),
+      this.#standby.tick(),
+      this.#shouldDetectClones ? this.#cloneDetector.tick() : Infinity,
+    );
   }
 
   get #shouldDetectClones(): boolean {

@@ -20,7 +20,8 @@ import type { InvariantViolations } from '../violations.ts';
 import { DISK_RESERVE_BYTES } from '../write/queue.ts';
 
 const PART_BYTES = SLOTS_PER_PART * PAGE_SIZE;
-const BROTLI_QUALITY = 3;
+/** Level 3 takes three times the CPU time, and saves less than a tenth of the size. */
+const BROTLI_QUALITY = 1;
 /** A paused upload is abandoned after this long, because its open snapshot holds disk space even once it is replaced. */
 const MAX_UPLOAD_STALL_MS = HOUR_MS;
 const PAUSED_CHECK_INTERVAL_MS = 2000;
