@@ -38,12 +38,12 @@ const USAGE = `npm run bench -- [options]
 
 Runs benchmarks on this machine, prints their results and saves them in bench-results/. Requires Linux and gcc.
 
-  --only NAME,...       the benchmarks to run (default: those of the performance page, 30 to 50 minutes)
+  --only NAME,...       the benchmarks to run (default: those of the performance page, about an hour)
   --update              write each result into docs/reference/performance.md and the README, unless the machine was busy
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
   --pgvector DIR        the bin directory of a PostgreSQL that has pgvector, for vectors
-  --baseline DIR        a built checkout to compare with, for peers, sync, notify and idle
+  --baseline DIR        a built checkout to compare with, for transactions, sustained, peers, sync, notify and idle
   --litestream PROGRAM  also run the workload of backup under Litestream, with the program sqlite3
 
 These options change the defaults listed below, and cannot be combined with --update:

@@ -16,6 +16,7 @@ import { notify } from './notify.ts';
 import { pair } from './pair.ts';
 import { peers, peersOnSecondNode } from './peers.ts';
 import type { Benchmark } from './plan.ts';
+import { production } from './production/index.ts';
 import { cluster, single, tls } from './protocol.ts';
 import { slowReads } from './slow-reads.ts';
 import { statistics } from './statistics.ts';
@@ -27,6 +28,7 @@ import { transactions } from './transactions.ts';
 import { vectors } from './vectors.ts';
 
 export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
+  production,
   transactions,
   sustained,
   peers,

@@ -3,7 +3,7 @@
  * PostgreSQL runs as `nobody`, because it refuses to run as root. The system's clusters are not touched.
  */
 
-import { execFile, execFileSync, spawn, type SpawnOptions } from 'node:child_process';
+import { execFile, execFileSync, spawn, type ChildProcess, type SpawnOptions } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { chownSync, existsSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -15,7 +15,8 @@ import type { Route } from './cluster.ts';
 import { eventually, type Server } from './servers.ts';
 
 const VERSIONS = '/usr/lib/postgresql';
-const STANDBYS = ['standby1', 'standby2'];
+export const STANDBYS: readonly string[] = ['standby1', 'standby2'];
+export const QUORUM_SETTING: string = `synchronous_standby_names=ANY 1 (${STANDBYS.join(', ')})`;
 /** Time for the standbys to replay a checkpoint record. */
 const REPLAY_MS = 300;
 
@@ -37,7 +38,33 @@ function unprivileged(): { readonly uid: number; readonly gid: number } | undefi
   return { uid: idOf('-u'), gid: idOf('-g') };
 }
 
+/** A directory that contains data directories. Its programs run as the user of the servers. */
+export class PostgresDirectory {
+  readonly path: string;
+  readonly password: string;
+  readonly #options: SpawnOptions;
+
+  constructor(programs: string, directory: string, password: string) {
+    this.path = directory;
+    this.password = password;
+    const env = { PATH: `${programs}:${process.env['PATH']}`, PGPASSWORD: password };
+    this.#options = { ...unprivileged(), cwd: directory, env };
+  }
+
+  async run(program: string, args: readonly string[]): Promise<void> {
+    await run(program, args, this.#options);
+  }
+
+  /** Starts the server of the data directory `name`. */
+  start(name: string, port: number, settings: readonly string[], env: NodeJS.ProcessEnv = {}): ChildProcess {
+    const all = ['listen_addresses=127.0.0.1', `port=${port}`, 'unix_socket_directories=', `cluster_name=${name}`];
+    const args = ['-D', name, ...[...all, ...settings].flatMap(setting => ['-c', setting])];
+    return spawn('postgres', args, { ...this.#options, env: { ...this.#options.env, ...env }, stdio: 'ignore' });
+  }
+}
+
 interface PostgresOptions {
+  readonly hasChecksums?: boolean;
   /** How the standbys reach the primary. */
   readonly route?: Route | undefined;
   /** For all three servers, as `name=value`. The other settings are Debian's defaults. */
@@ -53,7 +80,7 @@ interface PostgresServer extends Server {
 }
 
 /** The pool keeps its connections while other sides take their turns. */
-export function postgresPool(port: number, password: string, max: number): pg.Pool {
+export function postgresPool(port: number, password: string, max: number, ssl?: pg.PoolConfig['ssl']): pg.Pool {
   const pool = new pg.Pool({
     host: '127.0.0.1',
     port,
@@ -61,6 +88,7 @@ export function postgresPool(port: number, password: string, max: number): pg.Po
     database: 'postgres',
     password,
     max,
+    ssl,
     idleTimeoutMillis: 0,
   });
   // The server can stop before the idle connections are closed.
@@ -71,32 +99,24 @@ export function postgresPool(port: number, password: string, max: number): pg.Po
 export async function startPostgres(
   programs: string,
   folder: string,
-  { route, settings = [], load }: PostgresOptions = {},
+  { hasChecksums = false, route, settings = [], load }: PostgresOptions = {},
 ): Promise<PostgresServer> {
   const user = unprivileged();
   const secret = randomBytes(16).toString('hex');
-  const options: SpawnOptions = { ...user, cwd: folder, env: { PATH: process.env['PATH'], PGPASSWORD: secret } };
+  const directory = new PostgresDirectory(programs, folder, secret);
   if (user !== undefined) chownSync(folder, user.uid, user.gid);
   const passwordFile = path.join(folder, 'password');
   writeFileSync(passwordFile, secret, { mode: 0o600 });
   if (user !== undefined) chownSync(passwordFile, user.uid, user.gid);
 
-  const start = async (directory: string, roleSettings: readonly string[]) => {
+  const start = async (name: string) => {
     const port = await freePort();
-    const all = [
-      'listen_addresses=127.0.0.1',
-      `port=${port}`,
-      'unix_socket_directories=',
-      ...settings,
-      ...roleSettings,
-    ];
-    const args = ['-D', directory, ...all.flatMap(setting => ['-c', setting])];
-    return { port, child: spawn(path.join(programs, 'postgres'), args, { ...options, stdio: 'ignore' }) };
+    return { port, child: directory.start(name, port, [...settings, QUORUM_SETTING]) };
   };
-  const first = path.join(folder, 'primary');
   const access = ['--username=postgres', '--auth=scram-sha-256', `--pwfile=${passwordFile}`];
-  await run(path.join(programs, 'initdb'), ['-D', first, ...access, '--encoding=UTF8', '--locale=C'], options);
-  const primary = await start(first, [`synchronous_standby_names=ANY 1 (${STANDBYS.join(', ')})`]);
+  const format = ['--encoding=UTF8', '--locale=C', ...(hasChecksums ? ['--data-checksums'] : [])];
+  await directory.run('initdb', ['-D', 'primary', ...access, ...format]);
+  const primary = await start('primary');
   const servers = [primary];
   const connection = { host: '127.0.0.1', port: primary.port, user: 'postgres', password: secret };
   await eventually(() => ask(connection, 'SELECT 1'));
@@ -108,13 +128,12 @@ export async function startPostgres(
     await pool.end();
   }
   for (const name of STANDBYS) {
-    const directory = path.join(folder, name);
     const source = `host=127.0.0.1 port=${(await route?.(primary.port)) ?? primary.port} user=postgres`;
-    const copy = ['--pgdata', directory, '--dbname', source, '--write-recovery-conf', '--checkpoint=fast'];
+    const copy = ['--pgdata', name, '--dbname', source, '--write-recovery-conf', '--checkpoint=fast'];
     // Without a slot, a checkpoint can remove WAL that the standby still needs.
     copy.push('--create-slot', `--slot=${name}`, '--no-manifest');
-    await run(path.join(programs, 'pg_basebackup'), copy, options);
-    servers.push(await start(directory, [`cluster_name=${name}`]));
+    await directory.run('pg_basebackup', copy);
+    servers.push(await start(name));
   }
   await eventually(async () => {
     const found = await ask(connection, "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum'");

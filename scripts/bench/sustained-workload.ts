@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Database } from './database.ts';
+import type { Database, Statements } from './database.ts';
 import { between, series } from './generators.ts';
 import type { Invariants } from './mixes/mix.ts';
 
@@ -16,7 +16,7 @@ export const INVARIANTS: Invariants = {
 };
 
 const ROWS_PER_OWNER = 5;
-const SCORES = 1_000_000;
+export const SCORES = 1_000_000;
 const BODY_BYTES = 224;
 const LOAD_BATCHES = 25;
 const MODULUS = 2_147_483_647;
@@ -49,21 +49,21 @@ export async function loadRows(db: Database, dialect: 'sqlite' | 'postgres', row
   if (dialect === 'postgres') await db.script('VACUUM ANALYZE');
 }
 
+export function insertRow(on: Statements, rows: number): Promise<number> {
+  return on.exec(
+    'INSERT INTO doc (key, owner, score, edits, body) VALUES (?, ?, ?, 0, ?)',
+    `${between(0, MODULUS)}-${randomBytes(9).toString('hex')}`,
+    between(0, rows / ROWS_PER_OWNER),
+    between(0, SCORES),
+    randomBytes(BODY_BYTES).toString('hex'),
+  );
+}
+
 function write(db: Database, rows: number): Promise<unknown> {
-  const oldKey = keyOf(BigInt(between(1, rows)));
-  const newKey = `${between(0, MODULUS)}-${randomBytes(9).toString('hex')}`;
-  const owner = between(0, rows / ROWS_PER_OWNER);
-  const score = between(0, SCORES);
-  const body = randomBytes(BODY_BYTES).toString('hex');
+  const key = keyOf(BigInt(between(1, rows)));
   return db.transaction(async tx => {
-    await tx.exec('UPDATE doc SET score = ?, edits = edits + 1 WHERE key = ?', (score * 31) % SCORES, oldKey);
-    await tx.exec(
-      'INSERT INTO doc (key, owner, score, edits, body) VALUES (?, ?, ?, 0, ?)',
-      newKey,
-      owner,
-      score,
-      body,
-    );
+    await tx.exec('UPDATE doc SET score = ?, edits = edits + 1 WHERE key = ?', between(0, SCORES), key);
+    await insertRow(tx, rows);
   });
 }
 

@@ -44,15 +44,15 @@ interface Run extends Timings {
   readonly memory: readonly { readonly second: number; readonly mib: number }[];
 }
 
-async function startOurs(directory: string, rows: number): Promise<System> {
+async function startOurs(directory: string, rows: number, baseline?: string): Promise<System> {
   // With this budget, a node has the same 256 MiB of cache as PostgreSQL.
-  const server = await startOurCluster(directory, ['--max-memory-bytes', '1GiB']);
+  const server = await startOurCluster(directory, ['--max-memory-bytes', '1GiB'], baseline);
   const pool = { maxConnections: CONNECTIONS, idleTimeoutMs: 3_600_000 };
   const client = await connect({ servers: [server.address], database: 'bench.db', ...pool });
   const db = dqliteDatabase(client);
   await loadRows(db, 'sqlite', rows);
   return {
-    name: 'ours',
+    name: baseline === undefined ? 'ours' : 'baseline',
     db,
     leaderPid: () => leaderPid(server),
     async stop() {
@@ -134,6 +134,10 @@ function windowTable(run: Run, seconds: number): CaptionedTable {
 async function measureSustained(directory: string, plan: Plan): Promise<Tables> {
   const runs: Run[] = [];
   if (plan.sides.includes('ours')) runs.push(await measureSystem(startOurs, newFolder(directory, 'ours'), plan));
+  if (plan.baseline !== '') {
+    const start: Start = (...args) => startOurs(...args, plan.baseline);
+    runs.push(await measureSystem(start, newFolder(directory, 'baseline'), plan));
+  }
   const programs = plan.sides.includes('postgres') ? postgresPrograms() : undefined;
   if (programs !== undefined) {
     const start: Start = (...args) => startTheirs(programs, ...args);
@@ -149,7 +153,7 @@ async function measureSustained(directory: string, plan: Plan): Promise<Tables> 
 
 export const sustained: Benchmark = {
   summary: 'Latency and memory under a steady load on --size MB, compared with PostgreSQL',
-  defaults: { seconds: 120, 'warm-up-seconds': 10, size: 1000, sides: ['ours', 'postgres'] },
+  defaults: { seconds: 120, 'warm-up-seconds': 10, size: 1000, sides: ['ours', 'postgres'], baseline: '' },
   sides: ['ours', 'postgres'],
   limitSeconds: 720,
   measure: measureSustained,

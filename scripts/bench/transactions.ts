@@ -22,6 +22,7 @@ const SIDE_NAMES = {
   default: 'default',
   retries: '`retries`',
   optimistic: '`optimistic`',
+  baseline: '`optimistic` on the baseline',
 };
 type Side = keyof typeof SIDE_NAMES;
 const SIDES = Object.keys(SIDE_NAMES) as Side[];
@@ -35,7 +36,7 @@ const FTS_WARM_UP_SECONDS = 10;
 const SETTLE_MS = 50;
 
 interface System {
-  readonly name: 'ours' | 'PostgreSQL';
+  readonly name: 'ours' | 'baseline' | 'PostgreSQL';
   /** For loading and checking. */
   readonly db: Database;
   readonly sides: Partial<Record<Side, Database>>;
@@ -48,16 +49,14 @@ async function runScripts(db: Database, scripts: readonly string[]): Promise<voi
   for (const sql of scripts) await db.script(sql);
 }
 
-async function startOurs(directory: string, route: Route, load: readonly string[], plan: Plan): Promise<System> {
-  const server = await startOurCluster(directory, [], undefined, route);
+async function startOurs(directory: string, route: Route, load: readonly string[], root?: string): Promise<System> {
+  const server = await startOurCluster(directory, [], root, route);
   const servers = [`127.0.0.1:${await route(portOf(server))}`];
   const options = { servers, database: 'bench.db', maxConnections: CALLERS, idleTimeoutMs: 3_600_000 };
   const client = await connect(options);
   const db = dqliteDatabase(client, {}, { mode: 'deferred' });
-  const sides: System['sides'] = { default: db, retries: dqliteDatabase(client, { retries: 10 }) };
-  if (plan.sides.includes('optimistic')) {
-    sides.optimistic = dqliteDatabase(await connect({ ...options, optimistic: true }));
-  }
+  const optimistic = dqliteDatabase(await connect({ ...options, optimistic: true }));
+  const sides = { default: db, retries: dqliteDatabase(client, { retries: 10 }), optimistic };
   await runScripts(db, [...load, 'ANALYZE']);
   return { name: 'ours', db, sides, leaderPid: () => leaderPid(server) };
 }
@@ -89,12 +88,14 @@ async function measureMix(mix: Mix, systems: readonly System[], plan: Plan): Pro
   for (const system of systems) acknowledged.set(system, { ...(await firstRow<Totals>(system.db, mix.totals)) });
   const sides = SIDES.flatMap(side => {
     const system = systems.find(candidate => side in candidate.sides);
-    if (system === undefined || !plan.sides.includes(side)) return [];
+    const isWanted = plan.sides.includes(side) || (side === 'optimistic' && plan.sides.includes('baseline'));
+    if (system === undefined || !isWanted) return [];
     return { side, system, runner: new MixRunner(mix, system.sides[side]!, acknowledged.get(system)!) };
   });
-  // Our sides share a cluster, so only the last one needs to warm up its JIT compiler.
-  for (const { runner } of sides) {
-    const limit = runner === sides.at(-1)!.runner ? Infinity : SHORT_WARM_UP_SECONDS;
+  // Our sides share a cluster, so only its last one needs to warm up the JIT compiler.
+  for (const { side, system, runner } of sides) {
+    const isLast = side === sides.findLast(other => other.system === system)!.side;
+    const limit = isLast && !isPostgres(side) ? Infinity : SHORT_WARM_UP_SECONDS;
     await runner.run(CALLERS, Math.min(limit, plan['warm-up-seconds']));
   }
   const turns = await interleave(sides, plan.rounds, async ({ system, runner }) => {
@@ -107,7 +108,7 @@ async function measureMix(mix: Mix, systems: readonly System[], plan: Plan): Pro
   return new Map(sides.map(({ side }, position) => [side, turns[position]!]));
 }
 
-const REFERENCES = ['read-committed', 'serializable', 'default'] as const;
+const REFERENCES = ['read-committed', 'serializable', 'default', 'baseline'] as const;
 const HEADINGS = [
   'mix',
   'transactions',
@@ -115,6 +116,7 @@ const HEADINGS = [
   'ours : READ COMMITTED',
   'ours : SERIALIZABLE',
   'ours : default',
+  'ours : baseline',
   'retries per call',
   'p99 ms',
   'leader CPU µs per call',
@@ -150,8 +152,12 @@ async function measureTransactions(directory: string, plan: Plan): Promise<Table
   const relay = startRelay(directory);
   const route: Route = target => relay.ask({ target });
   console.error('loading the data');
-  const ours = await startOurs(newFolder(directory, 'ours'), route, load, plan);
+  const ours = await startOurs(newFolder(directory, 'ours'), route, load);
   const systems = [ours];
+  if (plan.sides.includes('baseline')) {
+    const baseline = await startOurs(newFolder(directory, 'baseline'), route, load, plan.baseline);
+    systems.push({ ...baseline, name: 'baseline', sides: { baseline: baseline.sides.optimistic! } });
+  }
   const programs = plan.sides.some(isPostgres) && (has('shop') || has('tpcc')) ? postgresPrograms() : undefined;
   if (programs !== undefined) systems.push(await startTheirs(programs, newFolder(directory, 'postgres'), route, load));
   await relay.ask({ roundTripMs: ROUND_TRIP_MS });
@@ -179,7 +185,15 @@ async function measureTransactions(directory: string, plan: Plan): Promise<Table
 
 export const transactions: Benchmark = {
   summary: 'Transaction mixes over a network, compared with PostgreSQL; --size scales the data, in percent',
-  defaults: { rounds: 5, seconds: 3, 'warm-up-seconds': 35, size: 100, sides: SIDES, workloads: WORKLOADS },
+  defaults: {
+    rounds: 5,
+    seconds: 3,
+    'warm-up-seconds': 35,
+    size: 100,
+    sides: SIDES.filter(side => side !== 'baseline'),
+    workloads: WORKLOADS,
+    baseline: '',
+  },
   sides: SIDES,
   workloads: WORKLOADS,
   limitSeconds: 600,

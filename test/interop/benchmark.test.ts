@@ -1,13 +1,15 @@
 /**
- * Go load generators against our node. Debian's `dqlite-benchmark` always starts its own node, which stays idle here: it is
+ * The parts of the benchmarks that need Go or C. Debian's `dqlite-benchmark` always starts its own node, which stays idle here: it is
  * configured for a cluster whose only voter is our node, so that node receives all requests.
  */
 
 import assert from 'node:assert/strict';
-import { copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { before, test } from 'node:test';
 import { LoadProcess } from '../../scripts/bench/load-process.ts';
+import { output } from '../../scripts/bench/processes.ts';
+import { VOLUME, Volumes } from '../../scripts/bench/production/volume.ts';
 import { buildGo } from '../support/builds/go.ts';
 import { run } from '../support/child.ts';
 import { dataFolder, needPrograms } from '../support/cluster/peers.ts';
@@ -16,7 +18,7 @@ import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
 
-before(() => needPrograms('dqlite-benchmark', 'go'));
+before(() => needPrograms('dqlite-benchmark', 'go', 'gcc'));
 
 const SECONDS = 2;
 const WORKERS = 4;
@@ -76,4 +78,28 @@ test('the watchers of the Kubernetes load receive every revision, and notice a m
   await client.values('UPDATE sqlite_sequence SET seq = seq + 1 RETURNING seq');
   await assert.rejects(generator.ask({ writers: 1, writes: 1 }), /failed/);
   await node.stop();
+});
+
+test('the modeled volume charges for uncached reads and for syncs, and merges adjacent writes', async t => {
+  const directory = path.join(temporaryDirectory(t), 'data');
+  mkdirSync(directory);
+  const file = path.join(directory, 'pages');
+  writeFileSync(file, Buffer.alloc(400 * 4096));
+  const volumes = new Volumes(directory);
+  t.after(() => volumes.close());
+  const env = volumes.attach(directory);
+  const elapsedMs = async (step: string): Promise<number> => {
+    const script = `const file = fs.openSync(process.argv[1], 'r+');
+      const page = Buffer.alloc(4096);
+      const startMs = performance.now();
+      for (let i = 0; i < 128; i++) ${step};
+      performance.now() - startMs`;
+    return Number(await volumes.limited(() => output(process.execPath, ['-p', script, file], env)));
+  };
+  const read = 'fs.readSync(file, page, 0, 4096, 3 * i * 4096)';
+  assert.ok((await elapsedMs(read)) >= 128 * VOLUME.latencyMs);
+  await elapsedMs(read);
+  await elapsedMs('fs.writeSync(file, page, 0, 4096, i * 4096)');
+  assert.deepEqual(volumes.operations(directory), { reads: 128, writes: 2 });
+  assert.ok((await elapsedMs('fs.fdatasyncSync(file)')) >= 128 * VOLUME.latencyMs);
 });
