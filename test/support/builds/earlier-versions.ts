@@ -20,6 +20,7 @@ export const RELEASES = [
   { version: '0.10.0', commit: '2ac1f4c5' },
   { version: '0.11.0', commit: 'ea496260' },
   { version: '0.11.1', commit: '2342f8d1' },
+  { version: '0.12.0', commit: '9c5d536d' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
