@@ -33,10 +33,12 @@ import {
 import type { CommitTimestamps } from './timestamps.ts';
 
 const CHUNK_BYTES = 4 * 1024 * 1024;
-/** Brotli quality levels. `FAST_BROTLI_QUALITY` applies while the backlog exceeds `LARGE_BACKLOG_BYTES`. */
 const BROTLI_QUALITY = 3;
 const FAST_BROTLI_QUALITY = 1;
 const LARGE_BACKLOG_BYTES = 4 * CHUNK_BYTES;
+const LARGE_CHUNK_BYTES = 128 * 1024;
+/** A chunk that keeps more than this fraction of its size has few repeated pages. */
+const POOR_COMPRESSION = 1 / 3;
 /** After startup, the search for the end of the archive begins this many entries before the applied index. */
 const END_SEARCH_LOOKBACK_ENTRIES = 500;
 
@@ -89,6 +91,7 @@ export class ChunkWriter {
   #uncheckedEntries: EntryRef[] = [];
   #suspectEntry: EntryRef | undefined = undefined;
   #hasStartedTimeline = false;
+  #compressesPoorly = false;
   #keys: (ArchiveKeys & { readonly secrets: string }) | undefined = undefined;
 
   constructor(options: ArchiverOptions, cluster: string, dependencies: ChunkWriterDependencies) {
@@ -346,9 +349,8 @@ export class ChunkWriter {
       ...{ kind: 'chunk', first, last, previousTerm, term: entries.at(-1)!.term, isLate },
       ...{ fromMs: times[0]!.ms, toMs: times.at(-1)!.ms, node: node.id },
     };
-    const quality = node.log.bytesAfter(last) > LARGE_BACKLOG_BYTES ? FAST_BROTLI_QUALITY : BROTLI_QUALITY;
     const chunk = { first, previousTerm, times, entries };
-    const packed = await this.#runJob('pack', encodeChunk(chunk), quality, this.#keys!.current);
+    const packed = await this.#pack(encodeChunk(chunk), node.log.bytesAfter(last));
     const index = encodeChunkIndex(chunk, packed.length);
     if (index !== undefined) {
       const bytes = await this.#runJob('pack', index, BROTLI_QUALITY, this.#keys!.current);
@@ -358,6 +360,17 @@ export class ChunkWriter {
     [this.lastArchivedIndex, this.#lastArchivedTerm, this.#endSearchHint] = [last, name.term, first];
     this.#lastStoredIndex = last;
     timestamps.forgetUpTo(last);
+  }
+
+  /** The higher quality finds a page's previous image. If pages do not repeat, it takes four times as long for the same size. */
+  async #pack(content: Uint8Array, backlogBytes: number): Promise<Uint8Array> {
+    // The job may detach the buffer.
+    const size = content.length;
+    const isFast = backlogBytes > LARGE_BACKLOG_BYTES || (size >= LARGE_CHUNK_BYTES && this.#compressesPoorly);
+    const quality = isFast ? FAST_BROTLI_QUALITY : BROTLI_QUALITY;
+    const packed = await this.#runJob('pack', content, quality, this.#keys!.current);
+    this.#compressesPoorly = packed.length > POOR_COMPRESSION * size;
+    return packed;
   }
 }
 
