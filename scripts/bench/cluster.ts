@@ -1,6 +1,7 @@
 /** Clusters of our nodes for measurements: one process each, on 127.0.0.1. */
 
 import { spawn, type ChildProcess } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { administer } from '../../src/client/index.ts';
@@ -11,6 +12,11 @@ import { stopProcess } from './processes.ts';
 const POLL_MS = 50;
 /** The V8 option that docs/operations/running-a-cluster.md uses to start nodes. */
 const HEAP_GROWTH = '--heap-growing-percent=300';
+
+function executableOf(root: string): string {
+  const { bin } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { bin: Record<string, string> };
+  return path.join(root, bin['dqlite-node']!);
+}
 
 export class NodeProcess {
   readonly id: bigint;
@@ -37,15 +43,7 @@ export class NodeProcess {
     this.directory = folder;
     const identity = ['--id', String(id), '--address', address, '--dir', folder];
     if (bindAddress !== address) identity.push('--bind', bindAddress);
-    this.#args = [
-      HEAP_GROWTH,
-      path.join(root, 'dist/src/cli/main.js'),
-      'serve',
-      ...identity,
-      '--log-level',
-      'error',
-      ...args,
-    ];
+    this.#args = [HEAP_GROWTH, executableOf(root), 'serve', ...identity, '--log-level', 'error', ...args];
   }
 
   /** Resolves when it accepts connections. */

@@ -20,6 +20,9 @@ import { CALLERS, type Start } from './system.ts';
 import { VOLUME, Volumes } from './volume.ts';
 import { Calls, loadAgedRows, SCAN_ROWS } from './workload.ts';
 
+/** A smaller database stays in the log, so neither the archive nor a new member needs a snapshot. */
+const MIN_MEGABYTES = 100;
+
 type Row = readonly [label: string, phase: Phase, metric: Metric];
 
 const RATES: readonly Row[] = [
@@ -98,6 +101,7 @@ function medianOf(values: readonly number[] | undefined): string {
 }
 
 async function measureProduction(directory: string, plan: Plan): Promise<Tables> {
+  if (plan.size < MIN_MEGABYTES) throw new Error(`--size must be at least ${MIN_MEGABYTES}`);
   const sides = [await loadSide('ours', directory, plan), await loadSide('postgres', directory, plan)];
   const loaded = sides.filter(side => side !== undefined);
   await interleave(loaded, plan.rounds, side => measureRound(side, directory, plan));

@@ -80,6 +80,7 @@ export class Round {
     if (!workloads.includes('backup')) await this.#system.backUp();
     for (const phase of PHASES.filter(name => workloads.includes(name))) {
       await this.#system.settle?.(phase === 'backup' || phase === 'join' ? 'copy' : 'calls');
+      console.error(`  ${phase}`);
       this.#result[phase] = await this.#measure(phase);
     }
     return this.#result;
