@@ -1,4 +1,4 @@
-/** Loads `re2js` on first use, and makes its matches interruptible. The latter depends on how this exact version reads its input. */
+/** Loads `re2js` on first use, makes its matches interruptible, and estimates its memory. The last two depend on this exact version. */
 
 import { createRequire } from 'node:module';
 import type * as Library from 're2js';
@@ -31,4 +31,34 @@ export function observedInput(text: string, onRead: (characters: number) => void
     },
   };
   return Object.assign(Object(text) as string, methods);
+}
+
+interface Re2Program {
+  readonly inst: readonly { readonly runes?: ArrayLike<number> | null; readonly next?: ArrayLike<number> | null }[];
+}
+
+interface Re2Internals {
+  readonly prog: Re2Program;
+  readonly onepass: Re2Program | null;
+  readonly lazyDFA: { readonly stateBudget: number; readonly memBudget: number } | null;
+}
+
+const PATTERN_BYTES = 4096;
+const INSTRUCTION_BYTES = 256;
+const ELEMENT_BYTES = 16;
+
+/** Estimates the memory of a pattern without its automaton. */
+export function programBytes(pattern: CompiledPattern): number {
+  const { prog, onepass } = pattern.re2() as Re2Internals;
+  const instructions = [...prog.inst, ...(onepass?.inst ?? [])];
+  let bytes = PATTERN_BYTES + INSTRUCTION_BYTES * instructions.length;
+  for (const table of new Set(instructions.flatMap(({ runes, next }) => [runes, next])))
+    bytes += ELEMENT_BYTES * (table?.length ?? 0);
+  return bytes;
+}
+
+/** Returns the memory of a pattern's automaton. Matches make it grow, up to 8 MiB. */
+export function automatonBytes(pattern: CompiledPattern): number {
+  const { lazyDFA } = pattern.re2() as Re2Internals;
+  return lazyDFA === null ? 0 : lazyDFA.stateBudget - lazyDFA.memBudget;
 }

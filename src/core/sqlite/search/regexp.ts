@@ -1,7 +1,9 @@
 /** The `REGEXP` operator, with RE2's syntax. A match takes time proportional to the sizes of the pattern and the text. */
 
+import { MIB } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
-import { loadRe2, observedInput, type CompiledPattern } from '../internals/re2.ts';
+import { SeededRandom } from '../../../base/lib/random.ts';
+import { automatonBytes, loadRe2, observedInput, programBytes, type CompiledPattern } from '../internals/re2.ts';
 import {
   checkDeadline,
   javaScriptFunction,
@@ -18,8 +20,7 @@ const MAX_UNICODE_CLASSES = 64;
 /** To ignore case, the library visits each character of a range, up to the last one that has a case. */
 const LAST_CASED_CHARACTER = 0x1e943;
 const MAX_FOLDED_CHARACTERS = 4 * LAST_CASED_CHARACTER;
-/** The automaton of each pattern can grow to 8 MiB. */
-const MAX_CACHED_PATTERNS = 8;
+const MAX_CACHE_BYTES = 32 * MIB;
 /** The clock is checked after this many instructions times characters, which take a few milliseconds at worst. */
 const WORK_PER_CHECK = 50_000;
 
@@ -39,7 +40,52 @@ const PATTERN_TOKEN = new RegExp(
 const NO_OPERAND = /^(?:[*+?]|\(\?.*|\\Q\\E)$/;
 const HYPHEN = 0x2d;
 
-const cache = new Map<string, CompiledPattern>();
+interface CachedPattern {
+  readonly pattern: string;
+  readonly compiled: CompiledPattern;
+  readonly programBytes: number;
+  /** The memory that the cache has counted for this entry. */
+  bytes: number;
+}
+
+/** Evicts at random. A query uses its patterns in a cycle, so evicting the oldest would miss every time once they do not all fit. */
+class PatternCache {
+  readonly #byPattern = new Map<string, CachedPattern>();
+  readonly #entries: CachedPattern[] = [];
+  readonly #random = new SeededRandom(1);
+  #bytes = 0;
+
+  get(pattern: string): CachedPattern | undefined {
+    return this.#byPattern.get(pattern);
+  }
+
+  add(pattern: string, compiled: CompiledPattern): CachedPattern {
+    const entry = { pattern, compiled, programBytes: programBytes(compiled), bytes: 0 };
+    this.#byPattern.set(pattern, entry);
+    this.#entries.push(entry);
+    this.resize(entry);
+    return entry;
+  }
+
+  /** Counts the memory of a new or grown entry, and evicts others to make room. */
+  resize(entry: CachedPattern): void {
+    const bytes = entry.programBytes + automatonBytes(entry.compiled);
+    this.#bytes += bytes - entry.bytes;
+    entry.bytes = bytes;
+    while (this.#bytes > MAX_CACHE_BYTES && this.#entries.length > 1) {
+      const victim = this.#random.pick(this.#entries);
+      if (victim !== entry) this.delete(victim);
+    }
+  }
+
+  delete(entry: CachedPattern): void {
+    this.#byPattern.delete(entry.pattern);
+    this.#entries.splice(this.#entries.indexOf(entry), 1);
+    this.#bytes -= entry.bytes;
+  }
+}
+
+const cache = new PatternCache();
 let uncheckedWork = 0;
 
 export const regexpFunction: SearchFunction = javaScriptFunction(2, (host, context, values) => {
@@ -47,7 +93,8 @@ export const regexpFunction: SearchFunction = javaScriptFunction(2, (host, conte
   const pattern = textArgument(instance, values, 0);
   const text = textArgument(instance, values, 1);
   if (pattern === undefined || text === undefined) return;
-  const compiled = cache.get(pattern) ?? compile(host, pattern);
+  const entry = cache.get(pattern) ?? cache.add(pattern, compile(host, pattern));
+  const { compiled } = entry;
   const size = compiled.programSize();
   const isShort = size * text.length <= WORK_PER_CHECK;
   addWork(host, size * text.length);
@@ -58,9 +105,10 @@ export const regexpFunction: SearchFunction = javaScriptFunction(2, (host, conte
     );
   } catch (error) {
     // An interrupted match may have left the automaton inconsistent.
-    cache.delete(pattern);
+    cache.delete(entry);
     throw error;
   }
+  cache.resize(entry);
 });
 
 function compile(host: FunctionHost, pattern: string): CompiledPattern {
@@ -75,9 +123,8 @@ function compile(host: FunctionHost, pattern: string): CompiledPattern {
     throw new Error('the REGEXP pattern has too many wide character ranges to ignore case: remove (?i), or use \\pL');
   checkDeadline(host);
   const { RE2JS } = loadRe2();
-  if (cache.size === MAX_CACHED_PATTERNS) cache.delete(cache.keys().next().value!);
   try {
-    cache.set(pattern, RE2JS.compile(pattern));
+    return RE2JS.compile(pattern);
   } catch (cause) {
     throw new Error(
       `${messageOf(cause)} (REGEXP has the syntax of RE2, without backreferences or lookaround; write characters as \\x{4e00} and scripts as \\p{Han})`,
@@ -86,7 +133,6 @@ function compile(host: FunctionHost, pattern: string): CompiledPattern {
       },
     );
   }
-  return cache.get(pattern)!;
 }
 
 /** Returns the approximate number of elements that a pattern has once its counted repetitions are written out. */
