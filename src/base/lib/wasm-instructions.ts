@@ -17,8 +17,8 @@ const plain =
   (...operands) =>
     sequence(...operands, opcode);
 const simd = (opcode: number, ...immediates: Code): Instruction => plain(0xfd, ...leb128(opcode), ...immediates);
-const signedLeb128 = (value: number): Code =>
-  value >= -64 && value < 64 ? [value & 0x7f] : [(value & 0x7f) | 0x80, ...signedLeb128(value >> 7)];
+const signedLeb128 = (value: bigint): Code =>
+  value >= -64n && value < 64n ? [Number(value & 0x7fn)] : [Number(value & 0x7fn) | 0x80, ...signedLeb128(value >> 7n)];
 
 export const get = (local: number): Code => [0x20, local];
 export const set = (local: number, value: Code): Code => [...value, 0x21, local];
@@ -26,6 +26,7 @@ export const call = (callee: number, ...values: Code[]): Code => sequence(...val
 export const returnWith: Instruction = plain(0x0f);
 export const when = (condition: Code, ...body: Code[]): Code =>
   sequence(condition, [0x04, EMPTY_BLOCK_TYPE], ...body, [END]);
+export const ifElse = (condition: Code, then: Code, otherwise: Code): Code => when(condition, then, [ELSE], otherwise);
 export const loopWhile = (condition: Code, ...body: Code[]): Code =>
   when(condition, [0x03, EMPTY_BLOCK_TYPE], ...body, condition, [0x0d, 0, END]);
 /** Evaluates `second` only if `first` is true. */
@@ -34,10 +35,14 @@ export const andThen = (first: Code, second: Code): Code =>
 
 type Constant = { const(value: number): Code };
 type Load = (address: Code, offset: number) => Code;
+type Store = (address: Code, offset: number, value: Code) => Code;
 
 const load =
   (opcode: number): Load =>
   (address, offset) => [...address, opcode, ALIGNMENT, ...leb128(offset)];
+const store =
+  (opcode: number): Store =>
+  (address, offset, value) => [...address, ...value, opcode, ALIGNMENT, ...leb128(offset)];
 
 /** Comparisons, `load8` and `shr` are unsigned. */
 export const i32: Record<
@@ -45,10 +50,11 @@ export const i32: Record<
   Instruction
 > &
   Constant &
-  Record<'load' | 'load8', Load> = {
-  const: value => [0x41, ...signedLeb128(value | 0)],
+  Record<'load' | 'load8', Load> & { store: Store } = {
+  const: value => [0x41, ...signedLeb128(BigInt(value | 0))],
   load: load(0x28),
   load8: load(0x2d),
+  store: store(0x36),
   eqz: plain(0x45),
   eq: plain(0x46),
   ne: plain(0x47),
@@ -62,6 +68,22 @@ export const i32: Record<
   or: plain(0x72),
   shl: plain(0x74),
   shr: plain(0x76),
+};
+
+/** `extend` converts an unsigned 32-bit integer. */
+export const i64: Record<'eqz' | 'mul' | 'xor' | 'rotl' | 'extend', Instruction> & {
+  const(value: bigint): Code;
+  load: Load;
+  store: Store;
+} = {
+  const: value => [0x42, ...signedLeb128(BigInt.asIntN(64, value))],
+  load: load(0x29),
+  store: store(0x37),
+  eqz: plain(0x50),
+  mul: plain(0x7e),
+  xor: plain(0x85),
+  rotl: plain(0x89),
+  extend: plain(0xad),
 };
 
 export const f64: Record<

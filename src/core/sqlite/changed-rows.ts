@@ -5,6 +5,8 @@ import { ACTION_DELETE, ACTION_INSERT, COUNTER_TABLE } from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
 
 export const MAX_CHANGED_ROWS = 10_000;
+/** The memory for one key, without the name of its table. */
+const KEY_BYTES = 64;
 /** The shadow tables that have one row for each row of their virtual table. All writers share the rows of the others. */
 const ROW_STORE = /_(?:content|docsize|rowid)$/i;
 
@@ -16,7 +18,18 @@ export class ChangedRows {
   readonly #written = new Set<string>();
   /** The keys under which an earlier change of the same rows is recorded. */
   readonly #overwritten = new Set<string>();
-  #isComplete = true;
+  #isComplete: boolean;
+  #longestName = 0;
+
+  /** Without `collects`, the set stays empty and counts as a write of every row. */
+  constructor(collects: boolean = true) {
+    this.#isComplete = collects;
+  }
+
+  /** The estimated memory of the keys that `watch` has collected. */
+  get bytes(): number {
+    return this.size * (KEY_BYTES + this.#longestName);
+  }
 
   get size(): number {
     return this.#written.size + this.#overwritten.size;
@@ -44,12 +57,13 @@ export class ChangedRows {
     const digest = sqlite.changeListener;
     const stop = (): void => {
       sqlite.changeListener = digest;
-      if (digest === undefined) sqlite.exports.sqlite3_preupdate_hook(connection.pointer, 0, 0);
+      sqlite.exports.sqlite3_preupdate_hook(connection.pointer, digest?.callback ?? 0, 0);
     };
     let { totalChanges } = before;
     let lastTable: Pointer = 0;
     let name: string | undefined;
     sqlite.changeListener = {
+      callback: sqlite.changeCallback,
       rowChanged: (action, table, oldRowid, newRowid) => {
         digest?.rowChanged(action, table, oldRowid, newRowid);
         totalChanges++;
@@ -71,6 +85,7 @@ export class ChangedRows {
   }
 
   #add(action: number, table: string, oldRowid: bigint, newRowid: bigint): void {
+    this.#longestName = Math.max(this.#longestName, table.length);
     const isMoved = oldRowid !== newRowid;
     if (action !== ACTION_INSERT) this.#overwritten.add(`${oldRowid} ${table}`);
     if (action !== ACTION_DELETE) this.#written.add(`${newRowid} ${table}`);

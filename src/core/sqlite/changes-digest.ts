@@ -3,117 +3,62 @@
  * shadow tables of virtual tables. A replay with the same digest has made the same changes (design rules, "Long transactions").
  */
 
-import { Fingerprint } from '../../base/lib/fingerprint.ts';
-import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_DONE, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../base/sql/quote.ts';
 import type { SqlConnection, SqlStatement } from './connection.ts';
-import {
-  ACTION_DELETE,
-  ACTION_INSERT,
-  TYPE_BLOB,
-  TYPE_FLOAT,
-  TYPE_INTEGER,
-  TYPE_NULL,
-  TYPE_TEXT,
-} from './constants.ts';
-import { catchSqlError, SqlError } from './error.ts';
-import {
-  VALUE_BLOB,
-  VALUE_FLAGS,
-  VALUE_FLOAT,
-  VALUE_INTEGER,
-  VALUE_NULL,
-  VALUE_TEXT,
-} from './internals/value-layout.ts';
+import { catchSqlError } from './error.ts';
+import { DigestKernel } from './internals/digest-kernel.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
-/** The types of the values that can be read without calling SQLite, by their flags. */
-const PLAIN_TYPES: Readonly<Record<number, number>> = {
-  [VALUE_NULL]: TYPE_NULL,
-  [VALUE_TEXT]: TYPE_TEXT,
-  [VALUE_INTEGER]: TYPE_INTEGER,
-  [VALUE_FLOAT]: TYPE_FLOAT,
-  [VALUE_BLOB]: TYPE_BLOB,
-};
-
-const rowids = new BigInt64Array(2);
-const rowidView = new DataView(rowids.buffer);
-
 export class ChangesDigest {
+  /** Undefined if some rows are missing from the digest. */
+  text: string | undefined = '';
   readonly #statement: SqlStatement;
   readonly #sqlite: Sqlite;
-  readonly #fingerprint = new Fingerprint();
+  readonly #kernel: DigestKernel;
   readonly #deadlineMs: number;
-  #isComplete = true;
-  /** The name of the previous row's table. */
-  #table: Pointer = 0;
 
-  /** After `deadlineMs` on SQLite's clock, the digest is abandoned so that it does not slow the statement down. */
+  /** After `deadlineMs` on SQLite's clock, `addCreatedRows` abandons the digest. */
   constructor(statement: SqlStatement, deadlineMs: number = Infinity) {
+    const { sqlite } = statement.connection;
     this.#statement = statement;
-    this.#sqlite = statement.connection.sqlite;
+    this.#sqlite = sqlite;
+    this.#kernel = sqlite.digestKernel ??= new DigestKernel(sqlite.instance, sqlite.valueLayout!);
     this.#deadlineMs = deadlineMs;
   }
 
-  /** Undefined if some rows are missing from the digest. */
-  get text(): string | undefined {
-    return this.#isComplete ? this.#fingerprint.text : undefined;
+  get callback(): Pointer {
+    return this.#kernel.callback;
   }
 
-  /** Calls `run`, which executes an INSERT, UPDATE or DELETE, and adds the rows that it changes. */
+  /** Calls `run`, which executes an INSERT, UPDATE or DELETE, and digests the rows that it changes. */
   watch<T>(run: () => T): T {
     const sqlite = this.#sqlite;
+    const statement = this.#statement;
+    // A DELETE without WHERE has no choice of rows. SQLite reports them only if it has recompiled the statement during a run.
+    this.#kernel.reset(() => !statement.hasWhere);
     sqlite.changeListener = this;
-    this.#setHook(sqlite.changeCallback);
+    sqlite.exports.sqlite3_preupdate_hook(statement.connection.pointer, this.callback, 0);
     const result = run();
-    this.#setHook(0);
+    sqlite.exports.sqlite3_preupdate_hook(statement.connection.pointer, 0, 0);
     sqlite.changeListener = undefined;
+    this.text = this.#kernel.hash;
     return result;
   }
 
-  #setHook(callback: Pointer): void {
-    this.#sqlite.exports.sqlite3_preupdate_hook(this.#statement.connection.pointer, callback, 0);
-  }
-
-  /** SQLite's pre-update hook. */
+  /** Adds a row on behalf of another listener that has replaced the hook. */
   rowChanged(action: number, table: Pointer, oldRowid: bigint, newRowid: bigint): void {
-    const { exports, heap, clockCheckedMs } = this.#sqlite;
-    if (clockCheckedMs >= this.#deadlineMs) {
-      this.#isComplete = false;
-      return this.#setHook(0);
-    }
-    // A DELETE without WHERE has no choice of rows. SQLite reports them only if it has recompiled the statement during a run.
-    const isDirectDelete =
-      action === ACTION_DELETE && exports.sqlite3_preupdate_depth(this.#statement.connection.pointer) === 0;
-    if (isDirectDelete && !this.#statement.hasWhere) return;
-    rowids[0] = oldRowid;
-    rowids[1] = newRowid;
-    this.#fingerprint.addInteger(action);
-    this.#fingerprint.addRange(rowidView, 0, rowids.byteLength);
-    if (table !== this.#table) this.#fingerprint.addRange(heap.view, table, heap.stringLength(table));
-    this.#table = table;
-    // In a table without rowids, only the old values identify the row.
-    if (action !== ACTION_INSERT && oldRowid === 0n) this.#addRow(exports.sqlite3_preupdate_old);
-    if (action !== ACTION_DELETE) this.#addRow(exports.sqlite3_preupdate_new);
-  }
-
-  #addRow(readColumn: (db: Pointer, column: number, out: Pointer) => number): void {
-    const { exports, heap, outPointer } = this.#sqlite;
-    const { pointer } = this.#statement.connection;
-    const count = exports.sqlite3_preupdate_count(pointer);
-    for (let column = 0; column < count; column++) {
-      // A virtual generated column has no value.
-      if (readColumn(pointer, column, outPointer) === SQLITE_OK) this.#addValue(heap.uint32(outPointer));
-    }
+    this.#kernel.functions.hook(0, this.#statement.connection.pointer, action, 0, table, oldRowid, newRowid);
   }
 
   /** Adds the rows of a successful CREATE TABLE ... AS, which bypass the hook. Does nothing for other statements. */
   addCreatedRows(): void {
     const { connection, filledTable } = this.#statement;
     if (filledTable === undefined) return;
+    this.#kernel.reset();
     const isRead = catchSqlError(() => this.#addTable(connection, filledTable));
-    this.#isComplete = !(isRead instanceof SqlError) && isRead;
+    this.text = isRead === true ? this.#kernel.hash : undefined;
   }
 
   #addTable(connection: SqlConnection, name: string): boolean {
@@ -122,25 +67,9 @@ export class ChangesDigest {
     const { pointer, columnCount } = rows;
     let code = rows.step();
     for (; code === SQLITE_ROW && sqlite.clockCheckedMs < this.#deadlineMs; code = rows.stepAgain()) {
-      for (let column = 0; column < columnCount; column++)
-        this.#addValue(sqlite.exports.sqlite3_column_value(pointer, column));
+      this.#kernel.functions.addValues(sqlite.exports.sqlite3_column_value(pointer, 0), columnCount);
     }
     rows.finalize();
     return code === SQLITE_DONE;
-  }
-
-  #addValue(value: Pointer): void {
-    const { exports, heap } = this.#sqlite;
-    const layout = this.#sqlite.valueLayout!;
-    const { view } = heap;
-    const flags = view.getUint16(value + layout.flags, true) & VALUE_FLAGS;
-    const isPlain = flags === VALUE_TEXT || flags === VALUE_BLOB;
-    const type = PLAIN_TYPES[flags] ?? exports.sqlite3_value_type(value);
-    this.#fingerprint.addInteger(type);
-    if (type === TYPE_NULL) return;
-    if (type !== TYPE_TEXT && type !== TYPE_BLOB) return this.#fingerprint.addRange(view, value + layout.number, 8);
-    // SQLite expands a zeroblob, which can grow the heap.
-    const start = isPlain ? heap.uint32(value + layout.pointer) : exports.sqlite3_value_blob(value);
-    this.#fingerprint.addRange(heap.view, start, start === 0 ? 0 : heap.uint32(value + layout.length));
   }
 }

@@ -14,6 +14,7 @@ import { enlargeStack } from './internals/stack.ts';
 import { BoundedFunctions } from './bounded-functions.ts';
 import { DIRECT_FUNCTION_FLAGS, ROWID_FUNCTION, STATUS_MEMORY_USED } from './constants.ts';
 import type { CounterOffsets } from './internals/counters.ts';
+import type { DigestKernel } from './internals/digest-kernel.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
 import { SqliteCrashError, SqlError } from './error.ts';
 import type { Heap } from './internals/heap.ts';
@@ -42,6 +43,8 @@ export interface OpenConnection {
 }
 
 interface ChangeListener {
+  /** The pre-update hook that serves this listener. */
+  readonly callback: Pointer;
   rowChanged(action: number, table: Pointer, oldRowid: bigint, newRowid: bigint): void;
 }
 
@@ -115,6 +118,8 @@ export class Sqlite {
   /** A pre-update hook that calls `changeListener`. */
   readonly changeCallback: Pointer;
   changeListener: ChangeListener | undefined = undefined;
+  /** Created for the first digest. */
+  digestKernel: DigestKernel | undefined = undefined;
   /** The offsets of the counters in SQLite's connection struct. The first connection finds them by probing. */
   counterOffsets: CounterOffsets | undefined = undefined;
   quoteFlags: QuoteFlags | undefined = undefined;

@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ConcurrentHistory, type Counts } from '../../support/engine/concurrent-history.ts';
+import { EngineWorld } from '../../support/engine/engine-world.ts';
 import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
 
 const SECONDS = Number(process.env['CONCURRENT_SECONDS'] ?? 0);
@@ -24,4 +25,25 @@ test('optimistic transactions produce the same data and results as a serial run'
   t.diagnostic(`SEED ${FIRST_SEED} to ${seed - 1}: ${JSON.stringify(total)}`);
   if (!USES_DEFAULT_SEEDS) return;
   for (const [what, count] of Object.entries(total)) assert.ok(count > 0, what);
+});
+
+test('row keys are collected only while a transaction may reserve rowids, and count toward the memory limit', async t => {
+  const world = await EngineWorld.create();
+  t.after(() => world.close());
+  const client = world.connect('x');
+  world.exec(
+    client,
+    'CREATE TABLE t AS WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 4000) SELECT n FROM s',
+  );
+  const bytesOfUpdate = () => {
+    world.exec(client, 'BEGIN CONCURRENT');
+    world.exec(client, 'UPDATE t SET n = n + 1');
+    const bytes = world.engine.optimisticBytes;
+    assert.equal(world.exec(client, 'COMMIT').kind, 'result');
+    assert.equal(world.engine.optimisticBytes, 0);
+    return bytes;
+  };
+  assert.ok(bytesOfUpdate() < 100_000);
+  world.database('x').recentWrites.transactionBegan({});
+  assert.ok(bytesOfUpdate() > 400_000);
 });

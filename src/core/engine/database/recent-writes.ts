@@ -20,6 +20,11 @@ export class RecentWrites {
     this.#database = database;
   }
 
+  /** Whether an open transaction needs to know the rows that others change. */
+  get isRecording(): boolean {
+    return this.#transactions.size > 0;
+  }
+
   transactionBegan(transaction: object): void {
     this.#transactions.set(transaction, this.#database.store.committed);
   }
@@ -31,7 +36,7 @@ export class RecentWrites {
   /** Returns the set to which the lock's owner must add the rows that it changes, or undefined if no transaction needs them. */
   ofLockOwner(): ChangedRows | undefined {
     const version = this.#database.store.newest + 1;
-    if (this.#transactions.size === 0) {
+    if (!this.isRecording) {
       this.#forgetUpTo(version);
       return undefined;
     }

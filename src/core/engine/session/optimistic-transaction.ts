@@ -95,8 +95,8 @@ export class OptimisticTransaction {
   /** The case-folded tables in which new rows must be the last: those that are queried, or get a row without a reservation. */
   readonly #orderedTables = new Set<string>();
   /** The rows that the first run has changed, and those of the latest replay. */
-  readonly #changedRows = new ChangedRows();
-  #replayedRows = this.#changedRows;
+  readonly #changedRows: ChangedRows;
+  #replayedRows: ChangedRows;
   /** The index in `#entries` of an INSERT to which the latest replay has given an id below an existing row. */
   #gapPosition: number | undefined = undefined;
   /** Whether a write with a subquery has made other changes in the latest replay than in its first run. */
@@ -105,7 +105,7 @@ export class OptimisticTransaction {
   #mayQueryAnyTable = false;
   /** Whether a replay could not keep the id of an inserted row. */
   #hasNewRowid = false;
-  /** The memory for the record and the private pages. */
+  /** The memory for the record, the private pages and the keys of the changed rows. */
   #bytes = 0;
   #pageBytes = 0;
   /** Copies the requests, and receives the statements if the transaction continues with the lock. */
@@ -131,6 +131,7 @@ export class OptimisticTransaction {
     this.#countersAtBegin = countersOf(client);
     this.#flagsAtBegin = connection.flags;
     if (client.prefersOptimistic) client.database.recentWrites.transactionBegan(this);
+    this.#changedRows = this.#replayedRows = new ChangedRows(client.database.recentWrites.isRecording);
   }
 
   /** Runs a statement on the private version and records it. Returns undefined if it cannot be recorded. */
@@ -157,7 +158,9 @@ export class OptimisticTransaction {
       chooseRowid,
       changedRows: this.#changedRows,
     };
+    const keyBytes = this.#changedRows.bytes;
     const { outcome, check } = runInTransaction(statement, input, limits, new ChangesDigest(statement));
+    this.#addBytes(this.#changedRows.bytes - keyBytes);
     this.#executionMs += engine.clock.monotonicMs() - startMs;
     const { result, error } = outcome;
     const isQuery = input.mode === 'query' && isRead(statement, part.kind);
@@ -299,7 +302,7 @@ export class OptimisticTransaction {
 
   #beginReplay(connection: SqlConnection): void {
     connection.loadCounters(this.#countersAtBegin);
-    this.#replayedRows = new ChangedRows();
+    this.#replayedRows = new ChangedRows(this.#client.database.recentWrites.isRecording);
     this.#gapPosition = undefined;
     this.#hasNewChanges = false;
   }

@@ -20,6 +20,7 @@ import {
   VALUE_TEXT,
 } from './value-layout.ts';
 import { HiddenCollation, HiddenFunction } from './definitions.ts';
+import { DigestKernel } from './digest-kernel.ts';
 import { WasmInstance } from './instance.ts';
 import type { Pointer } from './wasm.ts';
 
@@ -269,4 +270,46 @@ assumption(12, 'a collation without its callback counts as missing', build => {
   assert.notEqual(build.exports.sqlite3_exec(build.db, build.allocateText(sql), 0, 0, 0), SQLITE_OK);
   collation.show();
   assert.equal(build.integer(sql), 1);
+});
+
+assumption(13, 'the pre-update hook can find the new row in the registers', build => {
+  const kernel = new DigestKernel(build, findValueLayout(build.exports, build.heap, build.prepare));
+  build.run('CREATE TABLE plain (id INTEGER PRIMARY KEY, a, b)');
+  build.run('CREATE TABLE computed (a, v AS (1), id UNIQUE, b)');
+  build.run('CREATE TABLE keyed (a, v AS (1), id PRIMARY KEY, b) WITHOUT ROWID');
+  build.run('CREATE VIEW indirect AS SELECT * FROM plain');
+  build.run(
+    'CREATE TRIGGER i INSTEAD OF INSERT ON indirect BEGIN INSERT INTO plain VALUES (new.id + 2, new.a, new.b); END',
+  );
+  build.run(
+    'CREATE TRIGGER u INSTEAD OF UPDATE ON indirect BEGIN UPDATE plain SET a = new.a, b = new.b WHERE id = old.id + 2; END',
+  );
+  const tables = ['plain', 'computed', 'keyed', 'indirect'];
+  for (const table of tables) build.run(`INSERT INTO ${table} (id, a, b) VALUES (1, 7, 7), (2, 7, 7)`);
+  build.exports.sqlite3_preupdate_hook(build.db, kernel.callback, 0);
+  const hashOf = (sql: string): string => {
+    build.run('BEGIN');
+    kernel.reset();
+    assert.equal(build.run(sql), SQLITE_DONE, sql);
+    build.run('ROLLBACK');
+    return kernel.hash;
+  };
+  const values =
+    "NULL 0 0.0 1 -1 1<<40 1.5 -1.5 '' x'' '1' x'31' 'abcdefghi' 'abcdefghj' 'bbcdefghi' zeroblob(3) zeroblob(4)";
+  const rows = values.split(' ').flatMap(value => [`${value}, 7`, `7, ${value}`]);
+  const writes = tables.flatMap(table =>
+    rows.flatMap(row => [
+      `INSERT INTO ${table} (id, a, b) VALUES (9, ${row})`,
+      `UPDATE ${table} SET (a, b) = (${row}) WHERE id = 1`,
+      `UPDATE ${table} SET (a, b) = (${row}) WHERE id = 2`,
+    ]),
+  );
+  writes.push(...['plain', 'keyed'].flatMap(table => [1, 2].map(id => `DELETE FROM ${table} WHERE id = ${id}`)));
+  const hashes = writes.map(hashOf);
+  assert.equal(new Set(hashes).size, writes.length, 'different changes have the same hash');
+  assert.deepEqual(writes.toReversed().map(hashOf), hashes.toReversed(), 'the hash depends on leftover memory');
+  assert.equal(
+    hashOf('INSERT INTO plain VALUES (1, 0, 5) ON CONFLICT DO UPDATE SET b = excluded.b'),
+    hashOf('UPDATE plain SET b = 5 WHERE id = 1'),
+  );
 });

@@ -123,10 +123,6 @@ export interface Exports {
   sqlite3_progress_handler(db: Pointer, opcodes: number, callback: Pointer, context: Pointer): void;
   sqlite3_commit_hook(db: Pointer, callback: Pointer, context: Pointer): Pointer;
   sqlite3_preupdate_hook(db: Pointer, callback: Pointer, context: Pointer): Pointer;
-  sqlite3_preupdate_count(db: Pointer): number;
-  sqlite3_preupdate_depth(db: Pointer): number;
-  sqlite3_preupdate_old(db: Pointer, column: number, out: Pointer): number;
-  sqlite3_preupdate_new(db: Pointer, column: number, out: Pointer): number;
   sqlite3_set_authorizer(db: Pointer, callback: Pointer, context: Pointer): number;
   sqlite3__wasm_db_config_ip(db: Pointer, option: number, value: number, out: Pointer): number;
   sqlite3__wasm_db_config_pii(db: Pointer, option: number, pointer: Pointer, first: number, second: number): number;
