@@ -84,6 +84,7 @@ export interface EngineBase {
 // --- Databases --------------------------------------------------------------------------------------------------
 
 export interface DatabaseEngine<Database> extends EngineBase {
+  readonly readRunners: LongReadExecutor | undefined;
   readonly flusher: { flushIfNeeded(committedPages: number): void };
   readonly splitTransactions: Set<SplitDatabase>;
   /** The lock barriers that are raised. */

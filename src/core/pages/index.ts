@@ -23,6 +23,7 @@ export type { SharedSlotState, SweepObserver } from './slots.ts';
 export { PartialMirrorTable } from './partial-mirror-table.ts';
 export type { Pin, SqlitePages } from './sqlite-pages.ts';
 export {
+  EMPTY_STORED_VERSION,
   checksumOf,
   DamagedSlotError,
   PAGES_PER_TABLE,

@@ -29,7 +29,8 @@ export const CANNOT_SHRINK_MESSAGE: string =
   'if it runs cowsql or C dqlite before 1.18.3';
 
 export class MainFile {
-  readonly store: SqlitePages;
+  /** While the file is unlocked, a read runner may replace this with another version of the same store and schema. */
+  store: SqlitePages;
   /** For historical queries: SQLite reads this, and `store` is only a placeholder (`SqliteEnvironment.sourceOf`). */
   source: PageSource | undefined = undefined;
   view: VersionSelector = 'committed';

@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { DatabaseImage } from '../../../src/core/engine/database/database-image.ts';
 import type { EngineOptions } from '../../../src/core/engine/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 import { trackRunnerReads } from '../../support/engine/runner-reads.ts';
@@ -136,6 +137,44 @@ test('databases take turns for the threads of long reads', async t => {
   reads.result(reads.send(aggregate(400), 'other'), 3000);
 });
 
+test('a database without a thread displaces the newest read of another, which then returns each row once', async t => {
+  const reads = await Reads.start(t);
+  const oldest = reads.send(aggregate(6000), 'busy');
+  const newest = reads.send(stream(30, 6000), 'busy');
+  reads.pass(1000);
+  assert.deepEqual(reads.result(reads.send(aggregate(600), 'other'), 3500), [600 * ROWS_PER_MS]);
+  assert.deepEqual(reads.result(oldest, 3500), [6000 * ROWS_PER_MS]);
+  assert.deepEqual(reads.result(newest, 7000), upTo(30));
+});
+
+test('a read that has sent random rows is not displaced', async t => {
+  const reads = await Reads.start(t);
+  const repeatable = reads.send(aggregate(6000), 'busy');
+  const random = reads.send(stream(200, 6000, 'random()'), 'busy');
+  reads.pass(1000);
+  reads.result(reads.send(aggregate(600), 'other'), 3500);
+  assert.deepEqual(reads.result(random, 5000), upTo(200));
+  assert.equal(repeatable.answers.length, 0, 'the older read was displaced instead');
+});
+
+test("a database's only read finishes although other databases keep displacing it", async t => {
+  const reads = await Reads.start(t);
+  const long = ['a', 'b'].map(database => reads.send(aggregate(6000), database));
+  reads.pass(1000);
+  const starts = t.mock.method(DatabaseImage.prototype, 'shared');
+  reads.result(reads.send(aggregate(400), 'other'), 3000);
+  for (let round = 0; long.some(({ answers }) => answers.length === 0); round++) {
+    assert.ok(round < 30, 'the displaced reads starve');
+    reads.result(reads.send(aggregate(400), 'other'), 8000);
+  }
+  for (const client of long) assert.deepEqual(reads.result(client, 0), [6000 * ROWS_PER_MS]);
+  const restarts = starts.mock.calls.filter(call => (call.this as DatabaseImage).databaseKey !== 'other').length;
+  assert.ok(
+    restarts >= 2 && restarts <= 4,
+    `${restarts} restarts, but each read may be displaced only after 2 s and 4 s`,
+  );
+});
+
 test('long results share a thread in turns', async t => {
   const reads = await Reads.start(t);
   for (const _ of upTo(2)) reads.send(`${series(4000 * ROWS_PER_MS)} SELECT n FROM s WHERE n % 500 = 0`);
@@ -182,7 +221,7 @@ for (const seed of seeds(2)) {
     const expected = new Map<EngineClient, number[]>();
     for (let step = 0; step < 40; step++) {
       const rows = random.pick([1, 1, 30, 120]);
-      const sql = stream(rows, random.pick([0, 10, 50, 250, 600]), random.pick(['0', '0', 'random()']));
+      const sql = stream(rows, random.pick([0, 10, 50, 250, 600, 3000]), random.pick(['0', '0', 'random()']));
       const client = reads.send(sql, random.pick(['x', 'y', 'z']));
       if (random.chance(0.3)) client.pendingBytes = 1_000_000;
       expected.set(client, upTo(rows));

@@ -7,6 +7,10 @@ import { pageFileError, SqlError } from '../../sqlite/index.ts';
 import type { VersionHolder, StreamEngine } from '../interfaces.ts';
 import type { ReplicatedDatabase } from './database.ts';
 
+/** A database can get a new store, whose version numbers and schema generations start again. */
+const storeNumbers = new WeakMap<object, number>();
+let lastStoreNumber = 0;
+
 /** The caller must call `release`. */
 export class DatabaseImage implements VersionHolder {
   readonly #database: ReplicatedDatabase;
@@ -46,6 +50,14 @@ export class DatabaseImage implements VersionHolder {
 
   get databaseKey(): string {
     return this.#database.key;
+  }
+
+  /** Equal for two images only if they are versions of one store, and have the same schema. */
+  get schemaKey(): string {
+    const { store } = this.#database;
+    const { version } = this.#hold;
+    if (!storeNumbers.has(store)) storeNumbers.set(store, ++lastStoreNumber);
+    return `${storeNumbers.get(store)} ${store.schemaGenerationAt(version)} ${store.schemaCookieAt(version)}`;
   }
 
   /** In bytes. */

@@ -121,6 +121,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.changes.listen({
       published: () => this.#scheduleProposal(),
       committed: ({ batch }) => this.#afterCommit(batch),
+      erased: () => engine.readRunners?.closeIdleConnections(key),
     });
     this.sharedReaders = new InProcessReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
@@ -256,6 +257,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   closeSharedConnections(): void {
+    this.#engine.readRunners?.closeIdleConnections(this.key);
     const hasShadow = this.barrierShadow.isOpen || this.committedShadow.isOpen || this.trialShadow.isOpen;
     const isOpen = hasShadow || (this.#readerPool ?? this.#writeGroup) !== undefined;
     if (isOpen && !this.hasGroup) this.#retireSharedConnections();
@@ -553,6 +555,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /** Closes the shared connections. */
   close(): void {
+    this.#engine.readRunners?.closeIdleConnections(this.key);
     this.sharedReaders.close();
     this.#closeShadows();
     this.#readerPool?.close();

@@ -241,6 +241,8 @@ function inSavepoint<T>(
   return result as T;
 }
 
+export const ZERO_COUNTERS: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
+
 /** Returns a copy of the counters, because a connection updates them with each statement. */
 export const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounters): ClientCounters => ({
   lastInsertId,

@@ -23,8 +23,8 @@ export class FairQueue<Job extends { readonly databaseKey: string }> {
     if (jobs?.size === 0) this.#databases.delete(job.databaseKey);
   }
 
-  /** Removes and returns the next job that is ready. The database with the fewest `running` jobs goes first. */
-  take(running: readonly Job[] = [], isReady: (job: Job) => boolean = () => true): Job | undefined {
+  /** Returns the next job that is ready. The database with the fewest `running` jobs goes first. */
+  peek(running: readonly Job[], isReady: (job: Job) => boolean): Job | undefined {
     let next: Job | undefined;
     let fewest = Infinity;
     for (const [key, jobs] of this.#databases) {
@@ -35,6 +35,12 @@ export class FairQueue<Job extends { readonly databaseKey: string }> {
       fewest = count;
       if (count === 0) break;
     }
+    return next;
+  }
+
+  /** Like `peek`, but removes the job, and ends the turn of its database. */
+  take(running: readonly Job[] = [], isReady: (job: Job) => boolean = () => true): Job | undefined {
+    const next = this.peek(running, isReady);
     if (next === undefined) return undefined;
     this.#moveToEnd(next.databaseKey);
     this.delete(next);

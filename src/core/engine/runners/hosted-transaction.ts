@@ -23,7 +23,7 @@ import { checkNoTail } from '../request.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
 import { readWriter, RowCursor } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
-import { countersOf, isRead } from '../rows/run-statement.ts';
+import { countersOf, isRead, ZERO_COUNTERS } from '../rows/run-statement.ts';
 import { ScriptRecorder } from '../statistics/meter.ts';
 import { compile } from '../text/compile.ts';
 import { permissionError } from '../text/rejections.ts';
@@ -45,8 +45,6 @@ const MOVED_TO_WORKER_MESSAGE = 'this transaction has moved to a worker thread b
 
 /** Like schema changes, these statements need nothing from the main thread after they have succeeded. */
 const PLAIN_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'savepoint', 'release', 'rollbackTo']);
-
-const ZERO_COUNTERS = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
 
 interface TransactionHost {
   readonly sqlite: Sqlite;

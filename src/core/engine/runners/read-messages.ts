@@ -47,6 +47,9 @@ export interface ReadJob {
 
 export interface ReadStart extends ReadJob {
   readonly version: SharedVersion;
+  readonly databaseKey: string;
+  /** See `PinnedVersion`. */
+  readonly schemaKey: string | undefined;
   /** The number of rows that the client already has. */
   readonly skippedRows: number;
 }
@@ -81,7 +84,8 @@ export type ToReadRunner =
   /** Requests the next chunk of a result. The first request includes `start`. */
   | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start?: ReadStart | undefined }
   /** The client wants no more rows. */
-  | { readonly kind: 'drop'; readonly job: number };
+  | { readonly kind: 'drop'; readonly job: number }
+  | { readonly kind: 'closeIdle'; readonly databaseKey: string };
 
 /** An SqlError as plain data. */
 export interface RunnerFailure {

@@ -23,18 +23,13 @@ import { bindParameters, parametersAfter } from '../rows/bind.ts';
 import { explain, EXPLAIN_TIMEOUT_MS } from '../statistics/index-advice.ts';
 import { compile } from '../text/compile.ts';
 import { readWriter, RowCursor } from '../rows/cursor.ts';
+import { ZERO_COUNTERS } from '../rows/run-statement.ts';
+import { IdleConnections, reuseKeyOf } from './idle-connections.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { TIME_LIMIT_ADVICE } from './time-limit.ts';
 import { LONG_READ_MS } from './read-lanes.ts';
 import { CHUNK_SIZE } from './read-messages.ts';
-import type {
-  SqliteCrashMessage,
-  FromReadRunner,
-  ReadJob,
-  ReadOutcome,
-  ReadStart,
-  ToReadRunner,
-} from './read-messages.ts';
+import type { SqliteCrashMessage, FromReadRunner, ReadOutcome, ReadStart, ToReadRunner } from './read-messages.ts';
 
 /** The size up to which a read with random numbers holds back its first chunk. */
 const MAX_FIRST_CHUNK_BYTES = 16 * CHUNK_SIZE;
@@ -50,7 +45,7 @@ export const main: ThreadMain = (port, host) => {
 };
 
 interface RunningRead {
-  readonly job: ReadJob;
+  readonly job: ReadStart;
   readonly cursor: RowCursor;
   readonly connection: SqlConnection;
   readonly readSet: ReadSet | undefined;
@@ -63,6 +58,7 @@ class ReadProgram {
   readonly #maxRowBytes: number;
   readonly #clock: RunnerClock;
   readonly #jobs = new Map<number, RunningRead>();
+  readonly #idle: IdleConnections;
   readonly #writer = new ByteWriter(CHUNK_SIZE);
 
   constructor(port: ThreadPort, host: ThreadHost, begin: ToReadRunner & { kind: 'begin' }) {
@@ -70,11 +66,13 @@ class ReadProgram {
     this.#host = host;
     this.#clock = new RunnerClock(host, begin.control);
     this.#sqlite = new Sqlite(this.#clock.environment(begin.spill), begin.limits);
+    this.#idle = new IdleConnections(this.#sqlite);
     this.#maxRowBytes = begin.maxRowBytes;
     port.post({ kind: 'ready' } satisfies FromReadRunner);
   }
 
   receive(request: Exclude<ToReadRunner, { kind: 'begin' }>): void {
+    if (request.kind === 'closeIdle') return this.#sqlite.run(() => this.#idle.closeDatabase(request.databaseKey));
     const { job } = request;
     try {
       if (request.kind === 'run' && request.start?.explains !== undefined) {
@@ -118,7 +116,8 @@ class ReadProgram {
     }
     const { rows } = cursor;
     const work = cursor.statement.takeCost();
-    if (isLast) this.#endJob(number);
+    // After an interrupt or a timeout, SQLite may have ignored a failure and left the connection in an unknown state.
+    if (isLast) this.#endJob(number, this.#clock.monotonicMs() - startMs < (maxMs || Infinity));
     const bytes = this.#takeChunk();
     const computedMs = this.#clock.cpuTimeSince(startMs);
     const isRepeatable = !connection.usesRandom;
@@ -147,16 +146,20 @@ class ReadProgram {
     return bytes;
   }
 
-  /** Compiles the statement on a new connection to its version. Throws SqlError. */
+  /** Compiles the statement on a connection to its version. Throws SqlError. */
   #startJob(number: number, start: ReadStart, maxMs: number): void {
     const { version, parameters, form, storedValues, skippedRows, mode = 'query', usedParameters = 0, ...job } = start;
     const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
     // Record from the start, because a virtual table reads its configuration when the statement is compiled.
     const readSet = (this.#sqlite.vfs.readSet = job.recordsReads === true ? new ReadSet() : undefined);
-    const connection = new SqlConnection(this.#sqlite, store, 'session');
-    if (job.flags !== undefined) connection.flags = job.flags;
-    if (job.counters !== undefined) connection.loadCounters(job.counters);
+    const reused = this.#idle.take(start, store);
+    const connection = reused ?? new SqlConnection(this.#sqlite, store, 'session');
     try {
+      if (reused !== undefined) reused.refreshStatistics();
+      // A new connection has the statistics of this version, so it only needs to remember them.
+      else if (reuseKeyOf(start) !== undefined) connection.statistics.hasChanged();
+      if (job.flags !== undefined) connection.flags = job.flags;
+      connection.loadCounters(job.counters ?? ZERO_COUNTERS);
       const { statement } =
         job.checksFile === true ? compileFileCheck(connection, job.sql) : compile(connection, job, 0, false);
       assert(statement !== undefined && statement.isReadOnly, 'a runner runs reads');
@@ -206,10 +209,16 @@ class ReadProgram {
     });
   }
 
-  #endJob(number: number): void {
+  #endJob(number: number, hasSucceeded = false): void {
     const running = this.#jobs.get(number);
     this.#jobs.delete(number);
-    if (running !== undefined) this.#sqlite.run(() => running.connection.close());
+    if (running === undefined) return;
+    const { job, cursor, connection } = running;
+    this.#sqlite.run(() => {
+      if (!hasSucceeded) return connection.close();
+      cursor.statement.finalize();
+      this.#idle.release(job, connection);
+    });
   }
 
   #send(outcome: ReadOutcome, transferred?: readonly ArrayBuffer[]): void {

@@ -46,6 +46,8 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   isInterrupted = false;
   /** The size of SQLite's memory, which never shrinks. */
   memoryBytes = 0;
+  /** The databases to which the runner may have idle connections. */
+  readonly #databaseKeys = new Set<string>();
   #stopwatch: JobStopwatch | undefined = undefined;
 
   constructor(threads: Threads, owner: Owner) {
@@ -75,7 +77,11 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     const limitMs = timeLimitOf(read.job.sql, this.#owner.options.maxStatementMs);
     // A limit of 0 means none, so the remaining time must be at least 1 ms.
     const maxMs = limitMs === 0 ? 0 : Math.max(1, limitMs - read.computedMs);
-    const start = isNew ? { ...read.job, version: read.version.shared(), skippedRows: read.rows } : undefined;
+    const { databaseKey, version, rows } = read;
+    const start = isNew
+      ? { ...read.job, databaseKey, schemaKey: version.schemaKey, version: version.shared(), skippedRows: rows }
+      : undefined;
+    this.#databaseKeys.add(databaseKey);
     read.meter?.runnerStarted();
     this.post({ kind: 'run', job, maxMs, start });
     this.startWatchdog(job, maxMs === 0 ? Infinity : maxMs);
@@ -90,6 +96,10 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   closeStatement(read: ScheduledRead): void {
     this.post({ kind: 'drop', job: this.jobs.get(read)! });
     this.jobs.delete(read);
+  }
+
+  closeIdleConnections(databaseKey: string): void {
+    if (this.#databaseKeys.delete(databaseKey) && !this.isStopped) this.post({ kind: 'closeIdle', databaseKey });
   }
 
   /** Stops the running read. Unless it is closed, it then returns to the queue, and restarts later. */

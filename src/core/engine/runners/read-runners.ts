@@ -18,6 +18,10 @@ import { ScheduledRead } from './scheduled-read.ts';
 const LARGE_MEMORY_BYTES = 64 * MIB;
 /** How long a long read keeps its thread after the first chunk of its turn. */
 const TURN_MS = 250;
+/** How long a database without a thread waits for one before it displaces a read. */
+const DISPLACE_AFTER_MS = 1000;
+/** A database's only running read cannot be displaced for this long. The time doubles with each displacement, so the read finishes. */
+const PROTECTED_MS = 2000;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ReadScheduler {
   readonly unread: UnreadResponses;
@@ -29,6 +33,8 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   #systemThreadLimit = Infinity;
   /** The size to which the pool is growing, or 0. */
   #targetSize = 0;
+  /** The read that gets the thread of a displaced one. */
+  #successor: ScheduledRead | undefined = undefined;
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(threads, clock, options, logger);
@@ -58,12 +64,17 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     this.#dispatch();
   }
 
+  closeIdleConnections(databaseKey: string): void {
+    for (const runner of this.runners) runner.closeIdleConnections(databaseKey);
+  }
+
   // --- Events of the runners ------------------------------------------------------------------------------------
 
   readAged(runner: ReadRunner, read: ScheduledRead): void {
     // A read that produces rows ends its chunk after `SLICE_MS`, and then changes lanes without losing its work.
     if (runner.chunkMs < SLICE_MS) return;
     if (read.ageMs >= MAX_AGE_MS[runner.lane]) this.#changeLane(runner, read);
+    else if (runner.lane === 'long') this.#displaceIfNeeded();
     this.#dispatch();
   }
 
@@ -111,10 +122,12 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   }
 
   #enqueue(read: ScheduledRead): void {
+    read.queuedAtMs = this.clock.monotonicMs();
     for (const lane of this.#lanesOf(read)) this.#queues.get(lane)!.add(read);
   }
 
   #dequeue(read: ScheduledRead): void {
+    if (read === this.#successor) this.#successor = undefined;
     for (const queue of this.#queues.values()) queue.delete(read);
   }
 
@@ -165,7 +178,9 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const idle = this.#bestIdleRunner();
     if (idle === undefined) return false;
     const running = this.#busyRunners.filter(runner => runner.lane === lane).map(runner => runner.running!);
-    const read = queue.take(running, waiting => this.#isReady(waiting));
+    const successor = this.#successor;
+    const isPromised = successor !== undefined && queue.has(successor) && this.#isReady(successor);
+    const read = queue.take(running, waiting => (isPromised ? waiting === successor : this.#isReady(waiting)));
     if (read === undefined) return false;
     // Check the lane again, because the statement's history may have changed while the read waited.
     if (this.#lanesOf(read).includes(lane)) this.#run(read, lane, idle);
@@ -187,6 +202,51 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     if (previous?.running !== undefined) previous.closeStatement(read);
     const runner = this.#runnerOf(read) ?? idle;
     runner.run(read, lane);
+  }
+
+  // --- Displacement ---------------------------------------------------------------------------------------------
+
+  /** Interrupts one long read if a database without a running long read has waited too long. */
+  #displaceIfNeeded(): void {
+    const runners = this.#busyRunners.filter(({ lane }) => lane === 'long');
+    if (this.#hasRoom('long') || runners.some(({ isInterrupted }) => isInterrupted)) return;
+    const running = runners.map(runner => runner.running!);
+    const runningBeside = (read: ScheduledRead): ScheduledRead[] =>
+      running.filter(other => other !== read && other.databaseKey === read.databaseKey);
+    const workMs = (runner: ReadRunner): number => runner.running!.computedMs + runner.chunkMs;
+    // A read that produces rows frees its thread at the end of its turn, without losing work.
+    const candidates = runners
+      .filter(runner => runner.chunkMs >= TURN_MS && runner.running!.mayRestart)
+      .sort((a, b) => workMs(a) - workMs(b));
+    // Of a database's reads, the oldest keeps its thread, unless another keeps one anyway.
+    const isSurplus = ({ running: read }: ReadRunner): boolean =>
+      runningBeside(read!).some(other => other.jobNumber < read!.jobNumber || !other.mayRestart);
+    const isUnprotected = (runner: ReadRunner): boolean =>
+      workMs(runner) >= PROTECTED_MS * 2 ** runner.running!.displacements;
+    const hasSurplus = runners.some(runner => isSurplus(runner) && runner.running!.mayRestart);
+    const victim = candidates.find(hasSurplus ? isSurplus : isUnprotected);
+    if (victim === undefined) return;
+    // Displaced reads must not take each other's only thread, or an overloaded node would mostly repeat work.
+    const isEntitled = (read: ScheduledRead): boolean =>
+      runningBeside(read).length === 0 && (hasSurplus || read.displacements === 0);
+    this.#successor = this.#overdueRead(running, isEntitled);
+    if (this.#successor === undefined) return;
+    this.#successor.hasDisplaced = true;
+    if (!hasSurplus) victim.running!.displacements++;
+    victim.interruptRead();
+  }
+
+  #overdueRead(
+    running: readonly ScheduledRead[],
+    isEntitled: (read: ScheduledRead) => boolean,
+  ): ScheduledRead | undefined {
+    const overdueMs = this.clock.monotonicMs() - DISPLACE_AFTER_MS;
+    return this.#queues
+      .get('long')!
+      .peek(
+        running,
+        read => (read.hasDisplaced || read.queuedAtMs <= overdueMs) && isEntitled(read) && this.#isReady(read),
+      );
   }
 
   // --- Threads --------------------------------------------------------------------------------------------------

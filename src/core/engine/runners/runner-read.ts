@@ -21,6 +21,8 @@ const DISCARDED_MESSAGE =
 export interface PinnedVersion {
   /** Databases take turns for the runners. Uploaded files have no key, and share one turn. */
   readonly databaseKey?: string;
+  /** Reads with the same key can use the same connection. Without one, a read gets a new connection. */
+  readonly schemaKey?: string;
   shared(): ReadStart['version'];
   release(): void;
 }
@@ -31,6 +33,8 @@ export interface LongReadExecutor {
   readonly isAvailable: boolean;
   /** Runs a read at a version, which is released when the read is over. */
   start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RunnerRead;
+  /** Closes the connections that the runners keep for a database's next reads. */
+  closeIdleConnections(databaseKey: string): void;
 }
 
 /** The members of `ReadRunners` that a `RunnerRead` uses. */

@@ -13,6 +13,12 @@ export class ScheduledRead extends RunnerRead {
   ageMs = 0;
   /** The value of `computedMs` at which a long read returns to the queue. Undefined during the first chunk of a turn. */
   turnEndMs: number | undefined = undefined;
+  /** When the read last joined a queue. */
+  queuedAtMs = 0;
+  /** Whether the read has displaced another. It then need not wait again, each time that its client has paused it. */
+  hasDisplaced = false;
+  /** How often the read was displaced from its database's only thread. */
+  displacements = 0;
 
   /** Whether the read can start again on another runner, and skip the rows already sent. */
   get mayRestart(): boolean {
