@@ -57,7 +57,10 @@ test('a cluster with failing page files keeps all acknowledged writes, and all n
     'EIO in page file reads',
   ]));
 
-test('a cluster with unreliable background fetches keeps all acknowledged writes, and no canceled ones', () =>
+test('a cluster that prefetches keeps all acknowledged writes', () =>
+  runUntilSeen('prefetch', { seed: 1, steps: 1 }, ['fetched slots', 'failed fetches']));
+
+fullTest('a cluster with unreliable background fetches keeps all acknowledged writes, and no canceled ones', () =>
   runUntilSeen('prefetch', { seed: 1, steps: 6 }, [
     'fetched slots',
     'failed fetches',
@@ -65,7 +68,8 @@ test('a cluster with unreliable background fetches keeps all acknowledged writes
     'writes canceled during a fetch',
     'leaders deposed during a fetch',
     'flushes that fetch page tables',
-  ]));
+  ]),
+);
 
 test('a cluster repairs a member whose page file is permanently damaged', () =>
   runUntilSeen('cluster', { seed: 1, steps: 4, rots: true }, [

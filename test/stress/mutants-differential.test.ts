@@ -86,6 +86,18 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     find: 'shadow.changes !== client.changes',
     replace: 'false',
   },
+  'a real statement may read only cached pages': {
+    route: 'prefetch',
+    file: 'core/engine/database/shadow',
+    find: 'sqlite.vfs.mayReadPage = undefined;',
+    replace: 'if (this.#missingPage === undefined) sqlite.vfs.mayReadPage = undefined;',
+  },
+  "a trial run changes the client's counters": {
+    route: 'prefetch',
+    file: 'core/engine/database/shadow',
+    find: "return outcome ?? 'unsuitable';",
+    replace: "if (this.isOpen) client.copyCounters(this.#connection); return outcome ?? 'unsuitable';",
+  },
   'a read skips the lock barrier': { route: 'early-responses', ...SKIPS_BARRIER },
   'a shadow connection accepts any rows': { route: 'early-responses', ...IGNORES_ROWS },
   'a local read misses the temporary tables of its client': {

@@ -151,14 +151,16 @@ export class ShadowConnection {
     };
     this.#missingPage = undefined;
     sqlite.vfs.mayReadPage = this.#isCached;
+    connection.limitValueSize(maxValueBytesOf(statement));
     try {
-      connection.limitValueSize(maxValueBytesOf(statement));
       bindParameters(statement, request);
       this.#store.pool.file!.withoutCacheStats(() => sqlite.withTimeLimits(limits, stepToEnd));
+    } catch (error) {
+      if (!(error instanceof SqlError)) throw error;
     } finally {
       sqlite.vfs.mayReadPage = undefined;
-      connection.limitValueSize();
     }
+    connection.limitValueSize();
     return this.#missingPage ?? (sqlite.timedOut ? 'unsuitable' : 'complete');
   }
 
@@ -172,6 +174,7 @@ export class ShadowConnection {
     if (!this.inTransaction) return;
     catchSqlError(() => {
       this.#rollbackStatement ??= this.#connection!.prepareInternal('ROLLBACK');
+      this.#connection!.sqlite.resetDeadline();
       this.#rollbackStatement.step();
       this.#rollbackStatement.reset();
     });
