@@ -1,5 +1,6 @@
 /** A test thread that responds, or fails to respond, as each message instructs. */
 
+import { processReadPermits } from './thread-pool.ts';
 import type { ThreadMain, ThreadProgram } from './types.ts';
 
 export type Order =
@@ -8,6 +9,7 @@ export type Order =
   | { readonly kind: 'add'; readonly word: Int32Array }
   /** Never returns. */
   | { readonly kind: 'loop'; readonly begun: Int32Array }
+  | { readonly kind: 'takePermits' }
   | { readonly kind: 'fail' };
 
 export const main: ThreadMain = (port, host) => message => {
@@ -23,6 +25,12 @@ export const main: ThreadMain = (port, host) => message => {
     case 'loop':
       Atomics.store(order.begun, 0, 1);
       for (;;);
+    case 'takePermits': {
+      let count = 0;
+      while (processReadPermits().tryTake()) count++;
+      port.post(count);
+      return;
+    }
     case 'fail':
       throw new Error('a planted error');
   }

@@ -91,3 +91,16 @@ test('an uncaught error ends the thread and is reported', async t => {
   });
   assert.match((await absent.ended)?.message ?? '', /absent\.js/);
 });
+
+test('all threads of a process share the permits for background reads', async t => {
+  stayAlive(t);
+  const { threads, readPermits } = nodejsHost();
+  const other = new TestThread(threads);
+  t.after(() => other.thread.stop());
+  other.post({ kind: 'takePermits' });
+  assert.notEqual(await other.message(), 0);
+  assert.equal(readPermits.tryTake(), false);
+  readPermits.release();
+  other.post({ kind: 'takePermits' });
+  assert.equal(await other.message(), 1);
+});
