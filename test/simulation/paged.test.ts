@@ -57,9 +57,6 @@ test('a cluster with failing page files keeps all acknowledged writes, and all n
     'EIO in page file reads',
   ]));
 
-test('a cluster that prefetches keeps all acknowledged writes', () =>
-  runUntilSeen('prefetch', { seed: 1, steps: 1 }, ['fetched slots', 'failed fetches']));
-
 fullTest('a cluster with unreliable background fetches keeps all acknowledged writes, and no canceled ones', () =>
   runUntilSeen('prefetch', { seed: 1, steps: 6 }, [
     'fetched slots',
