@@ -1,6 +1,6 @@
 /** Writes the databases of a large snapshot from another node directly to the page file. */
 
-import { sortedPages, VersionWriter, type PageFile, type StoredDatabase } from '../pages/index.ts';
+import { PAGE_SIZE, pageAt, sortedPages, VersionWriter, type PageFile, type StoredDatabase } from '../pages/index.ts';
 import type { SnapshotSink } from '../disk-format/index.ts';
 
 /** The number of pages to buffer, so that one system call writes many. */
@@ -11,6 +11,8 @@ export class PageFileSink implements SnapshotSink {
   /** The databases received completely so far. Their slots are protected from reuse until `close`. */
   readonly databases: StoredDatabase[] = [];
   readonly #file: PageFile;
+  readonly #buffer = new Uint8Array(BUFFERED_PAGES * PAGE_SIZE);
+  /** Views of `#buffer`, by page. */
   readonly #buffered = new Map<number, Uint8Array>();
   #current: { readonly name: Uint8Array; readonly writer: VersionWriter; size: number } | undefined = undefined;
 
@@ -26,7 +28,9 @@ export class PageFileSink implements SnapshotSink {
   page(page: number, bytes: Uint8Array): void {
     // Grow the database if needed, because the snapshot's WAL can have pages beyond the end of the main file.
     this.#current!.size = Math.max(this.#current!.size, page);
-    if (this.#buffered.set(page, new Uint8Array(bytes)).size >= BUFFERED_PAGES) this.#writeBufferedPages();
+    const copy = this.#buffered.get(page) ?? pageAt(this.#buffer, this.#buffered.size);
+    copy.set(bytes);
+    if (this.#buffered.set(page, copy).size >= BUFFERED_PAGES) this.#writeBufferedPages();
   }
 
   sharedPage(page: number, database: number): void {

@@ -382,6 +382,7 @@ export class SnapshotStore {
     const reader = new SnapshotContentReader(sink);
     let unsyncedBytes = 0;
     let isDiscarded = false;
+    let synced = Promise.resolve();
     let finished = Promise.resolve();
     return {
       snapshot,
@@ -391,7 +392,10 @@ export class SnapshotStore {
         unsyncedBytes += bytes.length;
         if (unsyncedBytes < SYNC_INTERVAL_BYTES) return;
         unsyncedBytes = 0;
-        await pages.sync();
+        // Keep receiving during one sync. If it fails, so does the sync before the root file.
+        await synced;
+        synced = pages.sync();
+        synced.catch(() => {});
       },
       finish: async () => {
         if (isDiscarded) throw new Error('the snapshot was discarded');
