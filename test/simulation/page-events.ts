@@ -1,5 +1,6 @@
 /** Counts what nodes do with their page files, so that tests can require that it happens. */
 
+import type { TestContext } from 'node:test';
 import { DatabaseCatalog } from '../../src/core/engine/database/catalog.ts';
 import { Flusher } from '../../src/core/engine/database/flusher.ts';
 import { PageStorage } from '../../src/core/log/page-storage.ts';
@@ -9,6 +10,8 @@ import { Log } from '../../src/core/log/index.ts';
 import { Flush, PageStore, PinnedPages, SharedPages, WriteSet } from '../../src/core/pages/index.ts';
 import { FreeSlots } from '../../src/core/pages/free-slots.ts';
 import { ReadAhead } from '../../src/core/pages/read-ahead.ts';
+import { SlotAllocator } from '../../src/core/pages/slots.ts';
+import { Defragmenter } from '../../src/core/replica/defragmenter.ts';
 
 type Count = (what: string) => void;
 type Method = (...values: never[]) => unknown;
@@ -17,12 +20,12 @@ type Method = (...values: never[]) => unknown;
 export function watch<Name extends string, Target extends Record<Name, Method>>(
   { prototype }: { readonly prototype: Target },
   name: Name,
-  seen: (result: ReturnType<Target[Name]>, target: Target) => unknown,
+  seen: (result: ReturnType<Target[Name]>, target: Target, values: readonly unknown[]) => unknown,
 ): () => void {
   const method = prototype[name];
   prototype[name] = function (this: Target, ...values: never[]) {
     const result = method.apply(this, values) as ReturnType<Target[Name]>;
-    seen(result, this);
+    seen(result, this, values);
     return result;
   } as Target[Name];
   return () => (prototype[name] = method);
@@ -34,6 +37,19 @@ export function countReadAhead(count: Count): () => void {
 
 export function countHomeSlots(count: Count): () => void {
   return watch(FreeSlots, 'takeInHomes', slot => slot !== undefined && count('slots taken in homes'));
+}
+
+/** Makes every page table count as fragmented during a test, because simulated databases are too small for that. */
+export function forceDefragmentation(t: TestContext): void {
+  t.mock.method(Defragmenter.prototype, 'isWorthMoving', () => true);
+  t.after(
+    watch(PageStorage, 'sweep', (swept, { file }) =>
+      swept.then(
+        () => (file.slots.isFragmented = true),
+        () => {},
+      ),
+    ),
+  );
 }
 
 /** Counts the events of all nodes in this thread, until the returned function is called. */
@@ -61,6 +77,9 @@ export function countPageEvents(count: Count): () => void {
     watch(PageStorage, 'sweep', swept => after(swept, () => count('sweeps'))),
     watch(PageStorage, 'trim', isTrimmed => isTrimmed && count('page file truncations')),
     watch(Flusher, 'relocate', moved => after(moved, pages => pages > 0 && count('relocations'))),
+    watch(SlotAllocator, 'take', (_, { isShrinking }, [, placement]) => {
+      if (placement === 'defragment' && !isShrinking) count('defragmented pages');
+    }),
     watch(DatabaseCatalog, 'makeDormant', isDormant => isDormant && count('dormant databases')),
   ];
   return () => restores.forEach(restore => restore());

@@ -7,6 +7,7 @@ import { SlotAllocator } from '../../src/core/pages/slots.ts';
 import { fullTest } from '../support/gate.ts';
 import { simulateCluster } from './cluster-simulation.ts';
 import { simulatePrefetching } from './prefetching.ts';
+import { forceDefragmentation } from './page-events.ts';
 import { simulateRecovery } from './recovery-simulation.ts';
 import { simulate, type SimulationOptions } from './simulation.ts';
 
@@ -67,6 +68,11 @@ fullTest('a cluster with unreliable background fetches keeps all acknowledged wr
     'flushes that fetch page tables',
   ]),
 );
+
+test('a cluster keeps all acknowledged writes while its members defragment their page files', t => {
+  forceDefragmentation(t);
+  return runUntilSeen('cluster', { seed: 1, steps: 4 }, ['defragmented pages']);
+});
 
 test('a cluster repairs a member whose page file is permanently damaged', () =>
   runUntilSeen('cluster', { seed: 1, steps: 4, rots: true }, [

@@ -7,6 +7,7 @@ const MODEL = 'agrees with its model';
 const SLOTS = 'core/pages/slots';
 const STORE = 'core/pages/page-store';
 const SNAPSHOTS = 'core/log/snapshot-store';
+const DEFRAGMENTER = 'core/replica/defragmenter';
 const UPKEEP = 'core/replica/page-maintenance';
 
 export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
@@ -71,6 +72,28 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'await this.#parts.engine.writeRunners?.close();',
     '',
     'only after the write runners',
+  ],
+  ['a page ignores its homes', SLOTS, 'this.#free.takeInHomes(homes)', 'undefined', 'quadruple the reads'],
+  [
+    'defragmentation copies shared pages',
+    DEFRAGMENTER,
+    'shared.has(locations[2 * i])',
+    'false',
+    'keeps the pages of a fork',
+  ],
+  [
+    'defragmentation overlooks a new fork',
+    DEFRAGMENTER,
+    'key => tables.delete(key)',
+    '() => {}',
+    'keeps the pages of a fork',
+  ],
+  [
+    'defragmentation does not wait for free slots',
+    DEFRAGMENTER,
+    'this.#outdated.length > 0',
+    'false',
+    'returns to order',
   ],
   // Readers
   ['a hold does not keep evicted images', STORE, 'pins[0].version >= version', 'false', MODEL],

@@ -1,6 +1,6 @@
 /**
  * Overwrites the slots of the page file that no version referred to at the first step (design rules, "Erasure"). A sweep withholds
- * them from the free list, so no writer can take one meanwhile. A slot that a later version refers to is already overwritten.
+ * them from the allocator, so no writer can take one meanwhile. A slot that a later version refers to is already overwritten.
  */
 
 import { assertInvariant } from '../../base/lib/assert.ts';

@@ -17,6 +17,8 @@ const MIN_GROUP_ROOM = 24;
 const MAX_FREE_FRACTION = 1 / 4;
 /** A page table is fragmented if its pages are in more than this multiple of the zones that they would fill. */
 const MAX_ZONE_RATIO = 5;
+/** A smaller table would lose a new home after a few updates. */
+const MIN_FRAGMENTED_PAGES = 32;
 
 /**
  * Where a page goes if its homes are full.
@@ -166,6 +168,6 @@ export function localityOf(table: Int32Array): { readonly homes: number[]; reado
     .filter(zone => pagesByZone[zone]! >= MIN_HOME_PAGES)
     .toSorted((a, b) => pagesByZone[a]! - pagesByZone[b]!);
   for (const zone of zones) counts[zone] = 0;
-  const isFragmented = pages >= MIN_HOME_PAGES && zones.length > MAX_ZONE_RATIO * Math.ceil(pages / ZONE_SLOTS);
+  const isFragmented = pages >= MIN_FRAGMENTED_PAGES && zones.length > MAX_ZONE_RATIO * Math.ceil(pages / ZONE_SLOTS);
   return { homes, isFragmented };
 }

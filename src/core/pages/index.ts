@@ -8,6 +8,7 @@
 
 export * from './header.ts';
 export { Flush, pagesToRelocate } from './flush.ts';
+export { localityOf } from './free-slots.ts';
 export { PageFile, type SlotLocation } from './page-file.ts';
 export { PagePool, type PageLimits, type PageMapping } from './page-pool.ts';
 export { PageSet } from './page-set.ts';
@@ -30,6 +31,6 @@ export {
   type StoredDatabase,
   type StoredVersion,
 } from './stored-version.ts';
-export { VersionWriter } from './version-writer.ts';
+export { isDiskLow, VersionWriter } from './version-writer.ts';
 export { sortedPages, WriteSet, type StoredChange } from './write-set.ts';
 export { iteratePackedPages, packPages, unpackPages, type PackedPages } from './packed-pages.ts';

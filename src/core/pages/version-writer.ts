@@ -195,9 +195,9 @@ export class VersionWriter {
 }
 
 /** Whether the disk is too full to spend space on locality. An error does not mean that it is. */
-export function isDiskLow({ file }: PageFile): boolean {
+export function isDiskLow({ file }: PageFile, plannedBytes = 0): boolean {
   try {
-    return file.freeBytes() < MIN_FREE_DISK_BYTES;
+    return file.freeBytes() - plannedBytes < MIN_FREE_DISK_BYTES;
   } catch {
     return false;
   }

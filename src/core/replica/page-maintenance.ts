@@ -1,6 +1,6 @@
 /**
- * Maintains the page file in the background, one task at a time: syncs it, finds its free slots, shrinks it, and
- * verifies its checksums (design rules, "The page file").
+ * Maintains the page file in the background, one task at a time: syncs it, finds its free slots, shrinks it,
+ * defragments it, and verifies its checksums (design rules, "The page file").
  */
 
 import type { MonitoredTask } from '../../base/host/index.ts';
@@ -8,6 +8,7 @@ import { FileError } from '../../base/host/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import type { PageStorage, PageTableRef } from '../log/index.ts';
 import { DamagedSlotError, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import { Defragmenter } from './defragmenter.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
 /**
@@ -61,6 +62,7 @@ export class PageMaintenance {
   readonly #loop: RaftLoop;
   readonly #pages: PageStorage;
   readonly #events: PageMaintenanceEvents;
+  readonly #defragmenter: Defragmenter;
   /** The running task. Never rejects. */
   #running: Promise<void> | undefined = undefined;
   /** A description of the page file's damage; undefined while the file is intact. */
@@ -92,6 +94,7 @@ export class PageMaintenance {
     this.#loop = loop;
     this.#pages = pages;
     this.#events = events;
+    this.#defragmenter = new Defragmenter(loop, pages, () => events.requestSnapshots());
     this.#takenAtLastSync = pages.file.slots.takenSinceSweep;
   }
 
@@ -136,6 +139,7 @@ export class PageMaintenance {
   /** Must be called when the databases have the content of a snapshot from another node. */
   dataReplaced(): void {
     this.#replacementCount++;
+    this.#defragmenter.dataReplaced();
     if (this.damage !== undefined) this.#clearDamage('the damaged data was replaced by a snapshot from another node');
   }
 
@@ -194,6 +198,7 @@ export class PageMaintenance {
     await this.#verifySuspect();
     if (this.#loop.isStopped) return;
     await this.#reclaimSpace();
+    if (this.damage === undefined) await this.#defragmenter.step();
     await (this.damage === undefined ? this.#scrub() : this.#recheckDamage());
   }
 
@@ -243,6 +248,7 @@ export class PageMaintenance {
     const isDue = slots.hasGarbage && (isSparse || slots.takenSinceSweep > dueSlots);
     const startMs = clock.monotonicMs();
     if (!(isDue || this.#pages.isSweepWanted) || startMs < this.#nextSweepMs) return;
+    this.#defragmenter.slotsTaken(slots.takenSinceSweep);
     await this.#pages.sweep(() => this.#loop.isStopped);
     const endMs = clock.monotonicMs();
     this.#nextSweepMs = endMs + SWEEP_PAUSE_RATIO * (endMs - startMs);

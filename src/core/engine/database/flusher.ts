@@ -181,12 +181,17 @@ export class Flusher {
         moved.push(...pagesToRelocate(pool.file!, base, table, limit).slice(0, maxPages - count - moved.length));
         if (++tables % TABLES_PER_TURN === 0) await this.#yieldTurn();
       }
-      const database = moved.length === 0 ? undefined : catalog.find(key);
-      if (database === undefined) continue;
-      await this.flushAndRelease(new DatabaseImage(database), moved);
-      count += moved.length;
+      count += await this.move(key, moved);
     }
     return count;
+  }
+
+  /** Flushes a database, and moves these pages to new slots. Returns the number moved. Rejects with `PageFile` errors. */
+  async move(key: string, pages: readonly number[]): Promise<number> {
+    const database = pages.length === 0 ? undefined : this.#engine.catalog.find(key);
+    if (database === undefined) return 0;
+    await this.flushAndRelease(new DatabaseImage(database), pages);
+    return pages.length;
   }
 
   stop(): void {

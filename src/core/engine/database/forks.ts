@@ -60,6 +60,8 @@ export class ForkManager {
   readonly #engine: ForkEngine;
   /** Whether all members that receive the log can apply forks. */
   areSupported = true;
+  /** Receives the source and the target of each applied fork. */
+  onApplied: (keys: readonly string[]) => void = () => {};
   /** The forks that this leader has proposed, by log index. */
   readonly #proposedForks = new Map<number, PendingFork>();
 
@@ -164,6 +166,7 @@ export class ForkManager {
     const target = catalog.open(key);
     target.changedIndex = index;
     const obstacle = this.#withSourcePages(source, pages => target.replaceByFork(pages, firstPage));
+    this.onApplied([bytesToKey(command.source!), key]);
     const fork = this.#proposedForks.get(index);
     this.#proposedForks.delete(index);
     if (fork !== undefined) this.#finish(fork, index);
