@@ -222,6 +222,8 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   readonly proposer: { responseSent(session: object): void };
   /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
   readCommitted(read: () => void): void;
+  /** Calls back when this node can read its local replica. */
+  whenReadable(ready: () => void): void;
 }
 
 // --- Background work --------------------------------------------------------------------------------------------

@@ -11,8 +11,9 @@ import {
 } from '../../../src/base/lib/sqlite-codes.ts';
 import { DatabaseImage } from '../../../src/core/engine/database/database-image.ts';
 import { ShadowConnection } from '../../../src/core/engine/database/shadow.ts';
-import { SqlError } from '../../../src/core/engine/index.ts';
+import { MEMBER_IDENTITY, SqlError } from '../../../src/core/engine/index.ts';
 import { PERMISSION_LEVEL } from '../../../src/core/engine/permissions.ts';
+import { executionRequest } from '../../../src/core/engine/request.ts';
 import type { Session } from '../../../src/core/engine/session/session.ts';
 import { PAGE_SIZE, PageFile } from '../../../src/core/pages/index.ts';
 import { EngineWorld, type Outcome } from '../../support/engine/engine-world.ts';
@@ -231,4 +232,37 @@ test("a follower's flush fetches its page tables", async t => {
   emptyCache();
   await Promise.all([world.engine.flusher.flushAndRelease(new DatabaseImage(database)), complete()]);
   assert.equal(disk.blockingReads, 0);
+});
+
+test('the cold writes of a client that has left neither fail nor overwrite a later write', async t => {
+  const { world, client, other, complete } = await setUp(t);
+  client.exec('UPDATE t SET n = 1 WHERE id = 300');
+  client.exec('UPDATE t SET n = 1 WHERE id = 350');
+  client.end();
+  world.settle();
+  world.exec(other, 'BEGIN; UPDATE t SET n = 2 WHERE id IN (300, 350); COMMIT');
+  await complete();
+  assert.deepEqual(client.answers.map(gist), ['result', 'result']);
+  assert.deepEqual(world.query(other, 'SELECT n FROM t WHERE id IN (300, 350)'), [[2], [2]]);
+});
+
+test('a cold local read does not wait until a new leader can serve', async t => {
+  const { world, disk, complete } = await setUp(t);
+  world.loseLeadership();
+  const local = world.engine.open('x', { storedValues: true, strictNames: true, isLocal: true }, MEMBER_IDENTITY);
+  const sql = local.sqlSourceOf(Buffer.from('SELECT n FROM t WHERE id = 300'));
+  const rows = t.mock.fn();
+  world.engine.electionWon();
+  local.execute(executionRequest(sql, 'query', undefined), { prepared() {}, result() {}, failed: assert.fail, rows });
+  assert.equal(disk.fetches.length, 1);
+  await complete();
+  assert.equal(rows.mock.callCount(), 1);
+});
+
+test('trial runs pause after two useless ones in a row, but not after one that was preempted', async t => {
+  const { world, client } = await setUp(t);
+  const { mock } = t.mock.method(ShadowConnection.prototype, 'findMissingPage');
+  for (const call of [0, 2, 4, 5]) mock.mockImplementationOnce(() => 'unsuitable', call);
+  for (let i = 0; i < 10; i++) world.query(client, READ, 1);
+  assert.equal(mock.callCount(), 6);
 });

@@ -22,10 +22,14 @@ export class Prefetch {
   readonly #history: TrialHistory;
   readonly #execute: () => void;
   #fetchCount = 0;
+  /** Ends the current wait, if there is one. */
+  #resume: (() => void) | undefined = undefined;
+  #isAbandoned = false;
 
   /** Whether the request is a query or a change of rows that a shadow connection can repeat. */
   static appliesTo(client: ClientState, { mode, key, sql }: ExecutionRequest): boolean {
     if (mode === 'prepare' || key === NO_KEY || client.engine.pause.isActive) return false;
+    if (client.isHalfClosed) return false;
     if (client.isThreadBound || client.longTransaction !== undefined || client.abortCause !== undefined) return false;
     const kind = statementKind(sql);
     return kind === 'change' || (kind === 'other' && statementName(sql, 0) === 'SELECT');
@@ -46,14 +50,27 @@ export class Prefetch {
     else this.#finish();
   }
 
+  /** Runs a request that may write at once. After its fetch, it could overwrite what the client has written on a new connection. */
+  clientLeft(): void {
+    const { mode, sql } = this.#request;
+    if (mode === 'script' || statementKind(sql) === 'change') this.#endWait(true);
+  }
+
+  #endWait(abandons: boolean): void {
+    const resume = this.#resume;
+    this.#resume = undefined;
+    this.#isAbandoned ||= abandons;
+    resume?.();
+  }
+
   #runTrial(): void {
     this.#response.guard(() => {
       const client = this.#client;
       if (client.level < PERMISSION_LEVEL.read) return;
       const mayWrite = !client.isLocal && client.level >= PERMISSION_LEVEL.write;
       const outcome = client.database.trialShadow.findMissingPage(this.#request, client, mayWrite);
-      if (outcome === 'complete') return;
-      if (outcome === 'unsuitable' || this.#fetchCount >= MAX_FETCHES) this.#history.recordUnsuitable();
+      if (outcome === 'complete') this.#history.recordComplete();
+      else if (outcome === 'unsuitable' || this.#fetchCount >= MAX_FETCHES) this.#history.recordUnsuitable();
       else this.#fetch(outcome);
     });
     if (this.#response.state === 'running') this.#finish();
@@ -64,16 +81,14 @@ export class Prefetch {
     const { store } = this.#client.database;
     const location = store.findUncached(page, store.committed);
     if (location === undefined) return false;
-    let hasFailed = false;
-    const hasBegun = this.#fetcher.fetch(store.baseAt(store.committed), location, failed => {
-      hasFailed = failed;
-      resume();
-    });
+    const hasBegun = this.#fetcher.fetch(store.baseAt(store.committed), location, hasFailed =>
+      this.#endWait(hasFailed),
+    );
     if (!hasBegun) return false;
     this.#fetchCount++;
     this.#history.recordMiss();
-    const resume = this.#response.waitForPages(() => {
-      if (hasFailed) this.#finish();
+    this.#resume = this.#response.waitForPages(() => {
+      if (this.#isAbandoned) this.#finish();
       // After a page table, the page itself is known to be needed.
       else if (!location.isTable || this.#fetchCount >= MAX_FETCHES || !this.#fetch(page)) this.#runTrial();
     });

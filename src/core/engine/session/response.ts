@@ -409,8 +409,11 @@ export class PendingResponse implements StreamResponse {
 
   /** Continues when the engine can run requests, unless this request has ended by then. */
   whenReady(proceed: () => void): void {
-    this.#client.engine.whenReady(() => {
+    const { engine, isLocal } = this.#client;
+    const ready = (): void => {
       if (this.#state !== 'ended') proceed();
-    });
+    };
+    if (isLocal) engine.whenReadable(ready);
+    else engine.whenReady(ready);
   }
 }

@@ -61,6 +61,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   #preparedCount = 0;
   #preparedSqlBytes = 0;
   #router: RequestRouter | undefined = undefined;
+  #runningPrefetch: Prefetch | undefined = undefined;
   /** When the last response was sent while the client held the write lock, on the monotonic clock. */
   #idleSinceMs = 0;
   /** The running request. Set only if the engine has an `observer`. */
@@ -206,12 +207,13 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   #prefetch(request: ExecutionRequest, router: RequestRouter): void {
-    new Prefetch(this.client, request, router.response, () => {
+    this.#runningPrefetch = new Prefetch(this.client, request, router.response, () => {
       // Repeat the checks of `execute`, because the request may have waited.
       if (this.client.level < PERMISSION_LEVEL.read) router.failIfRunning(accessDenied(this.#database.key, 'read'));
       else if (this.#isDatabaseMissing()) this.terminate(noDatabaseError());
       else router.start();
-    }).start();
+    });
+    this.#runningPrefetch.start();
   }
 
   #isDatabaseMissing(): boolean {
@@ -233,6 +235,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   requestEnded(): void {
     const hasWaited = this.#router?.response.hasWaitedForLock === true;
     this.#router = undefined;
+    this.#runningPrefetch = undefined;
     const { client } = this;
     this.#engine.proposer.responseSent(this);
     if (this.#observedRequest !== undefined) {
@@ -263,6 +266,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   /** Makes writes fail instead of waiting for the lock. Called when the client half-closes or closes its connection. */
   halfClosed(): void {
     this.client.isHalfClosed = true;
+    this.#runningPrefetch?.clientLeft();
     this.#router?.failPendingWrite();
   }
 

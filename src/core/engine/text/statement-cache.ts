@@ -77,7 +77,7 @@ export class SlowWrites {
 
 /** After this many executions without a cache miss, only one in this many gets a trial run. */
 const WARM_EXECUTIONS = 64;
-/** After a trial run that was of no use, this many executions get none. */
+/** After two useless trial runs in a row, this many executions get none. A single one may just have been preempted. */
 const SKIPPED_EXECUTIONS = 16;
 
 /** Decides which executions of an SQL string get a trial run (design rules, "Prefetching"). */
@@ -85,6 +85,7 @@ export class TrialHistory {
   #executionsSinceMiss = 0;
   #executionsToSkip = 0;
   #hasMissed = false;
+  #wasUnsuitable = false;
 
   /** Whether a recent execution has needed the disk. */
   get isCold(): boolean {
@@ -104,7 +105,12 @@ export class TrialHistory {
     this.#executionsSinceMiss = 0;
   }
 
+  recordComplete(): void {
+    this.#wasUnsuitable = false;
+  }
+
   recordUnsuitable(): void {
-    this.#executionsToSkip = SKIPPED_EXECUTIONS;
+    if (this.#wasUnsuitable) this.#executionsToSkip = SKIPPED_EXECUTIONS;
+    this.#wasUnsuitable = true;
   }
 }
