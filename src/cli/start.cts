@@ -8,6 +8,8 @@ const POOL_SIZE = 20;
 
 function sizeThreadPool(): void {
   const fs = process.getBuiltinModule('node:fs');
+  // The additional stacks would take 128 MiB of `ulimit -d` or `ulimit -v`, although they are hardly used.
+  if (/^Max (?:data size|address space) +\d/m.test(fs.readFileSync('/proc/self/limits', 'latin1'))) return;
   const countThreads = (): number => fs.readdirSync('/proc/self/task').length;
   const threadsBefore = countThreads();
   process.env['UV_THREADPOOL_SIZE'] = String(POOL_SIZE);

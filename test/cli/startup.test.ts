@@ -128,3 +128,28 @@ test(
     }
   },
 );
+
+test(
+  'serving commands keep the default thread pool under a memory ulimit',
+  { skip: process.platform !== 'linux' },
+  async t => {
+    const probe = path.join(temporaryDirectory(t), 'probe.cjs');
+    writeFileSync(
+      probe,
+      `process.on('exit', () => console.log('size', require('node:worker_threads').getEnvironmentData('dqlite-node:thread-pool-size')));`,
+    );
+    const command = [
+      process.execPath,
+      '--require',
+      probe,
+      path.join(ROOT, 'dist/src/cli/start.cjs'),
+      'serve',
+      '--help',
+    ];
+    for (const flag of ['-d', '-v']) {
+      const args = ['-c', `ulimit ${flag} ${2 ** 30} && exec "$@"`, 'sh', ...command];
+      const { stdout } = await run(t, '/bin/sh', args, { env: { ...ENV, UV_THREADPOOL_SIZE: undefined } });
+      assert.equal(/^size (.*)$/m.exec(stdout)?.[1], 'undefined');
+    }
+  },
+);
