@@ -175,6 +175,16 @@ test("a database's only read finishes although other databases keep displacing i
   );
 });
 
+test('a displaced read does not wait for the end of much longer reads', async t => {
+  const reads = await Reads.start(t, { maxStatementMs: 0 });
+  const displaced = reads.send(aggregate(3000), 'a');
+  reads.pass(300);
+  for (const database of ['b', 'c']) reads.send(aggregate(28_000), database);
+  reads.pass(4000);
+  assert.equal(displaced.answers.length, 0, 'the read was not displaced');
+  assert.deepEqual(reads.result(displaced, 22_000), [3000 * ROWS_PER_MS]);
+});
+
 test('long results share a thread in turns', async t => {
   const reads = await Reads.start(t);
   for (const _ of upTo(2)) reads.send(`${series(4000 * ROWS_PER_MS)} SELECT n FROM s WHERE n % 500 = 0`);

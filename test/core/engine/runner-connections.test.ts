@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { MIB } from '../../../src/base/lib/bytes.ts';
-import { defaultEngineOptions, type EngineOptions } from '../../../src/core/engine/index.ts';
+import { defaultEngineOptions, MEMBER_IDENTITY, type EngineOptions } from '../../../src/core/engine/index.ts';
 import { IdleConnections } from '../../../src/core/engine/runners/idle-connections.ts';
 import { SqlConnection } from '../../../src/core/sqlite/index.ts';
 import { copySnapshot, EngineWorld } from '../../support/engine/engine-world.ts';
@@ -33,8 +33,9 @@ test('searches and locale sorts parse the schema once, and each reads its own ve
     assert.deepEqual(query('SELECT a FROM t ORDER BY a COLLATE de'), ['ä', 'z']);
     assert.deepEqual(query('SELECT a FROM t ORDER BY a COLLATE sv'), ['z', 'ä']);
   }
-  for (const [count, reader] of readers.entries()) assert.deepEqual(query(search, reader), [count]);
   assert.equal(used().length, 2, 'one for transactions, and one for autocommit reads');
+  for (const [count, reader] of readers.entries()) assert.deepEqual(query(search, reader), [count]);
+  assert.equal(used().length, 3, 'one more for the return to the oldest version');
   assert.ok(reloads.mock.calls.every(call => !used().includes(call.this as SqlConnection)));
 });
 
@@ -63,6 +64,40 @@ test('a read sees the schema of a snapshot that has the same cookie', async t =>
   world.engine.snapshotInstalled(installer);
   world.lead();
   assert.deepEqual(query('SELECT b FROM t', world.connect('x')), [4]);
+});
+
+test('a read sees the schema of an imported or restored file that has the same cookie', async t => {
+  const { world, exec, query } = await start(t);
+  const fileOf = (name: string) => {
+    const image = world.engine.pinImage(name, MEMBER_IDENTITY)!;
+    const file = Buffer.concat([...image.plainPages()]);
+    image.release();
+    return file;
+  };
+  const replaceBy = (file: Buffer) => {
+    world.engine.beginUpload('x', MEMBER_IDENTITY, true).add(file, true, assert.ifError);
+    world.settle();
+  };
+  const backup = fileOf('x');
+  exec('CREATE TABLE t (b, a); INSERT INTO t VALUES (4, 5)', world.connect('y'));
+  assert.deepEqual(query('SELECT b FROM t'), [1, 2]);
+  replaceBy(fileOf('y'));
+  assert.deepEqual(query('SELECT b FROM t'), [4]);
+  replaceBy(backup);
+  assert.deepEqual(query('SELECT b FROM t'), [1, 2]);
+});
+
+test('a search of an older version ignores a rank function that was configured later', async t => {
+  const { world, exec, query } = await start(t);
+  exec("CREATE VIRTUAL TABLE f USING fts5 (a, b); INSERT INTO f VALUES ('w w', 'x'), ('x x', 'w')");
+  const search = "SELECT rowid FROM f('w') ORDER BY rank";
+  const older = world.connect('x');
+  exec('BEGIN', older);
+  assert.deepEqual(query(search, older), [1, 2]);
+  exec("INSERT INTO f (f, rank) VALUES ('rank', 'bm25(1, 10)')");
+  exec('BEGIN');
+  assert.deepEqual(query(search), [2, 1]);
+  assert.deepEqual(query(search, older), [1, 2]);
 });
 
 test('a reused connection plans with the statistics of its version', async t => {

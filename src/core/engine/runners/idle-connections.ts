@@ -26,11 +26,18 @@ export function reuseKeyOf({ schemaKey, flags, recordsReads }: ReadStart): strin
   return schemaKey === undefined || recordsReads === true ? undefined : `${schemaKey} ${flags}`;
 }
 
+interface IdleRunnerConnection {
+  readonly connection: SqlConnection;
+  readonly databaseKey: string;
+  /** The version of its last read. */
+  readonly version: number;
+}
+
 export class IdleConnections {
   readonly #sqlite: Sqlite;
   readonly #maxBytes: number;
   /** The least recently used is first. */
-  readonly #idle = new Map<string, { readonly connection: SqlConnection; readonly databaseKey: string }>();
+  readonly #idle = new Map<string, IdleRunnerConnection>();
 
   constructor(sqlite: Sqlite) {
     this.#sqlite = sqlite;
@@ -41,9 +48,16 @@ export class IdleConnections {
   take(read: ReadStart, pages: SqlitePages): SqlConnection | undefined {
     const key = reuseKeyOf(read);
     if (key === undefined) return undefined;
-    const connection = this.#idle.get(key)?.connection;
+    const idle = this.#idle.get(key);
+    if (idle === undefined) return undefined;
+    const { connection, version } = idle;
+    // When FTS5 reloads its options, it keeps those that the older version does not set, such as `rank`.
+    if (connection.hasFullTextTables && read.version.version < version) {
+      this.#close(key);
+      return undefined;
+    }
     this.#idle.delete(key);
-    if (connection !== undefined) connection.file.store = pages;
+    connection.file.store = pages;
     return connection;
   }
 
@@ -55,7 +69,7 @@ export class IdleConnections {
     if (key === undefined || !isReusable || this.#idle.has(key)) return connection.close();
     if (catchSqlError(() => connection.releaseMemory()) instanceof SqlError) return connection.close();
     connection.file.store = NO_PAGES;
-    this.#idle.set(key, { connection, databaseKey: read.databaseKey });
+    this.#idle.set(key, { connection, databaseKey: read.databaseKey, version: read.version.version });
     for (const oldest of this.#idle.keys()) {
       if (this.#idle.size <= MAX_CONNECTIONS && this.#sqlite.usedBytes <= this.#maxBytes) return;
       this.#close(oldest);

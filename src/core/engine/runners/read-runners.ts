@@ -22,6 +22,8 @@ const TURN_MS = 250;
 const DISPLACE_AFTER_MS = 1000;
 /** A database's only running read cannot be displaced for this long. The time doubles with each displacement, so the read finishes. */
 const PROTECTED_MS = 2000;
+/** A displaced read takes another database's only thread once the read there has run this many times as long. */
+const MUCH_LONGER_FACTOR = 8;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ReadScheduler {
   readonly unread: UnreadResponses;
@@ -226,9 +228,10 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const hasSurplus = runners.some(runner => isSurplus(runner) && runner.running!.mayRestart);
     const victim = candidates.find(hasSurplus ? isSurplus : isUnprotected);
     if (victim === undefined) return;
-    // Displaced reads must not take each other's only thread, or an overloaded node would mostly repeat work.
+    // Reads of similar length must not keep displacing each other, or an overloaded node would mostly repeat work.
     const isEntitled = (read: ScheduledRead): boolean =>
-      runningBeside(read).length === 0 && (hasSurplus || read.displacements === 0);
+      runningBeside(read).length === 0 &&
+      (hasSurplus || read.displacements === 0 || workMs(victim) >= MUCH_LONGER_FACTOR * read.ageMs);
     this.#successor = this.#overdueRead(running, isEntitled);
     if (this.#successor === undefined) return;
     this.#successor.hasDisplaced = true;
