@@ -85,6 +85,18 @@ test("the second follower takes over if the first one's upload hangs too", async
   await world.run(() => assertUploadedBy(world, 3n, 2.5 * MINUTE_MS));
 });
 
+test('an outage of the archive does not make both waiting followers take over', async () => {
+  const world = enableArchive();
+  delayUploads(world, { n1: DAY_MS });
+  await world.run(async () => {
+    await world.sleep(20_000);
+    world.objects.faults = { failureRate: 1, listLagMs: 0 };
+    await world.sleep(3 * MINUTE_MS);
+    world.objects.faults = { failureRate: 0, listLagMs: 0 };
+    await assertUploadedBy(world, 2n, 3 * MINUTE_MS);
+  });
+});
+
 test('a waiting follower takes over at once when it becomes the leader', async () => {
   const world = enableArchive();
   delayUploads(world, { n1: DAY_MS });

@@ -10,9 +10,12 @@ import { MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { buildChain, gapsIn } from '../read/chain.ts';
 import type { Timeline } from '../read/timeline.ts';
 
-/** The follower with the lowest ID takes over after this long without progress, the next one after twice as long, and so on. */
-const TAKEOVER_MS = MINUTE_MS;
-const CHECK_INTERVAL_MS = TAKEOVER_MS / 4;
+const CHECK_INTERVAL_MS = MINUTE_MS / 4;
+/**
+ * The follower with the lowest ID takes over after this many checks without progress, the next one after twice as many, and so
+ * on. Failed checks do not count, or all followers would take over together after an outage.
+ */
+const CHECKS_BEFORE_TAKEOVER = 4;
 /** How many of the newest snapshots may be uploads in progress. */
 const WATCHED_SNAPSHOTS = 3;
 
@@ -27,7 +30,7 @@ export class SnapshotStandby {
   readonly #deps: StandbyDependencies;
   /** The last entry of the gap, while this node waits. */
   #index: LogIndex | undefined = undefined;
-  #progress: { readonly uploads: string; readonly sinceMs: number } | undefined = undefined;
+  #progress: { readonly uploads: string; stalledChecks: number } | undefined = undefined;
   #nextCheckMs = 0;
   #wasResponsible = false;
   #isChecking = false;
@@ -71,14 +74,15 @@ export class SnapshotStandby {
   }
 
   async #isStalled(timeline: Timeline): Promise<boolean> {
-    const { node, clock } = this.#options;
+    const { node } = this.#options;
     const uploads = await describeUploads(timeline);
-    if (uploads !== this.#progress?.uploads) this.#progress = { uploads, sinceMs: clock.monotonicMs() };
-    const stalledMs = clock.monotonicMs() - this.#progress.sinceMs;
-    if (stalledMs < TAKEOVER_MS) return false;
+    if (uploads === this.#progress?.uploads) this.#progress.stalledChecks++;
+    else this.#progress = { uploads, stalledChecks: 0 };
+    const { stalledChecks } = this.#progress;
+    if (stalledChecks < CHECKS_BEFORE_TAKEOVER) return false;
     const members = await node.queryMembers();
     const earlier = members.filter(({ id, canArchive }) => canArchive && id < node.id && id !== node.leaderId);
-    return stalledMs >= (1 + earlier.length) * TAKEOVER_MS;
+    return stalledChecks >= (1 + earlier.length) * CHECKS_BEFORE_TAKEOVER;
   }
 }
 
