@@ -22,8 +22,11 @@ import {
 
 /** Changed tables are written out when there are more than this many (16 MiB, for 8 GiB of pages). */
 const MAX_CHANGED_TABLES = 4096;
-/** With less free disk space than this, the file does not grow while it has a free slot. */
-const MIN_FREE_DISK_BYTES = 256 * 2 ** 20;
+/**
+ * With less free disk space than this, the file does not grow while it has a free slot. Temporary files and a directory archive
+ * need at least 1 GiB.
+ */
+const MIN_FREE_DISK_BYTES = 2 * 2 ** 30;
 const SLOTS_PER_DISK_CHECK = 1024;
 
 /** The page table for whose pages a writer is choosing slots. */

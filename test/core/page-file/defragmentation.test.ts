@@ -79,7 +79,9 @@ test('a fragmented page file returns to order on an idle node, once the disk has
     await prepare(world, node, () => fillAtRandom(world));
     const before = readRatio(node);
     assert.ok(before > 8, `${before} times the reads`);
-    node.host.files.disk.capacity = 200 * 2 ** 20;
+    // A round would fit above 2 GiB, but a quarter of the file must stay free too.
+    const { disk } = node.host.files;
+    disk.capacity = disk.usedBytes + 2 * 2 ** 30 + 4 * 2 ** 20;
     await node.start({ engine: { flushBytes: PAGES_PER_TABLE * PAGE_SIZE } });
     await world.sleep(IDLE_MS);
     assert.equal(count(node, STARTED), 0);
