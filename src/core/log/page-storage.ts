@@ -5,6 +5,7 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import {
   DamagedSlotError,
   PAGE_SIZE,
+  PageCache,
   PageFile,
   tableRunsOf,
   type PageSet,
@@ -156,7 +157,8 @@ export class PageStorage {
       throw error;
     }
     this.#takenBeforeSync = Math.min(this.#takenBeforeSync, slots.takenSinceSweep);
-    slots.freeSlots.forEach(slot => this.file.uncache(slot));
+    const { cache } = this.file.share();
+    if (cache !== undefined) new PageCache(cache).invalidateFree(slots);
   }
 
   /** Returns one of `slots` that holds a page or page table of these versions. Skips the pages of unreadable tables. */

@@ -7,6 +7,7 @@
 
 import { allocateFrameBitmap, CacheFrames } from './cache-frames.ts';
 import { PAGE_SIZE } from './slabs.ts';
+import type { SlotAllocator } from './slots.ts';
 
 /** A typed array has at most 4 GiB on Node.js 20, so the frames are in blocks of 1 GiB. */
 const BLOCK_FRAMES = 2 ** 18;
@@ -141,6 +142,15 @@ export class PageCache {
       this.#frames.release(lines[start + FRAME_WORD]!);
     }
     this.#unlock(line, counter);
+  }
+
+  /** Removes all free slots. Visits the lines if they are fewer, because a large file has millions of free slots. */
+  invalidateFree(slots: SlotAllocator): void {
+    if (slots.freeCount < this.#lineCount) return slots.freeSlots.forEach(slot => this.invalidate(slot));
+    for (let line = 0; line < this.#lineCount; line++) {
+      const slot = this.#lines[LINE_WORDS * line + SLOT_WORD]!;
+      if (slots.isFree(slot)) this.invalidate(slot);
+    }
   }
 
   /** Returns the line's counter, or -1 if the line is locked or has other content. */

@@ -92,6 +92,10 @@ export class SlotAllocator {
     return this.#free.toArray();
   }
 
+  isFree(slot: number): boolean {
+    return this.#free.has(slot);
+  }
+
   /** The number of slots taken since the last sweep. Before the first sweep, all slots count. */
   get takenSinceSweep(): number {
     return this.count - 1 - this.freeCount - this.#usedSlotsAfterSweep;

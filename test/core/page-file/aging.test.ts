@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { PageCache } from '../../../src/core/pages/page-cache.ts';
 import { fullTest, gateTestIf } from '../../support/gate.ts';
 import { AgedFile, pagesFrom } from './aged-file.ts';
 
@@ -78,7 +79,8 @@ test('on a nearly full disk, the file does not grow while it has a free slot', a
   const file = await withFreeSlotsInHomes(8);
   const { slots } = file.pages.file;
   const { count, freeCount } = slots;
-  file.disk.free = 2 ** 20;
+  // Temporary files and a directory archive fail below 1 GiB.
+  file.disk.free = 2 ** 30;
   file.write(1, pagesFrom(1, freeCount - 1));
   assert.deepEqual([slots.count, slots.freeCount], [count, 0]);
 });
@@ -89,4 +91,18 @@ test('a bad sector in a free slot fails neither a scan nor a snapshot', async ()
   await file.countReads();
   file.disk.badSlot++;
   await assert.rejects(file.countReads(), /bad sector/);
+});
+
+test('a sweep evicts exactly the free slots, with work that is bounded by the size of the cache', async t => {
+  const { pages } = await withFreeSlotsInHomes(2);
+  const { slots } = pages.file;
+  const cache = new PageCache(pages.file.share().cache!);
+  const cached = pagesFrom(1, 256);
+  for (const slot of cached) cache.fill(slot, 1, new Uint8Array(0));
+  const invalidate = t.mock.method(PageCache.prototype, 'invalidate');
+  await pages.sweep(() => false);
+  const free = new Set(slots.freeSlots);
+  assert.ok(free.size > cached.length);
+  for (const slot of cached) assert.equal(cache.has(slot, 1), !free.has(slot));
+  assert.ok(invalidate.mock.callCount() <= cached.length, `${invalidate.mock.callCount()} calls`);
 });
