@@ -9,6 +9,7 @@ const FLUSH_PAGES = 16_000;
 async function flushBeside(
   pagesPerTurn: number,
   databases = 1,
+  fetcher?: object,
 ): Promise<{ largestStep: number; pauses: number; committed: number }> {
   const seen = { largestStep: 0, pauses: 0, committed: 0 };
   const turn = (next: () => void): void => {
@@ -22,7 +23,7 @@ async function flushBeside(
   };
   const clock = { monotonicMs: () => 0, defer: turn, setTimer };
   const pool = { slabs: { usedImages: 0 }, databasePages: 0 };
-  const flusher = new Flusher({ clock, pool, options: defaultEngineOptions } as never);
+  const flusher = new Flusher({ clock, pool, fetcher, options: defaultEngineOptions } as never);
   flusher.sync = () => new Promise(turn);
   flusher.flushIfNeeded(pagesPerTurn);
   const flush = {
@@ -46,6 +47,13 @@ test('an idle node flushes without pauses', async () => {
 test('beside transactions, a flush takes small steps and pauses between them', async () => {
   const { largestStep, pauses } = await flushBeside(8);
   assert.ok(largestStep <= 40 && pauses > 300, `${pauses} pauses, and up to ${largestStep} pages at once`);
+});
+
+test('a flush leaves a slow disk time for statements that wait for pages', async () => {
+  const pausesIf = async (hasDelayedStatement: boolean): Promise<number> =>
+    (await flushBeside(0, 1, { hasDelayedStatement, isDiskSlow: () => false })).pauses;
+  assert.ok((await pausesIf(true)) > 300);
+  assert.equal(await pausesIf(false), 0);
 });
 
 test('at any write rate and number of databases, a flush ends before the log has grown by a quarter of its size', async () => {

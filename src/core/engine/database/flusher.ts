@@ -17,7 +17,7 @@ const PAGES_PER_TURN = 256;
  */
 const PAGES_PER_BUSY_TURN = 8;
 const BUSY_PAUSE_MS = 4;
-/** The node counts as busy for this long after a commit. */
+/** The node counts as busy for this long after a commit, or after a statement has waited for the disk. */
 const BUSY_MS = 250;
 /** A flush that begins this soon after the previous one continues its work with the next database. */
 const NEXT_DATABASE_MS = 20;
@@ -119,6 +119,10 @@ export class Flusher {
     }
     while (flush.remainingPages > 0) {
       this.#countNewChanges();
+      if (fetcher?.hasDelayedStatement === true) {
+        fetcher.hasDelayedStatement = false;
+        this.#busyUntilMs = clock.monotonicMs() + BUSY_MS;
+      }
       const isPaced = clock.monotonicMs() < this.#busyUntilMs && this.#owedPages < PAGES_PER_TURN;
       const perTurn = isPaced ? PAGES_PER_BUSY_TURN : PAGES_PER_TURN;
       const count = Math.min(flush.remainingPages, perTurn + this.#owedPages);

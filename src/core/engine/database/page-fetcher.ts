@@ -42,6 +42,8 @@ export class PageFetcher {
   #slowUntilMs: number | undefined = undefined;
   /** The number of slow reads that have blocked this thread. */
   slowReads = 0;
+  /** Whether a statement has waited for a page since the flusher last cleared this. */
+  hasDelayedStatement = false;
 
   constructor(file: PageFile, clock: Clock, reader: BackgroundReader) {
     this.#file = file;

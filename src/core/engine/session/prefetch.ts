@@ -86,6 +86,7 @@ export class Prefetch {
     );
     if (!hasBegun) return false;
     this.#fetchCount++;
+    this.#fetcher.hasDelayedStatement = true;
     this.#history.recordMiss();
     this.#resume = this.#response.waitForPages(() => {
       if (this.#isAbandoned) this.#finish();
