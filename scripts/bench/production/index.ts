@@ -89,6 +89,7 @@ async function measureRound({ name, start, edits, rounds }: Side, directory: str
   const volumes = new Volumes(copy);
   const system = await start(copy, volumes);
   const calls = new Calls(plan.size * ROWS_PER_MEGABYTE, edits);
+  await calls.verify(name, system.db);
   rounds.push(await new Round(system, volumes, calls, plan).run());
   await calls.verify(name, system.db);
   await system.stop();
