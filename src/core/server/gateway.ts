@@ -75,7 +75,7 @@ export class Gateway implements Responder {
 
   ended(): void {
     this.#clientEnded = true;
-    this.#dispatcher.session?.halfClosed();
+    this.#dispatcher.session?.halfClosed(this.#inbound.peek() !== undefined);
     this.#serveRequests();
     if (this.#inbound.busy && !this.isDisconnected)
       this.#node.clock.setTimer(HALF_CLOSED_TIMEOUT_MS, () => this.#dispatcher.session?.cancelResult());

@@ -246,6 +246,30 @@ test('the cold writes of a client that has left neither fail nor overwrite a lat
   assert.deepEqual(world.query(other, 'SELECT n FROM t WHERE id IN (300, 350)'), [[2], [2]]);
 });
 
+const DEPARTURES: Record<string, (scene: Scene) => void> = {
+  'behind a cold read, whose client has left,'({ client }) {
+    client.query('SELECT n FROM t WHERE id = 350');
+    client.exec('UPDATE t SET n = 1 WHERE id = 300');
+    client.end();
+  },
+  'whose result was canceled'({ client, session }) {
+    client.exec('UPDATE t SET n = 1 WHERE id = 300');
+    session.cancelResult();
+  },
+};
+
+for (const [what, leave] of Object.entries(DEPARTURES)) {
+  test(`a write ${what} does not overwrite a later write`, async t => {
+    const scene = await setUp(t);
+    const { world, other, complete } = scene;
+    leave(scene);
+    world.settle();
+    world.exec(other, 'BEGIN; UPDATE t SET n = 2 WHERE id = 300; COMMIT');
+    await complete();
+    assert.deepEqual(world.query(other, 'SELECT n FROM t WHERE id = 300'), [[2]]);
+  });
+}
+
 test('a cold local read does not wait until a new leader can serve', async t => {
   const { world, disk, complete } = await setUp(t);
   world.loseLeadership();

@@ -50,10 +50,13 @@ export class Prefetch {
     else this.#finish();
   }
 
-  /** Runs a request that may write at once. After its fetch, it could overwrite what the client has written on a new connection. */
-  clientLeft(): void {
+  /**
+   * Runs the request at once if it or a request behind it may write. After the fetch, that write could overwrite what the client
+   * has written on a new connection.
+   */
+  clientLeft(hasLaterRequests = false): void {
     const { mode, sql } = this.#request;
-    if (mode === 'script' || statementKind(sql) === 'change') this.#endWait(true);
+    if (hasLaterRequests || mode === 'script' || statementKind(sql) === 'change') this.#endWait(true);
   }
 
   #endWait(abandons: boolean): void {

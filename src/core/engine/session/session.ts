@@ -264,9 +264,9 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   /** Makes writes fail instead of waiting for the lock. Called when the client half-closes or closes its connection. */
-  halfClosed(): void {
+  halfClosed(hasLaterRequests = false): void {
     this.client.isHalfClosed = true;
-    this.#runningPrefetch?.clientLeft();
+    this.#runningPrefetch?.clientLeft(hasLaterRequests);
     this.#router?.failPendingWrite();
   }
 
@@ -283,6 +283,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     if (long !== undefined && (isDisconnected || this.#router?.mayCancelNow() === true))
       this.#router?.endLongWrite(resultCanceled());
     this.#router?.cancelRead(resultCanceled());
+    this.#runningPrefetch?.clientLeft();
   }
 
   // --- Termination by the server --------------------------------------------------------------------------------
