@@ -39,6 +39,8 @@ const LARGE_BACKLOG_BYTES = 4 * CHUNK_BYTES;
 const LARGE_CHUNK_BYTES = 128 * 1024;
 /** A chunk that keeps more than this fraction of its size has few repeated pages. */
 const POOR_COMPRESSION = 1 / 3;
+/** After such a chunk, this many use the fast quality before the higher one is tried again. */
+const FAST_CHUNKS = 30;
 /** After startup, the search for the end of the archive begins this many entries before the applied index. */
 const END_SEARCH_LOOKBACK_ENTRIES = 500;
 
@@ -91,7 +93,7 @@ export class ChunkWriter {
   #uncheckedEntries: EntryRef[] = [];
   #suspectEntry: EntryRef | undefined = undefined;
   #hasStartedTimeline = false;
-  #compressesPoorly = false;
+  #fastChunksLeft = 0;
   #keys: (ArchiveKeys & { readonly secrets: string }) | undefined = undefined;
 
   constructor(options: ArchiverOptions, cluster: string, dependencies: ChunkWriterDependencies) {
@@ -366,10 +368,11 @@ export class ChunkWriter {
   async #pack(content: Uint8Array, backlogBytes: number): Promise<Uint8Array> {
     // The job may detach the buffer.
     const size = content.length;
-    const isFast = backlogBytes > LARGE_BACKLOG_BYTES || (size >= LARGE_CHUNK_BYTES && this.#compressesPoorly);
+    const isFast = backlogBytes > LARGE_BACKLOG_BYTES || (size >= LARGE_CHUNK_BYTES && this.#fastChunksLeft > 0);
     const quality = isFast ? FAST_BROTLI_QUALITY : BROTLI_QUALITY;
     const packed = await this.#runJob('pack', content, quality, this.#keys!.current);
-    this.#compressesPoorly = packed.length > POOR_COMPRESSION * size;
+    if (isFast) this.#fastChunksLeft--;
+    else this.#fastChunksLeft = packed.length > POOR_COMPRESSION * size ? FAST_CHUNKS : 0;
     return packed;
   }
 }
