@@ -169,7 +169,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   usePageFile(file: PageFile, sync: () => Promise<void>, reader?: BackgroundReader): void {
     this.pool.file = file;
     this.flusher.sync = sync;
-    this.fetcher = reader && new PageFetcher(file, this.clock, reader);
+    this.fetcher = reader && new PageFetcher(file, this.clock, reader, this.#logger);
   }
 
   start(replicator: Replicator): void {

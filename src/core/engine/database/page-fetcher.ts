@@ -1,6 +1,6 @@
 /** Detects a slow disk, and reads slots of the page file into the cache in the background (design rules, "Prefetching"). */
 
-import type { Clock, ReadPermits } from '../../../base/host/types.ts';
+import type { Clock, Logger, ReadPermits } from '../../../base/host/types.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { checksumOf, PAGE_SIZE, type PageFile, type SlotLocation, type StoredVersion } from '../../pages/index.ts';
 
@@ -32,11 +32,13 @@ export class PageFetcher {
   readonly #file: PageFile;
   readonly #clock: Clock;
   readonly #reader: BackgroundReader;
+  readonly #logger: Logger;
   /** The running and the queued fetches, by slot. */
   readonly #fetches = new Map<number, SlotFetch>();
   readonly #queue = new Queue<SlotFetch>();
   readonly #buffers: Uint8Array[] = [];
   #waiterCount = 0;
+  #hasLogged = false;
   #readStartMs = 0;
   #slowFraction = 0;
   #slowUntilMs: number | undefined = undefined;
@@ -45,10 +47,11 @@ export class PageFetcher {
   /** Whether a statement has waited for a page since the flusher last cleared this. */
   hasDelayedStatement = false;
 
-  constructor(file: PageFile, clock: Clock, reader: BackgroundReader) {
+  constructor(file: PageFile, clock: Clock, reader: BackgroundReader, logger: Logger) {
     this.#file = file;
     this.#clock = clock;
     this.#reader = reader;
+    this.#logger = logger;
     file.readObserver = this;
   }
 
@@ -122,6 +125,8 @@ export class PageFetcher {
     this.#waiterCount -= waiters.length;
     this.#startNext();
     this.#endPeriodIfDue();
+    if (!this.#hasLogged) this.#logger.info({}, 'disk reads are slow: prefetching pages in the background');
+    this.#hasLogged = true;
     for (const waiter of waiters) waiter(isCurrent && !isIntact);
   }
 }
