@@ -69,6 +69,15 @@ const mixCells = (mix: string): Cell[] => [...byMode(mix, 'READ COMMITTED'), ...
 
 /** The rows of the README. Each `#` is replaced by the number in a cell. */
 export const HEADLINES: readonly (readonly [workload: string, result: string, cells: readonly Cell[]])[] = [
+  [
+    'Old data on a modeled cloud volume',
+    '# times the throughput of PostgreSQL for cold reads, # for cold updates, # for inserts and # for default transactions',
+    ['cold reads', 'cold updates', 'inserts', 'default transactions'].map(row => [
+      'production',
+      'ours : PostgreSQL',
+      row,
+    ]),
+  ],
   ['ORM-style shop, 1 ms on every link', MIX_RESULT, mixCells('shop')],
   ['TPC-C-like, 1 ms on every link', MIX_RESULT, mixCells('TPC-C-like')],
   [

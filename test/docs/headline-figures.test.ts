@@ -21,9 +21,9 @@ test('the headline results of the README match the performance page', () => {
   for (const [workload] of HEADLINES) assert.ok(table.includes(`| ${workload} |`), `"${workload}" was not measured`);
 });
 
-test('the transaction mixes and the sustained load lead the performance page and the headline results', () => {
-  const leading = ['transactions', 'sustained'];
-  assert.deepEqual([...sectionsOf(PAGE).keys()].slice(0, 3), ['machine', ...leading]);
+test('the production run, the transaction mixes and the sustained load lead the performance page and the headline results', () => {
+  const leading = ['production', 'transactions', 'sustained'];
+  assert.deepEqual([...sectionsOf(PAGE).keys()].slice(0, 4), ['machine', ...leading]);
   const sources = new Set(HEADLINES.flatMap(([, , cells]) => cells.map(([benchmark]) => benchmark)));
-  assert.deepEqual([...sources].slice(0, 2), leading);
+  assert.deepEqual([...sources].slice(0, 3), leading);
 });
