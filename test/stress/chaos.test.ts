@@ -11,7 +11,8 @@ import { ROOT } from '../support/paths.ts';
 import type { Scope } from '../support/temporary.ts';
 import { FIRST_SEED } from '../support/seeds.ts';
 
-const RUN_MS = 300_000;
+/** The mixed run takes almost four minutes on two cores that other test files share. */
+const RUN_MS = 600_000;
 const EACH_FAULT_ONCE = ['--seconds', '1', '--seed', '0'];
 const skip = namespacesMissing() ?? false;
 
