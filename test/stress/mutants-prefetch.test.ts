@@ -49,7 +49,7 @@ const MUTANTS = {
     tests: ENGINE_TESTS,
     name: 'a fast disk',
     file: FETCHER,
-    find: 'this.#slowFraction > SLOW_FRACTION',
+    find: 'this.#meanReadMs > SLOW_READ_MS',
     replace: 'true',
   },
   'the client pipelines cold reads': {

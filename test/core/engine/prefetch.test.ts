@@ -119,6 +119,13 @@ test('a fast disk gets no trial runs, even if one read in ten is preempted for l
   assert.equal(trials.mock.callCount(), 0);
 });
 
+test('a local SSD gets no trial runs if the system caches most of the file', async t => {
+  const trials = t.mock.method(ShadowConnection.prototype, 'findMissingPage');
+  let reads = 0;
+  await setUp(t, () => (++reads % 3 === 0 ? 0.4 : 0.01));
+  assert.equal(trials.mock.callCount(), 0);
+});
+
 test('trial runs become rare for a warm statement, resume when it blocks, and end when the disk is fast', async t => {
   const { world, disk, client, session } = await setUp(t);
   const trials = t.mock.method(ShadowConnection.prototype, 'findMissingPage');

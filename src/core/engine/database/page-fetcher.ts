@@ -5,10 +5,10 @@ import { Queue } from '../../../base/lib/queue.ts';
 import { checksumOf, PAGE_SIZE, type PageFile, type SlotLocation, type StoredVersion } from '../../pages/index.ts';
 
 /** A faster read blocks the thread for less time than a trial run and a fetch would take. */
-const SLOW_READ_MS = 0.2;
-/** The disk is slow if this fraction of the recent reads is. A mean duration would be dominated by one preempted read. */
-const SLOW_FRACTION = 0.2;
-const RECENT_READS = 32;
+const SLOW_READ_MS = 0.3;
+/** A read counts for at most this long in the mean duration, which one preempted read would otherwise dominate. */
+const MAX_COUNTED_READ_MS = 1;
+const RECENT_READS = 64;
 /** After this time, a blocking read must show that the disk is still slow. The duration of a fetch includes other work. */
 const SLOW_PERIOD_MS = 2000;
 /** Bounds the memory of canceled requests while the disk hangs. */
@@ -40,7 +40,7 @@ export class PageFetcher {
   #waiterCount = 0;
   #hasLogged = false;
   #readStartMs = 0;
-  #slowFraction = 0;
+  #meanReadMs = 0;
   #slowUntilMs: number | undefined = undefined;
   /** The number of slow reads that have blocked this thread. */
   slowReads = 0;
@@ -61,11 +61,11 @@ export class PageFetcher {
 
   readEnded(): void {
     const nowMs = this.#clock.monotonicMs();
-    const isSlow = nowMs - this.#readStartMs > SLOW_READ_MS;
-    this.#slowFraction += (Number(isSlow) - this.#slowFraction) / RECENT_READS;
-    if (!isSlow) return;
+    const readMs = Math.min(nowMs - this.#readStartMs, MAX_COUNTED_READ_MS);
+    this.#meanReadMs += (readMs - this.#meanReadMs) / RECENT_READS;
+    if (readMs <= SLOW_READ_MS) return;
     this.slowReads++;
-    if (this.#slowFraction > SLOW_FRACTION) this.#slowUntilMs = nowMs + SLOW_PERIOD_MS;
+    if (this.#meanReadMs > SLOW_READ_MS) this.#slowUntilMs = nowMs + SLOW_PERIOD_MS;
   }
 
   isDiskSlow(): boolean {
