@@ -1,4 +1,4 @@
-# Builds the image from the npm package: npm ci && npm pack && docker build -t dqlite-node:0.13.0 -f deploy/Dockerfile .
+# Builds the image from the npm package: npm ci && npm pack && docker build -t dqlite-node:0.14.0 -f deploy/Dockerfile .
 # The Debian image includes flock, which stops a second container from using the same volume.
 FROM node:24-slim
 

@@ -49,7 +49,7 @@ spec:
             matchLabels: { app: dqlite }
       containers:
         - name: dqlite
-          image: dqlite-node:0.13.0
+          image: dqlite-node:0.14.0
           args:
             - serve
             - --address=$(POD).dqlite.$(NAMESPACE).svc:9001

@@ -21,6 +21,7 @@ export const RELEASES = [
   { version: '0.11.0', commit: 'ea496260' },
   { version: '0.11.1', commit: '2342f8d1' },
   { version: '0.12.0', commit: '9c5d536d' },
+  { version: '0.13.0', commit: '389b8619' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
