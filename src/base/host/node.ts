@@ -14,7 +14,7 @@ import { processReadPermits } from './thread-pool.ts';
 import { NodejsThreads } from './threads.ts';
 import { TlsNet } from './tls/tls-net.ts';
 import type { Host, Random, SameBytes } from './types.ts';
-import { memoryLimit } from './memory-limit.ts';
+import { memoryLimit } from './process-limits.ts';
 
 class NodejsRandom implements Random {
   fill(bytes: Uint8Array): void {

@@ -3,17 +3,17 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { memoryLimit } from './memory-limit.ts';
 import { nodejsHost } from './node.ts';
+import { cpuLimit, memoryLimit } from './process-limits.ts';
 
-function limitWith(files: Readonly<Record<string, string>>): number {
+function limitWith(files: Readonly<Record<string, string>>, limitOf = memoryLimit): number {
   const root = mkdtempSync(path.join(tmpdir(), 'dqlite-limit-'));
   try {
     for (const [name, text] of Object.entries(files)) {
       mkdirSync(path.dirname(path.join(root, name)), { recursive: true });
       writeFileSync(path.join(root, name), `${text}\n`);
     }
-    return memoryLimit(root);
+    return limitOf(root);
   } finally {
     rmSync(root, { recursive: true });
   }
@@ -84,4 +84,12 @@ test('returns the last resident size while the process has no free descriptor', 
     throw new Error('EMFILE: too many open files, uv_resident_set_memory');
   });
   assert.equal(memory.residentBytes(), bytes);
+});
+
+test('rounds the lowest CPU quota of a cgroup and its ancestors up to whole cores', () => {
+  const v2 = { ...V2, 'cg/db.slice/node.service/cpu.max': 'max 100000' };
+  const v1 = { ...V1, 'cg/cpu/other/cpu.cfs_quota_us': '-1', 'cg/cpu/other/cpu.cfs_period_us': '50000' };
+  for (const files of [{}, v1, v2]) assert.equal(limitWith(files, cpuLimit), Infinity);
+  assert.equal(limitWith({ ...v2, 'cg/db.slice/cpu.max': '50000 100000', 'cg/cpu.max': '400000 100000' }, cpuLimit), 1);
+  assert.equal(limitWith({ ...v1, 'cg/cpu/other/cpu.cfs_quota_us': '125000' }, cpuLimit), 3);
 });
