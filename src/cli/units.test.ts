@@ -16,9 +16,11 @@ test('parses sizes with decimal and binary units, and bare numbers as bytes', ()
     '512MiB': 2 ** 29,
     '0.1B': 1,
     '1TB': 1e12,
+    '500M': 5e8,
+    '1Gi': 2 ** 30,
   };
   for (const [text, bytes] of Object.entries(sizes)) assert.equal(sizeOption('x', text), bytes, text);
-  for (const text of ['', '2G', '-1MB', '1.5', '1,5GB', '1e9', 'GB', '30s', '99999TB', '1constructor']) {
+  for (const text of ['', '2i', '2GG', '-1MB', '1.5', '1,5GB', '1e9', 'GB', '30s', '99999TB', '1constructor']) {
     assert.throws(() => sizeOption('x', text), { name: 'UsageError', message: /^--x must be a size/ }, text);
   }
 });

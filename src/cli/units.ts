@@ -36,8 +36,10 @@ export function sizeOption(name: string, text: string): number {
 
 /** Like `sizeOption`, for any argument. `what` names it in the error. */
 export function parseSize(what: string, text: string): number {
+  // Kubernetes omits the B, as in 500M and 1Gi.
+  const complete = /[kmgt]i?$/i.test(text) ? `${text}B` : text;
   // Round up, so that a tiny size does not become 0, which disables a limit.
-  const bytes = Math.ceil(parseWithUnit(text, BYTES_PER_UNIT, 1));
+  const bytes = Math.ceil(parseWithUnit(complete, BYTES_PER_UNIT, 1));
   if (Number.isSafeInteger(bytes)) return bytes;
   throw new UsageError(`${what} must be a size such as 500MB or 2GiB, or a number of bytes, not "${text}"`);
 }
