@@ -2,10 +2,10 @@
 
 import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
-import os from 'node:os';
+import { rm } from 'node:fs/promises';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { createTemporaryDirectory } from '../base/host/index.ts';
 import { connect, DqliteError, type Client } from '../client/index.ts';
 import { FailoverWriter } from './demo-failover.ts';
 import { flag, integer, optionsHelp, parseOptions } from './options.ts';
@@ -121,7 +121,7 @@ class DemoNode {
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   const port = values.port ?? DEFAULT_PORT;
-  const directory = await mkdtemp(path.join(os.tmpdir(), 'dqlite-demo-'));
+  const directory = createTemporaryDirectory('dqlite-demo-');
   const addresses = Array.from({ length: NODE_COUNT }, (_, i) => `127.0.0.1:${port + i}`);
   const isOnce = values.once === true;
   const nodes = addresses.map(

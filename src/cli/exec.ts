@@ -2,9 +2,9 @@
 
 import { spawn } from 'node:child_process';
 import fs from 'node:fs';
-import { constants, tmpdir } from 'node:os';
+import { constants } from 'node:os';
 import path from 'node:path';
-import type { Logger } from '../base/host/index.ts';
+import { createTemporaryDirectory, type Logger } from '../base/host/index.ts';
 import { readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { pathWithShim, envWithHook, repairFiles } from '../drivers/register/index.ts';
@@ -108,7 +108,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 async function runCommand(program: string, words: readonly string[], env: NodeJS.ProcessEnv): Promise<number> {
-  const shims = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-node-exec-'));
+  const shims = createTemporaryDirectory('dqlite-node-exec-');
   try {
     const PATH = pathWithShim(shims, env) ?? env['PATH'];
     const child = spawn(program, words, { env: { ...env, PATH }, stdio: 'inherit' });

@@ -32,7 +32,7 @@ export { s3LocationOf, watchS3Credentials, type S3Options } from './s3/keys.ts';
 export { decrypt, encrypt, freeBuffers, findLargeBuffers, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { StreamProxy, StreamForwarder, type StreamMessage } from './shared-stream.ts';
-export { temporaryDirectory } from './temporary-file.ts';
+export { createTemporaryDirectory, temporaryDirectory } from './temporary-file.ts';
 export { Rpc, type RpcMessage } from './rpc.ts';
 export { runThread } from './run-thread.ts';
 export { NodejsThreads } from './threads.ts';

@@ -18,6 +18,15 @@ const SPACE_CHECK_INTERVAL_BYTES = 4 * MIB;
 /** Returns the directory for temporary files of a process without a data directory: `TMPDIR`, or the system's default. */
 export const temporaryDirectory = (): string => os.tmpdir();
 
+/** Creates a private directory in `temporaryDirectory`, and returns its path. Throws `FileError`. */
+export function createTemporaryDirectory(prefix: string): string {
+  try {
+    return fs.mkdtempSync(path.join(temporaryDirectory(), prefix));
+  } catch (error) {
+    throw creationError(error as Error, temporaryDirectory());
+  }
+}
+
 /** An unlinked temporary file. Node closes a worker's descriptors when it exits, so a terminated thread leaks no file. */
 export class NodejsTemporaryFile extends NodejsBlockingFile implements TemporaryFile {
   /** How much the file may grow without another check of the free space. */
@@ -63,6 +72,12 @@ function openUnlinked(directory: string): number {
     return descriptor;
   } catch (error) {
     if (descriptor !== undefined) fs.closeSync(descriptor);
-    throw fileError(error as Error, directory);
+    throw creationError(error as Error, directory);
   }
+}
+
+function creationError(cause: Error, directory: string): FileError {
+  const error = fileError(cause, directory);
+  if (directory === temporaryDirectory()) error.message += ' (set TMPDIR to a writable directory)';
+  return error;
 }

@@ -16,10 +16,11 @@ import {
   type UndoTarget,
 } from '../index.ts';
 import type { SpoolOptions } from '../archive/index.ts';
-import { nodejsHost, temporaryDirectory } from '../../base/host/index.ts';
+import { nodejsHost } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
 import { locateCurrentArchive, restoreTargetOf, undoTarget, type PastOptions } from './locate.ts';
+import { defaultScratch } from './scratch.ts';
 
 /** A database name, or a pattern in which `*` matches any number of characters and `?` matches one. */
 export type HistoryDatabases = string | { readonly match: string };
@@ -68,7 +69,7 @@ export async function openEntry(options: Omit<PastOptions, 'at'>, database: stri
 }
 
 export const spoolOptionsFor = ({ scratch }: PastOptions): SpoolOptions =>
-  createSpoolOptions(nodejsHost(), scratch ?? { directory: temporaryDirectory() });
+  createSpoolOptions(nodejsHost(), scratch ?? defaultScratch());
 
 /** One commit of a database. Call `close` to free its memory and temporary files. */
 export class PastEntry implements AsyncDisposable {

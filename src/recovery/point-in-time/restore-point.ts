@@ -4,7 +4,7 @@ import { isDate } from '../../base/host/realm.ts';
 import { listClusters as clustersOf, openArchiveLocation } from '../archive/index.ts';
 import type { AbandonedHistory, Archive, ArchivedCluster, Change, PlaceOptions, Span } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../../client/index.ts';
-import { nodejsHost, parseAddress, temporaryDirectory, type Protection } from '../../base/host/index.ts';
+import { nodejsHost, parseAddress, type Protection } from '../../base/host/index.ts';
 import { restorePointText } from './restore-point-tasks.ts';
 import {
   databaseNames,
@@ -36,6 +36,7 @@ import {
   type PastOptions,
 } from './locate.ts';
 import { RestorePointServer } from './restore-point-server.ts';
+import { defaultScratch } from './scratch.ts';
 
 /** The options of `connect` that `Past` does not supply itself. */
 export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection>;
@@ -48,7 +49,7 @@ const RESTORED_NODE_ID = 1n;
  */
 export async function openPast(options: PastOptions): Promise<Past> {
   await checkTimeIsArchived(options);
-  const { onProgress, scratch = { directory: temporaryDirectory() } } = options;
+  const { onProgress, scratch = defaultScratch() } = options;
   const at = restoreTargetOf(options);
   const { access, archive } = await locateArchive({ ...options, at });
   const host = nodejsHost();

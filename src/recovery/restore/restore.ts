@@ -70,6 +70,7 @@ export interface RestoreOptions {
   readonly directory: string;
   /** The memory limit for pages if the disk has no room for a temporary file. Default: no limit. */
   readonly maxSpoolBytes?: number | undefined;
+  readonly onFileError?: SpoolOptions['onFileError'];
   /** Reports progress while reading the archive's indexes, and the objects that have no index. */
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
 }
@@ -79,10 +80,10 @@ const SPOOL_MEMORY_BYTES = 36 * 1024 * 1024;
 
 export function createSpoolOptions(
   { temporaryFile }: Host,
-  { directory, maxSpoolBytes = Infinity }: RestoreOptions,
+  { directory, maxSpoolBytes = Infinity, onFileError }: RestoreOptions,
 ): SpoolOptions {
   const open = temporaryFile && (() => temporaryFile(directory));
-  return { open, memoryBytes: SPOOL_MEMORY_BYTES, maxMemoryBytes: maxSpoolBytes };
+  return { open, memoryBytes: SPOOL_MEMORY_BYTES, maxMemoryBytes: maxSpoolBytes, onFileError };
 }
 
 /** Opens a restore point. Pages are fetched when they are read. The caller must close `pages`. Rejects with DqliteError. */

@@ -11,6 +11,8 @@ export interface SpoolOptions {
   readonly memoryBytes: number;
   /** The maximum number of bytes kept in memory if the file cannot be created or cannot grow. */
   readonly maxMemoryBytes: number;
+  /** Is called with the bytes in memory, before they grow because the file has failed. It may throw to prevent that. */
+  readonly onFileError?: ((error: FileError, memoryBytes: number) => void) | undefined;
 }
 
 const SLAB_PAGES = 16;
@@ -80,7 +82,7 @@ export class PageSpool {
   }
 
   #grow(): void {
-    const { open, memoryBytes, maxMemoryBytes } = this.#options;
+    const { open, memoryBytes, maxMemoryBytes, onFileError } = this.#options;
     if (open !== undefined && this.#memoryBytes >= memoryBytes) {
       try {
         (this.#file ??= open()).reserve(SLAB_BYTES);
@@ -94,6 +96,7 @@ export class PageSpool {
             hint: 'free some disk space, or run the command on another machine',
           });
         }
+        onFileError?.(error, this.#memoryBytes);
       }
     }
     this.#slabs.push(new Uint8Array(SLAB_BYTES));
