@@ -6,7 +6,7 @@ COPY dqlite-node-*.tgz /tmp/
 # A new volume gets the owner of its mount point. The Compose files for `dqlite-node run` use /data.
 RUN npm install --global /tmp/dqlite-node-*.tgz \
   && rm -rf /tmp/dqlite-node-*.tgz /root/.npm \
-  && install -d -o node -g node -m 0700 /var/lib/dqlite-node /data
+  && install -d -o node -g node -m 0700 /var/lib/dqlite-node /data /backup
 
 # The "node" user. The ID is numeric so that Kubernetes can verify that it is not root.
 USER 1000:1000

@@ -15,7 +15,8 @@ x-machine: &machine
     - run
     - --bind=0.0.0.0:9001
     - --join=app1:9001,app2:9001,app3:9001
-    - --dir=/data/dqlite-node
+    # The backup. Add the bucket's credentials to the environment below (docs/operations/s3.md).
+    # - --archive=s3://BUCKET/PATH
     - --replicate=/data/app.db
     - --listen=:8080
     - --to=127.0.0.1:3000
@@ -31,7 +32,8 @@ x-machine: &machine
     interval: 10s
     timeout: 10s
 
-x-environment: &environment
+x-environment: &environment # A variable instead of --dir, so that `dqlite-node exec` finds the directory too.
+  DQLITE_DIRECTORY: /data/dqlite-node
   DQLITE_SECRET: ${DQLITE_SECRET:?set it in the .env file, see docs/operations/deployment.md}
 
 services:

@@ -20,6 +20,9 @@ services:
     # Docker's port proxy would accept connections for a crashed node, which delays the failover.
     network_mode: host
     env_file: .env
+    environment:
+      # A variable instead of --dir, so that `dqlite-node exec` finds the directory too.
+      DQLITE_DIRECTORY: /data/dqlite-node
     entrypoint:
       - dqlite-node
       - run
@@ -27,7 +30,6 @@ services:
       - --join=${MACHINE_1:?set it in the .env file}:9001,${MACHINE_2:?set it in the .env file}:9001
       - --witness=s3://${BUCKET:?set it in the .env file}/witness
       - --archive=s3://${BUCKET}/archive
-      - --dir=/data/dqlite-node
       - --replicate=/data/app.db
       - --listen=:8080
       - --to=127.0.0.1:3000

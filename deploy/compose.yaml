@@ -5,6 +5,7 @@ x-node: &node
   image: dqlite-node:0.14.0
   environment:
     DQLITE_SECRET: ${DQLITE_SECRET:?set it in the .env file, see docs/operations/deployment.md}
+  read_only: true
   restart: unless-stopped
   # Docker's default of 10 s can be too short for a leadership transfer under load.
   stop_grace_period: 30s
@@ -24,8 +25,9 @@ services:
       - --bind=0.0.0.0:9001
       - --join=node1:9001,node2:9001,node3:9001
       - --dir=/var/lib/dqlite-node
+      - --archive=/backup
       - --http=127.0.0.1:8081
-    volumes: [node1:/var/lib/dqlite-node]
+    volumes: [node1:/var/lib/dqlite-node, backup:/backup, /tmp]
   node2:
     <<: *node
     command:
@@ -34,8 +36,9 @@ services:
       - --bind=0.0.0.0:9001
       - --join=node1:9001,node2:9001,node3:9001
       - --dir=/var/lib/dqlite-node
+      - --archive=/backup
       - --http=127.0.0.1:8081
-    volumes: [node2:/var/lib/dqlite-node]
+    volumes: [node2:/var/lib/dqlite-node, backup:/backup, /tmp]
   node3:
     <<: *node
     command:
@@ -44,10 +47,14 @@ services:
       - --bind=0.0.0.0:9001
       - --join=node1:9001,node2:9001,node3:9001
       - --dir=/var/lib/dqlite-node
+      - --archive=/backup
       - --http=127.0.0.1:8081
-    volumes: [node3:/var/lib/dqlite-node]
+    volumes: [node3:/var/lib/dqlite-node, backup:/backup, /tmp]
 
 volumes:
   node1:
   node2:
   node3:
+  # The backup. `docker compose down --volumes` deletes it too. To keep it elsewhere, mount a directory that user 1000
+  # owns at /backup, or use --archive=s3://BUCKET/PATH (docs/operations/s3.md).
+  backup:

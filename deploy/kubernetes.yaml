@@ -40,7 +40,12 @@ spec:
       labels: { app: dqlite }
     spec:
       terminationGracePeriodSeconds: 30
-      securityContext: { runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000 }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -60,6 +65,11 @@ spec:
             - --secret-file=/secret/cluster.secret
             - --http=0.0.0.0:8081
             - --http-token-file=/secret/http.token
+            # The backup. Put the bucket's credentials into the Secret "dqlite-s3" (docs/operations/s3.md).
+            # - --archive=s3://BUCKET/PATH
+            # - --auto-restore
+          envFrom:
+            - secretRef: { name: dqlite-s3, optional: true }
           env:
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -90,10 +100,14 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }
+            readOnlyRootFilesystem: true
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secret, mountPath: /secret, readOnly: true }
+            # For commands such as fork and restore.
+            - { name: tmp, mountPath: /tmp }
       volumes:
+        - { name: tmp, emptyDir: {} }
         - name: secret
           secret: { secretName: dqlite, defaultMode: 0440 }
   volumeClaimTemplates:

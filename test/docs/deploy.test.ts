@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { VERSION } from '../../src/base/lib/version.ts';
 import { engineOptionsOf } from '../../src/node/options.ts';
 import { run } from '../support/child.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
@@ -27,6 +28,25 @@ test('the serve commands in deploy/ use valid options and include the required o
       for (const name of ['address', 'dir', 'join', 'http']) assert.ok(names.includes(name), `${file}: --${name}`);
       assert.ok(!names.includes('id'), `${file}: a node that has lost its data needs a new id`);
     }
+  }
+});
+
+test('an HTTP port that others can reach requires a token', () => {
+  for (const file of ['dqlite-node.service', 'kubernetes.yaml'])
+    assert.match(readFileSync(path.join(ROOT, 'deploy', file), 'utf8'), /^[ -]+--http-token-file=/m, file);
+});
+
+test('the pods have the current image, and the settings of the restricted Pod Security level', () => {
+  const settings = [
+    `image: dqlite-node:${VERSION}`,
+    'runAsNonRoot: true',
+    'seccompProfile: { type: RuntimeDefault }',
+    'allowPrivilegeEscalation: false',
+    'capabilities: { drop: [ALL] }',
+  ];
+  for (const file of ['kubernetes.yaml', 'kubernetes-maintenance.yaml']) {
+    const lines = readFileSync(path.join(ROOT, 'deploy', file), 'utf8').split(/\n */);
+    for (const setting of settings) assert.ok(lines.includes(setting), `${file}: ${setting}`);
   }
 });
 
