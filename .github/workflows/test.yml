@@ -1,5 +1,5 @@
 # The full suites need Linux and other programs, and run from .ci/run. This runs the portable tests on each system,
-# and a nightly search on fresh seeds.
+# the Compose files, and a nightly search on fresh seeds.
 name: test
 
 on:
@@ -39,6 +39,25 @@ jobs:
       - name: Run the quick suite
         if: ${{ !cancelled() }}
         run: npm test
+
+  compose:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # The upgrade test builds the last release.
+          fetch-depth: 0
+      - uses: actions/setup-node@v4
+        with:
+          node-version: latest
+          cache: npm
+      - run: npm ci
+      # The tests would be skipped without Docker.
+      - run: docker compose ls
+      - run: node dist/scripts/test.js full interop/compose
 
   search:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

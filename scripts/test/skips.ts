@@ -5,6 +5,7 @@ import type { Outcome, ProcessResult } from './process.ts';
 /** The reasons that each file may give. */
 const ALLOWED: Readonly<Record<string, readonly string[]>> = {
   'test/core/durability/memory-limit.test.ts': ['systemd cannot create a cgroup with a limit here'],
+  'test/interop/compose.test.ts': ['requires Docker with Compose'],
   'test/node/cluster/portable.test.ts': ['requires Windows'],
 };
 

@@ -57,10 +57,11 @@ const SLOW = [
   'src/base/simulation/host',
 ];
 
-/** The gate omits these, which need a browser, S3 servers, Prometheus or more of the packages in test/interop/clients. */
+/** The gate omits these, which need a browser, Docker, S3 servers, Prometheus or more of the packages in test/interop/clients. */
 const INTEROP_NOT_IN_GATE = [
   'test/interop/archive-s3.',
   'test/interop/bundle.',
+  'test/interop/compose.',
   'test/interop/console',
   'test/interop/drizzle.',
   'test/interop/environments.',
