@@ -18,7 +18,7 @@ export const enqueue = (tx, payload) => tx.sql`INSERT INTO job (payload) VALUES 
 
 /**
  * Runs the jobs of all matching databases until the client is closed. `handle` gets `{ db, key, payload, signal }`.
- * `key` is the same for all attempts of a job.
+ * `key` is the same for all attempts of a job. Rejects if the cluster was restored: the application must then restart.
  */
 export async function work(tenants, match, handle) {
   const timers = new Map();
@@ -45,6 +45,7 @@ export async function work(tenants, match, handle) {
       return;
     } catch (error) {
       if (error.code === 'CLOSED') return;
+      if (error.clusterChanged) throw error;
       console.error(`subscribing again: ${error.message}`);
       await sleep(1000);
     }

@@ -2,13 +2,14 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { connect } from '../../src/client/index.ts';
+import { connect, connectMany } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { rejects } from '../support/client/suite.ts';
 import type { FakeServer } from '../support/client/fake-server.ts';
 import { freePort } from '../support/ports.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { within } from '../support/wait.ts';
 
 const MINE = 'a'.repeat(32);
 const OTHER = 'b'.repeat(32);
@@ -32,6 +33,59 @@ test('the client rejects a node of another cluster at a known address', async t 
   assert.deepEqual(await other.query('SELECT * FROM sqlite_schema'), []);
   await other.close();
 });
+
+test('every kind of call reports a replaced cluster without waiting for a leader', async t => {
+  const address = `127.0.0.1:${await freePort()}`;
+  const first = await Node.start({ address, directory: temporaryDirectory(t), thread: false });
+  const options = { servers: [address], acquireTimeoutMs: 600_000 };
+  const [db, many] = [await connect({ ...options, database: 'x' }), await connectMany(options)];
+  t.after(() => Promise.all([db.close({ timeoutMs: 0 }), many.close({ timeoutMs: 0 })]));
+  await many.get('x').exec('CREATE TABLE t (a)');
+  const feed = db.changes({ initial: true });
+  await feed.next();
+  await first.close();
+  const second = await Node.start({ address, directory: temporaryDirectory(t), thread: false });
+  t.after(() => second.close());
+  const calls: Record<string, () => Promise<unknown>> = {
+    query: () => db.query('SELECT 1'),
+    write: () => db.exec('INSERT INTO t VALUES (1)'),
+    transaction: () => db.transaction(tx => tx.exec('DELETE FROM t'), { retries: 1_000_000 }),
+    'lazy transaction': () => db.transaction(tx => tx.exec('DELETE FROM t'), { mode: 'lazy' }),
+    once: () => db.once('key', async () => 1),
+    lock: () => db.lock('name', async () => 1),
+    'running feed': () => feed.next(),
+    'live query': () => db.sql`SELECT * FROM t`.live().next(),
+    listen: () => db.listen('channel').ready,
+    administration: () => db.cluster.servers(),
+    'one of many databases': () => many.get('x').query('SELECT 1'),
+    'changed databases': () => many.changes({ match: '*' }).next(),
+  };
+  const expected = { code: 'NO_LEADER', clusterChanged: true, message: /restored or replaced.* must restart/ };
+  for (const [name, call] of Object.entries(calls)) await assert.rejects(within(call(), name), expected, name);
+});
+
+for (const [situation, ids, clusterChanged] of [
+  ['one stray server while the cluster is down', [OTHER, undefined, undefined], undefined],
+  ['two stray servers of different clusters', [OTHER, 'c'.repeat(32), undefined], undefined],
+  ['another cluster while a member still responds', [OTHER, OTHER, MINE], undefined],
+  ['another cluster at most addresses', [OTHER, OTHER, undefined], true],
+] as const) {
+  test(`clusterChanged is ${clusterChanged} for ${situation}`, async () => {
+    const servers = await SimulatedServers.start(3);
+    for (const server of servers.list) server.clusterId = MINE;
+    const db = await servers.run(servers.connect());
+    servers.elect('');
+    for (const [i, server] of servers.list.entries()) {
+      server.clusterId = ids[i];
+      server.hangUp();
+      if (ids[i] === undefined) await servers.run(server.stop());
+    }
+    await servers.scheduler.runFor(NOTICED_MS);
+    const error = await rejects(servers.run(db.exec('INSERT 1')), { code: 'NO_LEADER' });
+    assert.equal(error.clusterChanged, clusterChanged);
+    await servers.run(db.close());
+  });
+}
 
 test('the client does not follow a member address that now belongs to another cluster', async () => {
   const servers = await SimulatedServers.start(3);

@@ -84,6 +84,11 @@ test('the error for a lost connection indicates whether the transaction can be r
   assert.equal(prismaError(usage, false), usage);
 });
 
+test('the error for a replaced cluster keeps clusterChanged', () => {
+  const error = prismaError(new DqliteError('NO_LEADER', 'replaced', { clusterChanged: true }), false);
+  assert.equal((error as { cause: DqliteError }).cause.clusterChanged, true);
+});
+
 test('the Prisma adapter supports savepoints, and other writes wait for an open transaction', async () => {
   const insert = (name: string): SqlQuery => query('INSERT INTO team (name) VALUES (?)', [name, 'string']);
   const transaction = await adapter.startTransaction();

@@ -51,6 +51,8 @@ export interface DqliteErrorOptions {
   readonly sqliteCode?: number | undefined;
   /** Whether the write took effect. Undefined for errors of reads. */
   readonly committed?: boolean | 'unknown' | undefined;
+  /** Whether another cluster has replaced the client's. Default: the value of `cause`. */
+  readonly clusterChanged?: boolean | undefined;
   /** The SQL text of the failed statement. */
   readonly sql?: string | undefined;
 }
@@ -84,6 +86,11 @@ export class DqliteError extends Error {
    * not report that case, so on C dqlite `committed` is `false` after RAISE(FAIL) and ON CONFLICT FAIL.
    */
   readonly committed: boolean | 'unknown' | undefined;
+  /**
+   * Set on NO_LEADER if another cluster has replaced the one that this client has been using, as after a restore. Retries do not
+   * help. Restart the application, because it may hold ids and cached rows that the new cluster does not have.
+   */
+  declare readonly clusterChanged?: true;
   /** The failed statement. It can contain personal data, so it is not enumerable and loggers omit it. */
   declare readonly sql: string | undefined;
 
@@ -94,6 +101,7 @@ export class DqliteError extends Error {
     this.sqliteCode = options.sqliteCode;
     this.sqliteName = options.sqliteCode === undefined ? undefined : sqliteCodeName(options.sqliteCode);
     this.committed = options.committed;
+    if (options.clusterChanged ?? isClusterChange(options.cause)) this.clusterChanged = true;
     Object.defineProperty(this, 'sql', { value: options.sql });
     Object.defineProperty(this, ERROR_BRAND, { value: true });
   }
@@ -102,6 +110,13 @@ export class DqliteError extends Error {
   static override [Symbol.hasInstance](value: unknown): boolean {
     return typeof value === 'object' && value !== null && ERROR_BRAND in value;
   }
+}
+
+const isClusterChange = (error: unknown): boolean => error instanceof DqliteError && error.clusterChanged === true;
+
+/** Copies `clusterChanged`, if it is set, to a driver's own form of an error. */
+export function withClusterChange<T extends object>(target: T, source: Pick<DqliteError, 'clusterChanged'>): T {
+  return source.clusterChanged === true ? Object.assign(target, { clusterChanged: true }) : target;
 }
 
 /** Returns the error of a call whose signal was aborted. */

@@ -196,10 +196,11 @@ export class NodeStream {
   }
 
   async #beginRound(): Promise<void> {
-    const { host, settings } = this.#context;
+    const { host, settings, finder } = this.#context;
     if (this.#alternativeSearch === 'looking') this.#alternativeSearch = 'exhausted';
     if (this.#searchRounds++ > 0) {
       const errors = [...this.#errors.values()];
+      if (errors.some(({ code }) => code === 'CONFIGURATION')) await finder.checkClusterUnchanged();
       const isLate = host.clock.monotonicMs() - this.#searchStartMs! >= settings.acquireTimeoutMs;
       const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(isTransient);
       if (isLate || isUnsupported) throw this.#noNodeError(isUnsupported);

@@ -151,12 +151,13 @@ function isReturningRejected(error: unknown): boolean {
   return error instanceof DqliteError && error.sqliteCode === SQLITE_ROW && error.sql === ONCE_SQL.take;
 }
 
-function unknownOutcomeError({ code, message, sqliteCode }: DqliteError, cause: unknown): DqliteError {
+function unknownOutcomeError({ code, message, sqliteCode, clusterChanged }: DqliteError, cause: unknown): DqliteError {
   return new DqliteError(code, message, {
     hint: 'the operation may have taken effect: call once() again with the same key to get the stored result or retry the operation',
     committed: 'unknown',
     cause,
     sqliteCode,
+    clusterChanged,
   });
 }
 

@@ -199,10 +199,11 @@ export class LocalReplica {
   withStalenessNote(plan: ParsedSql, error: DqliteError): DqliteError {
     if (!plan.isRead || plan.needsLeader || this.isFresh || error.code !== 'NO_LEADER') return error;
     const age = this.stalenessMs === Infinity ? 'is unknown' : `is ${Math.round(this.stalenessMs)} ms`;
-    const { hint, cause } = error;
+    const { hint, cause, clusterChanged } = error;
     return new DqliteError('NO_LEADER', `${error.message}; the age of this node's local replica ${age}`, {
       hint,
       cause,
+      clusterChanged,
     });
   }
 

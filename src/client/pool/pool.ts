@@ -374,7 +374,7 @@ export class Pool implements LimitedPool {
         return;
       } catch (error) {
         this.#lastOpenError = error;
-        if (error instanceof DqliteError && error.sqliteCode === SQLITE_CANTOPEN) {
+        if (error instanceof DqliteError && (error.sqliteCode === SQLITE_CANTOPEN || error.clusterChanged === true)) {
           // Reject only the calls that began before this attempt. For later calls, the database may exist by now.
           for (const waiter of this.#admission.removeThrough(sequence))
             waiter.reject(withOutcome(error, { committed: false }));

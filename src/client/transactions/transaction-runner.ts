@@ -131,6 +131,6 @@ const isRowidConflict = (error: unknown): boolean =>
 function hadNoEffect(thrown: unknown): boolean {
   // Unwrap the error, because an ORM that runs inside the transaction wraps the client's errors.
   const error = isError(thrown) && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
-  if (!(error instanceof DqliteError) || error.committed === 'unknown') return false;
+  if (!(error instanceof DqliteError) || error.committed === 'unknown' || error.clusterChanged === true) return false;
   return isBusy(error) || canRetryOnAnotherServer(error) || isConflict(error) || error.code === 'NO_LEADER';
 }

@@ -196,7 +196,7 @@ export function canRetryOnAnotherServer(error: DqliteError): boolean {
 
 /** Returns a copy of the error with the given `sql` and `committed`. */
 export function withOutcome(
-  { code, message, sqliteCode, hint, cause }: DqliteError,
+  { code, message, sqliteCode, hint, cause, clusterChanged }: DqliteError,
   outcome: { readonly sql?: string; readonly committed: boolean | 'unknown' | undefined },
 ): DqliteError {
   const { sql, committed } = outcome;
@@ -207,6 +207,7 @@ export function withOutcome(
     sql,
     cause,
     sqliteCode,
+    clusterChanged,
   });
 }
 

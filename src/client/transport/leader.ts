@@ -77,6 +77,16 @@ interface Leader {
   readonly memberAddress: string;
 }
 
+/** The cause of the error for a server that does not belong to the client's cluster. */
+class ForeignCluster extends Error {
+  readonly clusterId: string;
+
+  constructor(clusterId: string) {
+    super(`the server reports cluster ${clusterId}`);
+    this.clusterId = clusterId;
+  }
+}
+
 export class LeaderFinder implements ServerFinder {
   /** The configured addresses. */
   readonly servers: readonly string[];
@@ -201,7 +211,7 @@ export class LeaderFinder implements ServerFinder {
       try {
         return await attempt();
       } catch (error) {
-        if (!(error instanceof DqliteError)) throw error;
+        if (!(error instanceof DqliteError) || error.clusterChanged === true) throw error;
         const isRetryable =
           error.code === 'NOT_LEADER' ||
           (error.code === 'NO_LEADER' && (this.#hasAnyResponded || !failsIfAllUnreachable));
@@ -215,7 +225,7 @@ export class LeaderFinder implements ServerFinder {
   async search(ask = (address: string): Promise<LeaderReply> => this.#askForLeader(address)): Promise<WireConnection> {
     this.#hasAnyResponded = false;
     const { clock, serversAt } = this.#host;
-    const search = searchLeader(clock, new Set([...this.servers, ...this.#knownMembers]), ask, serversAt);
+    const search = searchLeader(clock, this.servers, ask, serversAt, this.#knownMembers);
     this.#runningSearch = search;
     try {
       const connection = await search;
@@ -225,6 +235,15 @@ export class LeaderFinder implements ServerFinder {
       return connection;
     } finally {
       if (this.#runningSearch === search) this.#runningSearch = undefined;
+    }
+  }
+
+  /** Asks all servers, and rejects with DqliteError NO_LEADER only if another cluster has replaced the client's. */
+  async checkClusterUnchanged(): Promise<void> {
+    try {
+      (await this.search()).close();
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.clusterChanged === true) throw error;
     }
   }
 
@@ -285,6 +304,7 @@ export class LeaderFinder implements ServerFinder {
       'CONFIGURATION',
       `belongs to cluster ${clusterId}, but this client has been using cluster ${this.clusterId}`,
       {
+        cause: new ForeignCluster(clusterId),
         hint: 'make sure that all listed servers belong to the same cluster. If the cluster was replaced on purpose, restart the client',
       },
     );
@@ -310,13 +330,16 @@ export class LeaderFinder implements ServerFinder {
  */
 export function searchLeader(
   clock: Clock,
-  servers: Iterable<string>,
+  servers: readonly string[],
   ask: (address: string) => Promise<LeaderReply>,
   serversAt: ClientHost['serversAt'] = () => undefined,
+  knownMembers: readonly string[] = [],
 ): Promise<WireConnection> {
   return new Promise((resolve, reject) => {
     const replies = new Map<string, LeaderReply | Error | undefined>();
     const pending = new Set<string>();
+    /** The addresses behind each of `servers`. */
+    const configured = new Map<string, readonly string[]>(servers.map(server => [server, [server]]));
     let redirects = 0;
     let isDone = false;
 
@@ -343,7 +366,7 @@ export function searchLeader(
         pending.delete(address);
         if (pending.size === 0 && !isDone) {
           isDone = true;
-          reject(noLeaderError(replies));
+          reject(clusterChangedError(replies, new Set([...configured.values()].flat())) ?? noLeaderError(replies));
         }
         if (!isDone) await sleep(clock, backoffDelayMs(POLL_BACKOFF, attempt), true);
       }
@@ -352,11 +375,13 @@ export function searchLeader(
     /** Polls every address of a DNS name. The search cannot fail while the name is being resolved. */
     const pollAll = async (name: string, resolving: Promise<readonly string[]>): Promise<void> => {
       pending.add(name);
-      for (const address of await resolving) if (!replies.has(address)) void poll(address);
+      const addresses = await resolving;
+      if (configured.has(name)) configured.set(name, addresses);
+      for (const address of addresses) if (!replies.has(address)) void poll(address);
       if (!replies.has(name)) pending.delete(name);
     };
 
-    for (const address of servers) {
+    for (const address of new Set([...servers, ...knownMembers])) {
       const resolving = serversAt(address);
       if (resolving === undefined) void poll(address);
       else void pollAll(address, resolving);
@@ -371,8 +396,28 @@ function checkClusterId(reply: LeaderReply, expected: string | undefined): Leade
   throw new DqliteError('CONFIGURATION', `belongs to cluster ${clusterId}, but is listed as a member of ${expected}`);
 }
 
+/**
+ * Returns an error if no member of the client's cluster has responded, and one other cluster has most of the configured addresses.
+ * A stray server during an outage is not enough: the application would restart, and then write to that server's cluster.
+ */
+function clusterChangedError(replies: LeaderReplies, configured: ReadonlySet<string>): DqliteError | undefined {
+  if ([...replies.values()].some(reply => !(reply instanceof Error) && reply?.isNew !== true)) return undefined;
+  const foreignIds = [...configured].flatMap(address => {
+    const reply = replies.get(address);
+    return reply instanceof Error && reply.cause instanceof ForeignCluster ? reply.cause.clusterId : [];
+  });
+  const hasMajority = (id: string): boolean => 2 * foreignIds.filter(other => other === id).length > configured.size;
+  if (!foreignIds.some(hasMajority)) return undefined;
+  const message = `the cluster was restored or replaced, so this application must restart: ${describeReplies(replies)}`;
+  return new DqliteError('NO_LEADER', message, {
+    hint: 'restart the client and its application, which may hold ids and cached rows that the new cluster does not have',
+    committed: false,
+    clusterChanged: true,
+  });
+}
+
 function noLeaderError(replies: LeaderReplies): DqliteError {
-  const list = [...replies].map(([address, reply]) => describeReply(address, reply)).join('; ');
+  const list = describeReplies(replies);
   for (const [address, reply] of replies) {
     if (reply === undefined || reply instanceof Error || !(replies.get(reply.leader) instanceof Error)) continue;
     const { leader } = reply;
@@ -397,6 +442,10 @@ function noLeaderHint(replies: LeaderReplies): string {
   const isNew = reached.length > 0 && reached.every(([, reply]) => (reply as LeaderReply).isNew === true);
   if (!isNew) return 'check that a majority of the servers are running';
   return `a new cluster must be bootstrapped: start all of its nodes, then run dqlite-node bootstrap -s ${reached[0]![0]}`;
+}
+
+function describeReplies(replies: LeaderReplies): string {
+  return [...replies].map(([address, reply]) => describeReply(address, reply)).join('; ');
 }
 
 function describeReply(address: string, reply: LeaderReply | Error | undefined): string {

@@ -1,6 +1,7 @@
 /** Converts client errors to Prisma errors, because applications check for Prisma codes such as P2002. */
 
 import { DriverAdapterError, type Error as PrismaError, type MappedError } from '@prisma/driver-adapter-utils';
+import { withClusterChange } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY } from '../../base/lib/sqlite-codes.ts';
 import { DqliteError } from '../../client/index.ts';
 
@@ -19,7 +20,7 @@ export function prismaError(error: unknown, inTransaction: boolean): unknown {
     originalCode: error.sqliteName ?? error.code,
     originalMessage: hint === undefined ? message : `${message} (${hint})`,
   };
-  return new DriverAdapterError(payload);
+  return new DriverAdapterError(withClusterChange(payload, error));
 }
 
 const COMMIT_ERROR_CODES: Partial<Record<MappedError['kind'], string>> = {

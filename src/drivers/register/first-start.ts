@@ -24,7 +24,7 @@ const CLOSE_WAIT_MS = 10_000;
 const OPEN_FILE_POLL_MS = 500;
 
 export const isTransient = (error: unknown): error is DqliteError =>
-  error instanceof DqliteError && TRANSIENT_CODES.includes(error.code);
+  error instanceof DqliteError && TRANSIENT_CODES.includes(error.code) && error.clusterChanged !== true;
 
 export interface ImportFilesOptions extends FilesOptions {
   readonly signal?: AbortSignal;

@@ -41,7 +41,9 @@ interface QueuedPacket {
 type Receiver = (packet: Packet) => void;
 
 const isRetryable = (error: unknown): boolean =>
-  error instanceof DqliteError && (isTransient(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT');
+  error instanceof DqliteError &&
+  error.clusterChanged !== true &&
+  (isTransient(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT');
 
 export class PacketBus {
   readonly #db: Client;

@@ -2,6 +2,7 @@
 
 import { EventEmitter } from 'node:events';
 import type { MessagePort } from 'node:worker_threads';
+import { withClusterChange } from '../../base/lib/errors.ts';
 import type { Row, RowChange, Value } from '../../client/index.ts';
 import { feedOptionsError } from '../../protocol/feed-position.ts';
 import type { FeedMessage } from './replicated/messages.ts';
@@ -38,7 +39,7 @@ export class PortChangeWatcher extends EventEmitter implements ChangeWatcher {
     if ('failed' in message) {
       const { message: text, code, sqliteCode } = message.failed;
       this.close();
-      this.emit('error', this.#format.error(new SqlFailure(text, code, sqliteCode)));
+      this.emit('error', this.#format.error(withClusterChange(new SqlFailure(text, code, sqliteCode), message.failed)));
       return;
     }
     this.#port.postMessage('taken');

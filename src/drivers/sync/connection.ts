@@ -172,6 +172,7 @@ export class SqlFailure extends Error {
   /** The name of the result code, or `DQLITE_OUTCOME_UNKNOWN`. */
   readonly code: string;
   readonly committed: boolean | 'unknown' | undefined;
+  declare readonly clusterChanged?: true;
 
   constructor(message: string, code: string, sqliteCode: number | undefined, committed?: boolean | 'unknown') {
     super(message);

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { Worker } from 'node:worker_threads';
@@ -60,6 +61,21 @@ test('other processes and threads share the node of their directory, and take ov
   const all = ['first', 'second', 'worker', 'end', 'alone'].map(name => ({ name }));
   assert.deepEqual(await names(second), all);
   assert.deepEqual((await second.ask({ sql: 'SELECT twice(2) AS four', defines: 'twice' })).rows, [{ four: 4 }]);
+});
+
+test('a secondary process that outlives its cluster gets clusterChanged', async t => {
+  const env = { DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: temporaryDirectory(t) };
+  const first = new Instance(t, env);
+  await first.ask({ sql: START });
+  const second = new Instance(t, env);
+  const insert = { sql: 'INSERT INTO visit VALUES (?)', times: 1 };
+  await second.ask({ ...insert, counts: true });
+  first.child.input('');
+  await first.child.end();
+  rmSync(env.DQLITE_DIRECTORY, { recursive: true });
+  await new Instance(t, env).ask({ sql: START });
+  for (const order of [insert, { ...insert, counts: true }, { sql: 'SELECT ? FROM visit', times: 1 }])
+    assert.deepEqual((await second.ask(order)).codes, ['SQLITE_BUSY clusterChanged'], JSON.stringify(order));
 });
 
 test('secondary processes run transactions on their own mirrors, and continue when the primary process exits', async t => {

@@ -34,6 +34,8 @@ export interface SyncAnswer {
 
 const db = new Database('app.db');
 
+const codeOf = ({ code, clusterChanged }: SqliteError): string => (clusterChanged ? `${code} clusterChanged` : code);
+
 /** Continues after each error, like an application that expects errors. Returns the outcome of each step. */
 function loseTransaction(leader: number, byHand: SyncOrder['byHand']): SyncAnswer {
   const codes: string[] = [];
@@ -84,7 +86,7 @@ function run({ sql = '', values = [], times, counts, defines, isLast, kills, byH
   try {
     statement = db.prepare(sql);
   } catch (error) {
-    return { codes: [(error as SqliteError).code] };
+    return { codes: [codeOf(error as SqliteError)] };
   }
   const runCounted = db.transaction(() => {
     statement.run(...values, db.prepare<[], number>('SELECT count(*) FROM visit').pluck().get()!);
@@ -97,7 +99,7 @@ function run({ sql = '', values = [], times, counts, defines, isLast, kills, byH
       if (i === 5) console.log('writing');
     } catch (error) {
       if (!(error instanceof SqliteError)) throw error;
-      codes.push(error.code);
+      codes.push(codeOf(error));
     }
   }
   if (times !== undefined) return { done, codes };

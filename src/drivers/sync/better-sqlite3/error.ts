@@ -1,5 +1,6 @@
 /** The error class of the better-sqlite3 API. */
 
+import { withClusterChange } from '../../../base/lib/errors.ts';
 import { SqlFailure, runTranslatingErrors } from '../connection.ts';
 
 export class SqliteError extends Error {
@@ -7,6 +8,8 @@ export class SqliteError extends Error {
   readonly code: string;
   /** Whether a write took effect. Set only on errors that come from the cluster. */
   declare readonly committed?: boolean | 'unknown';
+  /** Set if the cluster was restored or replaced. The application must restart. */
+  declare readonly clusterChanged?: true;
 
   constructor(message: string, code: string) {
     if (typeof code !== 'string') throw new TypeError('the code of an SqliteError must be a string');
@@ -24,5 +27,5 @@ export function translateError(error: unknown): unknown {
   if (!(error instanceof SqlFailure)) return error;
   const sqliteError = new SqliteError(error.message, error.code);
   if (error.committed !== undefined) Object.defineProperty(sqliteError, 'committed', { value: error.committed });
-  return sqliteError;
+  return withClusterChange(sqliteError, error);
 }

@@ -1,5 +1,6 @@
 /** The errors of the node:sqlite API: built-in error classes with a `code` property. */
 
+import { withClusterChange } from '../../../base/lib/errors.ts';
 import { SqlFailure, runTranslatingErrors } from '../connection.ts';
 import { memorySqlite } from '../memory/connection.ts';
 
@@ -17,7 +18,7 @@ export const withApiErrors = <T>(work: () => T): T => runTranslatingErrors(work,
 export function translateError(error: unknown): unknown {
   if (!(error instanceof SqlFailure)) return error;
   const { message, code, sqliteCode, committed } = error;
-  const effect = committed === undefined ? {} : { committed };
+  const effect = withClusterChange(committed === undefined ? {} : { committed }, error);
   if (sqliteCode === undefined) return Object.assign(codedError(Error, code, message), effect);
   const { exports: c, heap } = memorySqlite();
   const errstr = heap.string(c.sqlite3_errstr(sqliteCode));

@@ -1,5 +1,6 @@
 /** Errors that are specific to replicated databases. */
 
+import { withClusterChange } from '../../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../../base/lib/sqlite-codes.ts';
 import { SqlFailure, sqliteFailure } from '../connection.ts';
 
@@ -41,7 +42,7 @@ export const replicaBehindError = (leaderRunsOldVersion: boolean): SqlFailure =>
 /** Changes `committed: false` to `'unknown'`, for an error in a script whose earlier statements have committed. */
 export function withUnknownOutcome(error: unknown): unknown {
   if (!(error instanceof SqlFailure) || error.committed !== false) return error;
-  return new SqlFailure(error.message, error.code, error.sqliteCode, 'unknown');
+  return withClusterChange(new SqlFailure(error.message, error.code, error.sqliteCode, 'unknown'), error);
 }
 
 export const tooManyRowsError = (limit: number): SqlFailure =>

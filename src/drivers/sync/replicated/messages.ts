@@ -108,6 +108,7 @@ export interface CallError {
   readonly sqliteCode: number | undefined;
   readonly committed: boolean | 'unknown' | undefined;
   readonly hasNoLeader: boolean;
+  readonly clusterChanged?: true;
 }
 
 export interface CallReply {

@@ -18,6 +18,7 @@ import {
 } from '../../../base/host/index.ts';
 import type { Thread, Timer } from '../../../base/host/index.ts';
 import type { Environment } from '../../../base/lib/environment.ts';
+import { withClusterChange } from '../../../base/lib/errors.ts';
 import { SqlFailure } from '../connection.ts';
 import { printNotice } from '../print.ts';
 import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
@@ -33,7 +34,7 @@ const STOP_TIMEOUT_MS = 10_000;
 /** Returns the value of a reply. Throws SqlFailure if the call failed. */
 export function unwrapReply({ value, failed }: CallReply): unknown {
   if (failed === undefined) return value;
-  throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
+  throw withClusterChange(new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed), failed);
 }
 
 const threadExitedError = (): SqlFailure =>

@@ -3,7 +3,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { EventEmitter } from 'node:events';
 import { nextTick } from '../../../base/host/index.ts';
-import { messageOf, sqliteCodeName } from '../../../base/lib/errors.ts';
+import { messageOf, sqliteCodeName, withClusterChange } from '../../../base/lib/errors.ts';
 import { SQLITE_IOERR, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
 import { SqlFailure } from '../connection.ts';
 
@@ -12,6 +12,8 @@ export interface Sqlite3Error extends Error {
   readonly errno: number;
   /** The name of the result code, or `DQLITE_OUTCOME_UNKNOWN` if a write may or may not have been committed. */
   readonly code: string;
+  /** Set if the cluster was restored or replaced. The application must restart. */
+  readonly clusterChanged?: true;
 }
 
 export type Callback = (...values: never[]) => unknown;
@@ -28,7 +30,7 @@ function toSqlite3Error(error: unknown): Sqlite3Error {
   const failure = error instanceof SqlFailure ? error : undefined;
   const errno = failure === undefined ? SQLITE_MISUSE : (failure.sqliteCode ?? SQLITE_IOERR) & 0xff;
   const code = failure !== undefined && failure.sqliteCode === undefined ? failure.code : sqliteCodeName(errno)!;
-  return Object.assign(new Error(`${code}: ${messageOf(error)}`), { errno, code });
+  return Object.assign(new Error(`${code}: ${messageOf(error)}`), withClusterChange({ errno, code }, failure ?? {}));
 }
 
 /** Runs application code. An exception is rethrown on the next tick as uncaught, so that it does not interrupt the driver. */

@@ -1,6 +1,6 @@
 /** Converts the client's errors to the errors that the application sees. */
 
-import { DqliteError, messageOf, sqliteCodeName } from '../../../base/lib/errors.ts';
+import { DqliteError, messageOf, sqliteCodeName, withClusterChange } from '../../../base/lib/errors.ts';
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
@@ -19,13 +19,14 @@ export function toCallError(error: unknown, outcome: 'rolled back' | undefined):
   const hint = hintOf(error, outcome);
   const sqliteCode = sqliteCodeOf(error, outcome);
   const name = sqliteCode === undefined ? undefined : sqliteCodeName(sqliteCode);
-  return {
+  const failed: CallError = {
     message: hint === undefined ? error.message : `${error.message}: ${hint}`,
     code: name ?? (error.code === 'SQLITE' ? 'SQLITE_ERROR' : 'DQLITE_OUTCOME_UNKNOWN'),
     sqliteCode,
     committed: outcome === 'rolled back' ? false : error.committed,
     hasNoLeader: error.code === 'NO_LEADER',
   };
+  return withClusterChange(failed, error);
 }
 
 /** Chooses the result code. Applications retry SQLITE_BUSY, so it implies no write and no rollback of their transaction. */

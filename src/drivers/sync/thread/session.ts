@@ -605,7 +605,7 @@ function asUncommittedIfBegin(error: DqliteError, statements: readonly Statement
 }
 
 function isRetryable(error: unknown, statements: readonly StatementInfo[]): boolean {
-  if (!(error instanceof DqliteError)) return false;
+  if (!(error instanceof DqliteError) || error.clusterChanged === true) return false;
   if (error.committed === 'unknown' && !beginsTransaction(statements)) return false;
   if (error.code !== 'SQLITE') return RETRYABLE_CODES.has(error.code);
   return isBusy(error);
