@@ -20,14 +20,29 @@ import type { Reporter } from './report/reporter.ts';
 export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
-/** Returns why a future leader might not support a feature. `failure` is what such a leader would do. */
-function obstacleOf(raft: Raft, feature: 'supportsFreezing' | 'supportsQuotas', failure: string): string | undefined {
-  for (const { id, address, role } of raft.configuration.servers) {
-    const isSupported = id === raft.id || role === 'spare' || raft.progress?.get(id)?.[feature];
-    if (isSupported === undefined) return `${address} has not responded to this leader: start it or remove it`;
-    if (!isSupported) return `${address} runs a version that would ${failure}: upgrade all members`;
-  }
-  return undefined;
+/** Returns the address of another voter or standby that has reported this support. Undefined support means no response yet. */
+function memberWith(
+  raft: Raft,
+  feature: 'supportsFreezing' | 'supportsQuotas',
+  support: false | undefined,
+): string | undefined {
+  return raft.configuration.servers.find(
+    ({ id, role }) => id !== raft.id && role !== 'spare' && raft.progress?.get(id)?.[feature] === support,
+  )?.address;
+}
+
+/** A leader that ignores a freeze loses the writes of a moved tenant, so every possible leader must be known to enforce it. */
+function freezeObstacle(raft: Raft): string | undefined {
+  const old = memberWith(raft, 'supportsFreezing', false);
+  if (old !== undefined) return `${old} runs a version that would accept writes to it: upgrade all members`;
+  const silent = memberWith(raft, 'supportsFreezing', undefined);
+  return silent && `${silent} has not responded to this leader: start it or remove it`;
+}
+
+/** An ignored quota loses no data, so a silent member is no obstacle. If it returns too old, `quota-not-enforced` reports it. */
+function quotaObstacle(raft: Raft): string | undefined {
+  const old = memberWith(raft, 'supportsQuotas', false);
+  return old && `${old} runs a version that would ignore it: upgrade all members`;
 }
 
 const ADMIN_DENIED_MESSAGE = 'a client without the right to administer the cluster tried to change it';
@@ -95,8 +110,8 @@ export function asGatewayNode(
         ),
       ];
     },
-    freezeObstacle: () => obstacleOf(raft, 'supportsFreezing', 'accept writes to it'),
-    quotaObstacle: () => obstacleOf(raft, 'supportsQuotas', 'ignore it'),
+    freezeObstacle: () => freezeObstacle(raft),
+    quotaObstacle: () => quotaObstacle(raft),
     erasureRequests: replica.erasureRequests,
     witness: replica.witness,
     clientIdentified: id => joiner?.onClientNonce(id),
