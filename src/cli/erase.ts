@@ -19,10 +19,11 @@ export async function erase(cluster: Cluster, database: string): Promise<void> {
     waits.clear();
   };
   const timer = setInterval(printWaits, PROGRESS_INTERVAL_MS);
-  const { entry, erased, unreached, setAside, archives } = await cluster
+  const { existed, entry, erased, unreached, setAside, archives } = await cluster
     .erase(database, { onWait: (address, reason) => waits.set(address, reason) })
     .finally(() => clearInterval(timer));
   printLine(`Erased ${database}, up to entry ${entry}, from ${erased.join(', ')}. The grants on its name are revoked.`);
+  if (!existed) printLine('No database had this name: it was deleted earlier, or the name is misspelled.');
   printLine('Not reached:');
   for (const { address, reason } of unreached) printLine(`  ${address} ${UNREACHED_TEXTS[reason]}.`);
   for (const { address, file } of setAside) printLine(`  ${file} in the data directory of ${address}: delete it.`);

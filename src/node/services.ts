@@ -3,6 +3,7 @@
 import { BackgroundTasks } from '../base/host/index.ts';
 import { MIB } from '../base/lib/bytes.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
+import { REPLACE_AFTER_MS } from '../protocol/report.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { findServer, leadershipRank, voters, type Raft, type RaftServer } from '../core/raft/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
@@ -19,7 +20,7 @@ import { replacesOrigin, restoredFrom } from '../recovery/directory/restored-ide
 import { asFeedNode } from './feed-node.ts';
 import { asGatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpEndpoint } from './http-endpoint.ts';
-import { archiveOf, timingOf } from './options.ts';
+import { archiveOf, rolesOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
 import { rehearseCertificate } from './rehearsal/certificates.ts';
 import { LeadershipRehearsal } from './rehearsal/leadership.ts';
@@ -204,6 +205,7 @@ function createReplica(
       replacesOrigin: () => replacesOrigin(parts.idFile),
     },
     followers,
+    replaceAfterMs: rolesOf(options)?.replaceAfterMs ?? REPLACE_AFTER_MS,
     random: host.random,
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
     readMembers: async address => (await import('../client/cluster/index.ts')).fetchMembers(host, address),

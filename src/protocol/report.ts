@@ -37,6 +37,9 @@ export interface RoleOptions {
   readonly removeAfterMs?: number | undefined;
 }
 
+/** The default of `RoleOptions.replaceAfterMs`. */
+export const REPLACE_AFTER_MS = 60_000;
+
 /** The result of verifying the archive against a server's databases. */
 export interface ArchiveVerification {
   /** The log index at which the states were compared. */

@@ -359,6 +359,7 @@ export class Cluster {
       clock: this.#host.clock,
       requestChange: (change, call) => this.#requestJson({ kind: 'rights', change }, 'cannot erase databases', call),
       requestReport: (address, call) => this.#withConnection(address, requestReport, call),
+      databases: call => this.databases(call),
       servers: call => this.servers(call),
     };
     return eraseDatabase(transport, database, options);

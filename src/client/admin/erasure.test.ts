@@ -21,6 +21,7 @@ test('gives no date for the archive that the cluster was restored from', async (
     clock: { ...realClock, wallMs: () => 0 },
     requestChange: async () => '{"entry":5}',
     requestReport: async () => JSON.stringify({ ...report, erasure: { entry: 5, setAside: [] } }),
+    databases: async () => [],
     servers: async () => [],
   };
   assert.deepEqual((await eraseDatabase(transport, 'tenant', {})).archives, [
@@ -36,6 +37,7 @@ test('explains a rejected request only if an older leader has taken over', async
       clock: realClock,
       requestChange: async (change: string) => (change === '' ? listings.shift()! : Promise.reject(rejection)),
       requestReport: async () => undefined,
+      databases: async () => [],
       servers: async () => [],
     };
     return eraseDatabase(transport, 'tenant', { timeoutMs: 5000 });

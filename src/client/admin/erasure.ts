@@ -25,6 +25,8 @@ export interface UnreachedMember {
 
 /** What an erasure has reached. It never reaches forks, exports, other copies, or members that were removed. */
 export interface Erasure {
+  /** Whether the database existed when the call began. If not, it was deleted earlier, or the name is misspelled. */
+  readonly existed: boolean;
   /** The log index up to which the name's data is erased. */
   readonly entry: number;
   /** The addresses of the members whose log, snapshots and page file do not contain the data. */
@@ -46,6 +48,7 @@ export interface ErasureTransport {
   requestChange(change: string, options: CallOptions): Promise<string>;
   /** Resolves with the report of a server (default: the leader), or with undefined for C dqlite. */
   requestReport(address: string | undefined, options: CallOptions): Promise<string | undefined>;
+  databases(options: CallOptions): Promise<readonly { readonly name: string }[]>;
   servers(options: CallOptions): Promise<MemberReport[]>;
 }
 
@@ -102,14 +105,18 @@ class ErasureCall {
 
   async run(database: string): Promise<Erasure> {
     const { clock } = this.#transport;
-    const entry = (this.#entry = await this.#requestDeletion(database));
+    const notBefore = await this.#requestEntry('');
+    // Ask beforehand: after a failover, the leader that responds to the erasure may not be the one that deleted the database.
+    const listed = await this.#acrossFailovers(() => this.#transport.databases(this.#options));
+    const existed = listed.some(({ name }) => name === database);
+    const entry = (this.#entry = await this.#requestDeletion(database, notBefore));
     for (let wasSettled = false; ; await sleep(clock, POLL_MS, true)) {
       const members = await this.#queryMembers(entry);
       const has = (wanted: MemberState['state']): boolean => members.some(({ state }) => state === wanted);
       this.#noteWaits(members);
       const isSettled = has('erased') && !has('pending');
       // One missed response does not show that a member is down.
-      if (isSettled && (wasSettled || !has('down'))) return summarize(entry, members, clock.wallMs());
+      if (isSettled && (wasSettled || !has('down'))) return { existed, ...summarize(entry, members, clock.wallMs()) };
       wasSettled = isSettled;
     }
   }
@@ -128,8 +135,7 @@ class ErasureCall {
     );
   }
 
-  async #requestDeletion(database: string): Promise<number> {
-    const notBefore = await this.#requestEntry('');
+  async #requestDeletion(database: string, notBefore: number): Promise<number> {
     try {
       return await this.#requestEntry(JSON.stringify({ kind: 'erase', database, notBefore }));
     } catch (error) {
@@ -216,7 +222,7 @@ export function waitReasonOf({ erasure, findings }: Pick<NodeReport, 'erasure' |
   return erasure?.waitsFor ?? problem?.message ?? 'the erasure has not started yet';
 }
 
-function summarize(entry: number, members: readonly MemberState[], nowMs: number): Erasure {
+function summarize(entry: number, members: readonly MemberState[], nowMs: number): Omit<Erasure, 'existed'> {
   const archives = members.flatMap(({ report }) => report?.archive ?? []);
   const days = Math.max(0, ...archives.map(archive => archive.days ?? DEFAULT_RETENTION_DAYS)) + EXTRA_RETENTION_DAYS;
   const expires = new Date(nowMs + days * DAY_MS).toISOString().split('T')[0]!;

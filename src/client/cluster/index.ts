@@ -1,6 +1,6 @@
 export type { BootstrapArchive } from './bootstrap.ts';
 export { sendWitnessSync, fetchCommitIndex, anyKnowsLeader, fetchMembers, probeShrinking } from './dial.ts';
-export { isNodeRunningAt, reportOf, surveyCluster } from './survey.ts';
+export { isNodeRunningAt, reportOf, surveyCluster, type SurveyReply } from './survey.ts';
 export { clusterStatus, deriveStatus } from './status.ts';
 export { writesText } from './write-availability.ts';
 export type {
@@ -22,9 +22,9 @@ export type {
   StorageMetrics,
   RoleOptions,
 } from '../../protocol/report.ts';
-export { parseNodeReport } from '../../protocol/report.ts';
+export { parseNodeReport, REPLACE_AFTER_MS } from '../../protocol/report.ts';
 export { fetchReport } from './recovery-check.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
-export { REPLACE_AFTER_MS, RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
+export { RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
 export { removeMember, type DamagedNode } from './removal.ts';
 export { FeedRetentionNotifier } from './retain-notifier.ts';

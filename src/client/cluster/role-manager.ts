@@ -5,7 +5,7 @@
 
 import type { Logger, Timer } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { RoleOptions } from '../../protocol/report.ts';
+import { REPLACE_AFTER_MS, type RoleOptions } from '../../protocol/report.ts';
 import type { ClientHost } from '../host.ts';
 import type { Server, ServerRole } from '../index.ts';
 import { LeaderAccess } from '../admin/leader-access.ts';
@@ -38,7 +38,6 @@ export interface RoleManagerOptions {
   readonly roles: RoleOptions;
 }
 
-export const REPLACE_AFTER_MS = 60_000;
 const MAX_CHECK_INTERVAL_MS = 10_000;
 /** The timeout for each request in `handOverVote`. */
 const HANDOVER_TIMEOUT_MS = 5000;

@@ -26,6 +26,8 @@ const FAILURE_PAUSE_MS = 10_000;
 const SWEEP_PAUSE_MS = 1000;
 const SWEEP_PAUSE_RATIO = 4;
 const REPORT_AFTER_MS = 60_000;
+/** Limits the wait for a silent member if `replaceAfterMs` is so long that it turns replacement off. */
+const MAX_RESTART_MS = 600_000;
 const READ_STALL_MS = 10_000;
 /** Longer than `READ_STALL_MS`, because an upload shows progress only with each chunk of 4 MB. */
 const UPLOAD_STALL_MS = 30_000;
@@ -44,6 +46,8 @@ export interface EraserParts {
   readonly incomingSnapshots: IncomingSnapshots;
   readonly pageMaintenance: PageMaintenance | undefined;
   readonly followers: FollowerMonitor;
+  /** A member that has been silent for less than this may be only restarting. */
+  readonly replaceAfterMs: number;
   readonly idFile: IdFile;
 }
 
@@ -192,9 +196,10 @@ export class Eraser {
 
   async #removeEntries(index: LogIndex): Promise<void> {
     const { snapshots } = this.#parts;
+    const startMs = this.#loop.clock.monotonicMs();
     await this.#waitFor(() => {
       const last = this.#loop.log.segmentEndOf(index);
-      const obstacle = this.#archiveObstacle(last) ?? this.#memberObstacle(last);
+      const obstacle = this.#archiveObstacle(last) ?? this.#memberObstacle(last, startMs);
       return obstacle ?? (snapshots.tryRemoveUpTo(last) ? undefined : 'a snapshot is being written');
     });
     await snapshots.pendingWrite;
@@ -205,14 +210,24 @@ export class Eraser {
     return isNeeded ? 'the archive does not have the latest log entries yet' : undefined;
   }
 
-  /** A member that is down cannot delay an erasure, and catches up from a snapshot. */
-  #memberObstacle(index: LogIndex): string | undefined {
+  /**
+   * A member that misses the entries needs a snapshot of all databases, so a silent one gets time to restart. That time counts
+   * from `startMs` at the latest, so a member that keeps crashing cannot renew it.
+   */
+  #memberObstacle(index: LogIndex, startMs: number): string | undefined {
     const { clock, log, raft } = this.#loop;
+    const { followers, replaceAfterMs } = this.#parts;
     if (index < log.firstIndex) return undefined;
-    const behind = [...(raft.progress?.values() ?? [])].find(
-      member => member.match < index && this.#parts.followers.stateOf(member, clock.monotonicMs()) !== 'gone',
-    );
-    return behind && `${behind.peer.address} does not have the latest log entries yet`;
+    const nowMs = clock.monotonicMs();
+    const restartMs = Math.min(replaceAfterMs, MAX_RESTART_MS);
+    for (const member of raft.progress?.values() ?? []) {
+      if (member.match >= index) continue;
+      const { address } = member.peer;
+      if (followers.stateOf(member, nowMs) !== 'gone') return `${address} does not have the latest log entries yet`;
+      if (nowMs - Math.min(member.lastReplyMs, startMs) < restartMs)
+        return `${address} is down, and has up to ${restartMs / 1000} s to restart`;
+    }
+    return undefined;
   }
 
   /** Waits until each stored version is released, or is known not to be the content of an erased database. */

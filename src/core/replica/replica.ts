@@ -73,6 +73,8 @@ export interface ReplicaOptions extends SnapshotOptions {
   readonly witness: WitnessOptions;
   /** Watches the other members while this node leads. */
   readonly followers: FollowerMonitor;
+  /** A member that has been silent for less than this may be only restarting. */
+  readonly replaceAfterMs: number;
   /** Used to generate an identity for a cluster that has none. */
   readonly random: Random;
   /** Checks whether an address accepts connections. See `Host.accepts`. */
@@ -207,6 +209,7 @@ export class Replica implements Replicator, RaftLoop {
       incomingSnapshots: this.#incomingSnapshots,
       pageMaintenance: this.#pageMaintenance,
       followers: this.#options.followers,
+      replaceAfterMs: this.#options.replaceAfterMs,
       idFile: this.#options.idFile,
     });
   }

@@ -31,7 +31,7 @@ async function start(t: TestContext, voters: number, options: MemberOptions): Pr
 
 for (const [storage, options] of Object.entries({ memory: {}, 'the page file': PAGED })) {
   test(`erases a database in ${storage} after a failover, and the old leader follows when it returns`, async t => {
-    const [cluster, tenants] = await start(t, 3, options);
+    const [cluster, tenants] = await start(t, 3, { ...options, roles: { replaceAfterMs: 1000 } });
     const down = await cluster.leader();
     await down.stop();
     const { erased, unreached } = await within(tenants.delete('leaving', { erase: true }), 'the erasure');

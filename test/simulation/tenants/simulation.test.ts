@@ -59,6 +59,47 @@ for (const commits of [1, 2, 3]) {
   });
 }
 
+test('an erasure waits for a member that restarts, which then needs no snapshot', () => {
+  const world = feedWorld({ snapshotTrailing: 1000 });
+  return play(world, async () => {
+    const messages: string[] = [];
+    world.onLog = (_name, _fields, message) => void messages.push(message);
+    const follower = world.members.find(member => member !== world.leader())!;
+    follower.end('crash');
+    const erasure = world.cluster.erase('app');
+    await world.sleep(45_000);
+    await follower.start();
+    const { existed, unreached } = await erasure;
+    assert.deepEqual([existed, unreached, isStored(world)], [true, [], false]);
+    assert.doesNotMatch(messages.join(), /snapshot is being received|install/);
+  });
+});
+
+test('only the first erasure waits for a member that stays down', () => {
+  const world = feedWorld({});
+  return play(world, async () => {
+    world.members.find(member => member !== world.leader())!.end('crash');
+    assert.equal((await world.cluster.erase('app', { timeoutMs: 65_000 })).unreached.length, 1);
+    assert.equal((await world.cluster.erase('app', { timeoutMs: 10_000 })).existed, false);
+  });
+});
+
+test('quotas can be changed and a freeze lifted while the former leader is down', () => {
+  const world = feedWorld({});
+  return play(world, async () => {
+    const { cluster } = world;
+    await cluster.setQuota('app', 1e6);
+    await cluster.freeze('app');
+    world.leader()!.end('crash');
+    while (world.leader() === undefined) await world.sleep(500);
+    await cluster.setQuota('app', 2e6);
+    await cluster.setQuota('new', 1e6);
+    await cluster.removeQuota('new');
+    await cluster.unfreeze('app');
+    await clientOf(world).exec('INSERT INTO t VALUES (zeroblob(1500000))');
+  });
+});
+
 test("a request that arrives again spares the name's next owner", () => {
   const world = feedWorld({});
   return play(world, async () => {
