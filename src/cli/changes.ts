@@ -8,13 +8,13 @@ import { printLine } from './print.ts';
 /** The number of changes to list, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;
 
-/** Prints recent changes and returns the exit code. `option` is the restore point flag to suggest, such as `--to`. */
+/** Prints recent changes and returns the newest. `option` is the restore point flag to suggest, such as `--to`. */
 export async function showChanges(
   options: PastOptions,
   database: string,
   option: string,
   tables?: readonly string[],
-): Promise<number> {
+): Promise<Change | undefined> {
   const changes = tables === undefined ? listChanges(options, database) : listHistory(options, database, { tables });
   const subject = tables === undefined ? database : `${tables.join(', ')} in ${database}`;
   let count = 0;
@@ -34,7 +34,7 @@ export async function showChanges(
   }
   if (newest === undefined) {
     printLine(`the archive has no changes to ${subject} up to that point`);
-    return 1;
+    return undefined;
   }
   const { entry, timeMs, isAbandoned } = newest;
   printLine(
@@ -42,7 +42,7 @@ export async function showChanges(
       ? `These entry numbers belong to an earlier timeline, so specify a time instead: ${option} ${isoTime(timeMs - 1)} is the state before entry ${entry}.`
       : `To get the state before a change, use the previous entry: ${option} ${entry - 1} is the state before entry ${entry}.`,
   );
-  return 0;
+  return newest;
 }
 
 export function rowCountsText({ tables, schema, virtualTables }: HistoryEntry): string {

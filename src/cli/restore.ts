@@ -15,6 +15,7 @@ import { showChanges, isoTime } from './changes.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { nonEmptyVariable } from './environment.ts';
 import { printLine, printNotice, printText } from './print.ts';
+import { warnOfErasureBefore, warnOfErasures } from './restore-erasures.ts';
 import { atOption } from './restore-point.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -51,7 +52,7 @@ export async function run(args: string[]): Promise<number> {
   const options = { ...clientProtectionOf(values), archive: archiveLocationOf(from, values), cluster: values.cluster };
   const at = atOption(values.at);
   if (values.list === true) {
-    return database === undefined ? listArchive(options) : showChanges({ ...options, at }, database, '--at');
+    return database === undefined ? listArchive(options) : listDatabase({ ...options, at }, database);
   }
   const target = outputPath(dir, address, positionals);
   if (dir !== undefined) await checkDirectoryIsFree(nodejsHost(), dir);
@@ -61,6 +62,7 @@ export async function run(args: string[]): Promise<number> {
   try {
     const { databases, entry } = past;
     if (dir !== undefined) {
+      await warnOfErasures(options, past);
       await withRestoreProgress(past, () => past.saveDirectory(dir, address!));
       printLine(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
       printText(startInstructions(dir, address!, options.secretFile));
@@ -127,6 +129,13 @@ function checkOutputDirectory(directory: string): void {
       hint: 'specify a directory, or restore one database with --database NAME FILE',
     });
   }
+}
+
+async function listDatabase(options: PastOptions, database: string): Promise<number> {
+  const newest = await showChanges(options, database, '--at');
+  if (newest === undefined) return 1;
+  await warnOfErasureBefore(options, newest, database);
+  return 0;
 }
 
 async function listArchive(options: PastOptions & { readonly archive: PlaceOptions }): Promise<number> {

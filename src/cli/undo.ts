@@ -69,7 +69,10 @@ export async function run(args: string[]): Promise<number> {
   const interpretation = parsedTargetText(to);
   if (interpretation !== undefined) printLine(interpretation);
   try {
-    if (values.find === true) return await showChanges(restorePointOptionsOf(values, to), database, '--to', tables);
+    if (values.find === true) {
+      const newest = await showChanges(restorePointOptionsOf(values, to), database, '--to', tables);
+      return newest === undefined ? 1 : 0;
+    }
     if (entry !== undefined) {
       const opened = await openEntry(restorePointOptionsOf(values, undefined), database, entry);
       const command = values.yes === true ? undefined : commandText(['undo', ...args, '--yes']);

@@ -5,6 +5,7 @@ import { listClusters as clustersOf, openArchiveLocation } from '../archive/inde
 import type { AbandonedHistory, Archive, ArchivedCluster, Change, PlaceOptions, Span } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../../client/index.ts';
 import { nodejsHost, parseAddress, type Protection } from '../../base/host/index.ts';
+import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import { restorePointText } from './restore-point-tasks.ts';
 import {
   databaseNames,
@@ -144,6 +145,17 @@ export class Past implements AsyncDisposable {
     requireDatabaseKey(this.#restored.pages, database);
     const { host, servers } = this.#server;
     return { host, servers };
+  }
+
+  /** Returns the names whose erasure a cluster that is restored to this point resumes. @internal */
+  async pendingErasures(): Promise<string[]> {
+    if (!this.databases.includes(PERMISSIONS_DATABASE)) return [];
+    return this.#withSource(PERMISSIONS_DATABASE, false, source =>
+      source.withFetchRetry(() => {
+        const hasTable = source.queryStrings("SELECT 1 FROM sqlite_schema WHERE name = 'erasing'").length > 0;
+        return hasTable ? source.queryStrings('SELECT database FROM erasing').flat() : [];
+      }),
+    );
   }
 
   /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
