@@ -2,27 +2,32 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { nodejsHost } from '../base/host/index.ts';
+import { createClientHost, nodejsHost } from '../base/host/index.ts';
 import { isSameAddress } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { ROLES } from '../client/internal.ts';
 import type { Configuration, RaftServer } from '../core/raft/index.ts';
 import { IdFile } from '../core/replica/id-file.ts';
-import { clearExcluded, nextRecovery, writeRecovery } from '../core/replica/index.ts';
+import { clearExcluded, CLUSTER_KEY, nextRecovery, writeRecovery } from '../core/replica/index.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
 import { inspectRecoverable, forceConfiguration, type RecoverableState } from '../recovery/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { askConfirmation } from './confirm.ts';
-import { checkMemberAddress } from './connection-options.ts';
+import { checkMemberAddress, clientProtectionOf, TLS_OPTIONS } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseOptions } from './options.ts';
-import { printText, printErrorText } from './print.ts';
+import { printLine, printText, printErrorText } from './print.ts';
+import { checkQuorumIsLost } from './recover-check.ts';
 import { idOption, requiredOption, UsageError } from './usage.ts';
 
 const OPTIONS = {
   dir: text('PATH')`the data directory`,
   member: repeated('ID,ADDRESS,ROLE')`a member of the new cluster; ROLE is voter, standby or spare; can be repeated`,
-  copy: flag`the directory is a copy, and the original cluster keeps running: leave its witness alone`,
+  copy: flag`the directory is a copy, and the original cluster keeps running: contact neither its members nor its witness`,
+  force: flag`do not ask the removed members whether they still have a leader`,
   yes: flag`do not ask for confirmation`,
+  'secret-file': text('FILE')`the cluster secret, to ask the removed members (or DQLITE_SECRET_FILE, or the contents in
+    DQLITE_SECRET)`,
+  ...TLS_OPTIONS,
   ...S3_OPTIONS,
 };
 
@@ -36,6 +41,9 @@ in the data directory of a stopped dqlite-node or C dqlite node. Writes stored o
      recover prints both before it asks for confirmation.
   3. Run recover on that directory, with its node as the only member. "dqlite-node inspect" shows the node's id.
   4. Start that node with --join. Start the others with --join and empty directories; they copy its data.
+
+recover first asks the members that it would remove. It refuses if they have a leader or a majority of the voters, or
+if one of them is running but cannot be asked.
 
 If you specify several members, recover prints how to start them. If the cluster has a witness, recover tells it that
 the former members must not take over. The S3 options are for that.
@@ -58,6 +66,11 @@ export async function run(args: string[]): Promise<number> {
     throw new DqliteError('CONFIGURATION', `${dir} belongs to node ${self.id}, but no --member has that id`, {
       hint: `add --member ${self.id},${self.address},voter`,
     });
+  }
+  const removed = removedMembers(present.configuration, configuration).map(({ address }) => address);
+  if (removed.length > 0 && values.copy !== true && values.force !== true) {
+    const clientHost = createClientHost(host, clientProtectionOf(values));
+    for (const line of await checkQuorumIsLost(clientHost, removed, idFile.note(CLUSTER_KEY))) printLine(line);
   }
   const witness = await planWitnessRecovery(host, idFile, {
     lastIndex: present.lastIndex,
@@ -128,9 +141,13 @@ function parseMember(text: string): RaftServer {
   return { id, address, role };
 }
 
+function removedMembers(present: Configuration, next: Configuration): RaftServer[] {
+  return present.servers.filter(({ id }) => !next.servers.some(server => server.id === id));
+}
+
 function recoveryPlanText(dir: string, present: RecoverableState, next: Configuration): string {
   const { lastIndex, lastTerm, configuration } = present;
-  const removed = configuration.servers.filter(({ id }) => !next.servers.some(server => server.id === id));
+  const removed = removedMembers(configuration, next);
   const lines = [
     `${dir}: the log ends with entry ${lastIndex} of term ${lastTerm}.`,
     '',

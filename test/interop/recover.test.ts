@@ -24,7 +24,8 @@ test('one of three C nodes is recovered as a single-node cluster, under C dqlite
   writeFileSync(path.join(directory, 'cluster.yaml'), `- Address: ${address}\n  ID: ${FOUNDER_ID}\n  Role: 0\n`);
 
   const member = `${FOUNDER_ID},${address},voter`;
-  const { code, stderr } = await dqliteNode(t, 'recover', '--dir', directory, '--member', member, '--yes');
+  // With --force, recover does not dial the fixture's addresses, which this test does not own.
+  const { code, stderr } = await dqliteNode(t, 'recover', '--dir', directory, '--member', member, '--yes', '--force');
   assert.equal(code, 0, stderr);
   const theirs = await CNode.start(t, base, address);
   const client = await Connection.open(address, 'demo');

@@ -21,7 +21,7 @@ interface IdentityFile {
 const ID_BYTES = 16;
 /** The first bytes of a barrier that proposes a cluster identity. C dqlite treats it as an ordinary barrier. */
 const ENTRY_MAGIC = encodeUtf8('cluster\0');
-const CLUSTER_KEY = 'cluster';
+export const CLUSTER_KEY = 'cluster';
 const PROVISIONAL_KEY = 'provisional-cluster';
 
 export function newClusterId(random: Random): string {

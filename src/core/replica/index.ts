@@ -1,4 +1,4 @@
-export { ClusterIdentity, newClusterId } from './cluster-identity.ts';
+export { CLUSTER_KEY, ClusterIdentity, newClusterId } from './cluster-identity.ts';
 export { checkNotExcluded, clearExcluded, ExcludedPeers, markExcluded } from './exclusion.ts';
 export { nextRecovery, readRecovery, writeRecovery } from './exclusion.ts';
 export { FollowerMonitor } from './followers.ts';
