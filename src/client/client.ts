@@ -116,7 +116,10 @@ export class Client extends Executor implements AsyncDisposable {
     const sqlCache = shared?.sqlCache ?? new ParsedSqlCache();
     super(sqlCache, settings);
     const { servers, connectTimeoutMs } = settings;
-    const finder = shared?.finder ?? new LeaderFinder(host, servers, connectTimeoutMs);
+    // An internal client uses its owner's finder, so that it rejects a replaced cluster too.
+    const finder =
+      (owner === undefined ? shared : owner.#streamContext)?.finder ??
+      new LeaderFinder(host, servers, connectTimeoutMs);
     this.#settings = settings;
     this.#host = host;
     this.#onClosed = closed;
@@ -434,7 +437,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   migrateFrom(directory: MigrationDirectory, options?: MigrateOptions): Promise<string[]> {
     const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true, optimistic: false };
-    const openLenientClient = (): Client => new Client(settings, this.#host, { shared: this.#shared });
+    const openLenientClient = (): Client => new Client(settings, this.#host, { shared: this.#shared, owner: this });
     return migrate({ db: this, openLenientClient }, this.#host, directory, options);
   }
 
