@@ -1,8 +1,12 @@
 /** The parts of the host that the client uses. */
 
+import { waitAtMost } from '../base/host/index.ts';
 import type { Host } from '../base/host/types.ts';
 
-export { sleep, waitAtMost } from '../base/host/index.ts';
+export { isSrvName, sleep, waitAtMost } from '../base/host/index.ts';
+
+/** Long enough for the host to fall back to a name's last good answer. */
+const PROMPT_LOOKUP_MS = 300;
 
 export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & {
   /** The address of the embedded node. Streams try it first. */
@@ -13,8 +17,20 @@ export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & 
   readonly watch?: (client: { readonly isBusy: boolean }) => void;
 };
 
-/** Expands DNS names and returns the addresses of all servers. */
-export async function resolveServers({ serversAt }: ClientHost, addresses: readonly string[]): Promise<string[]> {
-  const servers = await Promise.all(addresses.map(async address => (await serversAt(address)) ?? [address]));
+/** Expands DNS names and returns the addresses of all servers. See `Host.serversAt`. */
+export async function resolveServers({ serversAt }: ClientHost, addresses: readonly string[], { mustBeCurrent = false }: { readonly mustBeCurrent?: boolean } = {}): Promise<string[]> {
+  const servers = await Promise.all(addresses.map(async address => (await serversAt(address, mustBeCurrent)) ?? [address]));
   return [...new Set(servers.flat())];
+}
+
+/** Like `resolveServers`, for a caller that needs any one server. Names whose lookup is slow come last, unexpanded. */
+export async function resolvePromptly({ serversAt, clock }: ClientHost, addresses: readonly string[]): Promise<string[]> {
+  const servers = await Promise.all(
+    addresses.map(async address => {
+      const resolving = serversAt(address);
+      return resolving === undefined ? [address] : waitAtMost(clock, PROMPT_LOOKUP_MS, resolving);
+    }),
+  );
+  const slow = addresses.filter((_, position) => servers[position] === undefined);
+  return [...new Set([...servers.flatMap(found => found ?? []), ...slow])];
 }

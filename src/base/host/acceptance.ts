@@ -2,6 +2,7 @@
 
 import net from 'node:net';
 import { hasNumericHost, parseAddress } from './address.ts';
+import { socketLookup } from './name-lookup.ts';
 import { realClock } from './real-clock.ts';
 import { socketTarget } from './socket-address.ts';
 import { errorCodeOf } from './system-text.ts';
@@ -14,7 +15,8 @@ export function accepts(address: string, timeoutMs: number): Promise<boolean> {
   if (hasNumericHost(address)) return Promise.resolve(true);
   const target = socketTarget(parseAddress(address), address);
   return new Promise(resolve => {
-    const socket = net.connect(target);
+    // A refusal at a former address is no evidence that the process is down.
+    const socket = net.connect({ ...target, lookup: socketLookup({ timeoutMs, mustBeCurrent: true }) });
     let isDialling = !('host' in target) || net.isIP(target.host) !== 0;
     socket.once('lookup', () => (isDialling = true));
     const end = (accepted: boolean): void => {

@@ -1,9 +1,9 @@
 /** `Net` over TCP and, on Linux, abstract Unix sockets. */
 
-import { promises as dns } from 'node:dns';
 import net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
 import { parseAddress, parseServerAddress, isSrvName } from './address.ts';
+import { lookUpHost, lookUpService, socketLookup, type LookupLimits } from './name-lookup.ts';
 import { NodejsConnection } from './nodejs-connection.ts';
 import { Outbox } from './outbox.ts';
 import { nextTurn } from './real-clock.ts';
@@ -18,6 +18,8 @@ import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
  * retransmissions when all reconnect at once.
  */
 const BACKLOG = 4096;
+const DISCOVERY_TIMEOUT_MS = 2000;
+const CURRENT_DISCOVERY_TIMEOUT_MS = 30_000;
 /** Idle time before the first keep-alive probe. */
 export const KEEP_ALIVE_MS = 60_000;
 const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
@@ -65,7 +67,8 @@ export class NodejsNet implements Net {
     const target = socketTarget(parseServerAddress(address), address);
     return new Promise((resolve, reject) => {
       const reading = this.#reader.connectOptions(bytes => connection.received(bytes));
-      const socket = net.connect({ ...target, ...SOCKET_OPTIONS, ...reading } as net.NetConnectOpts);
+      const lookup = socketLookup({ timeoutMs });
+      const socket = net.connect({ ...target, ...SOCKET_OPTIONS, ...reading, lookup } as net.NetConnectOpts);
       const connection: NodejsConnection = new NodejsConnection(socket, { peer: address, outbox: this.#outbox });
       // Read nothing until `attach` has set the handlers.
       socket.pause();
@@ -92,22 +95,23 @@ export class NodejsNet implements Net {
 }
 
 /** Resolves an SRV record, or a host name with several IP addresses, to the servers behind it. See `Host.serversAt`. */
-export function serversAt(address: string): Promise<readonly string[]> | undefined {
+export function serversAt(address: string, mustBeCurrent = false): Promise<readonly string[]> | undefined {
   const parsed = parseAddress(address);
   if (parsed.kind !== 'tcp' || net.isIP(parsed.host) !== 0 || parsed.host === 'localhost') return undefined;
-  const found = isSrvName(address) ? resolveSrvTargets(address) : resolveHostName(address, parsed);
+  const limits = { timeoutMs: mustBeCurrent ? CURRENT_DISCOVERY_TIMEOUT_MS : DISCOVERY_TIMEOUT_MS, mustBeCurrent };
+  const found = isSrvName(address) ? resolveSrvTargets(address, limits) : resolveHostName(address, parsed, limits);
   // If DNS fails, return the address as is. Connecting to it then reports what is wrong with the name.
   return found.catch(() => [address]);
 }
 
-async function resolveSrvTargets(service: string): Promise<string[]> {
-  const records = await dns.resolveSrv(service);
+async function resolveSrvTargets(service: string, limits: LookupLimits): Promise<string[]> {
+  const records = await lookUpService(service, limits);
   return records.length === 0 ? [service] : records.map(({ name, port }) => `${name}:${port}`).toSorted();
 }
 
 /** Returns `address`, then its IP addresses if it has several. The name is first because certificates list host names. */
-async function resolveHostName(address: string, { host, port }: { host: string; port: number }): Promise<string[]> {
-  const all = await dns.lookup(host, { all: true });
+async function resolveHostName(address: string, { host, port }: { host: string; port: number }, limits: LookupLimits): Promise<string[]> {
+  const all = await lookUpHost(host, limits);
   // Use one address family only, because a single machine usually has both an IPv4 and an IPv6 address.
   const families = [4, 6].map(family => all.filter(one => one.family === family).map(one => one.address));
   const several = families.find(({ length }) => length > 1) ?? [];

@@ -467,9 +467,10 @@ export interface Host {
   accepts(address: string, timeoutMs: number): Promise<boolean>;
   /**
    * Resolves an SRV name to its targets, and a host name with several IP addresses to those addresses. Returns
-   * undefined if the address stands only for itself. Never rejects.
+   * undefined if the address stands only for itself. Never rejects. If DNS is slow, the result is the last good one or
+   * the address itself. `mustBeCurrent` waits instead, for decisions that need every server.
    */
-  serversAt(address: string): Promise<readonly string[]> | undefined;
+  serversAt(address: string, mustBeCurrent?: boolean): Promise<readonly string[]> | undefined;
   readonly sameBytes: SameBytes;
   readonly clock: Clock;
   readonly random: Random;

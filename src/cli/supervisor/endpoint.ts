@@ -1,6 +1,7 @@
 /** The TCP addresses of `--listen`, `--to` and `--health`. */
 
 import net from 'node:net';
+import { socketLookup } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 
 export interface Endpoint {
@@ -10,6 +11,7 @@ export interface Endpoint {
 }
 
 const CONNECT_TIMEOUT_MS = 1000;
+const LOOKUP_TIMEOUT_MS = 5000;
 
 /** Parses `host:port`, `[ipv6]:port`, `:port` or `port`. Returns undefined if the text is invalid. */
 export function parseEndpoint(text: string): Endpoint | undefined {
@@ -23,7 +25,7 @@ export const addressText = ({ host = '', port }: Endpoint): string =>
 
 /** Opens a TCP connection that allows each direction to be closed separately. */
 export const connectTo = ({ host = 'localhost', port }: Endpoint): net.Socket =>
-  net.connect({ host, port, allowHalfOpen: true, noDelay: true });
+  net.connect({ host, port, allowHalfOpen: true, noDelay: true, lookup: socketLookup({ timeoutMs: LOOKUP_TIMEOUT_MS }) });
 
 export interface ResolvedEndpoint {
   readonly host: string;

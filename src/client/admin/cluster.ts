@@ -9,7 +9,7 @@ import type { StatisticsFilter, StatisticsReport } from '../../base/lib/statemen
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
 import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
-import { resolveServers, type ClientHost } from '../host.ts';
+import { resolvePromptly, resolveServers, type ClientHost } from '../host.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { expectKind, WireConnection, type WireReply, type ReplyOf } from '../transport/connection.ts';
 import { ROLES, type LeaderFinder, type LeaderWaitOptions } from '../transport/leader.ts';
@@ -93,7 +93,12 @@ export class Cluster {
    */
   async bootstrap(options?: BootstrapOptions): Promise<boolean> {
     const { clock, random } = this.#host;
-    const servers = await resolveServers(this.#host, this.#finder.servers);
+    // Applications call this at every start, so a silent name must not delay it if the cluster exists.
+    if (this.#finder.servers.some(server => this.#host.serversAt(server) !== undefined)) {
+      const known = await resolvePromptly(this.#host, this.#finder.servers);
+      if (await isAnyTrue(known.map(server => this.#belongsToCluster(server, options)))) return false;
+    }
+    const servers = await resolveServers(this.#host, this.#finder.servers, { mustBeCurrent: true });
     const isFromDns = servers.some(server => !this.#finder.servers.includes(server));
     let endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {

@@ -6,7 +6,7 @@ import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { decodeResponse, encodeRequest, type Frame, type WireRequest } from '../../protocol/wire/index.ts';
-import { resolveServers, sleep, type ClientHost } from '../host.ts';
+import { resolvePromptly, sleep, type ClientHost } from '../host.ts';
 import { negotiateFeature, WireConnection, type WireReply } from '../transport/connection.ts';
 import { errorFromFailure } from '../transport/failure.ts';
 import type { LeaderFinder } from '../transport/leader.ts';
@@ -206,7 +206,7 @@ export class NodeStream {
       if (isLate || isUnsupported) throw this.#noNodeError(isUnsupported);
       await sleep(host.clock, backoffDelayMs(BACKOFF, this.#searchRounds - 2), true);
     }
-    const all = await resolveServers(host, this.#knownAddresses());
+    const all = await resolvePromptly(host, this.#knownAddresses());
     this.#untriedAddresses = all.filter(address => !this.#damagedNodes.has(address));
     if (this.#untriedAddresses.length === 0 && all.length > 0) throw this.#damagedNodes.get(all[0]!)!;
   }

@@ -84,7 +84,8 @@ export class Bootstrap {
       if (question === 0) return await this.#attemptBootstrap(true);
       if (question !== CONSENT_REQUEST || archive === undefined) return;
       // Check the archive for the requester: it has no archive, runs version 0.3.0, or wants this node to see the error too.
-      if ((await this.#checkArchiveForPeer(archive, await resolveServers(host, servers))) === undefined) return;
+      const resolved = await resolveServers(host, servers, { mustBeCurrent: true });
+      if ((await this.#checkArchiveForPeer(archive, resolved)) === undefined) return;
       throw rejectionError('it will restore the cluster from the archive');
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'SQLITE') throw error;
@@ -129,7 +130,7 @@ export class Bootstrap {
     this.#state = 'asking';
     let restorePlan: RestorePlan | undefined;
     try {
-      const servers = await resolveServers(host, this.#options.servers);
+      const servers = await resolveServers(host, this.#options.servers, { mustBeCurrent: true });
       const isListed = await this.#requireConsent(servers);
       this.#archiveCheckCount++;
       restorePlan = await archive?.check(servers).catch(async (error: unknown) => {

@@ -3,7 +3,7 @@
 import { isError, DqliteError } from '../../base/lib/errors.ts';
 import { parseNodeReport, type NodeReport } from '../../protocol/report.ts';
 import { requestReport } from '../admin/requests.ts';
-import type { ClientHost } from '../host.ts';
+import { isSrvName, type ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { requestLeaderAddress, probeLeadership, requestMembers } from '../transport/leader.ts';
@@ -40,7 +40,7 @@ export async function surveyCluster(
   const ask = async (address: string, isDiscovered: boolean): Promise<void> => {
     if (replies.has(address) || replies.size >= MAX_SERVERS) return;
     replies.set(address, undefined);
-    const servers = await host.serversAt(address);
+    const servers = await (isSrvName(address) ? host.serversAt(address) : undefined);
     // If the address is an SRV name, query the servers that it resolves to instead.
     if (servers?.includes(address) === false) return void (await Promise.all(servers.map(to => ask(to, isDiscovered))));
     const reply =

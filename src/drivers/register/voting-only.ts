@@ -36,7 +36,7 @@ export async function recordVotingOnly(connect: Connect, voters: readonly Voting
 export async function machinesWithFiles(connect: Connect, join: readonly string[]): Promise<string[]> {
   const machines = new Set<string>();
   for (const entry of join) {
-    const others = ((await nodejsHost().serversAt(entry)) ?? []).filter(server => server !== entry);
+    const others = ((await nodejsHost().serversAt(entry, true)) ?? []).filter(server => server !== entry);
     for (const server of others.length > 0 ? others : [entry]) machines.add(server);
   }
   // A machine that has ever run a supervisor may have files, so it does not count as voting-only.

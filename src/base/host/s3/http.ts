@@ -1,9 +1,8 @@
 /** HTTP and XML helpers for S3 and STS. Redirects are never followed, so only configured hosts are contacted. */
 
-import dns, { type LookupAddress } from 'node:dns';
 import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
-import type { LookupFunction } from 'node:net';
+import { socketLookup } from '../name-lookup.ts';
 
 /** A request fails if no data is sent or received for this long. */
 const IDLE_TIMEOUT_MS = 20_000;
@@ -25,26 +24,6 @@ export interface HttpResponse {
   readonly body: Buffer;
 }
 
-type LookupCallback = (error: NodeJS.ErrnoException | null, address: string | LookupAddress[], family?: number) => void;
-
-const pendingLookups = new Map<string, LookupCallback[]>();
-
-/**
- * Shares one DNS lookup among concurrent requests for a name. Node.js runs only two lookups at a time and cannot cancel
- * them, so while a name server hangs, retries would otherwise delay the lookups for cluster members.
- */
-const sharedLookup: LookupFunction = (hostname, options, resolved) => {
-  const key = JSON.stringify([hostname, options]);
-  const waiting = pendingLookups.get(key);
-  if (waiting !== undefined) return void waiting.push(resolved);
-  const all = [resolved];
-  dns.lookup(hostname, options, (...result) => {
-    pendingLookups.delete(key);
-    for (const callback of all) callback(...result);
-  });
-  pendingLookups.set(key, all);
-};
-
 export function sendHttpRequest(
   { origin, method, path, headers, body }: HttpRequest,
   signal?: AbortSignal,
@@ -52,7 +31,7 @@ export function sendHttpRequest(
   const { protocol, hostname, port } = origin;
   const options = {
     ...{ method, path, headers, port, hostname: hostname.replace(/^\[|\]$/g, '') },
-    ...{ timeout: IDLE_TIMEOUT_MS, lookup: sharedLookup, signal },
+    ...{ timeout: IDLE_TIMEOUT_MS, lookup: socketLookup({ timeoutMs: IDLE_TIMEOUT_MS }), signal },
   };
   return new Promise((resolve, reject) => {
     const read = async (response: IncomingMessage): Promise<HttpResponse> => {

@@ -8,6 +8,7 @@ import type https from 'node:https';
 import type tls from 'node:tls';
 import { messageOf } from '../../lib/errors.ts';
 import { parseAddress } from '../address.ts';
+import { socketLookup } from '../name-lookup.ts';
 import type { ByteStream, CertificateFiles, Credentials, Dial, Logger, PeerKind } from '../types.ts';
 import { CertificateCredentials } from './credentials.ts';
 
@@ -20,6 +21,7 @@ export interface HttpsServer {
 
 type AcceptStream = (stream: ByteStream, head: Uint8Array, from: PeerKind) => void;
 
+const LOOKUP_TIMEOUT_MS = 5000;
 const UPGRADE_PATH = '/internal/database';
 const UPGRADE_HEADERS = { Connection: 'Upgrade', Upgrade: 'dqlite' };
 
@@ -55,6 +57,7 @@ export class HttpsPort {
       path: UPGRADE_PATH,
       headers: UPGRADE_HEADERS,
       agent: false,
+      lookup: socketLookup({ timeoutMs: LOOKUP_TIMEOUT_MS }),
       signal,
     };
     return new Promise((resolve, reject) => {

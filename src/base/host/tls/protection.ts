@@ -38,7 +38,7 @@ export function withNet(host: Host, net: Host['net']): Host {
     encrypted: options => host.encrypted(options),
     computedMs: () => host.computedMs(),
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
-    serversAt: address => host.serversAt(address),
+    serversAt: (address, mustBeCurrent) => host.serversAt(address, mustBeCurrent),
   };
 }
 

@@ -4,6 +4,7 @@ import net from 'node:net';
 import type tls from 'node:tls';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { hostOf, parseAddress, parseServerAddress } from '../address.ts';
+import { socketLookup } from '../name-lookup.ts';
 import { NodejsConnection } from '../nodejs-connection.ts';
 import { ACCEPT_OPTIONS, KEEP_ALIVE_MS, listenOn, NodejsNet } from '../nodejs-net.ts';
 import { Outbox } from '../outbox.ts';
@@ -122,7 +123,8 @@ export class TlsNet implements EncryptedNet {
     return new Promise((resolve, reject) => {
       const reading = sharedBufferReader.connectOptions(bytes => connection.received(bytes));
       const options = credentials.client(parsed.kind === 'tcp' ? parsed.host : 'localhost');
-      const socket = loadTls().connect({ ...target, ...options, ...reading } as object as tls.ConnectionOptions);
+      const lookup = socketLookup({ timeoutMs });
+      const socket = loadTls().connect({ ...target, ...options, ...reading, lookup } as object as tls.ConnectionOptions);
       const made = { peer: address, kind: 'member', outbox: this.#outbox, copiesData: true } as const;
       const connection = new NodejsConnection(socket, made);
       let isConnected = false;
