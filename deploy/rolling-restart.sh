@@ -6,10 +6,17 @@
 #
 # STATUS is a "dqlite-node status" command. RESTART is a command that restarts $node, and returns after the old process
 # has exited. The script gives up if the cluster is not ready after WAIT_SECONDS (default 3600).
+#
+# For an upgrade, RESTART stops the node, installs the release, and starts the node, in that order. Do not install on all
+# machines first: a running node cannot start threads from another release's files.
+#
+#   rolling-restart.sh 'dqlite-node status -s LIST --secret-file cluster.secret' \
+#     'ssh $node "systemctl stop dqlite-node && npm install --prefix /opt/dqlite-node PACKAGE && systemctl start dqlite-node"' NODE...
 set -eu
 
 if [ $# -lt 3 ]; then
-  echo "usage: $0 'dqlite-node status -s LIST' 'ssh \$node systemctl restart dqlite-node' NODE..." >&2
+  echo "usage: $0 'dqlite-node status -s LIST --secret-file FILE' 'ssh \$node systemctl restart dqlite-node' NODE..." >&2
+  echo 'To upgrade, the second command must stop the node, install the release, and start the node.' >&2
   exit 2
 fi
 status=$1

@@ -6,6 +6,7 @@ import type { NodeReport } from '../client/cluster/index.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
+import { reportOf, surveyCluster } from '../client/cluster/index.ts';
 
 const DEFAULT_RETENTION_DAYS = 30;
 
@@ -93,7 +94,6 @@ function pinSnapshot({ engine }: NodeParts, { appliedIndex }: Replica): ReturnTy
 }
 
 async function queryMemberArchives({ encryption }: NodeParts, localReport: NodeReport): Promise<MemberArchiveInfo[]> {
-  const { reportOf, surveyCluster } = await import('../client/cluster/index.ts');
   const answers = await surveyCluster(encryption.host, [], localReport);
   return localReport.members.map(({ id, address, role }) => {
     const report = reportOf(answers, { id });

@@ -1,13 +1,17 @@
 /** The clients that `Node.connect` returns. They reach this node in-process, and other members with this node's credentials. */
 
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
-import { createClientHost, nodejsHost, NodejsThreads, withNet } from '../base/host/index.ts';
+import { lazyImport, createClientHost, nodejsHost, NodejsThreads, withNet } from '../base/host/index.ts';
 import type { Host, Net, Protection } from '../base/host/index.ts';
 import type { InProcessReader } from '../core/engine/local.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import type { LocalSqlite } from '../core/in-process/index.ts';
 import { throwUsageError, type NodeOptions } from './options.ts';
 import type { RunningNode } from './running-node.ts';
+
+const loadClient = lazyImport(() => import('../client/index.ts'));
+const loadLocalSqlite = lazyImport(() => import('../core/in-process/index.ts'));
+const loadLocalReader = lazyImport(() => import('../core/engine/local.ts'));
 
 /** The options of `node.connect`: the `connect` options that the node does not set itself, plus read consistency. */
 export interface OwnClientOptions extends Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection> {
@@ -86,7 +90,7 @@ export class NodeClients {
       if (!(maxStalenessMs > 0))
         throwUsageError(`maxStalenessMs must be a number greater than 0, not ${String(maxStalenessMs)}`);
     }
-    const { Client } = await import('../client/index.ts');
+    const { Client } = await loadClient();
     const { servers, host } = this.#clientTarget();
     const { self } = this.#node;
     const client: Client = Client.create(
@@ -110,7 +114,7 @@ export class NodeClients {
   /** Implements `Node.connectMany`. Rejects with DqliteError USAGE or CLOSED. */
   async connectMany(options: OwnDatabasesOptions): Promise<Databases> {
     rejectReservedOptions('connectMany', options);
-    const { Databases } = await import('../client/index.ts');
+    const { Databases } = await loadClient();
     const { servers, host } = this.#clientTarget();
     const databases: Databases = new Databases({ ...options, servers }, host, false, () =>
       this.#clients.delete(databases),
@@ -137,8 +141,8 @@ export class NodeClients {
   async #localReader(database: string): Promise<InProcessReader | undefined> {
     if (!(this.#host.threads instanceof NodejsThreads)) return undefined;
     const [{ LocalSqlite }, { InProcessReader }] = await Promise.all([
-      import('../core/in-process/index.ts'),
-      import('../core/engine/local.ts'),
+      loadLocalSqlite(),
+      loadLocalReader(),
     ]);
     this.#sqlite ??= new LocalSqlite(this.#host);
     const copy = this.#sqlite.open(port => this.#node.share(database, port));

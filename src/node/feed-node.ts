@@ -1,6 +1,6 @@
 /** Implements what the change feed needs from the node (`FeedNode`). */
 
-import type { FeedRetentionNotifier } from '../client/cluster/index.ts';
+import { FeedRetentionNotifier, fetchCommitIndex } from '../client/cluster/index.ts';
 import type { FeedNode } from '../core/feed/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Replica } from '../core/replica/index.ts';
@@ -17,8 +17,8 @@ export function asFeedNode(parts: NodeParts, replica: Replica): FeedNode {
   const archive = archiveOf(options);
   // Use a dedicated thread, because the one for historical queries restarts for each new restore point.
   const replayThread = archive && new HistoryThread(parts, replica.identity, archive);
-  /** Asks other members to retain changes. Loaded on first use, because it imports the client. */
-  let notices: Promise<FeedRetentionNotifier> | undefined;
+  /** Asks other members to retain changes. */
+  let notices: FeedRetentionNotifier | undefined;
   return {
     engine,
     clock: host.clock,
@@ -39,7 +39,7 @@ export function asFeedNode(parts: NodeParts, replica: Replica): FeedNode {
         })),
     close: () => {
       replayThread?.close();
-      void notices?.then(links => links.send([], []));
+      void notices?.send([], []);
     },
     whenApplied: listener => replica.whenApplied(listener),
     leaderCommit: () => {
@@ -53,7 +53,7 @@ export function asFeedNode(parts: NodeParts, replica: Replica): FeedNode {
         return new Promise(resolve =>
           engine.whenSendable(error => resolve(error === undefined ? commitIndex : undefined)),
         );
-      return leader && (await import('../client/cluster/index.ts')).fetchCommitIndex(host, leader);
+      return leader && fetchCommitIndex(host, leader);
     },
     receivesLog: () => receivesLog(raft, raft.id),
     addLocalReader: () => replica.addLocalReader(),
@@ -63,8 +63,8 @@ export function asFeedNode(parts: NodeParts, replica: Replica): FeedNode {
         .filter(({ id }) => isOther(id))
         .map(({ address }) => address);
       if (addresses.length > 0)
-        notices ??= import('../client/cluster/index.ts').then(cluster => new cluster.FeedRetentionNotifier(host));
-      await (await notices)?.send(addresses, keys);
+        notices ??= new FeedRetentionNotifier(host);
+      await notices?.send(addresses, keys);
     },
   };
 }

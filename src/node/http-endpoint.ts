@@ -1,17 +1,19 @@
 /** A node's entry point for HTTP. It loads the HTTP code only if `http` is set or a member forwards a request. */
 
-import type { Connection } from '../base/host/index.ts';
+import { lazyImport, type Connection } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { HttpListener, HttpNode, HttpService } from './http/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import type { ProtocolHandler } from '../core/server/index.ts';
+
+const loadHttp = lazyImport(() => import('./http/index.ts'));
 
 export class HttpEndpoint {
   /** The certificate in use, in PEM format. Undefined without HTTPS. */
   certificate: string | undefined;
   readonly #node: HttpNode;
   readonly #options: HttpOptions | undefined;
-  #service: Promise<HttpService> | undefined = undefined;
+  #service: HttpService | undefined = undefined;
   #listener: HttpListener | undefined = undefined;
   #isClosed = false;
 
@@ -24,7 +26,7 @@ export class HttpEndpoint {
   /** Listens for clients if the option `http` is set. Resolves with the bound address. Rejects with DqliteError. */
   async listen(isInsecure: boolean): Promise<string | undefined> {
     if (this.#options === undefined) return undefined;
-    const { HttpListener: Listener } = await import('./http/index.ts');
+    const { HttpListener: Listener } = await loadHttp();
     try {
       this.#listener = new Listener(await this.#loadService(), this.#options, isInsecure);
     } catch (error) {
@@ -82,23 +84,20 @@ export class HttpEndpoint {
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.stopListening();
-    const service = await this.#service;
-    service?.close();
+    this.#service?.close();
   }
 
   async #loadService(): Promise<HttpService> {
+    const { HttpService: Service } = await loadHttp();
     if (this.#isClosed) throw new Error('the node is stopping');
-    this.#service ??= import('./http/index.ts').then(
-      ({ HttpService: Service }) => new Service(this.#node, this.#options?.url),
-    );
-    return this.#service;
+    return (this.#service ??= new Service(this.#node, this.#options?.url));
   }
 }
 
 /** Checks the HTTP options before startup. Rejects with the same DqliteError as `HttpEndpoint.listen` would. */
 export async function checkHttpStart(options: HttpOptions | undefined, isInsecure: boolean): Promise<void> {
   if (options === undefined) return;
-  const { HttpListener: Listener } = await import('./http/index.ts');
+  const { HttpListener: Listener } = await loadHttp();
   await Listener.check(options, isInsecure).catch((error: unknown) => {
     throw certificateError(error);
   });

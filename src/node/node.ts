@@ -2,7 +2,7 @@
 
 import type { Client, Databases } from '../client/index.ts';
 import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
-import { absolutePath, checkRuntime, HttpsPort, publishUnhandledFailure, stderrLogger } from '../base/host/index.ts';
+import { lazyImport, absolutePath, checkRuntime, HttpsPort, publishUnhandledFailure, stderrLogger } from '../base/host/index.ts';
 import type { ByteStream, PeerKind, Protection } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
@@ -12,6 +12,9 @@ import { normalizeOptions, checkHttp, type NodeOptions } from './options.ts';
 import { NodeClients, type OwnClientOptions, type OwnDatabasesOptions } from './clients.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import type { RunningNode } from './running-node.ts';
+
+const loadLocalNode = lazyImport(() => import('./local-node.ts'));
+const loadRemoteNode = lazyImport(() => import('./thread/remote-node.ts'));
 
 /** A change of the node's role, of the leader, or of the cluster's configuration. */
 export type NodeEvent = ReplicaEvent;
@@ -58,10 +61,10 @@ export class Node {
 
   static async #start(options: NodeOptions, port: HttpsPort | undefined): Promise<Node> {
     if (!(options.thread ?? options.host === undefined)) {
-      const { LocalNode } = await import('./local-node.ts');
+      const { LocalNode } = await loadLocalNode();
       return new Node(await LocalNode.start(options), options, port);
     }
-    const { RemoteNode } = await import('./thread/remote-node.ts');
+    const { RemoteNode } = await loadRemoteNode();
     return new Node(await RemoteNode.start(options), options, port);
   }
 

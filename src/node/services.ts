@@ -6,7 +6,7 @@ import { leaseTimeouts } from '../protocol/lease/index.ts';
 import { REPLACE_AFTER_MS } from '../protocol/report.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { findServer, leadershipRank, voters, type Raft, type RaftServer } from '../core/raft/index.ts';
-import type { Joiner } from '../client/cluster/index.ts';
+import { fetchMembers, fetchReport, probeShrinking, sendWitnessSync, type Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
@@ -197,8 +197,8 @@ function createReplica(
     witness: {
       file: parts.idFile,
       open: location => openWitness(parts, location),
-      sendSyncRequest: async (address, json) =>
-        (await import('../client/cluster/index.ts')).sendWitnessSync(host, address, json),
+      sendSyncRequest: (address, json) =>
+        sendWitnessSync(host, address, json),
       configuredLocation: configuredWitness(options),
       promotesSecondVoter: options.roles !== false && options.roles?.voters !== 1,
       restoredFrom: () => restoredFrom(parts.idFile)?.cluster,
@@ -208,8 +208,8 @@ function createReplica(
     replaceAfterMs: rolesOf(options)?.replaceAfterMs ?? REPLACE_AFTER_MS,
     random: host.random,
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
-    readMembers: async address => (await import('../client/cluster/index.ts')).fetchMembers(host, address),
-    probeShrinking: async address => (await import('../client/cluster/index.ts')).probeShrinking(host, address),
+    readMembers: address => fetchMembers(host, address),
+    probeShrinking: address => probeShrinking(host, address),
     dedicatedThread: options.dedicatedThread ?? false,
     isNew: parts.isNew,
     flush: () => host.net.flush(),
@@ -247,8 +247,7 @@ function createPeers(
   handler: Replica,
 ): Peers {
   const excluded = new ExcludedPeers(idFile, raft, address =>
-    import('../client/cluster/index.ts')
-      .then(async ({ fetchReport }) => (await fetchReport(host, address))?.recovery)
+    fetchReport(host, address).then(report => report?.recovery)
       .catch(() => undefined),
   );
   return new Peers(

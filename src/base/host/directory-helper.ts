@@ -1,6 +1,7 @@
 /** The helper process that accesses an archive directory for `isolated-directory.ts`, over stdin and stdout. */
 
 import { randomInt } from 'node:crypto';
+import { VERSION } from '../lib/version.ts';
 import { diskSpace } from './disk-space.ts';
 import { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
@@ -10,8 +11,8 @@ import type { ObjectFailure, ObjectStoreRequest } from './object-requests.ts';
 import { realClock } from './real-clock.ts';
 import type { ListedObject } from './types.ts';
 
-/** The first command-line argument, which marks a process as a helper. The second argument is the directory. */
-export const HELPER_ARGUMENT = 'archive-helper';
+/** The first command-line argument, which marks a process as a helper. Other releases reject it. The second argument is the directory. */
+export const HELPER_ARGUMENT: string = `archive-helper-${VERSION}`;
 
 const HEARTBEAT_MS = 1000;
 /** Run the garbage collector after this many bytes. V8 would let 64 MiB of dead buffers pile up outside any memory budget. */

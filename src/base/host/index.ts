@@ -35,6 +35,7 @@ export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { StreamProxy, StreamForwarder, type StreamMessage } from './shared-stream.ts';
 export { createTemporaryDirectory, temporaryDirectory } from './temporary-file.ts';
 export { Rpc, type RpcMessage } from './rpc.ts';
+export { lazyImport } from './installation.ts';
 export { runThread } from './run-thread.ts';
 export { NodejsThreads } from './threads.ts';
 export { C_LOCK_NAME, LOCK_NAME, removeExitedThreadLock } from './nodejs-lock.ts';

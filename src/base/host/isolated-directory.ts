@@ -11,6 +11,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { HELPER_ARGUMENT, createDirectoryStore, type HelperResponse } from './directory-helper.ts';
 import type { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
+import { checkInstallation } from './installation.ts';
 import { fromObjectFailure, performObjectRequest, RemoteObjectStore } from './object-requests.ts';
 import type { ObjectStoreRequest, ObjectStoreResult } from './object-requests.ts';
 import { entryModuleUrl } from './threads.ts';
@@ -197,6 +198,7 @@ function startChild(directory: string): HelperChild | undefined {
     // In these runtimes and in a single executable, `execPath` is not Node.js, so running it may start the application again.
     const isOtherRuntime = ['electron', 'bun', 'deno', 'pkg'].some(name => name in process.versions);
     if (isOtherRuntime || process.getBuiltinModule('node:sea').isSea()) return undefined;
+    checkInstallation();
     const script = fileURLToPath(entryModuleUrl());
     const inherited = Object.entries(process.env).filter(([name]) => INHERITED_VARIABLES.test(name));
     const child = spawn(process.execPath, [...HELPER_NODE_FLAGS, script, HELPER_ARGUMENT, directory], {

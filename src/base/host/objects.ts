@@ -2,6 +2,10 @@
 
 import { absolutePath } from './nodejs-files.ts';
 import type { Clock, ObjectStore, ObjectStoreLocation } from './types.ts';
+import { lazyImport } from './installation.ts';
+
+const loadDirectoryStore = lazyImport(() => import('./isolated-directory.ts'));
+const loadS3Store = lazyImport(() => import('./s3/objects.ts'));
 
 let openThroughParent: ((directory: string) => ObjectStore) | undefined;
 
@@ -15,9 +19,9 @@ export async function objectsAt(clock: Clock, location: ObjectStoreLocation): Pr
     const directory = absolutePath(location);
     return (
       openThroughParent?.(directory) ??
-      new (await import('./isolated-directory.ts')).IsolatedDirectory(directory, clock)
+      new (await loadDirectoryStore()).IsolatedDirectory(directory, clock)
     );
   }
-  const { S3ObjectStore } = await import('./s3/objects.ts');
+  const { S3ObjectStore } = await loadS3Store();
   return new S3ObjectStore(location, clock);
 }

@@ -5,6 +5,7 @@ import { parentPort, workerData } from 'node:worker_threads';
 import { useEnvOf } from './application-env.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { flushCompileCache } from './compile-cache.ts';
+import { adoptRelease, checkInstallation } from './installation.ts';
 import { useSharedDirectories } from './shared-directories.ts';
 import { nodejsHost } from './node.ts';
 import { setDirectoryOpener } from './objects.ts';
@@ -27,13 +28,16 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
       },
     );
   }
-  const { module, isBackground, env, osThreadId, directories } = workerData as ThreadStartData;
+  const { release, programUrl, isBackground, env, osThreadId, directories } = workerData as ThreadStartData;
+  adoptRelease(release);
   useEnvOf({ env });
   if (directories !== undefined) setDirectoryOpener(useSharedDirectories(directories));
+  const name = programUrl.slice(programUrl.lastIndexOf('/') + 1);
+  const main = bundled[name] ?? ((await import(programUrl)) as { readonly main: ThreadMain }).main;
+  // Check after loading, because an installation may have begun meanwhile.
+  checkInstallation();
   const thread = currentOsThreadId();
   Atomics.store(osThreadId, 0, thread);
-  const name = module.slice(module.lastIndexOf('/') + 1);
-  const main = bundled[name] ?? ((await import(module)) as { readonly main: ThreadMain }).main;
   flushCompileCache();
   // Load at normal priority, because a short read may be waiting for this thread while long ones occupy the cores.
   if (isBackground && thread !== UNKNOWN_THREAD) lowerPriority(thread);

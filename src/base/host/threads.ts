@@ -11,17 +11,21 @@ import { applicationEnv } from './application-env.ts';
 import { shareDirectories } from './shared-directories.ts';
 import { cpuTimeMs } from './cpu-time.ts';
 import { checkWorkingDirectory, watchReadable } from './file-checks.ts';
+import { checkInstallation, checkInstalledVersion, runningRelease, watchInstallation } from './installation.ts';
+import type { RunningRelease } from './installation.ts';
 import { errorCodeOf } from './system-text.ts';
 import { threadOptions, withoutRejectedOption } from './thread-options.ts';
 import { processReadPermits } from './thread-pool.ts';
 import type { ObjectStore, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
 
 export interface ThreadStartData {
-  readonly module: string;
+  readonly release: RunningRelease;
+  /** Releases before 0.14.0 do not check `release`. They expect this as `module`, and so fail before they run anything. */
+  readonly programUrl: string;
   readonly isBackground: boolean;
   /** The application's variables. A thread inherits those of the process, not those of a test's sandbox. */
   readonly env: Environment;
-  /** Shared memory that receives the thread's operating system id. */
+  /** Shared memory that receives the thread's operating system id, once the thread has loaded its program. */
   readonly osThreadId: Int32Array;
   /** See `ThreadProgram.borrowsDirectories`. */
   readonly directories: MessagePort | undefined;
@@ -53,7 +57,8 @@ export class NodejsThreads implements Threads {
     // A CommonJS bundle has no `import.meta.url`.
     const isFile = (import.meta.url as string | undefined)?.startsWith('file:');
     const checkEntry = watchReadable(isFile ? [fileURLToPath(new URL(ENTRY_MODULE, import.meta.url))] : []);
-    return () => checkEntry().then(checkWorkingDirectory);
+    const checkModules = watchInstallation();
+    return () => checkModules().then(checkEntry).then(checkWorkingDirectory);
   }
 
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread {
@@ -62,7 +67,8 @@ export class NodejsThreads implements Threads {
     const open = program.borrowsDirectories === true ? this.#openDirectory : undefined;
     const channel = open && new MessageChannel();
     const workerData: ThreadStartData = {
-      module,
+      release: runningRelease(),
+      programUrl: module,
       isBackground,
       env: { ...applicationEnv() },
       osThreadId,
@@ -78,7 +84,7 @@ export class NodejsThreads implements Threads {
     let failure: Error | undefined;
     worker.on('message', (message: unknown) => handlers.received(message));
     worker.on('error', error => {
-      failure = isError(error) ? error : new Error(String(error));
+      failure = threadFailure(error, Atomics.load(osThreadId, 0) !== 0);
     });
     worker.on('exit', () => {
       stopSharing?.();
@@ -114,6 +120,7 @@ export function entryModuleUrl(): URL {
 }
 
 function newWorker(options: WorkerOptions): Worker {
+  checkInstalledVersion();
   const first = entryModuleUrl();
   let inherited = threadOptions(process);
   for (;;) {
@@ -127,6 +134,16 @@ function newWorker(options: WorkerOptions): Worker {
       if (inherited === undefined) throw workerStartError(error);
     }
   }
+}
+
+/** An unfinished installation can make loading fail in any way, so report the cause instead. */
+function threadFailure(error: unknown, hasLoaded: boolean): Error {
+  try {
+    if (!hasLoaded) checkInstallation();
+  } catch (cause) {
+    return cause as DqliteError;
+  }
+  return isError(error) ? error : new Error(String(error));
 }
 
 function workerStartError(error: unknown): unknown {

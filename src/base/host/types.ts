@@ -436,7 +436,7 @@ export interface Threads {
   /** How many threads of this process can compute at once. The default is 1. */
   readonly cores?: number;
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread;
-  /** Returns a check that rejects once this process has lost a file or directory that it needs to start a thread. */
+  /** Returns a check that rejects once this process has lost a file or directory that it needs to start a thread, or its code was replaced. */
   watchPrerequisites?(): () => Promise<void>;
 }
 

@@ -9,6 +9,9 @@ import { restoredIdFileFields } from '../../recovery/directory/restored-identity
 import type { ConnectionSecurity } from '../encryption.ts';
 import { archiveOf, type NodeOptions } from '../options.ts';
 import { checkArchive, type ArchiveCheckContext } from './archive-check.ts';
+import { lazyImport } from '../../base/host/index.ts';
+
+const loadRecovery = lazyImport(() => import('../../recovery/index.ts'));
 
 export interface RestoreContext extends ArchiveCheckContext {
   readonly log: Log;
@@ -46,7 +49,7 @@ export async function stageRestore(
 ): Promise<StagedRestore> {
   const { host, logger, archive, log, directory, idFile, self } = context;
   const { clock } = host;
-  const recovery = await import('../../recovery/index.ts');
+  const recovery = await loadRecovery();
   logger.warn(
     { cluster: source.cluster, bytes: source.approximateBytes },
     'all nodes are empty: restoring the cluster from the archive',

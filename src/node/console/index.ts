@@ -5,6 +5,9 @@
 
 import { promisify } from 'node:util';
 import { gunzip } from 'node:zlib';
+import { lazyImport } from '../../base/host/index.ts';
+
+const loadFiles = lazyImport(() => import('./files.js').then(({ FILES }) => FILES, () => undefined));
 
 const NOT_BUILT_PAGE =
   '<!doctype html><html lang="en"><p>This build has no console. Run <code>npm run build</code>.</html>';
@@ -54,10 +57,7 @@ export function consoleFileName(url: string, accept: string | undefined): string
 
 /** Returns a console file with its response headers, or undefined if the file does not exist. */
 export async function consoleFile(name: string): Promise<ConsoleFile | undefined> {
-  const files = await import('./files.js').then(
-    ({ FILES }) => FILES,
-    () => undefined,
-  );
+  const files = await loadFiles();
   if (files === undefined) return name === 'index.html' ? withHeaders(name, Buffer.from(NOT_BUILT_PAGE)) : undefined;
   const packed = files.get(name);
   return packed === undefined ? undefined : withHeaders(name, await promisify(gunzip)(Buffer.from(packed, 'base64')));

@@ -14,6 +14,9 @@ import { readKeyFile, readToken } from './key-file.ts';
 import { reloadCredentials, type CredentialReader } from '../tls/secret-file.ts';
 import type { WebIdentity } from './web-identity.ts';
 import type { Clock, S3Keys, S3KeySource, S3Location } from '../types.ts';
+import { lazyImport } from '../installation.ts';
+
+const loadWebIdentity = lazyImport(() => import('./web-identity.ts'));
 
 /** S3 connection options (docs/operations/s3.md). */
 export interface S3Options {
@@ -65,7 +68,7 @@ export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3L
   if (identity !== undefined) {
     readToken(identity.tokenFile);
     // Import lazily, because most applications never need `node:http`.
-    return { ...place, keys: async () => (await import('./web-identity.ts')).assumeRole(identity, clock) };
+    return { ...place, keys: async () => (await loadWebIdentity()).assumeRole(identity, clock) };
   }
   const { file, keys } = selectKeySource(options.keysFile, options.profile);
   const initial = keys();

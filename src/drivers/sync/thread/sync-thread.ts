@@ -4,7 +4,7 @@
  */
 
 import { inspect } from 'node:util';
-import {
+import { lazyImport,
   applicationEnv,
   createClientHost,
   nodejsHost,
@@ -25,6 +25,8 @@ import type { ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { MirrorStream, type MirrorReceiver, type MirrorRequest } from './mirror-stream.ts';
 import { waitForLeader, nodeLogger } from './start.ts';
+
+const loadRecovery = lazyImport(() => import('../../../recovery/index.ts'));
 
 const HEARTBEAT_MS = 500;
 const EXPORT_STALL_MS = 15_000;
@@ -186,7 +188,7 @@ class SyncThread implements NodeAccess {
   }
 
   async export(database: string, path: string): Promise<void> {
-    const { exportDatabase } = await import('../../../recovery/index.ts');
+    const { exportDatabase } = await loadRecovery();
     const source = { host: this.#createClientHost(), servers: this.#servers, database };
     await exportDatabase({ ...source, path, force: false, onProgress: () => {}, stallMs: EXPORT_STALL_MS });
   }
