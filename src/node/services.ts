@@ -212,6 +212,7 @@ function createReplica(
     probeShrinking: address => probeShrinking(host, address),
     dedicatedThread: options.dedicatedThread ?? false,
     isNew: parts.isNew,
+    samplePool: () => host.threads.samplePool?.() ?? 'free',
     flush: () => host.net.flush(),
     tasks,
     onEvent,

@@ -78,6 +78,13 @@ export class BackgroundTasks {
     if (!this.#isClosed) schedule(REPEAT_INTERVAL_MS);
   }
 
+  /** Restarts the time limits of the running attempts. The caller reports what delays them. */
+  excuseDelay(): void {
+    for (const state of this.#states.values()) {
+      if (state.startMs !== undefined) state.startMs = this.#clock.monotonicMs();
+    }
+  }
+
   /** Ends a task for good, and withdraws its finding. */
   cancel(task: MonitoredTask): void {
     this.#timers.get(task)?.cancel();

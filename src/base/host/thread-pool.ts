@@ -1,14 +1,22 @@
-/** Limits background reads to a part of libuv's thread pool, which all nodes of a process share with their logs. */
+/** Rations and observes libuv's thread pool, which the logs of a process share with background reads and the application. */
 
-import { readFileSync } from 'node:fs';
+import { randomFill } from 'node:crypto';
+import { readdirSync, readFileSync } from 'node:fs';
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
-import type { ReadPermits } from './types.ts';
+import { currentOsThreadId } from './cpu-time.ts';
+import { realClock } from './real-clock.ts';
+import type { ReadPermits, ThreadPoolState } from './types.ts';
 
 const DEFAULT_POOL_SIZE = 4;
 const MAX_POOL_SIZE = 1024;
 /** `cli/start.cts` sets this if it has sized the pool. */
 const POOL_SIZE_KEY = 'dqlite-node:thread-pool-size';
 const PERMITS_KEY = 'dqlite-node:read-permits';
+/** The pool counts as full if an empty job takes this long, and for `SAMPLE_LIFE_MS` after that job. */
+const FULL_WAIT_MS = 50;
+const SAMPLE_LIFE_MS = 1000;
+/** The position of the nice value in /proc/PID/stat, counted from the state. */
+const NICE_FIELD = 16;
 
 /** Returns the permits of this process. Threads that this thread starts afterwards share them. */
 export function processReadPermits(): ReadPermits {
@@ -26,11 +34,13 @@ export function processReadPermits(): ReadPermits {
 
 /** Leaves four threads for other work, or half of a small pool. */
 function createPermits(): Int32Array {
-  const size = (getEnvironmentData(POOL_SIZE_KEY) as number | undefined) ?? configuredPoolSize();
+  const size = poolSize();
   const free = new Int32Array(new SharedArrayBuffer(4)).fill(Math.max(size >> 1, size - DEFAULT_POOL_SIZE));
   setEnvironmentData(PERMITS_KEY, free);
   return free;
 }
+
+const poolSize = (): number => (getEnvironmentData(POOL_SIZE_KEY) as number | undefined) ?? configuredPoolSize();
 
 function configuredPoolSize(): number {
   const current = parsePoolSize(process.env['UV_THREADPOOL_SIZE']);
@@ -46,3 +56,40 @@ function configuredPoolSize(): number {
 
 const parsePoolSize = (text: string | undefined): number =>
   text === undefined ? DEFAULT_POOL_SIZE : Math.min(MAX_POOL_SIZE, Math.max(1, Number.parseInt(text, 10) || 1));
+
+let jobQueuedMs: number | undefined;
+let fullUntilMs = -Infinity;
+
+/** Implements `Threads.samplePool`, by timing a job that needs no disk. */
+export function sampleThreadPool(): ThreadPoolState {
+  const nowMs = realClock.monotonicMs();
+  if (jobQueuedMs === undefined) {
+    jobQueuedMs = nowMs;
+    randomFill(new Uint8Array(1), () => {
+      const endMs = realClock.monotonicMs();
+      fullUntilMs = endMs - nowMs >= FULL_WAIT_MS ? endMs + SAMPLE_LIFE_MS : -Infinity;
+      jobQueuedMs = undefined;
+    });
+  }
+  if (nowMs - jobQueuedMs < FULL_WAIT_MS && nowMs >= fullUntilMs) return 'free';
+  return isPoolComputing() ? 'computing' : 'full';
+}
+
+/** Returns whether Linux shows enough runnable threads to fill the pool, and none that waits for a disk. */
+function isPoolComputing(): boolean {
+  try {
+    const threads = readdirSync('/proc/self/task').map(id => {
+      const stat = readFileSync(`/proc/self/task/${id}/stat`, 'latin1');
+      const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+      return { id: Number(id), isNamed: stat.includes('(libuv-worker)'), state: fields[0], nice: fields[NICE_FIELD] };
+    });
+    const named = threads.filter(({ isNamed }) => isNamed);
+    // Older versions of libuv do not name their threads. Rule out the event loops, and the runners by their low priority.
+    const loops = [process.pid, currentOsThreadId()];
+    const pool =
+      named.length > 0 ? named : threads.filter(({ id, nice }) => !loops.includes(id) && nice === threads[0]!.nice);
+    return pool.every(({ state }) => state !== 'D') && pool.filter(({ state }) => state === 'R').length >= poolSize();
+  } catch {
+    return false; // The system has no /proc, or a thread has just exited.
+  }
+}

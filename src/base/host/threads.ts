@@ -15,8 +15,8 @@ import { checkInstallation, checkInstalledVersion, runningRelease, watchInstalla
 import type { RunningRelease } from './installation.ts';
 import { errorCodeOf } from './system-text.ts';
 import { threadOptions, withoutRejectedOption } from './thread-options.ts';
-import { processReadPermits } from './thread-pool.ts';
-import type { ObjectStore, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
+import { processReadPermits, sampleThreadPool } from './thread-pool.ts';
+import type { ObjectStore, Thread, ThreadHandlers, ThreadPoolState, ThreadProgram, Threads } from './types.ts';
 
 export interface ThreadStartData {
   readonly release: RunningRelease;
@@ -51,6 +51,10 @@ export class NodejsThreads implements Threads {
 
   get cores(): number {
     return availableParallelism();
+  }
+
+  samplePool(): ThreadPoolState {
+    return sampleThreadPool();
   }
 
   watchPrerequisites(): () => Promise<void> {

@@ -432,12 +432,17 @@ export interface Thread extends ThreadPort {
   stop(): void;
 }
 
+/** `computing`: jobs wait because CPU work occupies all threads. `full`: they wait for another or an unknown reason, such as a hung disk. */
+export type ThreadPoolState = 'free' | 'computing' | 'full';
+
 export interface Threads {
   /** How many threads of this process can compute at once. The default is 1. */
   readonly cores?: number;
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread;
   /** Returns a check that rejects once this process has lost a file or directory that it needs to start a thread, or its code was replaced. */
   watchPrerequisites?(): () => Promise<void>;
+  /** Returns the state of the thread pool that runs file operations. It takes two calls to detect a wait. */
+  samplePool?(): ThreadPoolState;
 }
 
 export interface Memory {

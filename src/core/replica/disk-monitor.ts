@@ -3,7 +3,7 @@
  * "Slow disks"). The result goes to the core, which sends it to the leader, and to the node's health report.
  */
 
-import { FileError } from '../../base/host/index.ts';
+import { FileError, type BackgroundTasks, type ThreadPoolState } from '../../base/host/index.ts';
 import { formatBytes } from '../../base/lib/bytes-text.ts';
 import { MIB } from '../../base/lib/bytes.ts';
 import type { Finding } from '../../base/lib/finding.ts';
@@ -30,9 +30,20 @@ export const SLOW_PERIOD_MS = 20_000;
 const PROBATION_MS = 30_000;
 /** Bounds the list of waiting entries while the disk hangs. */
 const MAX_LOG_WAITS = 1000;
+/** The thread pool explains delays for this long after it was seen computing, because the queued operations must still run. */
+const POOL_DRAIN_MS = 3000;
+const POOL_REMEDY =
+  'run fewer crypto, zlib, file or native addon calls at once, or start Node.js with a larger UV_THREADPOOL_SIZE';
+const POOL_BUSY_MESSAGE = `file operations wait for the Node.js thread pool, which is busy with CPU work: ${POOL_REMEDY}`;
+
+export interface DiskMonitorOptions {
+  readonly electionTimeoutMs: number;
+  readonly tasks: BackgroundTasks;
+  readonly samplePool: () => ThreadPoolState;
+}
 
 interface DiskFault extends Finding {
-  readonly kind: 'disk-unresponsive' | 'disk-failing' | 'disk-full' | 'snapshots-failing';
+  readonly kind: 'thread-pool-busy' | 'disk-unresponsive' | 'disk-failing' | 'disk-full' | 'snapshots-failing';
 }
 
 /** Why the node's own writes keep failing; undefined while they work. */
@@ -47,7 +58,11 @@ export class DiskMonitor {
   /** The most severe current fault. */
   fault: DiskFault | undefined = undefined;
   readonly #loop: RaftLoop;
+  readonly #options: DiskMonitorOptions;
   readonly #errors: WriteErrors;
+  #poolState: ThreadPoolState = 'free';
+  /** The current period in which CPU work fills the thread pool. */
+  #poolBusy: { readonly startMs: number; readonly endMs: number } | undefined = undefined;
   #lastTickMs: number;
   /** A description of the operation that hangs, if any. */
   #hungOperation: string | undefined = undefined;
@@ -63,10 +78,11 @@ export class DiskMonitor {
   #probeFailure: { readonly error: FileError; readonly isRepeated: boolean } | undefined = undefined;
   #freeBytes = Infinity;
 
-  constructor(loop: RaftLoop, electionTimeoutMs: number, errors: WriteErrors) {
+  constructor(loop: RaftLoop, options: DiskMonitorOptions, errors: WriteErrors) {
     this.#loop = loop;
+    this.#options = options;
     this.#errors = errors;
-    this.hangMs = Math.max(MIN_HANG_MS, HANG_TIMEOUTS * electionTimeoutMs);
+    this.hangMs = Math.max(MIN_HANG_MS, HANG_TIMEOUTS * options.electionTimeoutMs);
     this.#lastTickMs = this.#lastFastMs = loop.clock.monotonicMs();
   }
 
@@ -81,6 +97,8 @@ export class DiskMonitor {
 
   get findings(): Finding[] {
     if (this.fault !== undefined) return [this.fault];
+    if (this.#lastTickMs - (this.#poolBusy?.startMs ?? Infinity) >= MIN_HANG_MS)
+      return [{ kind: 'thread-pool-busy', severity: 'warning', message: POOL_BUSY_MESSAGE }];
     if (this.#lastTickMs - this.#lastFastMs < SLOW_PERIOD_MS) return [];
     const message = `the disk takes ${this.#latencyMs} ms to sync a write: check its load and its I/O limits`;
     return [{ kind: 'disk-slow', severity: 'warning', message }];
@@ -99,6 +117,7 @@ export class DiskMonitor {
     });
     const isSlow = (this.#latencyMs ?? 0) >= SLOW_WRITE_MS;
     if (!isSlow) this.#lastFastMs = nowMs;
+    this.#watchPool(isSlow || pending.some(({ waitedMs = 0 }) => waitedMs > 0), nowMs);
     const isSuspect = isSlow || this.fault !== undefined || this.#probeFailure !== undefined;
     if (isSuspect && nowMs < this.#probationEndMs) this.#probationEndMs = nowMs + PROBATION_MS;
     // The probe distinguishes a long bulk operation from a disk that hangs.
@@ -129,6 +148,15 @@ export class DiskMonitor {
 
   async stop(): Promise<void> {
     await this.#probing;
+  }
+
+  #watchPool(isDelayed: boolean, nowMs: number): void {
+    const state = (this.#poolState = isDelayed ? this.#options.samplePool() : 'free');
+    if (state === 'computing')
+      this.#poolBusy = { startMs: this.#poolBusy?.startMs ?? nowMs, endMs: nowMs + POOL_DRAIN_MS };
+    else if (nowMs >= (this.#poolBusy?.endMs ?? Infinity)) this.#poolBusy = undefined;
+    // The rehearsals wait in the same queue, which is no evidence against the files that they check.
+    if (state === 'computing' || (state === 'full' && this.isHung)) this.#options.tasks.excuseDelay();
   }
 
   #findHungOperation(pending: readonly PendingOperation[], intervalMs: number): void {
@@ -171,15 +199,21 @@ export class DiskMonitor {
   }
 
   #update(): void {
-    const { logger, raft } = this.#loop;
+    const { raft } = this.#loop;
     const previous = this.fault;
     this.fault = this.#findFault();
-    if (this.fault !== undefined && this.fault.kind !== previous?.kind)
-      logger.error({ problem: this.fault.message }, 'the disk has a problem');
-    else if (this.fault === undefined && previous !== undefined) logger.info({}, 'the disk works again');
+    if (this.fault?.kind !== previous?.kind) this.#logChange(previous);
     const disk = { state: this.#state, latencyMs: this.#latencyMs };
     if (disk.state !== raft.disk.state || disk.latencyMs !== raft.disk.latencyMs)
       this.#loop.step({ kind: 'diskChanged', disk });
+  }
+
+  #logChange(previous: DiskFault | undefined): void {
+    const { logger } = this.#loop;
+    if (this.fault?.kind === 'thread-pool-busy') logger.error({ problem: this.fault.message }, 'the thread pool is busy');
+    else if (this.fault !== undefined) logger.error({ problem: this.fault.message }, 'the disk has a problem');
+    else if (previous?.kind === 'thread-pool-busy') logger.info({}, 'the thread pool is available again');
+    else logger.info({}, 'the disk works again');
   }
 
   get #state(): DiskState {
@@ -190,7 +224,12 @@ export class DiskMonitor {
   #findFault(): DiskFault | undefined {
     const severity = 'unsafe-restart';
     if (this.#hungOperation !== undefined) {
-      const message = `the disk does not complete ${this.#hungOperation}: check the disk, or replace the machine`;
+      if (this.#poolBusy !== undefined) return { kind: 'thread-pool-busy', severity, message: POOL_BUSY_MESSAGE };
+      const remedy =
+        this.#poolState === 'free'
+          ? 'check the disk, or replace the machine'
+          : `check the disk. If it works, other calls fill the Node.js thread pool: ${POOL_REMEDY}`;
+      const message = `the disk does not complete ${this.#hungOperation}: ${remedy}`;
       return { kind: 'disk-unresponsive', severity, message };
     }
     const logError = this.#errors.log();

@@ -41,7 +41,7 @@ import { CommitAnnouncer } from './announcements.ts';
 import { Applier } from './applier.ts';
 import { readOldEntries, sendSnapshot } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
-import { DiskMonitor } from './disk-monitor.ts';
+import { DiskMonitor, type DiskMonitorOptions } from './disk-monitor.ts';
 import { Eraser } from './eraser.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import { RaftRequests, type FinishCallback } from './raft-requests.ts';
@@ -60,7 +60,7 @@ import type { WitnessOptions } from './witness/context.ts';
 import { WitnessDriver } from './witness/driver.ts';
 import { WriteRecovery } from './write-recovery.ts';
 
-export interface ReplicaOptions extends SnapshotOptions {
+export interface ReplicaOptions extends SnapshotOptions, DiskMonitorOptions {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly tasks: BackgroundTasks;
@@ -190,7 +190,7 @@ export class Replica implements Replicator, RaftLoop {
     this.#snapshots = new SnapshotManager(this, this.#applier, this.#writer, options);
     this.#pageMaintenance =
       log.pages && new PageMaintenance(this, log.pages, { requestSnapshots: () => this.#snapshots.replaceAll() });
-    this.disk = new DiskMonitor(this, options.electionTimeoutMs, {
+    this.disk = new DiskMonitor(this, options, {
       log: () => this.#writeRecovery.error,
       snapshots: () => this.#snapshots.persistentError,
     });

@@ -155,7 +155,8 @@ function findingsOf(node: ReportedNode): Finding[] {
     ...quotaFindings(node),
     ...(heldSpace === undefined ? [] : [heldSpaceFinding(heldSpace)]),
   ];
-  if (node.replica.disk.fault?.severity !== 'unsafe-restart') return findings;
+  const isPoolBusy = findings.some(({ kind }) => kind === 'thread-pool-busy');
+  if (!isPoolBusy && node.replica.disk.fault?.severity !== 'unsafe-restart') return findings;
   // All work in the data directory fails while its disk does, so report only the cause.
   const isSymptom = ({ kind, severity, message }: Finding): boolean =>
     kind === 'files-unchecked' ||
