@@ -99,6 +99,8 @@ export interface NodeReport {
   readonly uptimeMs?: number | undefined;
   /** The limits on stored data that the node enforces while it leads, by option name. Unlimited ones are omitted. */
   readonly limits?: Readonly<Record<string, number>> | undefined;
+  /** The timing settings that all members must share. Undefined for versions before 0.14.0. */
+  readonly timing?: { readonly electionTimeoutMs: number; readonly leases: boolean } | undefined;
   /** The warnings and problems that the node has detected. Undefined for versions before 0.7.0, which do not check. */
   readonly findings?: readonly Finding[] | undefined;
   /** Undefined for versions before 0.11.0, which do not erase. */

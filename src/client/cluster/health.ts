@@ -1,8 +1,10 @@
 /** Decides whether a cluster is healthy, for `status`, the metrics, the alerts and the console (design rules, "Health"). */
 
+import { formatBytes } from '../../base/lib/bytes-text.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { ApplicationStatus } from '../../protocol/lease/index.ts';
-import type { ArchiveReport } from '../../protocol/report.ts';
+import type { ArchiveReport, NodeReport } from '../../protocol/report.ts';
+import { REPLACE_AFTER_MS } from './role-manager.ts';
 import { nextRoleChange } from './roles.ts';
 import type { ClusterFinding, ClusterStatus, MemberStatus, ServerStatus } from './status-report.ts';
 import { reportOf, type SurveyReply } from './survey.ts';
@@ -10,6 +12,8 @@ import { countVoters } from './write-availability.ts';
 
 /** The other voters may need this long to notice that a member has started. */
 const REDIAL_MS = 5000;
+/** A member accepts a snapshot only if this multiple of its size is free. */
+const SNAPSHOT_SPACE_RATIO = 1.05;
 
 /** The restrictions that only a leader of version `since` or later enforces. */
 const LEADER_RESTRICTIONS = [
@@ -69,6 +73,8 @@ export function assessHealth(inputs: HealthInputs): Health {
     ...olderLeaderIssues(inputs),
     ...archiveIssues(archive),
     ...members.flatMap(member => successorIssues(member, inputs)),
+    ...members.flatMap(member => timingIssues(member, inputs)),
+    ...members.flatMap(member => snapshotSpaceIssues(member, inputs)),
     ...issuesOf('archive-no-writer', 'problem', missingArchiverProblems(inputs)),
     ...issuesOf('archive-not-shared', 'warning', archiveMismatchWarnings(replies)),
     ...issuesOf('application-not-running', 'problem', unreportedApplicationProblems(inputs)),
@@ -140,6 +146,43 @@ function successorIssues(member: MemberStatus, { replies, leaderReply, archive }
     issues.push({ kind: 'limit-lower', severity: 'warning', message, address });
   }
   return issues;
+}
+
+/** Returns the timing settings that a node reports, by description. */
+function timingSettings({ timing, roles }: Partial<NodeReport> = {}): Record<string, string | undefined> {
+  const seconds = (ms: number | undefined): string => (ms === undefined ? 'off' : `${Math.round(ms) / 1000} s`);
+  return {
+    'the election timeout (--latency-ms)': timing && seconds(timing.electionTimeoutMs),
+    '--leases': timing && (timing.leases ? 'on' : 'off'),
+    '--replace-after-seconds': roles && seconds(roles.replaceAfterMs ?? REPLACE_AFTER_MS),
+    '--remove-after-seconds': roles && seconds(roles.removeAfterMs),
+  };
+}
+
+function timingIssues({ id, address }: MemberStatus, { replies, leaderReply }: HealthInputs): HealthIssue[] {
+  const leaderSettings = timingSettings(leaderReply?.report);
+  return Object.entries(timingSettings(reportOf(replies, { id }))).flatMap(([name, value]): HealthIssue[] => {
+    const expected = leaderSettings[name];
+    if (value === undefined || expected === undefined || value === expected) return [];
+    const message = `${address}: ${name} is ${value} here, but ${expected} on the leader: use the same timing options on all nodes`;
+    return [{ kind: 'timing-differs', severity: 'warning', message, address }];
+  });
+}
+
+/** Reports a member that could not catch up after falling behind. It must keep its old data until a snapshot is complete. */
+function snapshotSpaceIssues({ id, address }: MemberStatus, { members, replies, leaderReply }: HealthInputs): HealthIssue[] {
+  const sender = leaderReply?.report?.metrics;
+  const receiver = reportOf(replies, { id })?.metrics;
+  // A node that cannot measure its free space reports 0, and early versions report nothing.
+  if (members.length < 2 || !sender?.diskBytes || !receiver?.diskFreeBytes) return [];
+  // Forks share pages, so a snapshot can be much smaller than the databases.
+  const neededBytes = Math.ceil(SNAPSHOT_SPACE_RATIO * Math.min(sender.databaseBytes, sender.diskBytes));
+  const freeBytes = receiver.diskFreeBytes + Math.max(0, receiver.pageFileBytes - receiver.databaseBytes);
+  if (freeBytes >= neededBytes) return [];
+  const message =
+    `${address}: it has ${formatBytes(freeBytes)} free, and a snapshot needs about ${formatBytes(neededBytes)}, ` +
+    'so it may not catch up after downtime: free some space, or enlarge the disk';
+  return [{ kind: 'snapshot-space-low', severity: 'warning', message, address }];
 }
 
 /** Reports restrictions that the followers store, but that the leader is too old to enforce or to report. */

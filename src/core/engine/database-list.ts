@@ -14,6 +14,9 @@ interface ListedDatabase {
 /** How long one list may block the node with disk reads. The remaining dormant databases count their free pages as used. */
 const MAX_READ_MS = 20;
 
+/** A database rarely fills its quota exactly, because the write that would exceed it is rejected. */
+const isAtQuota = (bytes: number, quota: number): boolean => bytes >= Math.min(0.95 * quota, quota - 2 * PAGE_SIZE);
+
 const usedPagesOfStored = new WeakMap<StoredVersion, number>();
 
 export function describeDatabases(engine: Engine, user: string): ListedDatabase[] {
@@ -23,6 +26,20 @@ export function describeDatabases(engine: Engine, user: string): ListedDatabase[
     const quota = engine.permissions.quotas.bytesOf(name);
     if (quota === undefined) return { name, bytes };
     return { name, bytes, quota: { bytes: quota, usedBytes: usedPagesOf(engine, key, deadlineMs) * PAGE_SIZE } };
+  });
+}
+
+/** Returns the names of the databases that have little or none of their quota left. */
+export function findDatabasesAtQuota(engine: Engine): string[] {
+  const { quotas } = engine.permissions;
+  if (quotas.rules.length === 0) return [];
+  const smallestQuota = quotas.rules.reduce((least, { bytes }) => Math.min(least, bytes), Infinity);
+  const candidates = engine.catalog.sizes().filter(({ bytes }) => bytes > 0 && isAtQuota(bytes, smallestQuota));
+  const deadlineMs = engine.clock.monotonicMs() + MAX_READ_MS;
+  return candidates.flatMap(({ key, name: encodedName, bytes }) => {
+    const name = decodeUtf8(encodedName);
+    const quota = quotas.bytesOf(name) ?? Infinity;
+    return isAtQuota(bytes, quota) && isAtQuota(usedPagesOf(engine, key, deadlineMs) * PAGE_SIZE, quota) ? name : [];
   });
 }
 

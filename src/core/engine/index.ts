@@ -30,5 +30,5 @@ export { UnreadResponse, UnreadResponses } from './unread.ts';
 export { warmUp } from './warm-up.ts';
 export { isForkCommand, isPartCommand } from '../disk-format/index.ts';
 export { catchSqlError, SqlError } from '../sqlite/index.ts';
-export { describeDatabases } from './database-list.ts';
+export { describeDatabases, findDatabasesAtQuota } from './database-list.ts';
 export { changeQuota, parseQuotaChange, type QuotaChange } from './quota-change.ts';

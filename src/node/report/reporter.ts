@@ -10,10 +10,12 @@ import type { RaftServer } from '../../core/raft/index.ts';
 import { readRecovery, type FollowerMonitor, type ReplicaEvent, type Replica } from '../../core/replica/index.ts';
 import type { Leases } from '../../core/server/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
-import { rolesOf } from '../options.ts';
+import { rolesOf, timingOf } from '../options.ts';
 import { configuredWitness } from '../witness.ts';
 import { redactReport } from './redaction.ts';
 import type { StorageMonitor } from './storage.ts';
+
+const MAX_NAMED_DATABASES = 3;
 
 interface ReportedNode extends NodeParts {
   readonly followers: FollowerMonitor;
@@ -69,6 +71,7 @@ export class Reporter {
       isStandalone: options.isStandalone,
       uptimeMs: Math.round(nowMs - this.#startMs),
       limits: dataLimitsOf(engine),
+      timing: { electionTimeoutMs: timingOf(options).electionTimeoutMs, leases: options.leases === true },
       findings: findingsOf(this.#node),
       erasure: replica.eraser.report,
       metrics: this.metrics(),
@@ -153,6 +156,7 @@ function findingsOf(node: ReportedNode): Finding[] {
     ...abandonedTaskFindings(node),
     ...freezeFindings(node),
     ...quotaFindings(node),
+    ...quotaReachedFindings(node),
     ...(heldSpace === undefined ? [] : [heldSpaceFinding(heldSpace)]),
   ];
   const isPoolBusy = findings.some(({ kind }) => kind === 'thread-pool-busy');
@@ -215,6 +219,15 @@ function quotaFindings({ raft, engine }: NodeParts): Finding[] {
   if (addresses === '' || engine.permissions.quotas.rules.length === 0) return [];
   const message = `a member of an older version would ignore quotas as leader: upgrade or remove ${addresses}`;
   return [{ kind: 'quota-not-enforced', severity: 'warning', message }];
+}
+
+function quotaReachedFindings({ raft, storage: { databasesAtQuota } }: ReportedNode): Finding[] {
+  if (raft.role !== 'leader' || databasesAtQuota.length === 0) return [];
+  const names = databasesAtQuota.slice(0, MAX_NAMED_DATABASES).map(name => JSON.stringify(name));
+  const rest = databasesAtQuota.length - names.length;
+  const list = `${names.join(', ')}${rest > 0 ? ` and ${rest} more` : ''}`;
+  const message = `little or no quota is left for ${list}, so inserts may fail: delete data, or raise the quota with "dqlite-node cluster quota"`;
+  return [{ kind: 'quota-reached', severity: 'warning', message }];
 }
 
 function freezeFindings({ raft, engine }: NodeParts): Finding[] {

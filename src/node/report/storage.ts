@@ -1,7 +1,8 @@
-/** The metrics of a node's disk and page cache. */
+/** Measures a node's use of its disk, its page cache and the quotas. */
 
 import type { StorageMetrics } from '../../client/cluster/index.ts';
 import type { Timer } from '../../base/host/types.ts';
+import { findDatabasesAtQuota } from '../../core/engine/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 
 /** The measurement interval. It must be short enough that the page file's 32-bit counters do not wrap. */
@@ -9,7 +10,11 @@ const INTERVAL_MS = 10_000;
 const SLOT_BYTES = 4096;
 
 export class StorageMonitor {
+  /** Only the leader looks for these. */
+  databasesAtQuota: readonly string[] = [];
   readonly #parts: NodeParts;
+  /** The commit index at which no database was at its quota. */
+  #belowQuotasIndex: number | undefined = undefined;
   #cacheHits = 0;
   #cacheMisses = 0;
   #diskUsage = { diskBytes: 0, diskFreeBytes: 0 };
@@ -29,6 +34,7 @@ export class StorageMonitor {
     if (files.usedBytes === undefined || files.freeBytes === undefined) return;
     this.#collectCacheStats();
     try {
+      this.#checkQuotas();
       const pageFileBytes = this.#pageFileBytes;
       const freeBytes = await files.freeBytes(directory);
       this.#diskUsage = {
@@ -59,6 +65,14 @@ export class StorageMonitor {
       diskBytes: otherBytes + pageFileBytes,
       diskFreeBytes: this.#diskUsage.diskFreeBytes,
     };
+  }
+
+  #checkQuotas(): void {
+    const { engine, raft } = this.#parts;
+    this.databasesAtQuota = [];
+    if (!engine.isLeading || raft.commitIndex === this.#belowQuotasIndex) return;
+    this.databasesAtQuota = findDatabasesAtQuota(engine);
+    if (this.databasesAtQuota.length === 0) this.#belowQuotasIndex = raft.commitIndex;
   }
 
   get #pageFileBytes(): number {
