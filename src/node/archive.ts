@@ -2,11 +2,10 @@
 
 import { Archiver, openArchiveLocation } from '../recovery/archive/index.ts';
 import type { ArchivedNode, ArchiveOptions, MemberArchiveInfo } from '../recovery/archive/index.ts';
-import type { NodeReport } from '../client/cluster/index.ts';
+import { reportOf, surveyCluster, type NodeReport } from '../client/cluster/index.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
-import { reportOf, surveyCluster } from '../client/cluster/index.ts';
 
 const DEFAULT_RETENTION_DAYS = 30;
 

@@ -99,7 +99,7 @@ export class LocalNode implements RunningNode {
       await Promise.race([startRefused, Promise.resolve()]);
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
       if (joiner !== undefined) node.#join(joiner, failed);
-      node.#roleManager = await createRoleManager(parts, replica, followers);
+      node.#roleManager = createRoleManager(parts, replica, followers);
       if (options.leases !== true) node.#scheduleNoLeasesNote(timingOf(options).electionTimeoutMs);
       return node;
     } catch (error) {

@@ -1,13 +1,7 @@
 /** Connects the node to the parts of `client/cluster` that change membership: joining, bootstrapping and role management. */
 
-import type {
-  BootstrapArchive,
-  JoiningNode,
-  Joiner,
-  LeaderNode,
-  FollowerState,
-  RoleManager,
-} from '../client/cluster/index.ts';
+import { Joiner, RoleManager } from '../client/cluster/index.ts';
+import type { BootstrapArchive, JoiningNode, LeaderNode, FollowerState } from '../client/cluster/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { findServer, type MembershipChange, type ServerRole, type ServerId } from '../core/raft/index.ts';
 import { checkArchive } from './bootstrap/archive-check.ts';
@@ -23,14 +17,13 @@ import {
   type Replica,
 } from '../core/replica/index.ts';
 
-/** Creates the joiner, loading the client on demand. Returns undefined if the node has no `join` list. */
-export async function makeJoiner(parts: NodeParts, replica: Replica): Promise<Joiner | undefined> {
+/** Creates the joiner. Returns undefined if the node has no `join` list. */
+export function makeJoiner(parts: NodeParts, replica: Replica): Joiner | undefined {
   const { options, host, logger } = parts;
   const { join: servers } = options;
   if (servers === undefined) return undefined;
-  const cluster = await import('../client/cluster/index.ts');
   const node = asJoiningNode(parts, replica);
-  return new cluster.Joiner({ host, logger, servers, node, archive: createBootstrapArchive(parts, replica) });
+  return new Joiner({ host, logger, servers, node, archive: createBootstrapArchive(parts, replica) });
 }
 
 /** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
@@ -117,16 +110,15 @@ function createBootstrapArchive(parts: NodeParts, replica: Replica): BootstrapAr
   };
 }
 
-/** Creates the role manager, loading the client on demand. Returns undefined if this node does not manage roles. */
-export async function createRoleManager(
+/** Creates the role manager. Returns undefined if this node does not manage roles. */
+export function createRoleManager(
   { options, host, logger }: NodeParts,
   replica: Replica,
   followers: FollowerMonitor,
-): Promise<RoleManager | undefined> {
+): RoleManager | undefined {
   const roles = rolesOf(options);
   if (roles === undefined) return undefined;
-  const cluster = await import('../client/cluster/index.ts');
-  return new cluster.RoleManager({ host, logger, node: asLeaderNode(replica, followers), roles });
+  return new RoleManager({ host, logger, node: asLeaderNode(replica, followers), roles });
 }
 
 function asLeaderNode(replica: Replica, followers: FollowerMonitor): LeaderNode {

@@ -101,7 +101,7 @@ export async function createServices(
   const replica = createReplica(parts, { identity, followers, silenceMs, tasks, onEvent, failed });
   const httpReadWaiters = createAppliedWaiters(replica);
   engine.start(replica);
-  const joiner = await makeJoiner(parts, replica);
+  const joiner = makeJoiner(parts, replica);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
   const history = options.http && new MetricHistory(parts, durations, storage);

@@ -112,7 +112,13 @@ export class HttpListener {
 
   /** Sends a console file without authentication: the file has no user data, and browsers load it without a token. */
   async #sendConsoleFile(request: IncomingMessage, response: ServerResponse, name: string): Promise<void> {
-    const file = await consoleFile(name);
+    let file;
+    try {
+      file = await consoleFile(name);
+    } catch {
+      response.writeHead(503, { 'content-type': 'text/plain', connection: 'close' });
+      return void response.end("The console cannot be loaded: check this node's installation, and restart it.\n");
+    }
     if (file === undefined) return this.#serve(request, response);
     response.writeHead(200, { ...file.headers, connection: 'close' }).end(file.body);
   }

@@ -390,7 +390,7 @@ export class Archiver {
     this.#writerTerm = term;
     if (term === undefined && !writer.isArchiveEndStale) return;
     // Start the worker thread while the first requests are in flight.
-    if (term !== undefined) this.#packer.start();
+    if (term !== undefined) this.#packer.warmUp();
     if (writer.isArchiveEndStale) {
       const mayHaveGap = (writer.lastArchivedIndex ?? 0) < node.log.firstIndex - 1;
       await writer.findArchiveEnd();

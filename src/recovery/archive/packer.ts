@@ -15,9 +15,10 @@ const PROGRAM = {
 
 export class PackerThread {
   readonly #threads: Threads;
-  readonly #rpc = new Rpc<PackerJobs>({ post: (...message) => this.start().post(...message) }, findLargeBuffers);
+  readonly #rpc = new Rpc<PackerJobs>({ post: (...message) => this.#start().post(...message) }, findLargeBuffers);
   readonly #runLocally = inThreadRunner();
   #thread: Thread | undefined = undefined;
+  #isWarmedUp = false;
   #isClosed = false;
 
   constructor(threads: Threads) {
@@ -34,8 +35,19 @@ export class PackerThread {
   readonly runInlineIfSmall: RunJob = (name, ...parameters) =>
     (findLargeBuffers(parameters).length === 0 ? this.#runLocally : this.run)(name, ...parameters);
 
+  /** Tries once to start the thread ahead of its first job. */
+  warmUp(): void {
+    if (this.#isWarmedUp) return;
+    this.#isWarmedUp = true;
+    try {
+      this.#start();
+    } catch {
+      // Small jobs need no thread, and the others report the error.
+    }
+  }
+
   /** Returns the thread, and starts it if it is not running. Throws DqliteError CLOSED after `close`. */
-  start(): Thread {
+  #start(): Thread {
     if (this.#isClosed) throw workerExitedError('it was stopped');
     return (this.#thread ??= this.#threads.start(PROGRAM, {
       received: this.#rpc.receive,
