@@ -15,7 +15,7 @@ const OVERDUE_MS = 250;
 const RESOLVER_OPTIONS = { timeout: 600, tries: 4 };
 const PROBE_TIMEOUT_MS = 2000;
 const SRV_TIMEOUT_MS = 5000;
-/** The pause after an unanswered probe. A command that has finished exits during it. */
+/** The pause after an unanswered probe. */
 const SILENT_PAUSE_MS = 1000;
 /** The system's resolver gets a silent name again this long after it has failed on that name. */
 const SILENT_RETRY_MS = 60_000;
@@ -28,6 +28,8 @@ export interface LookupLimits {
   readonly timeoutMs: number;
   /** Whether the last good answer must not replace a current one. */
   readonly mustBeCurrent?: boolean;
+  /** Ends the wait, which keeps the process alive. It is checked after each unanswered probe. */
+  readonly signal?: AbortSignal | undefined;
 }
 
 interface Waiter<Answer> extends LookupLimits {
@@ -66,6 +68,10 @@ abstract class CachedName<Answer> {
       });
       void this.refresh();
     });
+  }
+
+  protected rejectAborted(): void {
+    for (const waiter of this.waiters) if (waiter.signal?.aborted === true) this.#take(waiter).reject(waiter.signal.reason);
   }
 
   protected remember(answer: Answer): void {
@@ -125,6 +131,8 @@ class HostName extends CachedName<LookupAddress[]> {
   static #isSilentLookupPending = false;
   #isProbing = false;
   #isPending = false;
+  /** The number of unanswered probes in a row. */
+  #silentProbes = 0;
   #nextSilentLookupMs = -Infinity;
 
   protected async refresh(): Promise<void> {
@@ -132,6 +140,7 @@ class HostName extends CachedName<LookupAddress[]> {
     this.#isProbing = true;
     const addresses = await probeNameServer(this.name);
     this.#isProbing = false;
+    this.#silentProbes = addresses === 'silent' ? this.#silentProbes + 1 : 0;
     if (addresses === 'silent') return void realClock.setTimer(SILENT_PAUSE_MS, () => void this.#retrySilentName());
     if (addresses.length > 0) this.remember(addresses.map(address => ({ address, family: 4 })));
     if (!this.#isPending) await this.#askSystem();
@@ -139,7 +148,9 @@ class HostName extends CachedName<LookupAddress[]> {
 
   /** The system's resolver has the last word, because it waits longer and may have a cache. */
   async #retrySilentName(): Promise<void> {
+    this.rejectAborted();
     if (this.waiters.size > 0) void this.refresh();
+    else if (this.#silentProbes < 2) return; // A command that tried the name once must be able to exit.
     if (this.#isPending || HostName.#isSilentLookupPending || realClock.monotonicMs() < this.#nextSilentLookupMs) return;
     HostName.#isSilentLookupPending = true;
     if (!(await this.#askSystem())) this.#nextSilentLookupMs = realClock.monotonicMs() + SILENT_RETRY_MS;

@@ -31,7 +31,7 @@ export function sendHttpRequest(
   const { protocol, hostname, port } = origin;
   const options = {
     ...{ method, path, headers, port, hostname: hostname.replace(/^\[|\]$/g, '') },
-    ...{ timeout: IDLE_TIMEOUT_MS, lookup: socketLookup({ timeoutMs: IDLE_TIMEOUT_MS }), signal },
+    ...{ timeout: IDLE_TIMEOUT_MS, lookup: socketLookup({ timeoutMs: IDLE_TIMEOUT_MS, signal }), signal },
   };
   return new Promise((resolve, reject) => {
     const read = async (response: IncomingMessage): Promise<HttpResponse> => {

@@ -21,7 +21,7 @@ export interface HttpsServer {
 
 type AcceptStream = (stream: ByteStream, head: Uint8Array, from: PeerKind) => void;
 
-const LOOKUP_TIMEOUT_MS = 5000;
+const LOOKUP_TIMEOUT_MS = 30_000;
 const UPGRADE_PATH = '/internal/database';
 const UPGRADE_HEADERS = { Connection: 'Upgrade', Upgrade: 'dqlite' };
 
@@ -57,7 +57,7 @@ export class HttpsPort {
       path: UPGRADE_PATH,
       headers: UPGRADE_HEADERS,
       agent: false,
-      lookup: socketLookup({ timeoutMs: LOOKUP_TIMEOUT_MS }),
+      lookup: socketLookup({ timeoutMs: LOOKUP_TIMEOUT_MS, signal }),
       signal,
     };
     return new Promise((resolve, reject) => {
