@@ -13,7 +13,7 @@ export function isInside(): boolean {
   return process.env[INSIDE] !== undefined;
 }
 
-function unshareArguments(): string[] {
+export function unshareArguments(): string[] {
   const users = process.getuid?.() === 0 ? [] : ['--user', '--map-root-user'];
   return [...users, '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
 }

@@ -1,31 +1,21 @@
 /** What a start loads, and where it keeps compiled code. */
 
 import assert from 'node:assert/strict';
-import { chownSync, cpSync, existsSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { chownSync, existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import nodeModule from 'node:module';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { Child, run } from '../support/child.ts';
+import { install } from '../support/install.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
-import { temporaryDirectory, type Scope } from '../support/temporary.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 
 const withCache = { skip: !('flushCompileCache' in nodeModule) && 'this Node.js has no compile cache' };
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/COMPILE_CACHE|V8_COVERAGE/.test(name)));
 /** A node has more modules than this. */
 const MANY = 300;
-
-/** Copies the package, because other tests fill the cache of this one. */
-function install(scope: Scope): { readonly root: string; readonly main: string; readonly cache: string } {
-  const root = temporaryDirectory(scope);
-  const filter = (file: string): boolean => !/\.test\.|\.d\.ts$/.test(path.basename(file));
-  for (const part of ['dist/src', 'package.json']) {
-    cpSync(path.join(ROOT, part), path.join(root, part), { recursive: true, filter });
-  }
-  symlinkSync(path.join(ROOT, 'node_modules'), path.join(root, 'node_modules'));
-  return { root, main: path.join(root, 'dist/src/cli/main.js'), cache: path.join(root, 'dist/.compile-cache') };
-}
 
 const entries = (cache: string): number => (existsSync(cache) ? readdirSync(cache, { recursive: true }).length : 0);
 

@@ -341,3 +341,43 @@ test('reports a leader that ignores the quotas or frozen databases that its foll
   assert.deepEqual(kindsUnder({ address: address(1), leader: address(1), isLeader: true, members: members(3) }), both);
   assert.deepEqual(kindsUnder(checkingLeader({ version: '0.7.0' }), {}), []);
 });
+
+/** Returns the status of two voters whose reports have these fields. */
+function pairStatus(leader: Partial<NodeReport>, follower: Partial<NodeReport>) {
+  return deriveStatus([
+    ours(1, { state: 'leader', members: members(2, { 2: 'upToDate' }), findings: [], ...leader }),
+    ours(2, { findings: [], ...follower }),
+  ]);
+}
+
+test("timing options that differ from the leader's are warnings", () => {
+  const leader = { timing: { electionTimeoutMs: 3000, leases: false }, roles: {} };
+  assert.deepEqual(pairStatus(leader, { ...leader, roles: { replaceAfterMs: 60_000 } }).warnings, []);
+  assert.deepEqual(pairStatus(leader, {}).warnings, [], 'an older follower');
+  assert.deepEqual(pairStatus({}, leader).warnings, [], 'an older leader');
+  const follower = { timing: { electionTimeoutMs: 75_000, leases: true }, roles: { removeAfterMs: 1000 } };
+  const { isHealthy, warnings } = pairStatus(leader, follower);
+  assert.equal(isHealthy, true);
+  assert.deepEqual(
+    warnings.map(warning => warning.split(': ')[1]),
+    [
+      'the election timeout (--latency-ms) is 75 s here, but 3 s on the leader',
+      '--leases is on here, but off on the leader',
+      '--remove-after-seconds is 1 s here, but off on the leader',
+    ],
+  );
+});
+
+test('a member without room for a snapshot is a warning', () => {
+  const usual = { term: 1, lastIndex: 5, databaseBytes: 1e9, pageFileBytes: 1e9, diskBytes: 1.1e9, diskFreeBytes: 2e9 };
+  const warned = (leader: object, follower: object) => {
+    const [first, second] = [leader, follower].map(own => ({ metrics: { ...usual, ...own } as NodeReport['metrics'] }));
+    return pairStatus(first!, second!).findings.map(({ severity, kind, address }) => `${severity} ${kind} ${address}`);
+  };
+  assert.deepEqual(warned({}, {}), []);
+  assert.deepEqual(warned({}, { diskFreeBytes: 1e9 }), ['warning snapshot-space-low n2:1']);
+  assert.deepEqual(warned({ diskFreeBytes: 1e9 }, {}), ['warning snapshot-space-low n1:1']);
+  assert.deepEqual(warned({}, { diskFreeBytes: 1e8, pageFileBytes: 2e9 }), [], 'free slots in the page file');
+  assert.deepEqual(warned({ databaseBytes: 50e9 }, { databaseBytes: 50e9 }), [], 'forks');
+  assert.deepEqual(warned({}, { diskFreeBytes: 0 }), [], 'unknown free space');
+});

@@ -94,16 +94,15 @@ test('server discovery resolves a host name to its addresses and leaves literal 
   for (const itself of ['127.0.0.1:9001', '[::1]:9001', 'localhost:9001', '@name']) {
     assert.equal(serversAt(itself), undefined, itself);
   }
-  const lookup = dns.promises.lookup;
-  t.after(() => void (dns.promises.lookup = lookup));
+  t.mock.method(dns.promises.Resolver.prototype, 'resolve4', async () => []);
   let all = [
     { address: 'fd00::2', family: 6 },
     { address: '10.0.0.2', family: 4 },
     { address: '10.0.0.1', family: 4 },
   ];
-  const answer = (): Promise<never> =>
-    all.length === 0 ? Promise.reject(new Error('ENOTFOUND')) : Promise.resolve(all as never);
-  dns.promises.lookup = answer;
+  t.mock.method(dns, 'lookup', (_name: string, _options: object, done: (error: unknown, found: unknown) => void) =>
+    done(all.length === 0 ? Object.assign(new Error('not found'), { code: 'ENOTFOUND' }) : null, all),
+  );
   assert.deepEqual(await serversAt('db:9001'), ['db:9001', '10.0.0.1:9001', '10.0.0.2:9001']);
   all.pop();
   assert.deepEqual(await serversAt('db:9001'), ['db:9001'], 'a machine with an address of each family');

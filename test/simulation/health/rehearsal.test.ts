@@ -189,3 +189,22 @@ scenario('an idle node reports in time that writes hang', async (world, { host }
   // This cluster's election timeout is twice the default, which adds 4.5 s.
   await world.expectKinds(['disk-unresponsive'], 20_500);
 });
+
+for (const [state, kind] of [
+  ['computing', 'thread-pool-busy'],
+  ['full', 'disk-unresponsive'],
+] as const) {
+  scenario(`a thread pool that is ${state} is reported only as ${kind}`, async (world, { host }) => {
+    const { files, threads } = host;
+    const drained = world.sleep(60_000);
+    const [stamps, open] = [files.stamps.bind(files), files.open.bind(files)];
+    files.stamps = (...args) => drained.then(() => stamps(...args));
+    files.open = (...args) => drained.then(() => open(...args));
+    Object.assign(threads, { samplePool: () => state });
+    await world.sleep(40_000);
+    await world.expectKinds([kind], 0);
+    assert.match((await world.site.status()).restartBlockers.join(), /UV_THREADPOOL_SIZE/);
+    await drained;
+    await world.expectKinds([], 5000);
+  });
+}

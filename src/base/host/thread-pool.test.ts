@@ -1,0 +1,34 @@
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { pbkdf2 } from 'node:crypto';
+import fs from 'node:fs';
+import { test } from 'node:test';
+import { promisify } from 'node:util';
+import { temporaryDirectory } from '../../../test/support/temporary.ts';
+import { until } from '../../../test/support/wait.ts';
+import { sampleThreadPool } from './thread-pool.ts';
+
+const LINUX = { skip: process.platform !== 'linux' && 'this needs /proc' };
+
+test('hung file calls fill the pool, but do not count as computing', LINUX, async t => {
+  const pipe = `${temporaryDirectory(t)}/pipe`;
+  execFileSync('mkfifo', [pipe]);
+  const opened = Array.from({ length: 32 }, () => fs.promises.open(pipe));
+  try {
+    await until(() => sampleThreadPool() === 'full', 'a full pool');
+  } finally {
+    const writer = fs.openSync(pipe, 'r+');
+    for (const file of await Promise.all(opened)) await file.close();
+    fs.closeSync(writer);
+  }
+  await until(() => sampleThreadPool() === 'free', 'a free pool');
+});
+
+test('password hashes count as computing', LINUX, async () => {
+  const stop = new AbortController();
+  const hashing = Array.from({ length: 32 }, async () => {
+    while (!stop.signal.aborted) await promisify(pbkdf2)('password', 'salt', 100_000, 32, 'sha256');
+  });
+  await until(() => sampleThreadPool() === 'computing', 'a computing pool').finally(() => stop.abort());
+  await Promise.all(hashing);
+});
