@@ -18,13 +18,22 @@ export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & 
 };
 
 /** Expands DNS names and returns the addresses of all servers. See `Host.serversAt`. */
-export async function resolveServers({ serversAt }: ClientHost, addresses: readonly string[], { mustBeCurrent = false }: { readonly mustBeCurrent?: boolean } = {}): Promise<string[]> {
-  const servers = await Promise.all(addresses.map(async address => (await serversAt(address, mustBeCurrent)) ?? [address]));
+export async function resolveServers(
+  { serversAt }: ClientHost,
+  addresses: readonly string[],
+  { mustBeCurrent = false }: { readonly mustBeCurrent?: boolean } = {},
+): Promise<string[]> {
+  const servers = await Promise.all(
+    addresses.map(async address => (await serversAt(address, mustBeCurrent)) ?? [address]),
+  );
   return [...new Set(servers.flat())];
 }
 
 /** Like `resolveServers`, for a caller that needs any one server. Names whose lookup is slow come last, unexpanded. */
-export async function resolvePromptly({ serversAt, clock }: ClientHost, addresses: readonly string[]): Promise<string[]> {
+export async function resolvePromptly(
+  { serversAt, clock }: ClientHost,
+  addresses: readonly string[],
+): Promise<string[]> {
   const servers = await Promise.all(
     addresses.map(async address => {
       const resolving = serversAt(address);

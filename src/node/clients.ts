@@ -140,10 +140,7 @@ export class NodeClients {
   /** Returns a reader that queries the replica from this thread. Undefined in the simulator, which has no shared memory. */
   async #localReader(database: string): Promise<InProcessReader | undefined> {
     if (!(this.#host.threads instanceof NodejsThreads)) return undefined;
-    const [{ LocalSqlite }, { InProcessReader }] = await Promise.all([
-      loadLocalSqlite(),
-      loadLocalReader(),
-    ]);
+    const [{ LocalSqlite }, { InProcessReader }] = await Promise.all([loadLocalSqlite(), loadLocalReader()]);
     this.#sqlite ??= new LocalSqlite(this.#host);
     const copy = this.#sqlite.open(port => this.#node.share(database, port));
     return new InProcessReader(copy);

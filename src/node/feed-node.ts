@@ -62,8 +62,7 @@ export function asFeedNode(parts: NodeParts, replica: Replica): FeedNode {
       const addresses = raft.committedConfiguration.servers
         .filter(({ id }) => isOther(id))
         .map(({ address }) => address);
-      if (addresses.length > 0)
-        notices ??= new FeedRetentionNotifier(host);
+      if (addresses.length > 0) notices ??= new FeedRetentionNotifier(host);
       await notices?.send(addresses, keys);
     },
   };

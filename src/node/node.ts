@@ -2,7 +2,14 @@
 
 import type { Client, Databases } from '../client/index.ts';
 import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
-import { lazyImport, absolutePath, checkRuntime, HttpsPort, publishUnhandledFailure, stderrLogger } from '../base/host/index.ts';
+import {
+  lazyImport,
+  absolutePath,
+  checkRuntime,
+  HttpsPort,
+  publishUnhandledFailure,
+  stderrLogger,
+} from '../base/host/index.ts';
 import type { ByteStream, PeerKind, Protection } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';

@@ -197,8 +197,7 @@ function createReplica(
     witness: {
       file: parts.idFile,
       open: location => openWitness(parts, location),
-      sendSyncRequest: (address, json) =>
-        sendWitnessSync(host, address, json),
+      sendSyncRequest: (address, json) => sendWitnessSync(host, address, json),
       configuredLocation: configuredWitness(options),
       promotesSecondVoter: options.roles !== false && options.roles?.voters !== 1,
       restoredFrom: () => restoredFrom(parts.idFile)?.cluster,
@@ -248,7 +247,8 @@ function createPeers(
   handler: Replica,
 ): Peers {
   const excluded = new ExcludedPeers(idFile, raft, address =>
-    fetchReport(host, address).then(report => report?.recovery)
+    fetchReport(host, address)
+      .then(report => report?.recovery)
       .catch(() => undefined),
   );
   return new Peers(

@@ -17,7 +17,8 @@ import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { until } from '../support/wait.ts';
 
-const SLOW_READ = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 2e6) SELECT count(*) FROM c';
+const SLOW_READ =
+  'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 2e6) SELECT count(*) FROM c';
 const VERSION_FILE = 'base/lib/version.js';
 const READ_PROGRAM = 'core/engine/runners/read-program.js';
 

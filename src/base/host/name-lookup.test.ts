@@ -21,7 +21,8 @@ function mockResolvers(t: TestContext, probeCode = 'ECONNREFUSED') {
     if (typeof result === 'string') pending.shift()!(null, [{ address: result, family: 4 }]);
     else pending.shift()!(result);
   };
-  const resolveAs = async (name: string, result: string | Error) => (await Promise.all([addressOf(name), answer(result)]))[0];
+  const resolveAs = async (name: string, result: string | Error) =>
+    (await Promise.all([addressOf(name), answer(result)]))[0];
   return { pending, answer, resolveAs };
 }
 

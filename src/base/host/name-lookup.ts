@@ -71,7 +71,8 @@ abstract class CachedName<Answer> {
   }
 
   protected rejectAborted(): void {
-    for (const waiter of this.waiters) if (waiter.signal?.aborted === true) this.#take(waiter).reject(waiter.signal.reason);
+    for (const waiter of this.waiters)
+      if (waiter.signal?.aborted === true) this.#take(waiter).reject(waiter.signal.reason);
   }
 
   protected remember(answer: Answer): void {
@@ -151,7 +152,8 @@ class HostName extends CachedName<LookupAddress[]> {
     this.rejectAborted();
     if (this.waiters.size > 0) void this.refresh();
     else if (this.#silentProbes < 2) return; // A command that tried the name once must be able to exit.
-    if (this.#isPending || HostName.#isSilentLookupPending || realClock.monotonicMs() < this.#nextSilentLookupMs) return;
+    if (this.#isPending || HostName.#isSilentLookupPending || realClock.monotonicMs() < this.#nextSilentLookupMs)
+      return;
     HostName.#isSilentLookupPending = true;
     if (!(await this.#askSystem())) this.#nextSilentLookupMs = realClock.monotonicMs() + SILENT_RETRY_MS;
     HostName.#isSilentLookupPending = false;
@@ -192,7 +194,8 @@ export function lookUpService(name: string, limits: LookupLimits): Promise<reado
 export function socketLookup(limits: LookupLimits): LookupFunction {
   return (name, { all }, done) =>
     void lookUpHost(name, limits).then(
-      addresses => (all === true ? done(null, [...addresses]) : done(null, addresses[0]!.address, addresses[0]!.family)),
+      addresses =>
+        all === true ? done(null, [...addresses]) : done(null, addresses[0]!.address, addresses[0]!.family),
       (error: Error) => done(error, []),
     );
 }

@@ -110,7 +110,11 @@ async function resolveSrvTargets(service: string, limits: LookupLimits): Promise
 }
 
 /** Returns `address`, then its IP addresses if it has several. The name is first because certificates list host names. */
-async function resolveHostName(address: string, { host, port }: { host: string; port: number }, limits: LookupLimits): Promise<string[]> {
+async function resolveHostName(
+  address: string,
+  { host, port }: { host: string; port: number },
+  limits: LookupLimits,
+): Promise<string[]> {
   const all = await lookUpHost(host, limits);
   // Use one address family only, because a single machine usually has both an IPv4 and an IPv6 address.
   const families = [4, 6].map(family => all.filter(one => one.family === family).map(one => one.address));

@@ -17,10 +17,7 @@ export function setDirectoryOpener(open: (directory: string) => ObjectStore): vo
 export async function objectsAt(clock: Clock, location: ObjectStoreLocation): Promise<ObjectStore> {
   if (typeof location === 'string') {
     const directory = absolutePath(location);
-    return (
-      openThroughParent?.(directory) ??
-      new (await loadDirectoryStore()).IsolatedDirectory(directory, clock)
-    );
+    return openThroughParent?.(directory) ?? new (await loadDirectoryStore()).IsolatedDirectory(directory, clock);
   }
   const { S3ObjectStore } = await loadS3Store();
   return new S3ObjectStore(location, clock);

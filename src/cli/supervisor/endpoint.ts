@@ -25,7 +25,13 @@ export const addressText = ({ host = '', port }: Endpoint): string =>
 
 /** Opens a TCP connection that allows each direction to be closed separately. */
 export const connectTo = ({ host = 'localhost', port }: Endpoint): net.Socket =>
-  net.connect({ host, port, allowHalfOpen: true, noDelay: true, lookup: socketLookup({ timeoutMs: LOOKUP_TIMEOUT_MS }) });
+  net.connect({
+    host,
+    port,
+    allowHalfOpen: true,
+    noDelay: true,
+    lookup: socketLookup({ timeoutMs: LOOKUP_TIMEOUT_MS }),
+  });
 
 export interface ResolvedEndpoint {
   readonly host: string;

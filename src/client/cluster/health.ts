@@ -170,7 +170,10 @@ function timingIssues({ id, address }: MemberStatus, { replies, leaderReply }: H
 }
 
 /** Reports a member that could not catch up after falling behind. It must keep its old data until a snapshot is complete. */
-function snapshotSpaceIssues({ id, address }: MemberStatus, { members, replies, leaderReply }: HealthInputs): HealthIssue[] {
+function snapshotSpaceIssues(
+  { id, address }: MemberStatus,
+  { members, replies, leaderReply }: HealthInputs,
+): HealthIssue[] {
   const sender = leaderReply?.report?.metrics;
   const receiver = reportOf(replies, { id })?.metrics;
   // A node that cannot measure its free space reports 0, and early versions report nothing.

@@ -210,7 +210,8 @@ export class DiskMonitor {
 
   #logChange(previous: DiskFault | undefined): void {
     const { logger } = this.#loop;
-    if (this.fault?.kind === 'thread-pool-busy') logger.error({ problem: this.fault.message }, 'the thread pool is busy');
+    if (this.fault?.kind === 'thread-pool-busy')
+      logger.error({ problem: this.fault.message }, 'the thread pool is busy');
     else if (this.fault !== undefined) logger.error({ problem: this.fault.message }, 'the disk has a problem');
     else if (previous?.kind === 'thread-pool-busy') logger.info({}, 'the thread pool is available again');
     else logger.info({}, 'the disk works again');

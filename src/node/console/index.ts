@@ -7,7 +7,12 @@ import { promisify } from 'node:util';
 import { gunzip } from 'node:zlib';
 import { lazyImport } from '../../base/host/index.ts';
 
-const loadFiles = lazyImport(() => import('./files.js').then(({ FILES }) => FILES, () => undefined));
+const loadFiles = lazyImport(() =>
+  import('./files.js').then(
+    ({ FILES }) => FILES,
+    () => undefined,
+  ),
+);
 
 const NOT_BUILT_PAGE =
   '<!doctype html><html lang="en"><p>This build has no console. Run <code>npm run build</code>.</html>';

@@ -220,7 +220,8 @@ export class HttpService {
       case 'health':
         return send('ok\n');
       case 'ready': {
-        if (this.#node.disk.isHung) throw new HttpFailure('NOT_READY', "this node's disk is not responding, or its thread pool is busy", 503);
+        if (this.#node.disk.isHung)
+          throw new HttpFailure('NOT_READY', "this node's disk is not responding, or its thread pool is busy", 503);
         const runLocally = (): Promise<void> => this.#serveReady(exchange);
         return this.#router
           .run(exchange, { ...NO_BODY, runLocally, limitMs: READY_TIMEOUT_MS })

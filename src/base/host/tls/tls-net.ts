@@ -124,7 +124,12 @@ export class TlsNet implements EncryptedNet {
       const reading = sharedBufferReader.connectOptions(bytes => connection.received(bytes));
       const options = credentials.client(parsed.kind === 'tcp' ? parsed.host : 'localhost');
       const lookup = socketLookup({ timeoutMs });
-      const socket = loadTls().connect({ ...target, ...options, ...reading, lookup } as object as tls.ConnectionOptions);
+      const socket = loadTls().connect({
+        ...target,
+        ...options,
+        ...reading,
+        lookup,
+      } as object as tls.ConnectionOptions);
       const made = { peer: address, kind: 'member', outbox: this.#outbox, copiesData: true } as const;
       const connection = new NodejsConnection(socket, made);
       let isConnected = false;

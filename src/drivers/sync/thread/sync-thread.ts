@@ -4,7 +4,8 @@
  */
 
 import { inspect } from 'node:util';
-import { lazyImport,
+import {
+  lazyImport,
   applicationEnv,
   createClientHost,
   nodejsHost,
