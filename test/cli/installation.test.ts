@@ -49,7 +49,7 @@ const CASES: [name: string, isInGate: boolean, change: Change, error: RegExp][] 
   ['a missing package', false, node => node.remove('.'), /was removed.*restart/],
 ];
 
-describe('a running node', { concurrency: true }, () => {
+describe('a running node', () => {
   for (const [name, isInGate, change, error] of CASES) {
     gateTestIf(isInGate)(`survives ${name}, and asks for a restart`, async t => {
       const node = await serve(t);

@@ -44,8 +44,9 @@ test('the last good address survives a temporary failure, but not the deletion o
 });
 
 test('a member does not count as down because its last good address refuses connections', async t => {
+  const port = await freePort();
   await mockResolvers(t).resolveAs('moved.test', '127.0.0.1');
-  assert.equal(await accepts(`moved.test:${await freePort()}`, 500), true);
+  assert.equal(await accepts(`moved.test:${port}`, 500), true);
 });
 
 test("the system's resolver can resolve a name that direct queries cannot", async t => {

@@ -1,4 +1,3 @@
-import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { pbkdf2 } from 'node:crypto';
 import fs from 'node:fs';
@@ -27,7 +26,7 @@ test('hung file calls fill the pool, but do not count as computing', LINUX, asyn
 test('password hashes count as computing', LINUX, async () => {
   const stop = new AbortController();
   const hashing = Array.from({ length: 32 }, async () => {
-    while (!stop.signal.aborted) await promisify(pbkdf2)('password', 'salt', 100_000, 32, 'sha256');
+    while (!stop.signal.aborted) await promisify(pbkdf2)('password', 'salt', 50_000, 32, 'sha256');
   });
   await until(() => sampleThreadPool() === 'computing', 'a computing pool').finally(() => stop.abort());
   await Promise.all(hashing);
