@@ -119,17 +119,11 @@ export class TlsNet implements EncryptedNet {
     credentials = this.#outgoingCredentials,
   ): Promise<(handlers: ConnectionHandlers) => Connection> {
     const parsed = parseServerAddress(address);
-    const target = socketTarget(parsed, address);
+    const target = { ...socketTarget(parsed, address), lookup: socketLookup({ timeoutMs }) };
     return new Promise((resolve, reject) => {
       const reading = sharedBufferReader.connectOptions(bytes => connection.received(bytes));
       const options = credentials.client(parsed.kind === 'tcp' ? parsed.host : 'localhost');
-      const lookup = socketLookup({ timeoutMs });
-      const socket = loadTls().connect({
-        ...target,
-        ...options,
-        ...reading,
-        lookup,
-      } as object as tls.ConnectionOptions);
+      const socket = loadTls().connect({ ...target, ...options, ...reading } as object as tls.ConnectionOptions);
       const made = { peer: address, kind: 'member', outbox: this.#outbox, copiesData: true } as const;
       const connection = new NodejsConnection(socket, made);
       let isConnected = false;
