@@ -3,8 +3,7 @@
 import { formatBytes } from '../../base/lib/bytes-text.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { ApplicationStatus } from '../../protocol/lease/index.ts';
-import type { ArchiveReport, NodeReport } from '../../protocol/report.ts';
-import { REPLACE_AFTER_MS } from './role-manager.ts';
+import { REPLACE_AFTER_MS, type ArchiveReport, type NodeReport } from '../../protocol/report.ts';
 import { nextRoleChange } from './roles.ts';
 import type { ClusterFinding, ClusterStatus, MemberStatus, ServerStatus } from './status-report.ts';
 import { reportOf, type SurveyReply } from './survey.ts';
