@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { Client } from '../../src/client/index.ts';
 import { PageFetcher } from '../../src/core/engine/database/page-fetcher.ts';
-import { PAGE_FILE } from '../../src/core/log/index.ts';
+import { Log, PAGE_FILE } from '../../src/core/log/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
@@ -16,7 +16,7 @@ async function withColdTable(t: TestContext, work: (world: ClusterWorld, read: R
   const thresholds = { flushBytes: 8 * PAGE_SIZE, spillBytes: 8 * PAGE_SIZE };
   const world = new ClusterWorld(
     {
-      ...{ seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 },
+      ...{ seed: 1, nodes: 3, snapshotThreshold: 4, snapshotTrailing: 100, logCacheBytes: 2 ** 20 },
       ...{ thresholds, fileLatencyMs: () => 0.1, latencyMs: () => 0.1 },
     },
     () => {},
@@ -55,3 +55,31 @@ test('a leader whose fetch hangs serves cached rows, and then hands the read to 
     await world.answered(cold, 'the cold read');
     assert.ok(world.leader() !== leader);
   }));
+
+test('a snapshot is read slowly, but completely, while transactions queue behind cold reads', t => {
+  const { mock } = t.mock.method(Log, 'open');
+  return withColdTable(t, async world => {
+    const leader = world.leader()!;
+    const log = await mock.calls[Number(leader.id) - 1]!.result!;
+    const db = await Client.connect({ servers: world.addresses, database: 'x.db' }, world.clientHost);
+    const loadedIndex = log.lastIndex;
+    for (let i = 1; (log.snapshot?.index ?? 0) < loadedIndex; i++) await db.exec(`PRAGMA user_version = ${i}`);
+    const readSnapshot = async (): Promise<number> => {
+      const startMs = world.scheduler.nowMs;
+      const stream = await log.openSnapshot();
+      let bytes = 0;
+      for await (const chunk of stream.chunks()) bytes += chunk.length;
+      await stream.close();
+      assert.ok(bytes === stream.size && bytes > 100 * PAGE_SIZE);
+      return world.scheduler.nowMs - startMs;
+    };
+    const idleMs = await readSnapshot();
+    leader.host.files.delay({ ms: 1, kinds: ['read'], file: PAGE_FILE });
+    const transactions = [20, 30, 40, 50, 60, 70].map(id =>
+      db.transaction(tx => tx.query('SELECT id FROM t WHERE id = ?', [id])),
+    );
+    await Promise.all(transactions);
+    const pacedMs = await readSnapshot();
+    assert.ok(idleMs < 5 && pacedMs > 25 && pacedMs < 60, `${idleMs} and ${pacedMs} ms`);
+  });
+});

@@ -3,10 +3,9 @@
  * spec section 5.9). Functions reject with `DamagedSlotError` or `FileError`.
  */
 
-import type { File } from '../../base/host/types.ts';
 import { PAGE_SIZE, PAGES_PER_TABLE, type StoredDatabase } from '../pages/index.ts';
 import { pageSourcesSize } from '../disk-format/index.ts';
-import { contentChunks, contentSize, streamLocations } from './stored-content.ts';
+import { contentChunks, contentSize, streamLocations, type SlotSource } from './stored-content.ts';
 
 /** For each database, the page sources (`encodePageSources`) of its page tables with shared pages, by number. */
 type PageSources = readonly Map<number, Int32Array>[];
@@ -18,7 +17,7 @@ interface DeduplicatedContent {
 
 /** Returns the snapshot content without duplicate shared pages; undefined if omitting them would save nothing. */
 export async function deduplicatedContent(
-  file: File,
+  file: SlotSource,
   databases: readonly StoredDatabase[],
 ): Promise<DeduplicatedContent | undefined> {
   const sources = await findSharedPages(file, databases);
@@ -36,7 +35,7 @@ export async function deduplicatedContent(
 }
 
 /** Finds the shared pages. Forks share a page only at the same page number, so only page tables of equal number are compared. */
-async function findSharedPages(file: File, databases: readonly StoredDatabase[]): Promise<PageSources> {
+async function findSharedPages(file: SlotSource, databases: readonly StoredDatabase[]): Promise<PageSources> {
   const sources = databases.map(() => new Map<number, Int32Array>());
   let remaining = [...databases.entries()];
   for (let table = 0; remaining.length > 1; table++) {

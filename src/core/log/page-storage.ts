@@ -45,6 +45,8 @@ export class PageStorage {
   isDetached = false;
   /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
   failure: DqliteError | undefined = undefined;
+  /** Is called before each read that streams a snapshot, and may return a pause for which that read waits. */
+  paceBulkRead: ((bytes: number) => Promise<void> | undefined) | undefined = undefined;
 
   /** Opens the page file. Creates it if `content` is `missing`, and empties it if it is `unused` by any snapshot. */
   static async open(

@@ -10,7 +10,7 @@ import type { StoredDatabase } from '../pages/index.ts';
 import { decodeRootFile, isLz4Frame, isRootFile, lz4ContentSize, Lz4FrameDecoder } from '../disk-format/index.ts';
 import { PAGE_FILE } from './file-names.ts';
 import { deduplicatedContent } from './deduplicated-content.ts';
-import { contentChunks, contentSize } from './stored-content.ts';
+import { contentChunks, contentSize, type SlotSource } from './stored-content.ts';
 
 /** The number of bytes to read and decode at once. One such step takes a few milliseconds. */
 const READ_SIZE = 1024 * 1024;
@@ -76,18 +76,25 @@ export const missingPageFileError = (): DecodeError => new DecodeError(`the file
 
 /**
  * Streams the content of a root file's databases, whose slots must not be reused before `close`. With `mayShare`, the stream
- * may omit repeats of shared pages.
+ * may omit repeats of shared pages. For `paceRead`, see `PageStorage.paceBulkRead`.
  */
 export async function openRootFileContent(
   files: Files,
   directory: string,
   databases: readonly StoredDatabase[],
-  mayShare = false,
+  mayShare: boolean,
+  paceRead: ((bytes: number) => Promise<void> | undefined) | undefined,
 ): Promise<SnapshotStream> {
   const file = await openPageFile(files, directory);
+  const paced: SlotSource = {
+    read(target, offset) {
+      const read = (): Promise<number> => file.read(target, offset);
+      return paceRead?.(target.length)?.then(read) ?? read();
+    },
+  };
   try {
-    const shared = mayShare ? await deduplicatedContent(file, databases) : undefined;
-    const content = shared ?? { size: contentSize(databases), chunks: () => contentChunks(file, databases) };
+    const shared = mayShare ? await deduplicatedContent(paced, databases) : undefined;
+    const content = shared ?? { size: contentSize(databases), chunks: () => contentChunks(paced, databases) };
     return { ...content, close: () => file.close() };
   } catch (error) {
     await file.close();

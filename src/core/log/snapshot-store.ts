@@ -261,7 +261,10 @@ export class SnapshotStore {
       const data = stored ?? (await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot))));
       // A page file without slots means that the real file is missing and `openPages` has created an empty one.
       if (Array.isArray(data) && data.length > 0 && this.pages?.file.slots.count === 1) throw missingPageFileError();
-      const stream = 'chunks' in data ? data : await openRootFileContent(this.#files, this.#directory, data, mayShare);
+      const stream =
+        'chunks' in data
+          ? data
+          : await openRootFileContent(this.#files, this.#directory, data, mayShare, this.pages?.paceBulkRead);
       return {
         size: stream.size,
         async *chunks() {

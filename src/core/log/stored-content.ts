@@ -21,10 +21,11 @@ const BATCH_PAGES = 2 * PAGES_PER_TABLE;
 /** A stream reads this many page tables together. */
 const BATCH_TABLES = 64;
 
+export type SlotSource = Pick<File, 'read'>;
 export type PageTableRef = readonly [version: StoredVersion, number: number];
 
 /** Reads the slots at these locations, which are pairs of slot number and checksum. */
-export async function readSlots(file: File, locations: Int32Array): Promise<Uint8Array> {
+export async function readSlots(file: SlotSource, locations: Int32Array): Promise<Uint8Array> {
   const bytes = new Uint8Array((locations.length / 2) * PAGE_SIZE);
   // The readers share this generator. One that fails closes it, which stops the others.
   const runs = runsOf(locations);
@@ -51,7 +52,12 @@ export async function readSlots(file: File, locations: Int32Array): Promise<Uint
   return bytes;
 }
 
-async function readAcrossGaps(file: File, run: SlotRun, locations: Int32Array, target: Uint8Array): Promise<void> {
+async function readAcrossGaps(
+  file: SlotSource,
+  run: SlotRun,
+  locations: Int32Array,
+  target: Uint8Array,
+): Promise<void> {
   try {
     await readRange(file, run.first, run.end, target);
   } catch (error) {
@@ -65,7 +71,7 @@ async function readAcrossGaps(file: File, run: SlotRun, locations: Int32Array, t
 }
 
 /** Reads the slots from `first` to before `end`. Those beyond the end of the file are zeros. */
-async function readRange(file: File, first: number, end: number, target: Uint8Array): Promise<void> {
+async function readRange(file: SlotSource, first: number, end: number, target: Uint8Array): Promise<void> {
   const length = (end - first) * PAGE_SIZE;
   let done = 0;
   for (let size = -1; done < length && size !== 0; done += size) {
@@ -74,17 +80,21 @@ async function readRange(file: File, first: number, end: number, target: Uint8Ar
   target.fill(0, done, length);
 }
 
-export async function readTables(file: File, locations: Int32Array): Promise<Int32Array[]> {
+export async function readTables(file: SlotSource, locations: Int32Array): Promise<Int32Array[]> {
   const { buffer } = await readSlots(file, locations);
   return Array.from({ length: locations.length / 2 }, (_, i) => new Int32Array(buffer, i * PAGE_SIZE, PAGE_SIZE / 4));
 }
 
-export async function readTable(file: File, slot: number, checksum: number): Promise<Int32Array> {
+export async function readTable(file: SlotSource, slot: number, checksum: number): Promise<Int32Array> {
   return new Int32Array((await readSlots(file, Int32Array.of(slot, checksum))).buffer);
 }
 
 /** Reads the pages that one page table of a stored version points to. */
-export async function readTablePages(file: File, { size, root }: StoredVersion, table: number): Promise<Uint8Array> {
+export async function readTablePages(
+  file: SlotSource,
+  { size, root }: StoredVersion,
+  table: number,
+): Promise<Uint8Array> {
   const locations = await readTable(file, root[2 * table]!, root[2 * table + 1]!);
   return readSlots(file, locations.subarray(0, 2 * (size - table * PAGES_PER_TABLE)));
 }
@@ -96,7 +106,10 @@ function pageTablesOf(databases: readonly StoredDatabase[]): PageTableRef[] {
 }
 
 /** Yields the locations of the pages of each table. */
-export async function* streamLocations(file: File, tables: readonly PageTableRef[]): AsyncGenerator<Int32Array, void> {
+export async function* streamLocations(
+  file: SlotSource,
+  tables: readonly PageTableRef[],
+): AsyncGenerator<Int32Array, void> {
   for (let first = 0; first < tables.length; first += BATCH_TABLES) {
     const batch = tables.slice(first, first + BATCH_TABLES);
     const locations = batch.flatMap(([{ root }, table]) => [root[2 * table]!, root[2 * table + 1]!]);
@@ -107,7 +120,7 @@ export async function* streamLocations(file: File, tables: readonly PageTableRef
 }
 
 /** Yields the pages for each list of locations. Reads the next batch while the caller processes the current one. */
-async function* streamPages(file: File, lists: AsyncIterable<Int32Array>): AsyncGenerator<Uint8Array, void> {
+async function* streamPages(file: SlotSource, lists: AsyncIterable<Int32Array>): AsyncGenerator<Uint8Array, void> {
   const batches = readBatches(file, lists);
   try {
     for (let batch = await batches.next(); batch.done !== true;) {
@@ -123,7 +136,7 @@ async function* streamPages(file: File, lists: AsyncIterable<Int32Array>): Async
   }
 }
 
-async function* readBatches(file: File, lists: AsyncIterable<Int32Array>): AsyncGenerator<Uint8Array[], void> {
+async function* readBatches(file: SlotSource, lists: AsyncIterable<Int32Array>): AsyncGenerator<Uint8Array[], void> {
   const locations = new Int32Array(2 * BATCH_PAGES);
   let ends: number[] = [];
   const read = async (): Promise<Uint8Array[]> => {
@@ -151,7 +164,7 @@ type PageSourcesOf = (database: number, table: number) => Int32Array;
 
 /** Returns the databases in C dqlite's snapshot format. With `sourcesOf`, returns the form that omits shared pages. */
 export async function* contentChunks(
-  file: File,
+  file: SlotSource,
   databases: readonly StoredDatabase[],
   sourcesOf?: PageSourcesOf,
 ): AsyncGenerator<Uint8Array> {
@@ -173,7 +186,7 @@ export async function* contentChunks(
 }
 
 async function* locationsToSend(
-  file: File,
+  file: SlotSource,
   databases: readonly StoredDatabase[],
   sourcesOf: PageSourcesOf | undefined,
 ): AsyncGenerator<Int32Array> {

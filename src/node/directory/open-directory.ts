@@ -174,6 +174,7 @@ async function newEngine(
     permits: host.readPermits,
     read: (target, slot) => pages.readInBackground(target, slot),
   });
+  pages.paceBulkRead = bytes => engine.fetcher!.paceBulkRead(bytes);
   return engine;
 }
 

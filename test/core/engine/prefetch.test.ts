@@ -119,6 +119,24 @@ test('a fast disk gets no trial runs, even if one read in ten is preempted for l
   assert.equal(trials.mock.callCount(), 0);
 });
 
+test('bulk reads pause only while writers queue behind a transaction that waits for the disk', async t => {
+  const { world, client, complete } = await setUp(t);
+  const pause = () => world.engine.fetcher!.paceBulkRead(256_000);
+  world.exec(client, 'BEGIN IMMEDIATE');
+  client.exec(UPDATE, 300);
+  assert.equal(pause(), undefined);
+  await complete();
+  for (const writer of world.connectMany('x', 2)) writer.exec('BEGIN IMMEDIATE');
+  assert.equal(pause(), undefined);
+  client.exec(UPDATE, 350);
+  const paused = pause();
+  assert.notEqual(paused, undefined);
+  await complete();
+  world.clock.pass(101);
+  await paused;
+  assert.equal(pause(), undefined);
+});
+
 test('a local SSD gets no trial runs if the system caches most of the file', async t => {
   const trials = t.mock.method(ShadowConnection.prototype, 'findMissingPage');
   let reads = 0;

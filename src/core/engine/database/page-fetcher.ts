@@ -13,6 +13,11 @@ const RECENT_READS = 64;
 const SLOW_PERIOD_MS = 2000;
 /** Bounds the memory of canceled requests while the disk hangs. */
 const MAX_WAITERS = 10_000;
+/** Writers have a backlog if this many queue for the lock while a statement of their database waits for the disk. */
+const MIN_BACKLOG_WRITERS = 2;
+const BACKLOG_PERIOD_MS = 100;
+/** The rate of each bulk reader during a backlog. It is not zero, so that a snapshot ends under any load. */
+const PACED_BYTES_PER_MS = 8000;
 
 export interface BackgroundReader {
   readonly permits: ReadPermits;
@@ -42,6 +47,7 @@ export class PageFetcher {
   #readStartMs = 0;
   #meanReadMs = 0;
   #slowUntilMs: number | undefined = undefined;
+  #backlogUntilMs = 0;
   /** The number of slow reads that have blocked this thread. */
   slowReads = 0;
   /** Whether a statement has waited for a page since the flusher last cleared this. */
@@ -76,6 +82,18 @@ export class PageFetcher {
 
   #endPeriodIfDue(): void {
     if (this.#slowUntilMs !== undefined && this.#clock.monotonicMs() > this.#slowUntilMs) this.#slowUntilMs = undefined;
+  }
+
+  /** Must be called when a statement waits for a fetch, with the length of the queue for its database's lock. */
+  statementDelayed(queuedWriters: number): void {
+    this.hasDelayedStatement = true;
+    if (queuedWriters >= MIN_BACKLOG_WRITERS) this.#backlogUntilMs = this.#clock.monotonicMs() + BACKLOG_PERIOD_MS;
+  }
+
+  /** Returns the pause before a bulk read, if writers need the disk more. */
+  paceBulkRead(bytes: number): Promise<void> | undefined {
+    if (this.#clock.monotonicMs() >= this.#backlogUntilMs) return undefined;
+    return new Promise(resolve => this.#clock.setTimer(bytes / PACED_BYTES_PER_MS, resolve, true));
   }
 
   /** Fetches a slot of a retained version, and calls back asynchronously. Returns false, and never calls back, if it cannot. */

@@ -81,7 +81,7 @@ export class Prefetch {
 
   /** Suspends the request while a page or its page table is fetched. Returns false if no fetch has begun. */
   #fetch(page: number): boolean {
-    const { store } = this.#client.database;
+    const { store, lock } = this.#client.database;
     const location = store.findUncached(page, store.committed);
     if (location === undefined) return false;
     const hasBegun = this.#fetcher.fetch(store.baseAt(store.committed), location, hasFailed =>
@@ -89,7 +89,7 @@ export class Prefetch {
     );
     if (!hasBegun) return false;
     this.#fetchCount++;
-    this.#fetcher.hasDelayedStatement = true;
+    this.#fetcher.statementDelayed(lock.waiting);
     this.#history.recordMiss();
     this.#resume = this.#response.waitForPages(() => {
       if (this.#isAbandoned) this.#finish();
