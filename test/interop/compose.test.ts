@@ -239,6 +239,13 @@ test('the image and the Compose files', { skip: !hasDocker() && 'requires Docker
   const previous = await buildPackageImage(t, releaseFolder(LAST_RELEASE));
   const app = await buildImage(t, `--build-arg=BASE=${current}`, path.join(ROOT, 'test/fixtures/compose'));
   const images = { current, previous, app };
+  await t.test("the number of cores follows a container's CPU limit", async () => {
+    // Imitate Node.js 20, whose own count ignores the limit.
+    const script = `os.availableParallelism = () => 64;
+      require('node:module').syncBuiltinESMExports();
+      require('../node_modules/dqlite-node/dist/src/base/host/index.js').nodejsHost().threads.cores`;
+    assert.equal(await docker('run', '--rm', '--network=none', '--cpus=0.5', app, 'node', '-p', script), '1');
+  });
   await t.test('compose.yaml', scope => testNodes(scope, images));
   await t.test('compose-run.yaml', scope => testThreeMachines(scope, images));
   await t.test('compose-two-machines.yaml', scope => testTwoMachines(scope, images));

@@ -13,6 +13,7 @@ import { cpuTimeMs } from './cpu-time.ts';
 import { checkWorkingDirectory, watchReadable } from './file-checks.ts';
 import { checkInstallation, checkInstalledVersion, runningRelease, watchInstallation } from './installation.ts';
 import type { RunningRelease } from './installation.ts';
+import { cpuLimit } from './process-limits.ts';
 import { errorCodeOf } from './system-text.ts';
 import { threadOptions, withoutRejectedOption } from './thread-options.ts';
 import { processReadPermits, sampleThreadPool } from './thread-pool.ts';
@@ -44,13 +45,14 @@ const ENTRY_MODULE = './dqlite-node-thread.js';
 
 export class NodejsThreads implements Threads {
   readonly #openDirectory: ((directory: string) => Promise<ObjectStore>) | undefined;
+  #cores: number | undefined = undefined;
 
   constructor(openDirectory?: (directory: string) => Promise<ObjectStore>) {
     this.#openDirectory = openDirectory;
   }
 
   get cores(): number {
-    return availableParallelism();
+    return (this.#cores ??= Math.min(availableParallelism(), cpuLimit()));
   }
 
   samplePool(): ThreadPoolState {
