@@ -79,6 +79,7 @@ export function asGatewayNode(
     receivesLog: id => receivesLog(raft, id),
     hasAckedThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => replica.identity.id,
+    isDiskFull: () => replica.disk.fault?.kind === 'disk-full',
     report: user =>
       toJson(mayReadDetails(engine.permissions, user) ? reporter.report() : redactReport(reporter.report())),
     changeMembership: (change, finished) => replica.changeMembership(change, finished),

@@ -57,6 +57,8 @@ export class WireConnection implements ConnectionHandlers {
   clusterId: string | undefined = undefined;
   /** Whether the server has granted the feature `multiplex`. */
   canMultiplex = false;
+  /** Whether the server's disk was full when the client asked for its cluster id. */
+  isDiskFull = false;
   /** Whether the server accepts change feeds and live queries on multiplexed channels. */
   canStreamOnChannels = false;
   /** The connection that owns the socket: this one, unless it is a channel. */

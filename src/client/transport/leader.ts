@@ -36,6 +36,7 @@ export interface LeaderReply {
   readonly leader: string;
   /** Whether the server has not joined a cluster yet. */
   readonly isNew?: boolean;
+  readonly isDiskFull?: boolean;
   /** The other servers to ask, if this one names no leader. */
   readonly members?: readonly string[] | undefined;
   readonly clusterId?: string | undefined;
@@ -286,7 +287,14 @@ export class LeaderFinder implements ServerFinder {
       // If the server names no leader, ask for its members: standbys and spares never name one, as in C dqlite.
       const members = leader === '' ? await tryRequestMembers(connection) : undefined;
       connection.close();
-      return { leader, clusterId, isNew: members?.length === 0, members: members && membersToAsk(connection, members) };
+      const { isDiskFull } = connection;
+      return {
+        leader,
+        clusterId,
+        isDiskFull,
+        isNew: members?.length === 0,
+        members: members && membersToAsk(connection, members),
+      };
     } catch (error) {
       connection.close();
       throw error;
@@ -440,6 +448,9 @@ function noLeaderHint(replies: LeaderReplies): string {
   );
   if (withHint !== undefined) return (withHint as DqliteError).hint!;
   const isNew = reached.length > 0 && reached.every(([, reply]) => (reply as LeaderReply).isNew === true);
+  const full = reached.filter(([, reply]) => (reply as LeaderReply).isDiskFull === true).map(([address]) => address);
+  if (!isNew && full.length > 0)
+    return `free some disk space on ${full.join(', ')}, and check that a majority of the servers are running`;
   if (!isNew) return 'check that a majority of the servers are running';
   return `a new cluster must be bootstrapped: start all of its nodes, then run dqlite-node bootstrap -s ${reached[0]![0]}`;
 }
@@ -452,6 +463,7 @@ function describeReply(address: string, reply: LeaderReply | Error | undefined):
   if (reply === undefined) return `${address} did not respond`;
   if (reply instanceof Error) return `${address}: ${messageOf(reply)}`;
   if (reply.isNew === true) return `${address} does not belong to a cluster yet`;
+  if (reply.leader === '' && reply.isDiskFull === true) return `${address} reports no leader and a full disk`;
   return reply.leader === '' ? `${address} reports no leader` : `${address} redirects to ${reply.leader}`;
 }
 
@@ -460,11 +472,12 @@ export async function fetchClusterId(connection: WireConnection): Promise<string
   const reply = await connection.call({
     kind: 'client',
     id: EXTENSION_ID,
-    features: feature.clusterId | feature.multiplex | feature.manyDatabases,
+    features: feature.clusterId | feature.multiplex | feature.manyDatabases | feature.diskFull,
   });
   if (reply.kind !== 'welcome') return undefined;
   connection.canMultiplex = ((reply.features ?? 0) & feature.multiplex) !== 0;
   connection.canStreamOnChannels = ((reply.features ?? 0) & feature.manyDatabases) !== 0;
+  connection.isDiskFull = ((reply.features ?? 0) & feature.diskFull) !== 0;
   return reply.cluster;
 }
 

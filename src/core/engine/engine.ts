@@ -517,6 +517,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     database.changedIndex = this.#appliedIndex;
     database.store.mayShrink = this.#mayShrink;
     this.permissions.quotas.attach(database);
+    // Administrators must be able to revoke, freeze and erase, and applications to fail over, while the disks are full.
+    const isSystem = isSystemDatabase(key);
+    database.store.spaceRejection = demand =>
+      this.#replicator?.spaceRejection?.(isSystem ? { ...demand, mayUseReserve: true } : demand);
     if (this.#isHandingOver) database.lock.pause('handover');
     database.changes.listen({
       committed: ({ batch }) => {

@@ -6,7 +6,7 @@
 import type { Clock } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
-import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
+import type { PagePool, PageStore, TableNotice, SpaceDemand } from '../pages/index.ts';
 import type { MemoryBudget, SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
 import type { ChangeHub } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
@@ -46,6 +46,8 @@ export interface Replicator {
   readonly canPropose: boolean;
   /** Appends commands to the log of the leader. Returns the index of the first. */
   propose(commands: readonly ProposedCommand[]): number;
+  /** Returns the error message if the voters' disks have no space for a transaction. Missing if there is no log. */
+  spaceRejection?(demand: SpaceDemand): string | undefined;
   /** Whether a lease proves that this node is the leader. */
   hasLease(): boolean;
   /** Reports, possibly synchronously, whether this node was the leader at some point after the call. */

@@ -30,6 +30,7 @@ import { LockedFiles } from './locked-files.ts';
 import { isQuarantined, METADATA_FILES, PAGE_FILE, PAGES_SUSPECT_FILE, UNEXPECTED_PREFIX } from './file-names.ts';
 import type { PageStorage } from './page-storage.ts';
 import { writeProbeFile } from './replace.ts';
+import { ReserveFile } from './reserve-file.ts';
 import { firstRetainedIndex, ObsoleteSegments, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentLayout, findSegment } from './segment-layout.ts';
@@ -51,6 +52,8 @@ import { WatchedFiles } from './watched-files.ts';
 
 /** The next segment is prepared when this fraction of the current segment is full. */
 const PREPARE_NEXT_FRACTION = 0.25;
+/** What the reserve releases beyond the size of a batch: enough for its padding, or for a new segment. */
+const RESERVE_STEP_BYTES = 320 * 1024;
 
 /** Without `restore`, the caller must call `readSnapshot` later. Without `pages`, all new snapshots are in C dqlite's format. */
 export interface LogOptions extends LoadOptions {
@@ -79,6 +82,9 @@ const OPEN_ERROR_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
 
 export class Log {
   readonly timedFiles: TimedFiles;
+  readonly reserve: ReserveFile;
+  /** Set while the disk is nearly full. Segments are then not filled with zeros in advance. */
+  isSpaceLow = false;
   readonly #options: LogOptions;
   readonly #files: LockedFiles;
   readonly #watchedFiles: WatchedFiles;
@@ -124,6 +130,7 @@ export class Log {
     this.#options = options;
     this.#files = files;
     this.timedFiles = timed;
+    this.reserve = new ReserveFile(files, options.directory);
     this.#watchedFiles = watched;
     for (const name of METADATA_FILES) this.#restorers.set(name, () => metadata.restore());
     snapshots.isIntact = name => this.#isSnapshotIntact(name);
@@ -346,14 +353,19 @@ export class Log {
 
   /**
    * Waits for the running append, reads a page, and writes a file as a new segment is written. Resolves with the free bytes on
-   * the disk. Only one call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
+   * the disk, including the reserve. Only one call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
    */
   async probeDisk(): Promise<number> {
     const { directory } = this.#options;
     await this.#lastAppend.catch(() => {});
     await this.pages?.probeRead();
     await writeProbeFile(this.#files, directory);
-    return this.timedFiles.freeBytes(directory);
+    return (await this.freeBytes()) + this.reserve.bytes;
+  }
+
+  /** Resolves with the free bytes on the disk, or with Infinity if they are unknown. Rejects with `FileError`. */
+  freeBytes(): Promise<number> {
+    return this.timedFiles.freeBytes(this.#options.directory);
   }
 
   /** Makes `checkFiles` call `restore` if another process removes or changes the file. Write the file only via `ExistingLog.files`. */
@@ -472,6 +484,23 @@ export class Log {
   /** Makes the log writable after a failed `append`, `truncate` or `installSnapshot`: finishes or undoes it, and opens a segment. */
   async recover(): Promise<void> {
     assert(this.#state === 'failed', 'nothing has failed');
+    try {
+      await this.#recover();
+    } catch (error) {
+      // The unfinished step may have succeeded, and marked the log as idle.
+      this.#state = 'failed';
+      if (!(await this.#releaseReserve(error, 0))) throw error;
+      await this.recover();
+    }
+  }
+
+  /** Frees space for `bytes` if the error means a full disk and the reserve has them. Resolves with whether to retry. */
+  async #releaseReserve(error: unknown, bytes: number): Promise<boolean> {
+    const isFull = error instanceof FileError && error.code === 'ENOSPC';
+    return isFull && bytes <= this.reserve.bytes && this.reserve.release(bytes + RESERVE_STEP_BYTES);
+  }
+
+  async #recover(): Promise<void> {
     if (this.#unfinishedStep !== undefined) {
       await this.#unfinishedStep();
       this.#unfinishedStep = undefined;
@@ -564,6 +593,7 @@ export class Log {
     const snapshotIndex = this.#snapshot?.index ?? 0;
     const first = firstRetainedIndex(snapshotIndex, kept, this.#firstIndex, sizeOf);
     await this.#removeSegmentsBefore(Math.max(first, Math.min(this.lastLostIndex, snapshotIndex) + 1));
+    if (retention.dropsOlderSnapshot === true) await this.#snapshots.removeOld(1);
   }
 
   /** Returns the last index of the segment that holds an entry, or `index` if the entry has been removed. */
@@ -629,6 +659,7 @@ export class Log {
   async close(): Promise<void> {
     await this.#lastAppend.catch(() => {});
     try {
+      await this.reserve.release(Infinity);
       if (this.#state === 'idle') this.#retireActiveSegment();
       await this.#segmentCloser.idle;
       await this.#preparer.discard();
@@ -646,9 +677,9 @@ export class Log {
   async #append(entries: readonly RaftEntry[], mayBlock: () => boolean): Promise<void> {
     // Let the caller finish its turn first: it sends the entries to followers, which then write them at the same time.
     await Promise.resolve();
+    const data = entries.map(entry => entry.data);
+    const dataSize = data.reduce((sum, piece) => sum + piece.length, 0);
     try {
-      const data = entries.map(entry => entry.data);
-      const dataSize = data.reduce((sum, piece) => sum + piece.length, 0);
       const checksum = dataSize > CHECKSUM_SLICE_BYTES ? await dataChecksum(data, this.#options.clock) : undefined;
       const header = encodeBatchHeader(entries, checksum);
       const size = header.length + dataSize;
@@ -671,9 +702,11 @@ export class Log {
       }
       index.end = writer.usedBytes;
       this.#lastIndex += entries.length;
-      if (writer.usedBytes > this.#segmentSize * PREPARE_NEXT_FRACTION) this.#preparer.prepare(true);
+      if (writer.usedBytes > this.#segmentSize * PREPARE_NEXT_FRACTION) this.#preparer.prepare(!this.isSpaceLow);
     } catch (error) {
       this.#isFailedBatchRemoved = isOutOfResources(error) && (await this.#removeFailedBatch());
+      if (this.#isFailedBatchRemoved && (await this.#releaseReserve(error, dataSize)))
+        return this.#append(entries, mayBlock);
       this.#state = 'failed';
       throw error;
     }

@@ -37,6 +37,8 @@ export class PageStorage {
   #isClosed = false;
   /** Whether the databases have a damaged page. */
   isDamaged = false;
+  /** Whether the disk is nearly full, but still has room for a flush (design rules, "Full disks"). */
+  savesSpace = false;
   /** Whether a sweep is requested, because the slots that it frees might make room for a snapshot or for moved pages. */
   isSweepWanted = false;
   /** Whether the file has changed since `checkFileEnd`, possibly because another process truncated or overwrote it. */

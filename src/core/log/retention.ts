@@ -13,6 +13,8 @@ export interface LogRetention {
   readonly after?: LogIndex | undefined;
   /** All entries from this index on are retained, regardless of the limits. */
   readonly from?: LogIndex | undefined;
+  /** Whether to remove the previous snapshot too, which is useless without the entries that follow it. */
+  readonly dropsOlderSnapshot?: boolean;
 }
 
 /**

@@ -36,6 +36,9 @@ export const KEPT_SNAPSHOTS = 2;
 const SYNC_INTERVAL_BYTES = 8 * 1024 * 1024;
 /** The disk space needed to convert a full snapshot, as a multiple of its size. The extra is for page tables and new log entries. */
 const CONVERSION_SPACE_RATIO = 1.05;
+/** On a nearly full disk, a full snapshot must leave this multiple of its size free, or at most `COPY_HEADROOM_BYTES`. */
+const COPY_HEADROOM_RATIO = 4;
+const COPY_HEADROOM_BYTES = 32 * 1024 * 1024;
 
 export interface Snapshot extends SnapshotFileName, SnapshotMeta {}
 
@@ -298,7 +301,8 @@ export class SnapshotStore {
     const snapshot = this.#withTimestamp(meta);
     try {
       // Prefer a root file also when pages are damaged, because writing a full snapshot would have to read those pages.
-      const wantsRoots = this.#needsPageFile(content.size) || this.pages?.isDamaged === true;
+      const wantsRoots =
+        this.#needsPageFile(content.size) || this.pages?.isDamaged === true || this.#isCopyTooLarge(content.size);
       const stored = wantsRoots && (await this.pages!.isAtPath()) ? await content.writeToPageFile?.() : undefined;
       if (stored !== undefined) await this.#writeRootFile(snapshot, stored);
       else await this.#writeFullSnapshot(snapshot, content.size, content.pieces());
@@ -314,6 +318,12 @@ export class SnapshotStore {
 
   #needsPageFile(size: number): boolean {
     return size > (this.pages?.flushBytes ?? Infinity);
+  }
+
+  /** Whether the disk is too full for a second copy of the databases, which a root file does not need. */
+  #isCopyTooLarge(size: number): boolean {
+    if (this.pages?.savesSpace !== true) return false;
+    return this.pages.file.file.freeBytes() < size + Math.min(COPY_HEADROOM_BYTES, COPY_HEADROOM_RATIO * size);
   }
 
   async #writeFullSnapshot(snapshot: Snapshot, size: number, pieces: Iterable<Uint8Array>): Promise<void> {
@@ -454,7 +464,7 @@ export class SnapshotStore {
   /** Makes a new snapshot's name durable, and then removes the oldest ones. Can be called again after a failure. */
   async finishPublish(): Promise<void> {
     await this.#files.syncDirectory(this.#directory);
-    await this.#removeOld();
+    await this.removeOld(KEPT_SNAPSHOTS);
   }
 
   /** Returns the snapshot with a timestamp later than that of every older snapshot. */
@@ -487,11 +497,12 @@ export class SnapshotStore {
     await this.#removeOrWarn(this.#temporaryPath(name), this.#temporaryPath(metaName), this.#path(metaName));
   }
 
-  async #removeOld(): Promise<void> {
+  /** Removes all but the newest `kept` snapshots. Never rejects. */
+  async removeOld(kept: number): Promise<void> {
     try {
       const names = await this.#files.list(this.#directory);
       const { complete } = classifySnapshotFiles(this.#directory, names);
-      const old = complete.slice(0, -KEPT_SNAPSHOTS);
+      const old = complete.slice(0, -kept);
       if (old.length === 0 || (await this.isIntact(complete.at(-1)!))) await this.#remove(old);
     } catch (error) {
       // The new snapshot is complete, so this is only a warning.

@@ -15,7 +15,7 @@ export { PagePool, type PageLimits, type PageMapping } from './page-pool.ts';
 export { PageSet } from './page-set.ts';
 export { PageStore, type PageBatch, type VersionHold } from './page-store.ts';
 export { PinnedPages } from './pinned-pages.ts';
-export { exceedsQuota, spaceUsage, type PageQuota, type SpaceUsage } from './quota.ts';
+export { exceedsQuota, spaceUsage, type PageQuota, type SpaceDemand, type SpaceUsage } from './quota.ts';
 export { SharedPages } from './shared-pages.ts';
 export { SharedPageTable, type HeldVersion, type TableNotice } from './shared-table.ts';
 export { attachPool, shareVersion, type SharedVersion } from './shared-version.ts';

@@ -28,7 +28,7 @@ import type { VersionPin } from './nodes.ts';
 import type { SlotLocation } from './page-file.ts';
 import { COLD_IMAGE, type PageLimits, type PageMapping, type PagePool } from './page-pool.ts';
 import { PageSet } from './page-set.ts';
-import type { PageQuota } from './quota.ts';
+import type { PageQuota, SpaceDemand } from './quota.ts';
 import { shareVersion, type SharedVersion } from './shared-version.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 import { EMPTY_STORED_VERSION, type StoredVersion } from './stored-version.ts';
@@ -83,6 +83,7 @@ export class PageStore implements SqlitePages {
   readonly #holds = new Set<VersionPin[]>();
   mayShrink = true;
   quota: () => PageQuota | undefined = () => undefined;
+  spaceRejection: (demand: SpaceDemand) => string | undefined = () => undefined;
 
   /** Creates a database with one committed version: `shared`, or a new one-page database (raft and disk spec section 4.4). */
   constructor(pool: PagePool, shared?: SharedVersion) {

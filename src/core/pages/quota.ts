@@ -22,6 +22,17 @@ export interface SpaceUsage {
   readonly onlyDeletes: boolean;
 }
 
+/** What a transaction needs of the voters' disks (design rules, "Full disks"). */
+export interface SpaceDemand {
+  /** The number of changed pages. */
+  readonly pages: number;
+  /** How many of them are not in the leader's page file yet. */
+  readonly unspilledPages: number;
+  /** Whether the database file becomes larger. */
+  readonly grows: boolean;
+  readonly mayUseReserve: boolean;
+}
+
 export function spaceUsage(size: number, firstPage: Uint8Array, onlyDeletes = false): SpaceUsage {
   return { size, usedPages: size - freePageCount(firstPage), onlyDeletes };
 }

@@ -1,7 +1,7 @@
 /** The interface between SQLite's VFS and a database's pages. Like SQLite's own pager, it hides where a page is. */
 
 import type { PageLimits } from './page-pool.ts';
-import type { PageQuota } from './quota.ts';
+import type { PageQuota, SpaceDemand } from './quota.ts';
 import type { WriteSet } from './write-set.ts';
 
 /** Keeps a version readable. */
@@ -20,6 +20,8 @@ export interface SqlitePages {
   allowsSize(size: number): boolean;
   /** Returns the limits for the next transaction, if the database has a quota. */
   quota?(): PageQuota | undefined;
+  /** Returns the error message if the disks have no space for a transaction that is about to be published. */
+  spaceRejection?(demand: SpaceDemand): string | undefined;
   /** Returns the size in pages. */
   sizeAt(version: number): number;
   /**

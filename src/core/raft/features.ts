@@ -11,12 +11,14 @@
  * - Bit 3: the member can apply forks ("Forks"). Bit 9: it accepts snapshots that store shared pages once ("Forks").
  * - Bit 4: the member's databases are damaged, so it asks the leader for a snapshot ("Repair").
  * - Bit 5: the member accepts page deltas. `peers` sets this bit; the core never does ("Page deltas").
+ * - Bits 6-8 and 10-11: the low and high bits of the member's level of spare disk space ("Full disks").
  * - Bit 12: as a leader, the member rejects clients of old epochs ("Fencing").
  * - Bit 13: as a leader, the member enforces quotas ("Quotas").
  * - Bit 15: as a leader, the member rejects writes to frozen databases ("Frozen databases").
  * - Bits 16-17: the state of the member's disk. Bits 18-31: its latency in milliseconds, or 0 if unknown ("Slow disks").
  */
 
+import { MIB } from '../../base/lib/bytes.ts';
 import type { DiskReport, DiskState } from './types.ts';
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
@@ -40,6 +42,15 @@ const DISK_LATENCY_SHIFT = 18n;
 const DISK_LATENCY_MASK = 0x3fffn;
 /** The states by their code, from best to worst. */
 const DISK_STATES: readonly DiskState[] = ['healthy', 'impaired', 'unwritable'];
+
+/** The spare space that each level guarantees, in steps of about 26%. Level 0 stands for an unknown or larger amount. */
+const SPARE_LEVELS: readonly number[] = [
+  Infinity,
+  0,
+  ...Array.from({ length: 30 }, (_, step) => MIB * 2 ** (step / 3)),
+];
+export const MAX_REPORTED_SPARE_BYTES: number = 1024 * MIB;
+const SPARE_LEVEL_BITS = [6n, 7n, 8n, 10n, 11n];
 
 /** What is assumed of a member that reports nothing. */
 export const UNMEASURED_DISK: DiskReport = { state: 'healthy', latencyMs: undefined };
@@ -109,9 +120,14 @@ export function isDamaged(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & IS_DAMAGED) !== 0n;
 }
 
-export function withDiskReport(features: bigint, { state, latencyMs = 0 }: DiskReport): bigint {
+export function withDiskReport(features: bigint, { state, latencyMs = 0, spareBytes }: DiskReport): bigint {
   const latency = BigInt(Math.min(latencyMs, Number(DISK_LATENCY_MASK)));
-  return features | (BigInt(DISK_STATES.indexOf(state)) << DISK_STATE_SHIFT) | (latency << DISK_LATENCY_SHIFT);
+  return (
+    features |
+    encodeSpareBytes(spareBytes) |
+    (BigInt(DISK_STATES.indexOf(state)) << DISK_STATE_SHIFT) |
+    (latency << DISK_LATENCY_SHIFT)
+  );
 }
 
 export function diskReportOf(features: bigint | undefined): DiskReport {
@@ -119,7 +135,18 @@ export function diskReportOf(features: bigint | undefined): DiskReport {
   return {
     state: DISK_STATES[Number((features >> DISK_STATE_SHIFT) & DISK_STATE_MASK)] ?? 'unwritable',
     latencyMs: Number((features >> DISK_LATENCY_SHIFT) & DISK_LATENCY_MASK) || undefined,
+    spareBytes: decodeSpareBytes(features),
   };
+}
+
+function encodeSpareBytes(spareBytes: number | undefined): bigint {
+  const level = spareBytes === undefined ? 0 : SPARE_LEVELS.findLastIndex(bytes => bytes <= spareBytes);
+  return SPARE_LEVEL_BITS.reduce((word, bit, position) => word | (BigInt((level >> position) & 1) << bit), 0n);
+}
+
+function decodeSpareBytes(features: bigint): number | undefined {
+  const level = SPARE_LEVEL_BITS.reduce((sum, bit, position) => sum | (Number((features >> bit) & 1n) << position), 0);
+  return level === 0 ? undefined : SPARE_LEVELS[level];
 }
 
 /** Returns 0 for a member that is fit to lead, and up to 2 for one that should leave that to a member of a lower rank. */

@@ -51,6 +51,8 @@ export interface DiskReport {
   readonly state: DiskState;
   /** The duration of a recent durable write, at least 1; undefined if it is unknown. */
   readonly latencyMs: number | undefined;
+  /** The space for new entries (design rules, "Full disks"); undefined if it is unknown or plentiful. */
+  readonly spareBytes?: number | undefined;
 }
 
 export type RaftRole = 'follower' | 'candidate' | 'leader';

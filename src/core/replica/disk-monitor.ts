@@ -5,17 +5,15 @@
 
 import { FileError, type BackgroundTasks, type ThreadPoolState } from '../../base/host/index.ts';
 import { formatBytes } from '../../base/lib/bytes-text.ts';
-import { MIB } from '../../base/lib/bytes.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { PendingOperation } from '../log/index.ts';
-import type { DiskState, LogIndex } from '../raft/index.ts';
+import { MAX_REPORTED_SPARE_BYTES, type DiskState, type LogIndex } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
+import { MIN_FREE_BYTES, type SpaceBudget } from './space-budget.ts';
 
 const PROBE_INTERVAL_MS = 10_000;
 /** The shorter interval while the disk is slow or faulty. */
 const RECHECK_INTERVAL_MS = 1000;
-/** A node needs space for its current log segment and the next one. */
-const MIN_FREE_BYTES = 16 * MIB;
 /** An operation hangs after this many election timeouts. A short election timeout says nothing about the disk, hence the minimum. */
 const HANG_TIMEOUTS = 1.5;
 const MIN_HANG_MS = 4500;
@@ -60,6 +58,7 @@ export class DiskMonitor {
   readonly #loop: RaftLoop;
   readonly #options: DiskMonitorOptions;
   readonly #errors: WriteErrors;
+  readonly #space: SpaceBudget;
   #poolState: ThreadPoolState = 'free';
   /** The current period in which CPU work fills the thread pool. */
   #poolBusy: { readonly startMs: number; readonly endMs: number } | undefined = undefined;
@@ -78,10 +77,11 @@ export class DiskMonitor {
   #probeFailure: { readonly error: FileError; readonly isRepeated: boolean } | undefined = undefined;
   #freeBytes = Infinity;
 
-  constructor(loop: RaftLoop, options: DiskMonitorOptions, errors: WriteErrors) {
+  constructor(loop: RaftLoop, options: DiskMonitorOptions, space: SpaceBudget, errors: WriteErrors) {
     this.#loop = loop;
     this.#options = options;
     this.#errors = errors;
+    this.#space = space;
     this.hangMs = Math.max(MIN_HANG_MS, HANG_TIMEOUTS * options.electionTimeoutMs);
     this.#lastTickMs = this.#lastFastMs = loop.clock.monotonicMs();
   }
@@ -199,12 +199,18 @@ export class DiskMonitor {
   }
 
   #update(): void {
-    const { raft } = this.#loop;
     const previous = this.fault;
     this.fault = this.#findFault();
     if (this.fault?.kind !== previous?.kind) this.#logChange(previous);
-    const disk = { state: this.#state, latencyMs: this.#latencyMs };
-    if (disk.state !== raft.disk.state || disk.latencyMs !== raft.disk.latencyMs)
+    this.report();
+  }
+
+  /** Passes the current state and spare space to the core. */
+  report(): void {
+    const reported = this.#loop.raft.disk;
+    const spareBytes = this.#space.spareBytes < MAX_REPORTED_SPARE_BYTES ? this.#space.spareBytes : undefined;
+    const disk = { state: this.#state, latencyMs: this.#latencyMs, spareBytes };
+    if (disk.state !== reported.state || disk.latencyMs !== reported.latencyMs || spareBytes !== reported.spareBytes)
       this.#loop.step({ kind: 'diskChanged', disk });
   }
 
@@ -242,6 +248,11 @@ export class DiskMonitor {
       const restart = logError === undefined || logError.code === 'EMFILE' ? '' : ', then restart this node';
       const message = `the data directory cannot be written (${error!.message}): fix the cause${restart}`;
       return { kind: 'disk-failing', severity, message };
+    }
+    const { missingBytes } = this.#space;
+    if (missingBytes > 0) {
+      const message = `the disk is full, and needs ${formatBytes(missingBytes)} more before the databases can grow: free some space, or delete data`;
+      return { kind: 'disk-full', severity, message };
     }
     if (this.#freeBytes < MIN_FREE_BYTES) {
       const message = `the disk has ${formatBytes(this.#freeBytes)} left, and the log needs ${formatBytes(MIN_FREE_BYTES)}: free some space`;

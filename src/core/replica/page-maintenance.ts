@@ -25,6 +25,9 @@ const SPARE_FLUSHES = 4;
 /** Shrinking targets a file of `SHRINK_TARGET_RATIO` times the data size, and moves up to `MAX_RELOCATED_PAGES` (256 MiB) at a time. */
 const SHRINK_TARGET_RATIO = 1.125;
 const MAX_RELOCATED_PAGES = 65_536;
+/** On a nearly full disk, shrinking leaves only this fraction of the data size plus 4 MiB unused, and starts at twice that. */
+const TIGHT_SLACK_FRACTION = 1 / 128;
+const TIGHT_SLACK_PAGES = 1024;
 /** The duration of one scrub cycle, which verifies every page once. */
 const SCRUB_CYCLE_MS = 86_400_000;
 /** Maximum number of page tables that one tick verifies, for example after the clock has jumped. */
@@ -232,11 +235,11 @@ export class PageMaintenance {
     const flushPages = this.#pages.flushBytes / PAGE_SIZE;
     // Count one extra slot per database, because each has at least one page table.
     const needed = engine.pool.databasePages + engine.catalog.count;
+    const { maxSlots, targetSlots } = this.#sizeLimits(needed, flushPages);
     // Do not shrink a damaged file, because damaged pages cannot be moved.
-    const isSparse =
-      this.damage === undefined && slots.count > SHRINK_ABOVE_RATIO * needed + SPARE_FLUSHES * flushPages;
+    const isSparse = this.damage === undefined && slots.count > maxSlots;
     slots.isShrinking = isSparse;
-    if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(SHRINK_TARGET_RATIO * needed + flushPages));
+    if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(targetSlots));
     const sizes = `${slots.count} ${needed}`;
     if (isSparse && sizes !== this.#sizesAtLastRequest) {
       this.#sizesAtLastRequest = sizes;
@@ -245,7 +248,7 @@ export class PageMaintenance {
     // Forks share slots, so the databases can be much larger than the file.
     const stored = Math.min(needed, slots.count);
     const dueSlots = Math.max(SWEEP_AFTER_FRACTION * stored, SWEEP_AFTER_FLUSH_FRACTION * flushPages);
-    const isDue = slots.hasGarbage && (isSparse || slots.takenSinceSweep > dueSlots);
+    const isDue = slots.hasGarbage && (isSparse || this.#loop.log.isSpaceLow || slots.takenSinceSweep > dueSlots);
     const startMs = clock.monotonicMs();
     if (!(isDue || this.#pages.isSweepWanted) || startMs < this.#nextSweepMs) return;
     this.#defragmenter.slotsTaken(slots.takenSinceSweep);
@@ -253,6 +256,15 @@ export class PageMaintenance {
     const endMs = clock.monotonicMs();
     this.#nextSweepMs = endMs + SWEEP_PAUSE_RATIO * (endMs - startMs);
     this.#mayRelocate = true;
+  }
+
+  /** Returns the size above which the file is shrunk, and the size that it is shrunk to. */
+  #sizeLimits(needed: number, flushPages: number): { readonly maxSlots: number; readonly targetSlots: number } {
+    const tightSlack = this.#pages.savesSpace ? TIGHT_SLACK_FRACTION * needed + TIGHT_SLACK_PAGES : Infinity;
+    return {
+      maxSlots: Math.min(SHRINK_ABOVE_RATIO * needed + SPARE_FLUSHES * flushPages, needed + 2 * tightSlack),
+      targetSlots: Math.min(SHRINK_TARGET_RATIO * needed + flushPages, needed + tightSlack),
+    };
   }
 
   async #relocate(limit: number): Promise<void> {

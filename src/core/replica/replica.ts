@@ -6,8 +6,8 @@
  * `write-recovery.ts` handles a disk that rejects writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
  * receives them, `page-maintenance.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
  * `raft-requests.ts` keeps requests to the core until they are finished. `disk-monitor.ts` watches the disk, `step-down.ts`
- * makes an unfit leader give way, `eraser.ts` removes erased databases from the files, and `witness/`
- * drives failover between two voters.
+ * makes an unfit leader give way, `space-budget.ts` keeps the disk from filling up, `eraser.ts` removes erased databases from the
+ * files, and `witness/` drives failover between two voters.
  */
 
 import type { BackgroundTasks } from '../../base/host/index.ts';
@@ -16,6 +16,7 @@ import { assert } from '../../base/lib/assert.ts';
 import { ErasureRequests, leadershipLost } from '../engine/index.ts';
 import type { Engine, LeadershipCallback, ProposedCommand, Replicator } from '../engine/index.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
+import type { SpaceDemand } from '../pages/index.ts';
 import { PeerWarnings, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
 import {
   findServer,
@@ -54,6 +55,7 @@ import { LeaderMonitor } from './leader-monitor.ts';
 import { LogWriter } from './log-writer.ts';
 import { PageMaintenance } from './page-maintenance.ts';
 import { SnapshotManager, type SnapshotOptions } from './snapshots.ts';
+import { SpaceBudget } from './space-budget.ts';
 import { StarvationDetector } from './starvation.ts';
 import { StepDownPolicy } from './step-down.ts';
 import type { WitnessOptions } from './witness/context.ts';
@@ -121,6 +123,7 @@ export class Replica implements Replicator, RaftLoop {
   readonly #memberLookups: MemberLookups;
   readonly #applier: Applier;
   readonly #snapshots: SnapshotManager;
+  readonly #space: SpaceBudget;
   readonly #writeRecovery: WriteRecovery;
   readonly #pageMaintenance: PageMaintenance | undefined;
   readonly #fileMonitor: FileMonitor;
@@ -190,7 +193,8 @@ export class Replica implements Replicator, RaftLoop {
     this.#snapshots = new SnapshotManager(this, this.#applier, this.#writer, options);
     this.#pageMaintenance =
       log.pages && new PageMaintenance(this, log.pages, { requestSnapshots: () => this.#snapshots.replaceAll() });
-    this.disk = new DiskMonitor(this, options, {
+    this.#space = new SpaceBudget(this, this.#snapshots, options.electionTimeoutMs);
+    this.disk = new DiskMonitor(this, options, this.#space, {
       log: () => this.#writeRecovery.error,
       snapshots: () => this.#snapshots.persistentError,
     });
@@ -226,6 +230,7 @@ export class Replica implements Replicator, RaftLoop {
     // the election as won already, so that requests and startup wait for it instead of failing.
     if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
     this.#leaderMonitor.start();
+    this.#space.tick();
     this.witness.tick();
     this.#scheduleTick();
   }
@@ -253,7 +258,9 @@ export class Replica implements Replicator, RaftLoop {
 
   /** The current problems with the data directory, for health reports. */
   get storageFindings(): Finding[] {
-    return [this.disk, this.#fileMonitor, this.#incomingSnapshots, this.eraser].flatMap(({ findings }) => findings);
+    return [this.disk, this.#space, this.#fileMonitor, this.#incomingSnapshots, this.eraser].flatMap(
+      ({ findings }) => findings,
+    );
   }
 
   get deltaMetrics(): Peers['deltaMetrics'] {
@@ -308,6 +315,10 @@ export class Replica implements Replicator, RaftLoop {
     this.step({ kind: 'propose', entries: commands.map(command => ({ type: 'command', ...command })) });
     assert(this.raft.log.lastIndex === first + commands.length - 1, 'a proposal was refused');
     return first;
+  }
+
+  spaceRejection(demand: SpaceDemand): string | undefined {
+    return this.#space.rejection(demand);
   }
 
   hasLease(): boolean {
@@ -403,6 +414,7 @@ export class Replica implements Replicator, RaftLoop {
     await this.#writer.pendingSnapshot;
     await this.eraser.stop();
     await this.disk.stop();
+    await this.#space.stop();
     await this.#fileMonitor.stop();
     await this.#pageMaintenance?.stop(this.#hasFailed);
     if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
@@ -448,6 +460,7 @@ export class Replica implements Replicator, RaftLoop {
       if (this.#options.identity.id === undefined) this.guard(() => this.#discoverIdentity());
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
       if (this.#snapshots.hasPendingWork) this.#snapshots.takeIfDue();
+      this.#space.tick();
       this.#pageMaintenance?.tick();
       this.#fileMonitor.tick();
       this.#leaderMonitor.tick();
@@ -617,6 +630,8 @@ export class Replica implements Replicator, RaftLoop {
 
   #onEntriesStored(entries: readonly RaftEntry[], last: LogIndex): void {
     this.#snapshots.entriesStored(entries, last);
+    // Measure first, so that the acknowledgement of these entries has the space that they have left.
+    this.#space.entriesStored(entries);
     // Notify the engine only when the writer is idle: this write may have held only a barrier, and the engine's entries may follow.
     if (!this.#isStopped && !this.#writer.isBusy) this.engine.appendStored();
     this.step({ kind: 'stored', index: last });

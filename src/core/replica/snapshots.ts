@@ -86,6 +86,8 @@ export class SnapshotManager {
   /** The first entry that the archive needed when entries were last removed. */
   #lastArchiveIndex: LogIndex = 0;
   #nextArchivedRemovalMs = 0;
+  /** The snapshot and the first needed entry at the last `dropRetainedFiles`. */
+  #lastDropped = '';
 
   constructor(loop: RaftLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
     this.#loop = loop;
@@ -151,6 +153,18 @@ export class SnapshotManager {
     const from = Math.max(retention.from ?? Infinity, last + 1);
     this.#writer.pendingSnapshot = this.#removeEntries({ ...retention, after, from });
     return true;
+  }
+
+  /** Starts to remove the older snapshot and the entries that nobody needs, unless that is done. For a disk that is nearly full. */
+  dropRetainedFiles(): void {
+    const { snapshot } = this.#loop.log;
+    if (snapshot === undefined || this.#writer.pendingSnapshot !== undefined || !this.#writer.allowsSnapshot) return;
+    const retention = this.#retentionAt(snapshot.index);
+    const first = Math.min(snapshot.index + 1 - retention.entries, retention.from ?? Infinity);
+    const dropped = `${snapshot.timestampMs} ${first}`;
+    if (dropped === this.#lastDropped) return;
+    this.#lastDropped = dropped;
+    this.#writer.pendingSnapshot = this.#removeEntries(retention);
   }
 
   /** Whether a snapshot may become due without any new entry. */
@@ -272,7 +286,7 @@ export class SnapshotManager {
     try {
       const snapshot = { index, term, configuration, configurationIndex };
       const needed = this.#loop.firstIndexForArchive() ?? 0;
-      await log.writeSnapshot(snapshot, content, this.#retention);
+      await log.writeSnapshot(snapshot, content, this.#retentionAt(index));
       this.#lastArchiveIndex = needed;
       this.#lastSnapshotIndex = index;
       this.#failure = undefined;
@@ -300,6 +314,17 @@ export class SnapshotManager {
       after: this.#isIncompatibleEntryNeeded ? 0 : this.#incompatibleEntryIndex,
       from: this.#loop.isStopped ? this.#loop.firstIndexForArchive() : this.#oldestNeededIndex,
     };
+  }
+
+  /** On a nearly full disk, retains only the entries that a member is missing, because it may have no room for a snapshot. */
+  #retentionAt(snapshotIndex: LogIndex): LogRetention {
+    const { log, raft } = this.#loop;
+    const usual = this.#retention;
+    if (!log.isSpaceLow) return usual;
+    const missing = [...(raft.progress?.values() ?? [])]
+      .filter(({ resumeIndex }) => resumeIndex >= log.firstIndex)
+      .map(({ resumeIndex }) => snapshotIndex + 1 - resumeIndex);
+    return { ...usual, entries: Math.min(usual.entries, Math.max(0, ...missing)), dropsOlderSnapshot: true };
   }
 
   // --- Entries that some versions of dqlite cannot apply ----------------------------------------------------------

@@ -138,7 +138,7 @@ export class Dispatcher implements ResponseSink {
     switch (request.kind) {
       case 'client': {
         node.clientIdentified(request.id);
-        const negotiated = negotiate(request.id, request.features, node.clusterId());
+        const negotiated = negotiate(request.id, request.features, node);
         if (negotiated !== undefined) this.#negotiated = negotiated;
         if (negotiated?.dialect.isLocal === true) this.#removeLocalReader ??= node.addLocalReader();
         const { features, cluster } = negotiated?.granted ?? {};
@@ -480,9 +480,9 @@ function prepareRejection({ options, preparedSqlBytes }: Engine, session: Sessio
 /** The fields of WELCOME that only dqlite-node clients receive. */
 type GrantedFeatures = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
 
-/** The features granted to any client that asks: all except the cluster identity, which a node may not know yet. */
+/** The features granted to any client that asks: all except those that depend on the node's state. */
 const ALWAYS_GRANTED_FEATURES =
-  Object.values(feature).reduce<number>((all, flag) => all | flag, 0) & ~feature.clusterId;
+  Object.values(feature).reduce<number>((all, flag) => all | flag, 0) & ~(feature.clusterId | feature.diskFull);
 
 interface NegotiatedFeatures {
   readonly granted: GrantedFeatures;
@@ -502,17 +502,14 @@ interface NegotiatedFeatures {
 
 /**
  * Returns the features granted to a dqlite-node client (wire spec section 3.2.1), or undefined for other clients. `id` and
- * `wanted` come from the CLIENT request. `clusterId` is the identity of this node's cluster, if it has one.
+ * `wanted` come from the CLIENT request.
  */
-function negotiate(
-  id: bigint,
-  wanted: number | undefined,
-  clusterId: string | undefined,
-): NegotiatedFeatures | undefined {
+function negotiate(id: bigint, wanted: number | undefined, node: GatewayNode): NegotiatedFeatures | undefined {
   if (id !== EXTENSION_ID || wanted === undefined) return undefined;
   const has = (flag: number): boolean => (wanted & flag) !== 0;
-  const cluster = has(feature.clusterId) ? clusterId : undefined;
-  const features = (wanted & ALWAYS_GRANTED_FEATURES) | (cluster === undefined ? 0 : feature.clusterId);
+  const cluster = has(feature.clusterId) ? node.clusterId() : undefined;
+  const offered = ALWAYS_GRANTED_FEATURES | (node.isDiskFull?.() === true ? feature.diskFull : 0);
+  const features = (wanted & offered) | (cluster === undefined ? 0 : feature.clusterId);
   return {
     granted: { features, cluster },
     dialect: {

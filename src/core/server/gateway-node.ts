@@ -69,6 +69,8 @@ export interface GatewayNode {
   hasAckedThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
+  /** Missing on a node without a log. */
+  isDiskFull?(): boolean;
   changeMembership(change: MembershipChange, finished: (error: RaftErrorCode | undefined) => void): void;
   transfer(target: ServerId, finished: (error: RaftErrorCode | undefined) => void): void;
   /** Takes over the connection of a peer, which now sends raft messages. `cluster` identifies the peer's cluster. */

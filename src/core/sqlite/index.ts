@@ -13,6 +13,7 @@ export {
   databasesFullMessage,
   LEGACY_MEMBER_TEXT,
   pageFileError,
+  diskSpaceError,
   quotaError,
   transactionSizeError,
 } from './size-limits.ts';

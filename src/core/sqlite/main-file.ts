@@ -123,6 +123,17 @@ export class MainFile {
     return quotaError(this.store, spaceUsage(rawPageCount(firstPage), firstPage, this.onlyDeletes))?.message;
   }
 
+  /** Returns the error message if the disks have no space for the pages written so far. */
+  spaceRejection({ pageCount, residentCount, size }: WriteSet): string | undefined {
+    if (pageCount === 0) return undefined;
+    return this.store.spaceRejection?.({
+      pages: pageCount,
+      unspilledPages: residentCount,
+      grows: size > this.store.sizeAt(this.version),
+      mayUseReserve: this.onlyDeletes,
+    });
+  }
+
   /**
    * Publishes the transaction as the newest version. Returns an error message on failure, or throws if the page file fails. After
    * either failure the connection must be closed, because SQLite can no longer roll back.

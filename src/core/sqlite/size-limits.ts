@@ -7,6 +7,7 @@ import {
   exceedsQuota,
   PAGE_SIZE,
   type PageLimits,
+  type SpaceDemand,
   type SpaceUsage,
   type SqlitePages,
   type WriteSet,
@@ -35,6 +36,12 @@ export function databasesFullMessage({ limits }: { readonly limits: Readonly<Pag
 export function quotaError(store: SqlitePages, usage: SpaceUsage): SqlError | undefined {
   const quota = store.quota?.();
   return quota !== undefined && exceedsQuota(quota, usage) ? new SqlError(SQLITE_FULL, quota.message) : undefined;
+}
+
+/** Returns an error if the disks have no space for a transaction that does not pass through this node's SQLite. */
+export function diskSpaceError(store: SqlitePages, demand: SpaceDemand): SqlError | undefined {
+  const rejection = store.spaceRejection?.(demand);
+  return rejection === undefined ? undefined : new SqlError(SQLITE_FULL, rejection);
 }
 
 /** Returns an error message if the transaction may not change another page. `maxPages` is the configured limit. */

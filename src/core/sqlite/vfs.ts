@@ -360,10 +360,12 @@ export class Vfs {
     }
   }
 
-  /** Runs after the last page write of a commit, when SQLite can still roll back (design rules, "Quotas"). */
+  /** Runs after the last page write of a commit, when SQLite can still roll back (design rules, "Quotas" and "Full disks"). */
   #checkUsage(file: MainFile): number {
-    const firstPage = file.hasRejectedWrite ? undefined : file.writeSet?.firstPage;
-    const rejection = firstPage && file.usageRejection(firstPage);
+    const { writeSet } = file;
+    if (writeSet === undefined || file.hasRejectedWrite) return SQLITE_NOTFOUND;
+    const { firstPage } = writeSet;
+    const rejection = (firstPage && file.usageRejection(firstPage)) ?? file.spaceRejection(writeSet);
     return rejection === undefined ? SQLITE_NOTFOUND : this.#rejectWrite(file, rejection, SQLITE_FULL);
   }
 

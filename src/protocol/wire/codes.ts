@@ -137,6 +137,8 @@ export const feature = {
   optimistic: 67_108_864,
   /** The header of a response reports whether the statement has recently waited for the disk. */
   coldStatements: 134_217_728,
+  /** Granted only while the server's disk is full, which can explain why there is no leader. */
+  diskFull: 268_435_456,
 } as const;
 
 /** What a LIVE request does. */

@@ -23,7 +23,7 @@ import {
   readRootFile,
   SegmentLayout,
 } from '../../core/log/index.ts';
-import { isSnapshotReplaced, SnapshotStore, type DamagedPages } from '../../core/log/index.ts';
+import { isSnapshotReplaced, RESERVE_FILE, SnapshotStore, type DamagedPages } from '../../core/log/index.ts';
 import { PAGE_SIZE, type StoredDatabase } from '../../core/pages/index.ts';
 import { decodeConfiguration, type Configuration, type RaftEntryType } from '../../core/raft/index.ts';
 import { pageNumbersOf } from '../archive/format/chunk.ts';
@@ -447,6 +447,7 @@ function describeOtherFile(file: string, names: readonly string[]): string | und
     if (file.startsWith('corrupt-')) return 'a damaged segment that C dqlite set aside; its entries are lost to it';
     return KNOWN_FILES[file] ?? 'not a file of dqlite';
   }
+  if (file === RESERVE_FILE) return 'space that a running node keeps for its log; the next start replaces it';
   if (parsed.kind === 'temporary') return 'left by an interrupted write; the next start removes it';
   if (parsed.kind === 'snapshotMeta' && !names.includes(file.slice(0, -META_SUFFIX.length))) {
     return 'of a snapshot that was not finished; the next start removes it';

@@ -99,6 +99,22 @@ for (const [path, [write, hasRunners]] of Object.entries(PATHS)) {
   });
 }
 
+for (const [path, [write, hasRunners]] of Object.entries(PATHS)) {
+  test(`full disks reject all writes but deletes: ${path}`, async t => {
+    const world = await prepare(t, hasRunners ? EngineWorld.withWriters() : undefined);
+    assertDone(await write(world, insert(100_000)));
+    // The counter's single page must stay writable, to force the replay.
+    world.engine.catalog.open('x').store.spaceRejection = ({ pages, grows, mayUseReserve }) =>
+      mayUseReserve || pages === 1 ? undefined : `grows: ${grows}`;
+    const full = (grows: boolean) => ({ kind: 'failure', code: SQLITE_FULL, message: `grows: ${grows}` });
+    assert.deepEqual(await write(world, insert(100_000)), full(true));
+    assert.deepEqual(await write(world, 'UPDATE t SET v = randomblob(100000)'), full(false));
+    assert.deepEqual(world.query(world.connect('x'), 'SELECT v = zeroblob(100000) FROM t'), [[1]]);
+    assertDone(await write(world, 'DELETE FROM t'));
+    assertDone(await runAll(world, 'DROP TABLE t', 'VACUUM'));
+  });
+}
+
 test('a write beyond the quota does not fail the rest of its write group', async t => {
   const world = await prepare(t);
   const clients = [1, 2, 500_000, 3, 5_000_000, 4].map(bytes => {

@@ -175,6 +175,13 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     return this.#splitProgress !== undefined || this.#sealedBatches.length > 0;
   }
 
+  /** The size of the published pages that are not proposed yet. */
+  get unproposedBytes(): number {
+    const split = this.#splitProgress;
+    const splitPages = split === undefined ? 0 : split.batch.pages.length - split.from;
+    return this.#sealedBytes + (splitPages + this.store.openBatchPages) * PAGE_SIZE;
+  }
+
   /** Whether the open batch should wait for the transactions in the lock's queue (design rules, "Shared commits"). */
   get expectsMoreWrites(): boolean {
     const isBusy = this.lastRespondedEarly && this.lock.waiting > APPEND_DELAY_QUEUE_THRESHOLD;

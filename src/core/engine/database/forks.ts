@@ -16,7 +16,14 @@ import {
 } from '../../pages/index.ts';
 import type { PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
-import { databasesFullMessage, pageFileError, quotaError, SqlError, catchSqlError } from '../../sqlite/index.ts';
+import {
+  databasesFullMessage,
+  diskSpaceError,
+  pageFileError,
+  quotaError,
+  SqlError,
+  catchSqlError,
+} from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
 import type { EngineBase, DoneCallback, ProposedCommand, IncompatibilityKind } from '../interfaces.ts';
 import type { Permissions } from '../permissions.ts';
@@ -133,7 +140,10 @@ export class ForkManager {
       0,
     );
     if (!store.allowsSize(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFullMessage(store));
-    const rejection = quotaError(store, spaceUsage(size, firstPage));
+    // The fork shares the pages that are in the page file, and copies the others.
+    const unspilledPages = Math.min(size, store.pool.slabs.usedImages);
+    const demand = { pages: 1, unspilledPages, grows: true, mayUseReserve: false };
+    const rejection = quotaError(store, spaceUsage(size, firstPage)) ?? diskSpaceError(store, demand);
     if (rejection !== undefined) throw rejection;
     setHeaderPageCount(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.

@@ -149,6 +149,14 @@ export class Proposer {
     return version;
   }
 
+  /** The size of all published changes that are not committed yet. */
+  get uncommittedBytes(): number {
+    let bytes = 0;
+    for (const { slice } of this.#proposals) bytes += slice.size;
+    for (const { unproposedBytes } of this.#queuedDatabases) bytes += unproposedBytes;
+    return bytes;
+  }
+
   responseSent(session: object): void {
     this.#nonCommitResponses++;
     if (session === this.#lastServedSession) return;

@@ -41,7 +41,14 @@ import {
   type PageStore,
   type SharedVersion,
 } from '../../pages/index.ts';
-import { databasesFullMessage, pageFileError, quotaError, transactionSizeError, SqlError } from '../../sqlite/index.ts';
+import {
+  databasesFullMessage,
+  diskSpaceError,
+  pageFileError,
+  quotaError,
+  transactionSizeError,
+  SqlError,
+} from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrinkError, clientClosed, databaseLocked } from '../failure.ts';
 import { checkFileIntegrity } from './file-check.ts';
@@ -253,6 +260,16 @@ export class Upload implements LockOwner {
     );
   }
 
+  /** Checks the final transaction once it is staged, and until then the next chunk. */
+  #spaceError({ store }: ReplicatedDatabase, size: number): SqlError | undefined {
+    return diskSpaceError(store, {
+      pages: this.#stagedPages?.pageCount ?? CHUNK_PAGES,
+      unspilledPages: this.#stagedPages?.residentCount ?? CHUNK_PAGES,
+      grows: size > store.size,
+      mayUseReserve: false,
+    });
+  }
+
   // --- Pages ----------------------------------------------------------------------------------------------------
 
   /** Adds a chunk to the upload's final transaction. Throws SqlError. */
@@ -314,7 +331,7 @@ export class Upload implements LockOwner {
     const { lock } = database;
     const granted = (): void => {
       try {
-        const rejection = this.#writeRejection(database, size);
+        const rejection = this.#writeRejection(database, size) ?? this.#spaceError(database, size);
         if (rejection !== undefined) throw rejection;
         write(database);
       } catch (error) {

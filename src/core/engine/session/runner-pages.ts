@@ -1,9 +1,9 @@
 /** Lends a database version to a write runner, and publishes the pages that the runner changes. */
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
-import { freePageCount, unpackPages } from '../../pages/index.ts';
-import type { SharedSlotState, SpaceUsage, WriteSet, PackedPages } from '../../pages/index.ts';
-import { databasesFullMessage, quotaError, SqlError, catchSqlError } from '../../sqlite/index.ts';
+import { freePageCount, PAGE_SIZE, unpackPages } from '../../pages/index.ts';
+import type { SharedSlotState, SpaceDemand, WriteSet, PackedPages } from '../../pages/index.ts';
+import { databasesFullMessage, diskSpaceError, quotaError, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrinkError } from '../failure.ts';
@@ -18,6 +18,8 @@ export interface RunnerClient {
   readonly database: ReplicatedDatabase;
   readonly level: number;
 }
+
+type RunnerChanges = NonNullable<WriteResult['changed']>;
 
 export class RunnerPages {
   readonly #client: RunnerClient;
@@ -69,8 +71,8 @@ export class RunnerPages {
   }
 
   /** Makes the runner's changes the newest version, or returns why that is not possible. Needs the write lock. */
-  publish(changed: NonNullable<WriteResult['changed']>, rows: Uint8Array | undefined): SqlError | undefined {
-    const rejection = this.#publishRejection(changed.usage, rows);
+  publish(changed: RunnerChanges, rows: Uint8Array | undefined): SqlError | undefined {
+    const rejection = this.#publishRejection(changed, rows);
     if (rejection === undefined)
       this.#client.database.changes.publish('stored' in changed ? changed : this.#toWriteSet(changed));
     return rejection;
@@ -85,8 +87,8 @@ export class RunnerPages {
   }
 
   /** Returns why the changes cannot be published, or undefined. Checks again, as conditions can change while the runner works. */
-  #publishRejection(usage: SpaceUsage, rows: Uint8Array | undefined): SqlError | undefined {
-    const { size } = usage;
+  #publishRejection(changed: RunnerChanges, rows: Uint8Array | undefined): SqlError | undefined {
+    const { size } = changed.usage;
     const { database, engine, level } = this.#client;
     const { store } = database;
     const rejection = engine.writeRejection();
@@ -94,7 +96,11 @@ export class RunnerPages {
     if (level < this.#permissionLevel) return engine.permissions.deniedError(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrinkError();
     if (!store.allowsSize(size)) return new SqlError(SQLITE_FULL, databasesFullMessage(store));
-    return quotaError(store, usage) ?? unreadLimitError(this.#client, rows);
+    return (
+      quotaError(store, changed.usage) ??
+      diskSpaceError(store, demandOf(changed, store.size)) ??
+      unreadLimitError(this.#client, rows)
+    );
   }
 
   /** Releases the slots and the version that the runner no longer uses. */
@@ -104,6 +110,13 @@ export class RunnerPages {
     this.#image?.release();
     this.#image = undefined;
   }
+}
+
+function demandOf(changed: RunnerChanges, oldSize: number): SpaceDemand {
+  const { size, onlyDeletes } = changed.usage;
+  const isSpilled = 'stored' in changed;
+  const pages = isSpilled ? changed.pages.length : Math.floor(changed.pages.length / PAGE_SIZE);
+  return { pages, unspilledPages: isSpilled ? 0 : pages, grows: size > oldSize, mayUseReserve: onlyDeletes };
 }
 
 /** Returns an error if the rows of a write would exceed the memory limit for unread responses. */

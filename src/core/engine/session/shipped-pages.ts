@@ -51,6 +51,8 @@ export function shipPages(
   client.transaction.hasNewSchema ||=
     firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
   if (!store.allowsSize(request.size)) throw new SqlError(SQLITE_FULL, databasesFullMessage(store));
+  const spaceRejection = request.pages.length > 0 ? file.spaceRejection(file.writeSet) : undefined;
+  if (spaceRejection !== undefined) throw new SqlError(SQLITE_FULL, spaceRejection);
   // A request without a size carries only counters.
   if (request.size > 0) file.writeSet.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;
