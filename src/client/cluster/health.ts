@@ -234,7 +234,12 @@ function replicationIssues(member: MemberStatus, replies: readonly SurveyReply[]
   const { address, role, state, lag, answer, hasAnswered, isFollowing, version } = member;
   if (state === 'gone') {
     const reason = hasAnswered ? 'the leader gets no response from it' : answer;
-    return [restartBlocker('member-down', address, `${address} is down: ${reason}`, `${address} is gone: ${reason}`)];
+    // A follower does not respond to entries that it cannot store.
+    const isFull = reportOf(replies, member)?.findings?.some(({ kind }) => kind === 'disk-full') === true;
+    const message = isFull
+      ? `${address} is running, but its disk is full and ${reason}`
+      : `${address} is down: ${reason}`;
+    return [restartBlocker('member-down', address, message, `${address} is gone: ${reason}`)];
   }
   if (state === 'behind') {
     const distance = lag === undefined ? '' : ` by ${lag.entries} entries`;

@@ -42,6 +42,12 @@ function leading(count: number, states: Readonly<Record<number, State>>): Survey
 
 const down = (id: number): SurveyReply => ({ address: address(id), error: 'refused' });
 
+test('status does not call a member with a full disk down', () => {
+  const full = ours(2, { findings: [{ kind: 'disk-full', severity: 'unsafe-restart', message: 'the disk is full' }] });
+  const { findings } = deriveStatus([leading(2, { 2: 'gone' }), full]);
+  assert.match(findings.find(({ kind }) => kind === 'member-down')!.message, /^n2:1 is running, but its disk is full/);
+});
+
 test('status reports how many more node failures the cluster tolerates', () => {
   const cases: [voters: number, states: Record<number, State>, words: string][] = [
     [1, {}, 'no further node may fail: there is one voter'],
