@@ -147,7 +147,9 @@ async function testNodes(t: TestContext, images: Images): Promise<void> {
     await project.compose('pause', 'dns');
     await project.compose('kill', 'node2');
     // This proves that the name server is silent, and gives the nodes' lookups time to pile up.
-    await assert.rejects(project.exec('node1', 'timeout', '20', 'getent', 'hosts', 'node2', 'node2', 'node2'), { code: 124 });
+    await assert.rejects(project.exec('node1', 'timeout', '20', 'getent', 'hosts', 'node2', 'node2', 'node2'), {
+      code: 124,
+    });
     await project.compose('restart', 'node3');
     await writer.awaitWrites(30_000);
     await project.compose('unpause', 'dns');
