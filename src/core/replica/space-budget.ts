@@ -200,6 +200,8 @@ export class SpaceBudget {
   #compact(): void {
     if (!this.#loop.log.isSpaceLow || this.#loop.isStopped) return;
     this.#snapshots.dropRetainedFiles();
+    // A segment with unapplied entries outlives the snapshot, which would then use up the reserve and free nothing.
+    if (this.#afterSnapshotBytes < RESERVE_BYTES && this.#loop.appliedIndex < this.#loop.raft.log.lastIndex) return;
     if (this.#isCompactionDue && this.#snapshots.pendingWrite === undefined) this.#snapshots.takeAnother();
   }
 
