@@ -186,6 +186,11 @@ export class Client extends Executor implements AsyncDisposable {
     return this.#streamContext.finder.leader;
   }
 
+  /** The id of the cluster that this client accepts, once it is known. @internal */
+  get clusterId(): string | undefined {
+    return this.#streamContext.finder.clusterId;
+  }
+
   /** The current state of the connection pool. */
   get pool(): PoolState {
     return this.#pool.state;

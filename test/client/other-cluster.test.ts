@@ -1,8 +1,13 @@
 /** Clients do not follow a leader into another cluster, where they would read different data and lose their writes. */
 
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
 import { test } from 'node:test';
-import { connect, connectMany } from '../../src/client/index.ts';
+import { Kysely } from 'kysely';
+import { Client, connect, connectMany } from '../../src/client/index.ts';
+import { drizzle } from '../../src/drivers/drizzle/index.ts';
+import { DqliteDialect } from '../../src/drivers/kysely/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { rejects } from '../support/client/suite.ts';
 import type { FakeServer } from '../support/client/fake-server.ts';
@@ -46,6 +51,9 @@ test('every kind of call reports a replaced cluster without waiting for a leader
   await first.close();
   const second = await Node.start({ address, directory: temporaryDirectory(t), thread: false });
   t.after(() => second.close());
+  const migrations = temporaryDirectory(t);
+  writeFileSync(path.join(migrations, '001-first.sql'), 'CREATE TABLE u (a);');
+  const kysely = new Kysely<{ t: { a: number } }>({ dialect: new DqliteDialect(db) });
   const calls: Record<string, () => Promise<unknown>> = {
     query: () => db.query('SELECT 1'),
     write: () => db.exec('INSERT INTO t VALUES (1)'),
@@ -56,6 +64,13 @@ test('every kind of call reports a replaced cluster without waiting for a leader
     'running feed': () => feed.next(),
     'live query': () => db.sql`SELECT * FROM t`.live().next(),
     listen: () => db.listen('channel').ready,
+    migration: () => db.migrate(migrations),
+    Kysely: () => kysely.deleteFrom('t').execute(),
+    'Kysely transaction': () => kysely.transaction().execute(tx => tx.deleteFrom('t').execute()),
+    'Drizzle, which wraps errors': () =>
+      drizzle(db)
+        .run('DELETE FROM t')
+        .catch((error: Error) => Promise.reject(error.cause)),
     administration: () => db.cluster.servers(),
     'one of many databases': () => many.get('x').query('SELECT 1'),
     'changed databases': () => many.changes({ match: '*' }).next(),
@@ -86,6 +101,23 @@ for (const [situation, ids, clusterChanged] of [
     await servers.run(db.close());
   });
 }
+
+test('a stray server behind a name with two addresses does not count as a replaced cluster', async () => {
+  const servers = await SimulatedServers.start(3);
+  const [name, stray, member] = servers.list as [FakeServer, FakeServer, FakeServer];
+  for (const server of servers.list) server.clusterId = MINE;
+  const serversAt = (address: string) => (address === name.address ? Promise.resolve(servers.addresses) : undefined);
+  const db = await servers.run(
+    Client.connect({ servers: [name.address], database: 'x' }, Object.assign(servers.clientHost, { serversAt })),
+  );
+  name.clusterId = stray.clusterId = OTHER;
+  for (const server of servers.list) server.hangUp();
+  await servers.run(member.stop());
+  await servers.scheduler.runFor(NOTICED_MS);
+  const error = await rejects(servers.run(db.exec('INSERT 1')), { code: 'NO_LEADER' });
+  assert.equal(error.clusterChanged, undefined);
+  await servers.run(db.close());
+});
 
 test('the client does not follow a member address that now belongs to another cluster', async () => {
   const servers = await SimulatedServers.start(3);

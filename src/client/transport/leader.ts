@@ -109,7 +109,7 @@ export class LeaderFinder implements ServerFinder {
 
   /** With `clusterId`, only that cluster's leader is accepted. */
   constructor(host: ClientHost, servers: readonly string[], timeoutMs: number, clusterId?: string) {
-    this.clusterId = clusterId;
+    this.clusterId = clusterId ?? host.clusterId;
     this.#host = host;
     this.servers = servers;
     this.#timeoutMs = timeoutMs;
@@ -384,7 +384,7 @@ export function searchLeader(
     const pollAll = async (name: string, resolving: Promise<readonly string[]>): Promise<void> => {
       pending.add(name);
       const addresses = await resolving;
-      if (configured.has(name)) configured.set(name, addresses);
+      if (configured.has(name)) configured.set(name, distinctServers(name, addresses));
       for (const address of addresses) if (!replies.has(address)) void poll(address);
       if (!replies.has(name)) pending.delete(name);
     };
@@ -395,6 +395,11 @@ export function searchLeader(
       else void pollAll(address, resolving);
     }
   });
+}
+
+/** A name with several IP addresses reaches one of them, whose server must not count twice. */
+function distinctServers(name: string, addresses: readonly string[]): readonly string[] {
+  return addresses.length > 1 ? addresses.filter(address => address !== name) : addresses;
 }
 
 function checkClusterId(reply: LeaderReply, expected: string | undefined): LeaderReply {

@@ -16,8 +16,8 @@ import {
 import { backoffDelayMs } from '../../../base/lib/backoff.ts';
 import { readEnvOptional } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { connect, type Client } from '../../../client/index.ts';
-import { fencingOptions, LeaderAccess } from '../../../client/internal.ts';
+import { Client } from '../../../client/index.ts';
+import { fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
 import { printNotice } from '../print.ts';
 import { HEARTBEAT_SLOT, ACTIVITY_SLOT, HANDLE_ID_SLOT } from '../replicated/messages.ts';
@@ -62,6 +62,8 @@ class SyncThread implements NodeAccess {
   readonly #threadStatus: Int32Array;
   readonly #options: ThreadNodeOptions;
   #node: Node | undefined = undefined;
+  /** The cluster that this process has used as a secondary process. It rejects any other, also after a takeover. */
+  #clusterId: string | undefined = undefined;
   #starting: Promise<boolean> | undefined = undefined;
   /** The ids of the handles that have run statements in a transaction since the last keepalive. */
   readonly #activeHandles = new Set<number>();
@@ -125,11 +127,12 @@ class SyncThread implements NodeAccess {
   }
 
   node(): Node | undefined {
-    return this.#node;
+    // The directory may have been restored or emptied before the takeover.
+    return this.#clusterId === undefined || this.#node?.clusterId === this.#clusterId ? this.#node : undefined;
   }
 
-  tryStartNode(): Promise<boolean> {
-    return this.#ensureNodeStarted().catch(() => false);
+  async tryStartNode(): Promise<boolean> {
+    return (await this.#ensureNodeStarted().catch(() => false)) && this.node() !== undefined;
   }
 
   /** Polls for a leader, and starts the node if there is none. The primary process may have exited during the call. */
@@ -181,11 +184,13 @@ class SyncThread implements NodeAccess {
     }
   }
 
-  connect(...[database, options]: Parameters<NodeAccess['connect']>): Promise<Client> {
-    if (this.#node !== undefined) return this.#node.connect(database, options);
-    const { secret, secretFile, tls } = this.#options;
-    const servers = this.#servers;
-    return connect({ ...options, ...fencingOptions(applicationEnv()), database, servers, secret, secretFile, tls });
+  async connect(...[database, options]: Parameters<NodeAccess['connect']>): Promise<Client> {
+    const node = this.node();
+    if (node !== undefined) return node.connect(database, options);
+    const target = { ...options, ...fencingOptions(applicationEnv()), database, servers: this.#servers };
+    const client = await Client.connect(target, this.#createClientHost());
+    this.#clusterId ??= client.clusterId;
+    return client;
   }
 
   async export(database: string, path: string): Promise<void> {
@@ -203,7 +208,7 @@ class SyncThread implements NodeAccess {
     return [address, ...join];
   }
 
-  #createClientHost(): ReturnType<typeof createClientHost> {
-    return createClientHost(nodejsHost(), this.#options);
+  #createClientHost(): ReturnType<typeof createClientHost> & ClientHost {
+    return { ...createClientHost(nodejsHost(), this.#options), clusterId: this.#clusterId };
   }
 }
