@@ -36,9 +36,8 @@ export const KEPT_SNAPSHOTS = 2;
 const SYNC_INTERVAL_BYTES = 8 * 1024 * 1024;
 /** The disk space needed to convert a full snapshot, as a multiple of its size. The extra is for page tables and new log entries. */
 const CONVERSION_SPACE_RATIO = 1.05;
-/** On a nearly full disk, a full snapshot must leave this multiple of its size free, or at most `COPY_HEADROOM_BYTES`. */
-const COPY_HEADROOM_RATIO = 4;
-const COPY_HEADROOM_BYTES = 32 * 1024 * 1024;
+/** On a nearly full disk, a full snapshot must leave its own size free, but at most this. */
+const COPY_HEADROOM_BYTES = 16 * 1024 * 1024;
 
 export interface Snapshot extends SnapshotFileName, SnapshotMeta {}
 
@@ -323,7 +322,9 @@ export class SnapshotStore {
   /** Whether the disk is too full for a second copy of the databases, which a root file does not need. */
   #isCopyTooLarge(size: number): boolean {
     if (this.pages?.savesSpace !== true) return false;
-    return this.pages.file.file.freeBytes() < size + Math.min(COPY_HEADROOM_BYTES, COPY_HEADROOM_RATIO * size);
+    // Only a flush releases the slots of deleted pages, so a full snapshot would leave the page file at its size.
+    if (this.roots.names.length > 0) return true;
+    return this.pages.file.file.freeBytes() < size + Math.min(COPY_HEADROOM_BYTES, size);
   }
 
   async #writeFullSnapshot(snapshot: Snapshot, size: number, pieces: Iterable<Uint8Array>): Promise<void> {

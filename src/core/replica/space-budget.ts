@@ -130,10 +130,15 @@ export class SpaceBudget {
     await this.#maintaining;
   }
 
-  #measureNow(): void {
-    // The blocking call returns 0 on a file system that does not report its space.
-    const isReported = this.#availableBytes < Infinity;
-    this.#record(isReported ? this.#loop.engine.pool.freeDiskBytes() : Infinity);
+  /**
+   * The file system call blocks this thread, indefinitely if a network disk hangs. So while much more than `wantedBytes` is
+   * free, or the file system does not report its space, this only estimates until the next tick.
+   */
+  #measureNow(wantedBytes = 0): void {
+    const { engine, log } = this.#loop;
+    const estimatedBytes = this.#availableBytes - log.reserve.bytes - COPIES * this.#unmeasuredBytes;
+    const isPlenty = estimatedBytes - COPIES * wantedBytes > MAX_REPORTED_SPARE_BYTES;
+    this.#record(isPlenty ? estimatedBytes : engine.pool.freeDiskBytes());
   }
 
   #record(freeBytes: number): void {
@@ -209,9 +214,10 @@ export class SpaceBudget {
 
   /** Returns the error message if a transaction does not fit. It runs inside SQLite's commit, so it starts no other work. */
   rejection(demand: SpaceDemand): string | undefined {
-    this.#creditBytes -= Math.max(demand.pages, demand.unspilledPages) * PAGE_SIZE;
+    const wantedBytes = Math.max(demand.pages, demand.unspilledPages) * PAGE_SIZE;
+    this.#creditBytes -= wantedBytes;
     if (this.#creditBytes >= 0) return undefined;
-    this.#measureNow();
+    this.#measureNow(wantedBytes);
     const spaces = this.#responsiveVoters(demand);
     const hasPlenty = this.#canCommit(spaces, LOW_SPARE_BYTES, false);
     this.#creditBytes = hasPlenty ? MEASURE_INTERVAL_BYTES : 0;

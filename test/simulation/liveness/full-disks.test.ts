@@ -210,6 +210,35 @@ test('a small database stays writable on a disk that is smaller than its log', (
   });
 });
 
+test("a database keeps C dqlite's format on a disk with room for three copies", () => {
+  const world = new FillingWorld({ seed: 1, size: 1 });
+  return world.runOn(16 * MIB, async () => {
+    for (let write = 0; write < 60; write++) {
+      await world.exec(`REPLACE INTO t (rowid, v) VALUES (${write % 15}, randomblob(200000))`);
+      await world.sleep(200);
+      assert.ok(world.leader!.replica!.log.storedDatabases === undefined, `in the page file after ${write} writes`);
+    }
+  });
+});
+
+test('VACUUM returns the space of the page file to a full disk', () => {
+  const world = new FillingWorld({ seed: 1, size: 1 });
+  return world.runOn(28 * MIB, async () => {
+    await assert.rejects(world.load(40 * MIB), FULL);
+    await world.exec('DROP TABLE t; VACUUM');
+    await world.until(() => world.leader!.host.files.disk.usedBytes < 14 * MIB, 'half the disk is free', 60_000);
+  });
+});
+
+test('no member blocks its thread to measure a disk with plenty of space', t => {
+  const world = new FillingWorld({ seed: 1, size: 3 });
+  return world.runOn(4096 * MIB, async () => {
+    const spies = world.members.map(({ replica }) => t.mock.method(replica!.engine.pool, 'freeDiskBytes'));
+    await world.load(2 * MIB);
+    for (const { mock } of spies) assert.equal(mock.callCount(), 0);
+  });
+});
+
 test("a client's error names the disks if the reserve is gone too", () => {
   const world = new FillingWorld({ seed: 1, size: 3 });
   return world.runOn(200 * MIB, async () => {
