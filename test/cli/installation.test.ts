@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, test, type TestContext } from 'node:test';
+import { pathToFileURL } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { nodejsHost } from '../../src/base/host/index.ts';
 import { VERSION } from '../../src/base/lib/version.ts';
@@ -76,6 +77,16 @@ describe('a running node', () => {
     for (const name of [VERSION_FILE, READ_PROGRAM]) node.replace(name, '', '');
     assert.equal((await node.db.query(SLOW_READ)).length, 1);
   });
+});
+
+test("lazy imports work in a bundle that contains the build machine's import.meta.url", async () => {
+  const url = pathToFileURL(path.join(ROOT, 'dist/src/base/host/installation.js'));
+  const bundle = readFileSync(url, 'utf8')
+    .replaceAll('import.meta.url', "'file:///build-machine/dist/src/base/host/installation.js'")
+    .replaceAll(/from ['"](\..*)['"]/g, (_, name) => `from "${new URL(name, url).href}"`);
+  const { lazyImport, watchInstallation } = await import(`data:text/javascript,${encodeURIComponent(bundle)}`);
+  assert.equal(await lazyImport(async () => 'loaded')(), 'loaded');
+  await watchInstallation()();
 });
 
 test('threads and helper processes refuse to work for an older release', async t => {

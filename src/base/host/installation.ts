@@ -21,10 +21,11 @@ export interface RunningRelease {
   readonly modules: readonly ModuleSize[];
 }
 
-/** The directory of the modules. Undefined in a bundle, which may not even have `import.meta.url`. */
-const ROOT = /^file:.*\/src\/base\/host\/installation\.js$/.test(import.meta.url)
-  ? path.resolve(fileURLToPath(import.meta.url), '../../..')
-  : undefined;
+/** The directory of the modules. Undefined in a bundle, where `import.meta.url` may be missing or name a file of the build machine. */
+const ROOT =
+  /^file:.*\/src\/base\/host\/installation\.js$/.test(import.meta.url) && fs.existsSync(new URL(import.meta.url))
+    ? path.resolve(fileURLToPath(import.meta.url), '../../..')
+    : undefined;
 const VERSION_FILE = ROOT && path.join(ROOT, 'base/lib/version.js');
 
 let modules: readonly ModuleSize[] = [];
