@@ -11,7 +11,7 @@ interface ListedDatabase {
   readonly quota?: { readonly bytes: number; readonly usedBytes: number };
 }
 
-/** How long one list may block the node with disk reads. The remaining dormant databases count their free pages as used. */
+/** How long one list may block the node with disk reads. The next list continues with the remaining dormant databases. */
 const MAX_READ_MS = 20;
 
 /** A database rarely fills its quota exactly, because the write that would exceed it is rejected. */
@@ -25,26 +25,33 @@ export function describeDatabases(engine: Engine, user: string): ListedDatabase[
     const name = decodeUtf8(encodedName);
     const quota = engine.permissions.quotas.bytesOf(name);
     if (quota === undefined) return { name, bytes };
-    return { name, bytes, quota: { bytes: quota, usedBytes: usedPagesOf(engine, key, deadlineMs) * PAGE_SIZE } };
+    const usedPages = usedPagesOf(engine, key, deadlineMs);
+    return { name, bytes, quota: { bytes: quota, usedBytes: usedPages === undefined ? bytes : usedPages * PAGE_SIZE } };
   });
 }
 
-/** Returns the names of the databases that have little or none of their quota left. */
-export function findDatabasesAtQuota(engine: Engine): string[] {
+/** Returns the names of the databases that have little or none of their quota left. `isComplete` is false if some were not read. */
+export function findDatabasesAtQuota(engine: Engine): { readonly names: string[]; readonly isComplete: boolean } {
   const { quotas } = engine.permissions;
-  if (quotas.rules.length === 0) return [];
+  if (quotas.rules.length === 0) return { names: [], isComplete: true };
   const smallestQuota = quotas.rules.reduce((least, { bytes }) => Math.min(least, bytes), Infinity);
   const candidates = engine.catalog.sizes().filter(({ bytes }) => bytes > 0 && isAtQuota(bytes, smallestQuota));
   const deadlineMs = engine.clock.monotonicMs() + MAX_READ_MS;
-  return candidates.flatMap(({ key, name: encodedName, bytes }) => {
+  const names: string[] = [];
+  let isComplete = true;
+  for (const { key, name: encodedName, bytes } of candidates) {
     const name = decodeUtf8(encodedName);
     const quota = quotas.bytesOf(name) ?? Infinity;
-    return isAtQuota(bytes, quota) && isAtQuota(usedPagesOf(engine, key, deadlineMs) * PAGE_SIZE, quota) ? name : [];
-  });
+    if (!isAtQuota(bytes, quota)) continue;
+    const usedPages = usedPagesOf(engine, key, deadlineMs);
+    if (usedPages === undefined) isComplete = false;
+    else if (isAtQuota(usedPages * PAGE_SIZE, quota)) names.push(name);
+  }
+  return { names, isComplete };
 }
 
-/** Returns the committed usage. A dormant database stays dormant. */
-function usedPagesOf({ databases, catalog, clock, pool }: Engine, key: string, deadlineMs: number): number {
+/** Returns the committed usage, or undefined if it could not be read by the deadline. A dormant database stays dormant. */
+function usedPagesOf({ databases, catalog, clock, pool }: Engine, key: string, deadlineMs: number): number | undefined {
   const store = databases.get(key)?.store;
   if (store !== undefined) return spaceUsage(store.sizeAt(store.committed), store.firstPage(store.committed)).usedPages;
   const { stored } = catalog.pagesOf(key)!;
@@ -58,5 +65,5 @@ function usedPagesOf({ databases, catalog, clock, pool }: Engine, key: string, d
       if (!(pageFileError(error) instanceof SqlError)) throw error;
     }
   }
-  return usedPagesOfStored.get(stored) ?? stored.size;
+  return usedPagesOfStored.get(stored);
 }

@@ -18,6 +18,34 @@ test('disk use includes the growth of the page file since the last measurement',
   assert.deepEqual([pageFileBytes, diskBytes], [100 * 4096, 105 * 4096]);
 });
 
+test('dormant databases are reported at their quota only after their free pages were read', async () => {
+  const bytes = 100 * 4096;
+  const stored = { a: { size: 100, free: 90 }, b: { size: 100, free: 90 }, c: { size: 100, free: 0 } };
+  let nowMs = 0;
+  const slowRead = ({ free }: { free: number }, _: number, page: Uint8Array) => {
+    new DataView(page.buffer).setUint32(36, free);
+    nowMs += 1000;
+  };
+  const engine = {
+    isLeading: true,
+    clock: { monotonicMs: () => nowMs },
+    databases: new Map(),
+    permissions: { quotas: { rules: [{ bytes }], bytesOf: () => bytes } },
+    catalog: {
+      sizes: () => Object.keys(stored).map(key => ({ key, name: Buffer.from(key), bytes })),
+      pagesOf: (key: keyof typeof stored) => ({ stored: stored[key] }),
+    },
+    pool: { file: { slots: { count: 1 }, read: slowRead, takeCacheStats: () => ({}) } },
+  };
+  const host = { files: { usedBytes: async () => 0, freeBytes: async () => 0 } };
+  const monitor = new StorageMonitor({ host, options: {}, engine, raft: { commitIndex: 1 } } as unknown as NodeParts);
+  monitor.close();
+  for (const expected of [[], [], ['c']]) {
+    await monitor.start();
+    assert.deepEqual(monitor.databasesAtQuota, expected);
+  }
+});
+
 test('status warns about databases at their quota until data is deleted or the quota is raised', async t => {
   const start = t.mock.method(StorageMonitor.prototype, 'start');
   const address = `127.0.0.1:${await freePort()}`;

@@ -71,8 +71,9 @@ export class StorageMonitor {
     const { engine, raft } = this.#parts;
     this.databasesAtQuota = [];
     if (!engine.isLeading || raft.commitIndex === this.#belowQuotasIndex) return;
-    this.databasesAtQuota = findDatabasesAtQuota(engine);
-    if (this.databasesAtQuota.length === 0) this.#belowQuotasIndex = raft.commitIndex;
+    const { names, isComplete } = findDatabasesAtQuota(engine);
+    this.databasesAtQuota = names;
+    if (isComplete && names.length === 0) this.#belowQuotasIndex = raft.commitIndex;
   }
 
   get #pageFileBytes(): number {
