@@ -185,7 +185,16 @@ export class SpaceBudget {
   get #isCompactionDue(): boolean {
     if (!this.#loop.log.isSpaceLow || !this.#doesSnapshotFit) return false;
     const usableBytes = this.#afterSnapshotBytes - RESERVE_BYTES - this.#workingBytes;
-    return this.#snapshots.logBytes >= Math.max(MIN_COMPACTION_BYTES, usableBytes / 2);
+    return this.#compactableBytes >= Math.max(MIN_COMPACTION_BYTES, usableBytes / 2);
+  }
+
+  /** The log that a snapshot would free. That includes the whole oldest segment if the last snapshot ended inside it. */
+  get #compactableBytes(): number {
+    const { appliedIndex, log } = this.#loop;
+    const index = log.snapshot?.index ?? 0;
+    const oldestEnd = log.firstIndex <= index ? log.segmentEndOf(log.firstIndex) : 0;
+    const { logBytes } = this.#snapshots;
+    return logBytes > 0 && index < oldestEnd && oldestEnd <= appliedIndex ? log.bytesAfter(0) : logBytes;
   }
 
   async #maintain(): Promise<void> {

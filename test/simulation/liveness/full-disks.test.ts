@@ -221,6 +221,11 @@ test("a database keeps C dqlite's format on a disk with room for three copies", 
   });
 });
 
+test('members compact a segment that their last snapshot covers only partly', () => {
+  const world = new FillingWorld({ seed: 103, size: 3 });
+  return world.runOn(28 * MIB, () => world.load(10 * MIB));
+});
+
 test('VACUUM returns the space of the page file to a full disk', () => {
   const world = new FillingWorld({ seed: 1, size: 1 });
   return world.runOn(28 * MIB, async () => {
