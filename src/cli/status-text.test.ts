@@ -99,3 +99,10 @@ test('the first line of the restart check warns about an unhealthy application',
   const findings = [{ kind: 'application-concern', severity: 'problem', message: '' }] as const;
   assert.match(restartCheckText({ ...status([{}]), findings }), /^ready .*before you restart its active machine\n/);
 });
+
+test('status does not promise writes while a disk is full', () => {
+  const findings = [{ kind: 'disk-full' } as ClusterStatus['findings'][number]];
+  const tolerant = { ...status([{}]), mayFail: 1 };
+  assert.equal(fact('writes', tolerant), 'can tolerate 1 node failure');
+  assert.match(fact('writes', { ...tolerant, findings })!, /^may fail for lack of disk space/);
+});

@@ -40,10 +40,13 @@ export function writeAvailability(
 }
 
 /** Describes the availability for the text report. */
-export function writesText({ canWrite, mayFail, members }: ClusterStatus): string {
+export function writesText({ canWrite, mayFail, members, findings }: ClusterStatus): string {
   const { surplus, text } = countVoters(members);
   if (!canWrite) return `stopped: ${surplus < 0 ? text : 'there is no leader'}`;
-  return mayFail === 0
-    ? `cannot tolerate a node failure: ${text}`
-    : `can tolerate ${countWithNoun(mayFail, 'node failure')}`;
+  const tolerance =
+    mayFail === 0
+      ? `cannot tolerate a node failure: ${text}`
+      : `can tolerate ${countWithNoun(mayFail, 'node failure')}`;
+  const isDiskFull = findings.some(({ kind }) => kind === 'disk-full');
+  return isDiskFull ? `may fail for lack of disk space; otherwise ${tolerance}` : tolerance;
 }
