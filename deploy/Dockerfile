@@ -2,7 +2,9 @@
 # The Debian image includes flock, which stops a second container from using the same volume.
 FROM node:24-slim
 
-COPY dqlite-node-*.tgz /tmp/
+# The checkout may also hold the tarballs of other versions.
+ARG VERSION=0.14.0
+COPY dqlite-node-${VERSION}.tgz /tmp/
 # A new volume gets the owner of its mount point. The Compose files for `dqlite-node run` use /data.
 RUN npm install --global /tmp/dqlite-node-*.tgz \
   && rm -rf /tmp/dqlite-node-*.tgz /root/.npm \

@@ -36,6 +36,10 @@ test('an HTTP port that others can reach requires a token', () => {
     assert.match(readFileSync(path.join(ROOT, 'deploy', file), 'utf8'), /^[ -]+--http-token-file=/m, file);
 });
 
+test('the Dockerfile installs the current version', () => {
+  assert.ok(readFileSync(path.join(ROOT, 'deploy/Dockerfile'), 'utf8').includes(`\nARG VERSION=${VERSION}\n`));
+});
+
 test('the pods have the current image, and the settings of the restricted Pod Security level', () => {
   const settings = [
     `image: dqlite-node:${VERSION}`,

@@ -238,7 +238,11 @@ async function testTwoMachines(t: TestContext, { app }: Images): Promise<void> {
 
 test('the image and the Compose files', { skip: !hasDocker() && 'requires Docker with Compose' }, async t => {
   const current = await buildPackageImage(t, ROOT);
-  const previous = await buildPackageImage(t, releaseFolder(LAST_RELEASE));
+  const previous = await buildPackageImage(
+    t,
+    releaseFolder(LAST_RELEASE),
+    `--build-arg=VERSION=${LAST_RELEASE.version}`,
+  );
   const app = await buildImage(t, `--build-arg=BASE=${current}`, path.join(ROOT, 'test/fixtures/compose'));
   const images = { current, previous, app };
   await t.test("the number of cores follows a container's CPU limit", async () => {

@@ -34,7 +34,7 @@ export async function buildImage(scope: Scope, ...args: string[]): Promise<strin
 }
 
 /** Builds deploy/Dockerfile with the compiled package in `folder`. */
-export async function buildPackageImage(scope: Scope, folder: string): Promise<string> {
+export async function buildPackageImage(scope: Scope, folder: string, ...args: string[]): Promise<string> {
   // In a checkout, `npm pack` would rebuild the running tests.
   const context = temporaryDirectory(scope);
   for (const part of ['package.json', '.dockerignore', 'dist/src', 'dist/require']) {
@@ -42,7 +42,7 @@ export async function buildPackageImage(scope: Scope, folder: string): Promise<s
     if (existsSync(source)) cpSync(source, path.join(context, part), { recursive: true });
   }
   await outputOf('npm', ['pack', '--ignore-scripts'], context);
-  return buildImage(scope, '--file', path.join(ROOT, 'deploy/Dockerfile'), context);
+  return buildImage(scope, '--file', path.join(ROOT, 'deploy/Dockerfile'), ...args, context);
 }
 
 export class ComposeProject {
