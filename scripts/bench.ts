@@ -38,8 +38,8 @@ const USAGE = `npm run bench -- [options]
 
 Runs benchmarks on this machine, prints their results and saves them in bench-results/. Requires Linux and gcc.
 
-  --only NAME,...       the benchmarks to run (default: those of the performance page, about an hour)
-  --update              write each result into docs/reference/performance.md and the README, unless the machine was busy
+  --only NAME,...       the benchmarks to run (default: those of the performance page)
+  --update              write each result into docs/reference/performance.md, its charts and the README, unless the machine was busy
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
   --pgvector DIR        the bin directory of a PostgreSQL that has pgvector, for vectors
@@ -72,7 +72,7 @@ ${Object.keys(BENCHMARKS)
 
 A quick comparison with another build:
 
-  npm run bench -- --only peers --baseline DIR --workloads insert --callers 16 --warm-up 3000
+  npm run bench -- --only peers --baseline DIR --workloads insert --callers 16 --warm-up 3000 --seconds 0.25
 
 Latency and memory for each minute of half an hour:
 
@@ -133,12 +133,13 @@ function planOf(name: string): Plan {
 
 function plannedRuns(): (readonly [name: string, plan: Plan, node: string])[] {
   const node = pathOption('node');
-  const canRun = (name: string): boolean => BENCHMARKS[name]!.usesSecondNode !== true || node !== undefined;
-  const names = namesOption('only', Object.keys(BENCHMARKS)) ?? PUBLISHED.filter(canRun);
-  for (const name of names) {
-    if (!canRun(name)) throw new UsageError(`${name} requires --node PROGRAM`);
+  const only = namesOption('only', Object.keys(BENCHMARKS));
+  for (const name of only ?? []) {
+    if (BENCHMARKS[name]!.usesSecondNode && node === undefined) throw new UsageError(`${name} requires --node PROGRAM`);
     if (values.update && !PUBLISHED.includes(name)) throw new UsageError(`--update: the page has no table for ${name}`);
   }
+  // An option that serves a single benchmark adds it to the default run.
+  const names = only ?? [...PUBLISHED, ...(node ? ['peers-node'] : []), ...(values.pgvector ? ['vectors'] : [])];
   for (const option of PLAN_OPTIONS.filter(option => option in values)) {
     if (!names.some(name => option in BENCHMARKS[name]!.defaults)) {
       throw new UsageError(`--${option} does not apply to ${names.join(', ')}`);
@@ -151,6 +152,7 @@ function plannedRuns(): (readonly [name: string, plan: Plan, node: string])[] {
 }
 
 const runs = orUsage(USAGE, plannedRuns);
+const publishes = (name: string): boolean => values.update === true && PUBLISHED.includes(name);
 const interrupted = new AbortController();
 for (const signal of ['SIGINT', 'SIGTERM']) {
   process.removeAllListeners(signal).on(signal, () => interrupted.abort());
@@ -177,7 +179,7 @@ async function measure(name: string, plan: Plan, execPath: string): Promise<Resu
   });
   try {
     // Without --update, the options can make a run arbitrarily long.
-    if (!values.update) return await result;
+    if (!publishes(name)) return await result;
     return await within(result, 'its result', 1000 * SLOW_MACHINE_FACTOR * BENCHMARKS[name]!.limitSeconds!);
   } finally {
     signalGroup(worker.pid, 'SIGINT');
@@ -203,7 +205,7 @@ for (const [name, plan, node] of runs) {
       `${JSON.stringify({ machine, plan, ...result }, undefined, 2)}\n`,
     );
     const warning = busyWarning(result.interference);
-    if (values.update) publish(ROOT, name, result, machine, { isPartialRun: values.only !== undefined });
+    if (publishes(name)) publish(ROOT, name, result, machine, { isPartialRun: values.only !== undefined });
     else if (warning !== undefined) console.error(`warning: ${warning}`);
     console.log(`${name} took ${Math.round((performance.now() - startMs) / 1000)} s`);
   } catch (error) {

@@ -101,8 +101,21 @@ test("publishing benchmark results replaces only their section of the page and t
   assert.equal(page().replace(written, 'old'), before);
   assert.match(written, /3 rounds of 0\.25 s after 10,000 warm-up calls/);
   // The ratios are medians of the rounds' ratios, not ratios of the medians.
-  assert.ok(written.includes('| INSERT | 1 | 400 | 100 | 2.00 (1.50-4.00) |'), written);
-  assert.match(readme(), /--- \|\n\| INSERT, three nodes \| 2\.00, 32\.00 and 128\.00 times [^\n]*\n\n<!-- end/);
+  assert.ok(written.includes('| INSERT | 1 | 400 | 100 | 2.0 (1.5-4.0) |'), written);
+  assert.ok(written.includes('| INSERT | 64 | 25,600 | 100 | 130 (96-260) |'), written);
+  assert.ok(
+    readme().includes('--: |\n| INSERT | 6,400 |  | 100 | PostgreSQL |\n\nVersion 1. A slow disk.\n'),
+    readme(),
+  );
+});
+
+test('publishing draws bars in proportion to the results, and none for missing results', t => {
+  const { root } = documents(t);
+  publish(root, 'peers', PEERS, MACHINE);
+  const chart = readFileSync(path.join(root, 'docs/throughput.svg'), 'utf8');
+  const widths = [...chart.matchAll(/<rect x=.* width="(\d+)"/g)].map(([, width]) => Number(width));
+  assert.deepEqual(widths, [6, 1, 95, 1, 380, 1]);
+  assert.match(chart, /Point read: not measured/);
 });
 
 test('publishing benchmark results removes tables that were measured on another version or machine', t => {
@@ -113,11 +126,12 @@ test('publishing benchmark results removes tables that were measured on another 
 });
 
 test('a partial benchmark run on another version labels its table and keeps the others', t => {
-  const { root, page } = documents(t);
+  const { root, page, readme } = documents(t);
   const before = page();
   publish(root, 'peers', PEERS, { ...MACHINE, identity: 'Version 2.' }, { isPartialRun: true });
   const written = sectionsOf(page()).get('peers')!;
   assert.match(written, /\n\nVersion 2\. A fast disk\.$/);
+  assert.match(readme(), /\|\n\nVersion 2\. A fast disk\./);
   assert.equal(page().replace(written, 'old'), before);
 });
 

@@ -49,7 +49,6 @@ async function measureLatency(address: string, commits: number, write: () => Pro
 export const changes: Benchmark = {
   summary: 'The latency of the change feed over --rounds commits, and the CPU time of --size listeners',
   defaults: { rounds: 500, size: 1000, 'warm-up': 2000 },
-  limitSeconds: 70,
   async measure(directory, { rounds: commits, size, 'warm-up': warmUp }) {
     const nodes = await startCluster(directory, 3, []);
     const db = await connect({ servers: nodes.map(({ address }) => address), database: 'bench' });

@@ -1,10 +1,11 @@
-/** Writes results between the markers of the performance page, and derives the README's table from that page. */
+/** Writes results between the markers of the performance page, and derives the README's table and the charts from that page. */
 
 import { closeSync, constants, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { median } from '../../test/support/median.ts';
 import { ROOT } from '../../test/support/paths.ts';
+import { chartsOf, headlinesOf } from './headlines.ts';
 import { busyWarning } from './interference.ts';
 import { markdownTable, render, type Result } from './tables.ts';
 
@@ -53,87 +54,11 @@ function withSections(markdown: string, sections: ReadonlyMap<string, string>): 
   );
 }
 
-/** A cell of the page: its benchmark, its column, and the first cells of its row. */
-type Cell = readonly [benchmark: string, column: string, ...row: string[]];
-
-const postgres = (workload: string, callers: string): Cell => ['peers', 'ours : PostgreSQL', workload, callers];
-const byCallers = (workload: string): Cell[] => ['1', '16', '64'].map(callers => postgres(workload, callers));
-const c = (benchmark: string, ...row: string[]): Cell => [benchmark, 'ours : C', ...row];
-const byMode = (mix: string, isolation: string): Cell[] =>
-  ['`optimistic`', 'default'].map(mode => ['transactions', `ours : ${isolation}`, mix, mode]);
-const tailLatencies = (system: string): Cell[] =>
-  ['write p99', 'read p99'].map(column => ['sustained', column, system]);
-const MIX_RESULT =
-  '# times the throughput of PostgreSQL at READ COMMITTED with `optimistic: true`, and # times by default; # and # times at SERIALIZABLE';
-const mixCells = (mix: string): Cell[] => [...byMode(mix, 'READ COMMITTED'), ...byMode(mix, 'SERIALIZABLE')];
-
-/** The rows of the README. Each `#` is replaced by the number in a cell. */
-export const HEADLINES: readonly (readonly [workload: string, result: string, cells: readonly Cell[]])[] = [
-  [
-    'Old data on a modeled cloud volume',
-    '# times the throughput of PostgreSQL for cold reads, # for cold updates, # for inserts and # for default transactions',
-    ['cold reads', 'cold updates', 'inserts', 'default transactions'].map(row => [
-      'production',
-      'ours : PostgreSQL',
-      row,
-    ]),
-  ],
-  ['ORM-style shop, 1 ms on every link', MIX_RESULT, mixCells('shop')],
-  ['TPC-C-like, 1 ms on every link', MIX_RESULT, mixCells('TPC-C-like')],
-  [
-    'Sustained load on 1 GB',
-    'The 99th percentile is # ms for writes and # ms for reads, compared with # and # ms for PostgreSQL',
-    [...tailLatencies('ours'), ...tailLatencies('PostgreSQL')],
-  ],
-  [
-    'INSERT, three nodes',
-    '#, # and # times the throughput of PostgreSQL with two standbys, for 1, 16 and 64 callers',
-    byCallers('INSERT'),
-  ],
-  ['Point read, three nodes', '#, # and # times the throughput of PostgreSQL', byCallers('point read')],
-  [
-    'Default transaction, three nodes',
-    '#, # and # times the throughput of PostgreSQL',
-    byCallers('default transaction'),
-  ],
-  [
-    'Default transaction, 1 ms on every link',
-    '# times the throughput of PostgreSQL with 16 callers, or # times with `retries`',
-    ['default transaction', 'transaction with `retries`'].map(kind => postgres(`${kind}, 1 ms on every link`, '16')),
-  ],
-  [
-    '1 kB writes, 16 connections',
-    '# times the throughput of C dqlite on one node, # times on three',
-    [c('single', '1 kB write', '16'), c('cluster', '1 kB write', '16')],
-  ],
-  [
-    'Point reads, 16 connections',
-    '# times the throughput of C dqlite on one node, # times on three',
-    [c('single', 'point read', '16'), c('cluster', 'point read', '16')],
-  ],
-  [
-    'Synchronous driver, one node',
-    'A point read takes # times as long as with better-sqlite3, an INSERT # times',
-    ['one row by primary key', 'autocommit `INSERT`'].map(call => ['sync', 'one node : better-sqlite3', call]),
-  ],
-  ['Failover after the leader crashes', 'Writes pause for # ms (median)', [['failover', 'median ms', 'leader crash']]],
-];
-
-function numberIn(sections: ReadonlyMap<string, string>, [benchmark, column, ...first]: Cell): string | undefined {
-  const lines = (sections.get(benchmark) ?? '').split('\n').filter(line => line.startsWith('| '));
-  const rows = lines.map(line => line.slice(2, -2).split(' | '));
-  const row = rows.find(cells => first.every((text, position) => cells[position] === text));
-  return row?.[rows[0]!.indexOf(column)]?.match(/^[\d,.]+/)?.[0];
-}
-
-/** Returns the README's section. It leaves out the rows whose source is missing from the page. */
-export function headlinesOf(page: string): string {
+/** Returns the contents that the README and the charts must have for this page, by their paths under `root`. */
+export function derivedFiles(root: string, page: string): Record<string, string> {
   const sections = sectionsOf(page);
-  const rows = HEADLINES.flatMap(([workload, result, cells]) => {
-    const numbers = cells.map(cell => numberIn(sections, cell));
-    return numbers.includes(undefined) ? [] : `| ${workload} | ${result.replaceAll('#', () => numbers.shift()!)} |`;
-  });
-  return ['| Workload | Result |', '| --- | --- |', ...rows].join('\n');
+  const readme = readFileSync(path.join(root, 'README.md'), 'utf8');
+  return { 'README.md': withSections(readme, new Map([['headlines', headlinesOf(sections)]])), ...chartsOf(sections) };
 }
 
 /**
@@ -150,7 +75,6 @@ export function publish(
   const warning = busyWarning(result.interference);
   if (warning !== undefined) throw new Error(`not published: ${warning}`);
   const pageFile = path.join(root, 'docs/reference/performance.md');
-  const readmeFile = path.join(root, 'README.md');
   const old = readFileSync(pageFile, 'utf8');
   const sections = sectionsOf(old);
   const isSameSetup = sections.get('machine')?.startsWith(identity) === true;
@@ -160,7 +84,7 @@ export function publish(
   }
   const label = !isSameSetup && isPartialRun ? `\n\n${identity} ${disk}` : '';
   const page = withSections(old, sections.set(name, render(result.tables, markdownTable) + label));
-  const readme = withSections(readFileSync(readmeFile, 'utf8'), new Map([['headlines', headlinesOf(page)]]));
+  const derived = derivedFiles(root, page);
   writeFileSync(pageFile, page);
-  writeFileSync(readmeFile, readme);
+  for (const [file, text] of Object.entries(derived)) writeFileSync(path.join(root, file), text);
 }

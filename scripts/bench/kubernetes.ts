@@ -105,7 +105,6 @@ export const kubernetes: Benchmark = {
   summary: "a load like Kubernetes' storage through go-dqlite, in turns of --size writes; requires Go and libdqlite",
   defaults: { rounds: 5, size: 2000, 'warm-up': 10_000, callers: [16, 1], sides: ['C'], baseline: '' },
   sides: ['baseline', 'C'],
-  limitSeconds: 300,
   async measure(directory, plan) {
     const program = path.join(directory, 'kubernetes-load');
     await buildGo('scripts/bench/kubernetes-load.go', program);

@@ -106,7 +106,6 @@ async function measureTurn(send: Send, senders: number, limit: Limit): Promise<T
 export const notify: Benchmark = {
   summary: 'Notifications, compared with LISTEN/NOTIFY of PostgreSQL',
   defaults: { rounds: 7, seconds: 0.25, 'warm-up': 3000, baseline: '' },
-  limitSeconds: 90,
   async measure(directory, plan) {
     const systems = [await startOurs('ours', newFolder(directory, 'ours'), ROOT)];
     if (plan.baseline !== '')

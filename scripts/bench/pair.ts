@@ -11,7 +11,6 @@ const ROW = 'x'.repeat(100);
 export const pair: Benchmark = {
   summary: 'INSERTs on two nodes and a witness, compared with three nodes',
   defaults: { rounds: 7, seconds: 0.25, 'warm-up': 3000, callers: [1, 16, 64] },
-  limitSeconds: 70,
   async measure(directory, plan) {
     const witness = ['--voters', '3', '--witness', path.join(directory, 'witness')];
     const sides = [];

@@ -14,7 +14,15 @@ import { postgresPrograms, startPostgres } from './postgres.ts';
 import { scriptPath, startCpuClocks } from './processes.ts';
 import { ROUND_TRIP_MS, startRelay } from './relay.ts';
 import { hasCNode, newFolder, portOf, startOurCluster, startPeerCluster, stop, type Server } from './servers.ts';
-import { baselineSummary, describeRounds, medianCell, ratioCell, type Table, type Tables } from './tables.ts';
+import {
+  baselineSummary,
+  describeRounds,
+  medianCell,
+  ratioCell,
+  ratioDigits,
+  type Table,
+  type Tables,
+} from './tables.ts';
 
 const SIDE_NAMES = {
   ours: 'ours',
@@ -257,7 +265,7 @@ export function peerTables(cases: readonly PeerCase[], plan: Plan): Tables {
       medianCell(rates(turns.ours), Number),
       ...others.flatMap(side => [
         medianCell(rates(turns[side]), Number),
-        ratioCell(rates(turns.ours), rates(turns[side])),
+        ratioCell(rates(turns.ours), rates(turns[side]), ratioDigits(side)),
       ]),
     ],
   );
@@ -287,25 +295,26 @@ export function peerTables(cases: readonly PeerCase[], plan: Plan): Tables {
   };
 }
 
-export const peers: Benchmark = {
+const comparison: Benchmark = {
   summary: 'An application on three nodes, compared with PostgreSQL with two standbys',
   defaults: {
-    rounds: 7,
-    seconds: 0.25,
+    rounds: 5,
+    seconds: 2,
     'warm-up': 5000,
     callers: [],
     sides: ['postgres', 'leases'],
-    workloads: [...MAIN_WORKLOADS, 'kysely', 'parent', 'tpcb', 'delay-all', 'cold'],
+    workloads: [...MAIN_WORKLOADS, 'cold'],
     baseline: '',
   },
   sides: PEER_SIDES,
   workloads: ['cold', ...WORKLOADS, ...Object.keys(DELAYS)],
-  limitSeconds: 330,
   measure: measurePeers,
 };
 
+export const peers: Benchmark = { ...comparison, limitSeconds: 420 };
+
 export const peersOnSecondNode: Benchmark = {
-  ...peers,
+  ...comparison,
   summary: 'The same as peers, with nodes and clients on the Node.js that --node names',
   usesSecondNode: true,
 };

@@ -131,16 +131,15 @@ export const single: Benchmark = {
   defaults: { rounds: 3, seconds: 0.75, sides: ['c'], workloads: Object.keys(CASES), dqbench: '' },
   sides: ['ours', 'c'],
   workloads: Object.keys(CASES),
-  limitSeconds: 180,
   measure: (directory, plan) => compare(directory, plan, { ours: startOurs, ...withC(plan, startPeer) }, 'C'),
 };
 
 export const cluster: Benchmark = {
   summary: 'Three nodes, compared with C dqlite',
-  defaults: { ...single.defaults, sides: ['c', 'leases'], workloads: ['write', 'read'] },
+  defaults: { ...single.defaults, seconds: 2, sides: ['c', 'leases'], workloads: ['write', 'read'] },
   sides: ['ours', 'c', 'leases'],
   workloads: Object.keys(CASES),
-  limitSeconds: 180,
+  limitSeconds: 300,
   measure(directory, plan) {
     const sides: Record<string, Start> = { ours: own => startOurCluster(own, []), ...withC(plan, startPeerCluster) };
     if (plan.sides.includes('leases')) sides['leases'] = own => startOurCluster(own, ['--leases']);

@@ -145,7 +145,6 @@ function latencyCell(latencies: readonly number[]): string {
 export const slowReads: Benchmark = {
   summary: 'Short reads during endless aggregates, compared with PostgreSQL',
   defaults: { rounds: 2, seconds: 3.5 },
-  limitSeconds: 120,
   async measure(directory, plan) {
     const started = [
       await startOurs('ours', newFolder(directory, 'ours'), []),

@@ -44,7 +44,6 @@ async function startSystems(directory: string): Promise<(readonly [query: Query,
 export const sorting: Benchmark = {
   summary: 'Sorting --size names by locale, compared with PostgreSQL',
   defaults: { rounds: 7, 'warm-up': 2, size: 100_000 },
-  limitSeconds: 180,
   async measure(directory, { rounds, size, 'warm-up': warmUp }) {
     const systems = await startSystems(directory);
     const table = [['locale', 'ours', 'PostgreSQL', 'ours : PostgreSQL']];

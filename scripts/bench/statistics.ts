@@ -57,7 +57,6 @@ export const statistics: Benchmark = {
     workloads: ['insert', 'read', 'transaction', 'default', 'parent', 'tpcb'],
   },
   workloads: Object.keys(APPLICATION_WORKLOADS),
-  limitSeconds: 300,
   async measure(directory, plan) {
     addSwitch(directory);
     const [leader] = await startCluster(path.join(directory, 'data'), 3, [], directory);
@@ -82,7 +81,7 @@ export const statistics: Benchmark = {
           cpuUsPerCall(side, { seconds: plan.seconds }),
         );
         const times = both.map(turns => medianCell(turns, Number));
-        table.push([APPLICATION_WORKLOADS[workload], String(callers), ...times, ratioCell(both[0], both[1])]);
+        table.push([APPLICATION_WORKLOADS[workload], String(callers), ...times, ratioCell(both[0], both[1], 3)]);
       }
     }
     return { tables: [[`The leader's CPU time per call in µs, in ${describeRounds(plan)}.`, table]] };

@@ -13,7 +13,7 @@ import { inTurnOrder, selected, warmUpInTurns, type Benchmark, type Plan } from 
 import { scriptPath } from './processes.ts';
 import { newFolder } from './servers.ts';
 import type { SyncRequest } from './sync-load.ts';
-import { baselineSummary, describeRounds, medianCell, ratioCell, type Tables } from './tables.ts';
+import { baselineSummary, describeRounds, medianCell, ratioCell, ratioDigits, type Tables } from './tables.ts';
 
 type SyncSide = 'ours' | 'twin' | 'three' | 'baseline' | 'better-sqlite3' | 'node:sqlite';
 export type SyncWorkload = 'read' | 'range' | 'scan' | 'insert' | 'transaction' | 'bulk' | 'json';
@@ -128,7 +128,7 @@ function syncTables(cases: readonly SyncCase[], plan: Plan): Tables {
   for (const { workload, turns } of cases) {
     const { label } = SYNC_WORKLOADS[workload];
     const times = (side: SyncSide): number[] | undefined => turns[side]?.map(({ us }) => us);
-    const ratios = others.map(side => ratioCell(times('ours'), times(side)));
+    const ratios = others.map(side => ratioCell(times('ours'), times(side), ratioDigits(side)));
     elapsed.push([label, ...SYNC_SIDES.map(side => medianCell(times(side), Number)), ...ratios]);
     cpu.push([label, ...SYNC_SIDES.map(side => medianCell(turns[side], ({ cpuUs }) => cpuUs))]);
   }
@@ -144,15 +144,15 @@ function syncTables(cases: readonly SyncCase[], plan: Plan): Tables {
 export const sync: Benchmark = {
   summary: 'The synchronous driver, compared with better-sqlite3 (from NODE_PATH) and node:sqlite',
   defaults: {
-    rounds: 9,
-    seconds: 0.1,
+    rounds: 3,
+    seconds: 2,
     'warm-up': 5000,
     sides: ['three', 'better-sqlite3', 'node:sqlite'],
-    workloads: Object.keys(SYNC_WORKLOADS),
+    workloads: ['read', 'range', 'insert', 'transaction', 'bulk'],
     baseline: '',
   },
   sides: SYNC_SIDES,
   workloads: Object.keys(SYNC_WORKLOADS),
-  limitSeconds: 130,
+  limitSeconds: 210,
   measure: measureSync,
 };

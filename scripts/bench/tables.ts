@@ -44,13 +44,18 @@ export function medianCell<Turn>(turns: readonly Turn[] | undefined, ...fields: 
 const sortedRatios = (dividends: readonly number[], divisors: readonly number[]): number[] =>
   dividends.map((value, round) => value / divisors[round]!).sort((a, b) => a - b);
 
-/** The median of the rounds' ratios, and their quartiles. */
+/** Two builds differ by a few percent, which two digits would hide. */
+export const ratioDigits = (side: string): number => (/baseline|twin/.test(side) ? 3 : 2);
+
+/** The median of the rounds' ratios, and their quartiles, with `digits` significant digits. */
 export function ratioCell(dividends: Rounds, divisors: Rounds, digits = 2): string {
   if (dividends === undefined || divisors === undefined) return '';
   const ratios = sortedRatios(dividends, divisors);
+  const format = (ratio: number): string =>
+    ratio.toLocaleString('en-US', { minimumSignificantDigits: digits, maximumSignificantDigits: digits });
   const quarter = ratios.length >> 2;
-  const quartiles = [ratios[quarter]!, ratios.at(-1 - quarter)!].map(ratio => ratio.toFixed(digits));
-  return median(ratios).toFixed(digits) + (ratios.length > 1 ? ` (${quartiles.join('-')})` : '');
+  const quartiles = [ratios[quarter]!, ratios.at(-1 - quarter)!].map(format);
+  return format(median(ratios)) + (ratios.length > 1 ? ` (${quartiles.join('-')})` : '');
 }
 
 /** `speeds` has one entry for each row: the speeds of this build and of the baseline. */

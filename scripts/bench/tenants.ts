@@ -80,7 +80,6 @@ export const tenants: Benchmark = {
   summary: '--size small databases, used by three application instances',
   defaults: { size: 1000, workloads: ['single', 'noisy', 'noisy-cluster'] },
   workloads: Object.keys({ ...SETUPS, ...NOISY_SETUPS }),
-  limitSeconds: 360,
   async measure(directory, { size, workloads }) {
     const tables = [];
     for (const setup of workloads) {

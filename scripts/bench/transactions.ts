@@ -14,7 +14,7 @@ import { postgresPool, postgresPrograms, startPostgres } from './postgres.ts';
 import { startCpuClocks } from './processes.ts';
 import { ROUND_TRIP_MS, startRelay } from './relay.ts';
 import { leaderPid, newFolder, portOf, startOurCluster } from './servers.ts';
-import { describeRounds, medianCell, number, percentileCells, ratioCell, type Tables } from './tables.ts';
+import { describeRounds, medianCell, number, percentileCells, ratioCell, ratioDigits, type Tables } from './tables.ts';
 
 const SIDE_NAMES = {
   'read-committed': 'PostgreSQL READ COMMITTED',
@@ -132,7 +132,9 @@ function rowsOf(label: string, turnsBySide: TurnsBySide): string[][] {
       label,
       SIDE_NAMES[side],
       medianCell(rates(side), Number),
-      ...REFERENCES.map(other => (isPostgres(side) || other === side ? '' : ratioCell(rates(side), rates(other)))),
+      ...REFERENCES.map(other =>
+        isPostgres(side) || other === side ? '' : ratioCell(rates(side), rates(other), ratioDigits(other)),
+      ),
       perCall('retries').toFixed(2),
       ...percentileCells(latenciesMs, [0.99]),
       number(perCall('leaderCpuUs')),

@@ -50,7 +50,6 @@ export const vectors: Benchmark = {
     'Exact vector search, compared with libSQL (from test/interop/clients), sqlite-vec (from NODE_PATH) and pgvector',
   defaults: { rounds: 11, 'warm-up': 4, sides: ['libraries'], pgvector: '' },
   sides: ['ours', 'libraries'],
-  limitSeconds: 240,
   async measure(directory, plan) {
     const rows = Array.from({ length: Math.max(...SIZES) }, (_, id) => vectorOf(String(id)));
     const tables = new Map(SIZES.map(size => [`item${size}`, rows.slice(0, size)]));

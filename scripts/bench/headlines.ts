@@ -1,0 +1,125 @@
+/** Selects the results of the performance page that the README's table and the charts show. */
+
+import { barChart, type Bar, type Panel } from './chart.ts';
+import { markdownTable } from './tables.ts';
+
+/** The generated text of the page, by benchmark. */
+type PageSections = ReadonlyMap<string, string>;
+
+/** A cell of the page: its benchmark, its column, and the first cells of its row. */
+type Cell = readonly [benchmark: string, column: string, ...row: string[]];
+
+interface Headline {
+  readonly workload: string;
+  readonly peer: string;
+  readonly cells: readonly [ours: Cell, theirs: Cell, withLeases?: Cell];
+}
+
+const mixRate = (mix: string, mode: string): Cell => ['transactions', 'calls/s', mix, mode];
+const peersRate = (side: string, workload: string, callers = '16'): Cell => ['peers', `${side}/s`, workload, callers];
+const clusterRate = (side: string, workload: string): Cell => ['cluster', `${side}/s`, workload, '16'];
+const READ = 'point read';
+const LEASED_READ = 'point read with `--leases`';
+const READ_COMMITTED = 'PostgreSQL READ COMMITTED';
+const SERIALIZABLE = 'PostgreSQL SERIALIZABLE';
+
+export const HEADLINES: readonly Headline[] = [
+  { workload: 'INSERT', peer: 'PostgreSQL', cells: [peersRate('ours', 'INSERT'), peersRate('PostgreSQL', 'INSERT')] },
+  {
+    workload: 'Point read',
+    peer: 'PostgreSQL',
+    cells: [peersRate('ours', READ), peersRate('PostgreSQL', READ), peersRate('ours', LEASED_READ)],
+  },
+  {
+    workload: 'TPC-C-like over 1 ms links, by default',
+    peer: 'PostgreSQL',
+    cells: [mixRate('TPC-C-like', 'default'), mixRate('TPC-C-like', READ_COMMITTED)],
+  },
+  {
+    workload: 'TPC-C-like over 1 ms links, `optimistic: true`',
+    peer: 'PostgreSQL',
+    cells: [mixRate('TPC-C-like', '`optimistic`'), mixRate('TPC-C-like', READ_COMMITTED)],
+  },
+  {
+    workload: '1 kB write',
+    peer: 'C dqlite',
+    cells: [clusterRate('ours', '1 kB write'), clusterRate('C', '1 kB write')],
+  },
+  {
+    workload: 'Point read',
+    peer: 'C dqlite',
+    cells: [clusterRate('ours', READ), clusterRate('C', READ), clusterRate('ours', LEASED_READ)],
+  },
+];
+
+function numberIn(sections: PageSections, [benchmark, column, ...first]: Cell): string | undefined {
+  const lines = (sections.get(benchmark) ?? '').split('\n').filter(line => line.startsWith('| '));
+  const rows = lines.map(line => line.slice(2, -2).split(' | '));
+  const row = rows.find(cells => first.every((text, position) => cells[position] === text));
+  return row?.[rows[0]!.indexOf(column)]?.match(/^[\d,.]+/)?.[0];
+}
+
+/** A section from another version or machine than the page's ends with its own label. */
+function setupOf(sections: PageSections, benchmark: string): string {
+  const lastLine = sections.get(benchmark)!.split('\n').at(-1)!;
+  return lastLine.startsWith('| ') ? sections.get('machine')! : lastLine;
+}
+
+/** Returns the README's section. It leaves out the rows whose source is missing from the page. */
+export function headlinesOf(sections: PageSections): string {
+  const table = [['Calls per second', 'dqlite-node', 'With `--leases`', 'Peer', 'Compared with']];
+  const setups = new Set<string>();
+  for (const { workload, peer, cells } of HEADLINES) {
+    const [ours, theirs, withLeases = ''] = cells.map(cell => cell && numberIn(sections, cell));
+    if (ours === undefined || theirs === undefined) continue;
+    table.push([workload, ours, withLeases, theirs, peer]);
+    setups.add(setupOf(sections, cells[0][0]));
+  }
+  return [markdownTable(table).join('\n'), ...setups].join('\n\n');
+}
+
+/** Takes cells by their labels, and leaves out those that are missing from the page. */
+function barsOf(sections: PageSections, cells: Readonly<Record<string, Cell>>): Bar[] {
+  return Object.entries(cells).flatMap(([label, cell]) => {
+    const text = numberIn(sections, cell);
+    if (text === undefined) return [];
+    return { label, value: Number(text.replaceAll(',', '')), isOurs: label.includes('dqlite-node') };
+  });
+}
+
+function mixPanel(sections: PageSections, title: string, mix: string): Panel {
+  const bars = barsOf(sections, {
+    'dqlite-node, default': mixRate(mix, 'default'),
+    'dqlite-node, optimistic': mixRate(mix, '`optimistic`'),
+    [SERIALIZABLE]: mixRate(mix, SERIALIZABLE),
+    [READ_COMMITTED]: mixRate(mix, READ_COMMITTED),
+  });
+  return { title, groups: [bars] };
+}
+
+function callersPanel(sections: PageSections, title: string, workload: string): Panel {
+  const groups = ['1', '16', '64'].map(count => {
+    const callers = count === '1' ? '1 caller' : `${count} callers`;
+    return barsOf(sections, {
+      [`${callers}, dqlite-node`]: peersRate('ours', workload, count),
+      [`${callers}, dqlite-node --leases`]: peersRate('ours', `${workload} with \`--leases\``, count),
+      [`${callers}, PostgreSQL`]: peersRate('PostgreSQL', workload, count),
+    });
+  });
+  return { title, groups };
+}
+
+/** Returns the charts by their paths in the repository. */
+export function chartsOf(sections: PageSections): Record<string, string> {
+  return {
+    'docs/transactions.svg': barChart('Calls per second with 16 callers and 1 ms on every link (higher is better)', [
+      mixPanel(sections, 'ORM-style shop', 'shop'),
+      mixPanel(sections, 'TPC-C-like', 'TPC-C-like'),
+    ]),
+    'docs/throughput.svg': barChart('Calls per second on three servers (higher is better)', [
+      callersPanel(sections, 'INSERT', 'INSERT'),
+      callersPanel(sections, 'Point read', READ),
+      callersPanel(sections, 'Default transaction', 'default transaction'),
+    ]),
+  };
+}
