@@ -51,6 +51,7 @@ const SPARE_LEVELS: readonly number[] = [
 ];
 export const MAX_REPORTED_SPARE_BYTES: number = 1024 * MIB;
 const SPARE_LEVEL_BITS = [6n, 7n, 8n, 10n, 11n];
+const SPARE_LEVEL_MASK = SPARE_LEVEL_BITS.reduce((mask, bit) => mask | (1n << bit), 0n);
 
 /** What is assumed of a member that reports nothing. */
 export const UNMEASURED_DISK: DiskReport = { state: 'healthy', latencyMs: undefined };
@@ -140,13 +141,15 @@ export function diskReportOf(features: bigint | undefined): DiskReport {
 }
 
 function encodeSpareBytes(spareBytes: number | undefined): bigint {
-  const level = spareBytes === undefined ? 0 : SPARE_LEVELS.findLastIndex(bytes => bytes <= spareBytes);
+  if (spareBytes === undefined) return 0n;
+  const level = SPARE_LEVELS.findLastIndex(bytes => bytes <= spareBytes);
   return SPARE_LEVEL_BITS.reduce((word, bit, position) => word | (BigInt((level >> position) & 1) << bit), 0n);
 }
 
 function decodeSpareBytes(features: bigint): number | undefined {
+  if ((features & SPARE_LEVEL_MASK) === 0n) return undefined;
   const level = SPARE_LEVEL_BITS.reduce((sum, bit, position) => sum | (Number((features >> bit) & 1n) << position), 0);
-  return level === 0 ? undefined : SPARE_LEVELS[level];
+  return SPARE_LEVELS[level];
 }
 
 /** Returns 0 for a member that is fit to lead, and up to 2 for one that should leave that to a member of a lower rank. */
