@@ -175,7 +175,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     }
     const sizes = files.map(file => statSync(path.join(home, file))).filter(stats => stats.isFile());
     const bytes = sizes.reduce((sum, { size }) => sum + size, 0);
-    assert.ok(sizes.length < 1400 && bytes < 7.8e6, `${sizes.length} files, ${bytes} bytes`);
+    assert.ok(sizes.length < 1400 && bytes <= 6.5e6, `${sizes.length} files, ${bytes} bytes`);
   });
 
   test('files that the recipes create are neither packed nor committed, and every tracked recipe is packed', async t => {
@@ -199,7 +199,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     const linesOf = async (program: string, ...args: string[]): Promise<string[]> =>
       (await run(t, program, args, { cwd: ROOT })).stdout.trim().split('\n').toSorted();
     const packed = await linesOf('tar', '-tzf', path.join(copy, await pack(t, copy, copy)));
-    const tracked = await linesOf('git', 'ls-files', 'package.json', ...folders);
+    const tracked = await linesOf('git', 'ls-files', 'package.json', ...folders, ':!docs/internals');
     assert.deepEqual(
       packed,
       tracked.map(file => `package/${file}`),
@@ -218,12 +218,13 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     );
   });
 
-  test('the package has no links to files outside of it', () => {
+  test("the package has no links to files outside of it, except to the contributors' pages", () => {
     const documents = readdirSync(home, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.md'));
     assert.ok(documents.length > 5, documents.join());
     for (const document of documents) {
       const markdown = readFileSync(path.join(home, document), 'utf8').replaceAll(/^```[^]*?^```$/gm, '');
       for (const [, file] of markdown.matchAll(/\]\((?!https?:|#)([^)#]+)/g)) {
+        if (/\binternals\/|CONTRIBUTING\.md$/.test(file!)) continue;
         assert.ok(existsSync(path.join(home, path.dirname(document), file!)), `${document}: ${file}`);
       }
     }
