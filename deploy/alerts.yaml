@@ -1,4 +1,4 @@
-# Prometheus alerting rules. Add this file to rule_files in prometheus.yml. docs/reference/metrics.md describes each alert.
+# Prometheus alerting rules. Add this file to rule_files in prometheus.yml. docs/operations/monitoring.md describes each alert.
 # The rules assume a scrape job named `dqlite`. For several clusters, use one job per cluster and adjust the first expression.
 groups:
   - name: dqlite

@@ -15,7 +15,7 @@ x-machine: &machine
     - run
     - --bind=0.0.0.0:9001
     - --join=app1:9001,app2:9001,app3:9001
-    # The backup. Add the bucket's credentials to the environment below (docs/operations/s3.md).
+    # The backup. Add the bucket's credentials to the environment below (docs/operations/backup.md).
     # - --archive=s3://BUCKET/PATH
     - --replicate=/data/app.db
     - --listen=:8080

@@ -56,5 +56,5 @@ volumes:
   node2:
   node3:
   # The backup. `docker compose down --volumes` deletes it too. To keep it elsewhere, mount a directory that user 1000
-  # owns at /backup, or use --archive=s3://BUCKET/PATH (docs/operations/s3.md).
+  # owns at /backup, or use --archive=s3://BUCKET/PATH (docs/operations/backup.md).
   backup:

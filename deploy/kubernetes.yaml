@@ -65,7 +65,7 @@ spec:
             - --secret-file=/secret/cluster.secret
             - --http=0.0.0.0:8081
             - --http-token-file=/secret/http.token
-            # The backup. Put the bucket's credentials into the Secret "dqlite-s3" (docs/operations/s3.md).
+            # The backup. Put the bucket's credentials into the Secret "dqlite-s3" (docs/operations/backup.md).
             # - --archive=s3://BUCKET/PATH
             # - --auto-restore
           envFrom:

@@ -45,7 +45,7 @@ export const ENTRY_POINTS: readonly EntryPoint[] = [
   {
     name: 'dqlite-node/sqlite3',
     summary:
-      'The [API of the `sqlite3` package](../../guides/sqlite3.md). Members without a description behave as in that package, and so do the exported `constants`, such as `OPEN_READONLY`.',
+      'The [API of the `sqlite3` package](../../guides/synchronous-driver.md#the-sqlite3-api). Members without a description behave as in that package, and so do the exported `constants`, such as `OPEN_READONLY`.',
     others: {
       'drivers/sync/sqlite3/index.d.ts': [
         'Backup',

@@ -112,6 +112,6 @@ The fields of interfaces and type aliases are shown without \`readonly\`.
 | --- | --- |
 ${rows.join('\n')}
 
-[\`dqlite-node/register\`](register-hook.md) and [\`dqlite-node/thread\`](../guides/embedding.md#bundlers) are loaded for their side effects.
+[\`dqlite-node/register\`](../guides/register.md) and [\`dqlite-node/thread\`](../guides/embedding.md#bundlers) are loaded for their side effects.
 `;
 }

@@ -10,7 +10,7 @@ import { freePort } from '../../test/support/ports.ts';
 import { stopProcess } from './processes.ts';
 
 const POLL_MS = 50;
-/** The V8 option that docs/operations/running-a-cluster.md uses to start nodes. */
+/** The V8 option that docs/operations/deployment.md uses to start nodes. */
 const HEAP_GROWTH = '--heap-growing-percent=300';
 
 function executableOf(root: string): string {

@@ -27,6 +27,7 @@ const QUICK = [
   'test/core/engine/responses',
   'test/core/engine/locking',
   'test/docs/headline-figures.',
+  'test/docs/manual.',
   'test/node/http/tls',
   'test/layers.',
   'test/client/migrations/records',

@@ -78,7 +78,7 @@ const WITNESS_SECTION = section('Two machines (see docs/guides/two-machines.md)'
 });
 
 const ROLES_SECTION = section(
-  "Roles (the leader's options apply, so set the same ones on all nodes; see docs/operations/membership.md)",
+  "Roles (the leader's options apply, so set the same ones on all nodes; see docs/operations/running-a-cluster.md)",
   {
     voters: integer(...NODE_OPTION_RANGES.voters)`number of voting members (default: 3)`,
     standbys: integer(0, 99)`number of non-voting members that replicate all data (default: 3)`,

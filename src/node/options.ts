@@ -10,7 +10,7 @@ import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { witnessLocationError } from '../base/lib/witness-location.ts';
 
-/** Engine limits. Omitted limits keep their defaults (docs/operations/running-a-cluster.md). */
+/** Engine limits. Omitted limits keep their defaults (docs/reference/limits.md). */
 export type PartialEngineOptions = Limits<Omit<EngineOptions, 'sqlite'>> & {
   readonly sqlite?: Limits<EngineOptions['sqlite']> | undefined;
 };
@@ -64,7 +64,7 @@ export interface NodeOptions extends Protection {
    */
   readonly new?: boolean | undefined;
   /**
-   * How this node assigns roles while it is the leader (docs/operations/membership.md). Enabled by default if `join` is
+   * How this node assigns roles while it is the leader (docs/operations/running-a-cluster.md). Enabled by default if `join` is
    * set. With `false`, roles change only manually.
    */
   readonly roles?: RoleOptions | false | undefined;
@@ -88,7 +88,7 @@ export interface NodeOptions extends Protection {
    */
   readonly insecure?: boolean | undefined;
   /**
-   * An HTTPS server whose port the node shares instead of listening itself (docs/guides/lxd.md). The server must
+   * An HTTPS server whose port the node shares instead of listening itself (docs/guides/embedding.md). The server must
    * request client certificates (`requestCert: true, rejectUnauthorized: false`). Also set `tls`, and set `address` to
    * the server's address.
    */

@@ -6,8 +6,8 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { ROOT } from '../support/paths.ts';
 
-const DOCUMENT = ['log-messages', 'metrics']
-  .map(name => readFileSync(path.join(ROOT, `docs/reference/${name}.md`), 'utf8'))
+const DOCUMENT = ['troubleshooting', 'monitoring']
+  .map(name => readFileSync(path.join(ROOT, `docs/operations/${name}.md`), 'utf8'))
   .join('\n');
 
 /** The quoted words in a column of the table with this heading. */

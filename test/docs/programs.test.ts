@@ -1,4 +1,4 @@
-/** The programs in docs/guides/lxd.md and docs/guides/embedding.md work as printed. */
+/** The programs in docs/guides/embedding.md work as printed. */
 
 import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';

@@ -20,9 +20,10 @@ const PLAYED = [
   'README.md',
   ...[
     'quick-start',
-    'operations/membership',
+    'operations/running-a-cluster',
     'operations/security',
     'guides/client',
+    'guides/transactions',
     'guides/migrations',
     'guides/multiple-instances',
     'guides/live-queries',
@@ -31,16 +32,17 @@ const PLAYED = [
     'guides/postgresql',
     'guides/search',
     'operations/undo',
-    'reference/undo-rules',
     'operations/backup',
-    'operations/s3',
   ].map(name => `docs/${name}.md`),
 ];
 const blocks = PLAYED.flatMap(name => blocksOf(name));
 /** The commands on these pages cannot run in a test, but must exist. */
-const CHECKED = ['operations/running-a-cluster', 'operations/monitoring', 'guides/switching'].map(
-  name => `docs/${name}.md`,
-);
+const CHECKED = [
+  'operations/monitoring',
+  'operations/troubleshooting',
+  'guides/choosing-an-api',
+  'reference/compatibility',
+].map(name => `docs/${name}.md`);
 
 const MIGRATIONS = {
   'migrations/1_customer.sql': 'CREATE TABLE customer (name TEXT);',
@@ -149,12 +151,12 @@ test('all links between documents resolve', () => {
     ...documents.map(name => path.join('docs', name)),
   ]) {
     const markdown = read(document).replaceAll(/^```[^]*?^```$/gm, '');
-    for (const [, file, anchor] of markdown.matchAll(/\]\((?!https?:)([^)#]+)(?:#([^)]+))?\)/g)) {
+    for (const [, file, anchor] of markdown.matchAll(/\]\((?!https?:)([^)#]*)(?:#([^)]+))?\)/g)) {
       count++;
-      const text = read(path.join(path.dirname(document), file!));
+      const text = read(file === '' ? document : path.join(path.dirname(document), file!));
       if (anchor === undefined) continue;
       const anchors = [
-        ...[...text.matchAll(/^#+ (.*)$/gm)].map(([, heading]) => anchorOf(heading!)),
+        ...[...text.matchAll(/^#+ (.*)$/gm)].map(([, heading]) => anchorOf(heading!)).map(numberIfRepeated),
         ...[...text.matchAll(/<a name="([^"]+)">/g)].map(([, name]) => name!),
       ];
       assert.ok(anchors.includes(anchor), `${document}: ${file}#${anchor}`);
@@ -169,6 +171,11 @@ function anchorOf(heading: string): string {
     .toLowerCase()
     .replaceAll(/[^\w\- ]/g, '')
     .replaceAll(' ', '-');
+}
+
+function numberIfRepeated(anchor: string, position: number, anchors: readonly string[]): string {
+  const earlier = anchors.slice(0, position).filter(other => other === anchor).length;
+  return earlier === 0 ? anchor : `${anchor}-${earlier}`;
 }
 
 test("the README's commands and programs work as described", t =>

@@ -1,4 +1,4 @@
-/** The examples of docs/guides/frameworks.md, built and run by Next.js and Vite. */
+/** The examples of docs/guides/embedding.md, built and run by Next.js and Vite. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -38,7 +38,7 @@ async function setUp(t: TestContext) {
   });
   const scope = { after: (work: () => void | Promise<void>) => void cleanUps.push(work) };
   const cwd = projectFrom(scope, 'frameworks');
-  writeExamples(cwd, 'docs/guides/frameworks.md');
+  writeExamples(cwd, 'docs/guides/embedding.md');
   const env = {
     ...process.env,
     DQLITE_SERVERS: `127.0.0.1:${(proxy.address() as net.AddressInfo).port}`,

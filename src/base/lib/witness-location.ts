@@ -9,7 +9,7 @@ export function witnessLocationError(location: string): string | undefined {
   }
   // Reject credentials, because the location appears in logs and status reports. The message must not quote them.
   if (/^\w+:\/\/[^/]*:.*@|^\w+:\/\/[^/]*@|endpoint=[^&]*@/.test(location)) {
-    return 'the witness location contains credentials: give them to each node instead (docs/operations/s3.md)';
+    return 'the witness location contains credentials: give them to each node instead (docs/operations/backup.md)';
   }
   if (/^(?:s3:\/\/[^/]|\/|[a-zA-Z]:[\\/]|\\\\)/.test(location)) return undefined;
   return `invalid witness location "${location}": expected s3://bucket/path, or the absolute path of a shared directory`;

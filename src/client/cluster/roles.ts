@@ -1,5 +1,5 @@
 /**
- * Decides which roles the members of a cluster should have (docs/operations/membership.md, "Roles"). These functions
+ * Decides which roles the members of a cluster should have (docs/operations/running-a-cluster.md, "Roles"). These functions
  * only compute the next change. The leader and joining nodes then request it.
  *
  * 1. A cluster has one voter or at least three, because with two, writes would stop as soon as either fails. The second

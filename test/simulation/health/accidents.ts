@@ -15,7 +15,7 @@ import { DATABASE, TABLE, type Machine, type Site } from './site.ts';
 export const HOUR_MS = 3_600_000;
 export const DAY_MS: number = 24 * HOUR_MS;
 const YEAR_MS = 365 * DAY_MS;
-/** How long faults may go unnoticed, as docs/reference/health.md states it. */
+/** How long faults may go unnoticed, as docs/operations/troubleshooting.md states it. */
 export const FILE_NOTICE_MS = 10_000;
 export const ARCHIVE_NOTICE_MS = 90_000;
 const IDLE_ARCHIVE_NOTICE_MS = 330_000;

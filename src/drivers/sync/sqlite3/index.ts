@@ -1,4 +1,4 @@
-/** The callback API of the `sqlite3` package (docs/guides/sqlite3.md). */
+/** The callback API of the `sqlite3` package (docs/guides/synchronous-driver.md). */
 
 import '../../../base/host/missing-globals.ts';
 import { Backup } from './backup.ts';
