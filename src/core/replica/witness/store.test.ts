@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { randomStreamFor, Scheduler, simulatedHost, SimulatedObjectStore } from '../../../base/simulation/index.ts';
+import { AtomicityTest } from './atomicity-test.ts';
 import { WitnessStore } from './store.ts';
 
 test('an old configuration is never armed without its decision while it is being pruned', async () => {
@@ -27,3 +28,24 @@ test('an old configuration is never armed without its decision while it is being
     ['decision', 'decision'],
   ]);
 });
+
+for (const isReadable of [true, false]) {
+  const outcome = isReadable ? 'stays unfinished' : 'fails if it cannot read the store id';
+  test(`the atomicity test of a store that is emptied between two creates ${outcome}`, async () => {
+    const scheduler = new Scheduler();
+    const { clock, random } = simulatedHost({ seed: 1, scheduler });
+    const bucket = new SimulatedObjectStore(randomStreamFor(1, 'objects'));
+    const objects = { ...bucket.openAs('test', clock) };
+    const store = new WitnessStore('/witness', 'cluster', async () => objects, clock);
+    await scheduler.run(store.ensureId(random));
+    const { create } = objects;
+    let previous = Promise.resolve(true);
+    objects.create = (name, bytes) =>
+      (previous = previous.then(() => create(name, bytes)).finally(() => bucket.stored.clear()));
+    if (!isReadable) objects.read = () => Promise.reject(new Error('the request was lost'));
+    const atomicity = new AtomicityTest(store.location, () => store.raceCreates(random));
+    await scheduler.run(atomicity.run());
+    assert.equal(atomicity.failure === undefined, isReadable);
+    assert.equal(atomicity.isFinished, !isReadable);
+  });
+}

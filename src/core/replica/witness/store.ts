@@ -89,13 +89,23 @@ export class WitnessStore {
     return probe;
   }
 
-  /** Sends concurrent creates of one new test object. Resolves with the results of those that did not fail. Never rejects. */
+  /**
+   * Sends concurrent creates of one new test object. Resolves with the results of those that did not fail, or with none if the
+   * store has lost its objects. Never rejects.
+   */
   async raceCreates(random: Random): Promise<boolean[]> {
     const probe = this.#newProbeName(random);
     const creates = Array.from({ length: RACING_CREATES }, (_, i) => this.#create(this.#keyPrefix + probe, String(i)));
     const results = await Promise.allSettled(creates);
     this.removeProbe(probe).catch(() => {});
-    return results.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []));
+    const created = results.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []));
+    if (created.filter(Boolean).length < 2) return created;
+    // An atomic store also accepts two creates if it is emptied or unmounted between them. A failed read is no evidence of that.
+    const isEmptied = await this.id().then(
+      id => id === undefined,
+      () => false,
+    );
+    return isEmptied ? [] : created;
   }
 
   async hasProbe(probe: string): Promise<boolean> {
