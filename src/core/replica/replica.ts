@@ -155,7 +155,7 @@ export class Replica implements Replicator, RaftLoop {
     this.logger = options.logger;
     this.tasks = options.tasks;
     this.#options = options;
-    this.#starvation = new StarvationDetector(options.electionTimeoutMs, options.clock.monotonicMs());
+    this.#starvation = new StarvationDetector(options.electionTimeoutMs);
     this.#requests = new RaftRequests(this, options.electionTimeoutMs);
     this.#warnings = new PeerWarnings(options.clock, options.logger);
     this.#isNew = options.isNew;
@@ -456,7 +456,7 @@ export class Replica implements Replicator, RaftLoop {
       this.guard(() => this.#stepDown.tick());
       // Exclude time spent in long statements, which would delay any other leader just as much.
       const lateMs = nowMs - dueMs - this.engine.pause.takeLongStepsMs();
-      if (this.#starvation.recordTick(nowMs, lateMs)) this.#yieldLeadership();
+      if (this.#starvation.recordTick(nowMs, lateMs)) this.guard(() => this.#yieldLeadership(nowMs));
       if (this.#options.identity.id === undefined) this.guard(() => this.#discoverIdentity());
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
       if (this.#snapshots.hasPendingWork) this.#snapshots.takeIfDue();
@@ -476,8 +476,9 @@ export class Replica implements Replicator, RaftLoop {
   }
 
   /** Hands over the leadership, because the machine of another voter may be less busy. */
-  #yieldLeadership(): void {
+  #yieldLeadership(nowMs: number): void {
     if (this.raft.role !== 'leader' || this.raft.isOnlyVoter) return;
+    if (this.#stepDown.resignIfMajoritySilent(nowMs) || !this.#starvation.tryBeginHandover(nowMs)) return;
     this.logger.warn({}, 'this node gets too little processor time to lead: it hands over');
     this.transferLeadership(0n, () => {});
   }

@@ -10,25 +10,29 @@ const WINDOW_ELECTION_TIMEOUTS = 4;
 export class StarvationDetector {
   readonly #electionTimeoutMs: number;
   readonly #windowMs: number;
-  #windowStartMs: number;
-  #lostMs = 0;
+  #pauses: { readonly endMs: number; readonly lostMs: number }[] = [];
+  #nextHandoverMs = -Infinity;
 
-  constructor(electionTimeoutMs: number, nowMs: number) {
+  constructor(electionTimeoutMs: number) {
     this.#electionTimeoutMs = electionTimeoutMs;
     this.#windowMs = Math.max(MIN_WINDOW_MS, WINDOW_ELECTION_TIMEOUTS * electionTimeoutMs);
-    this.#windowStartMs = nowMs;
   }
 
   /**
-   * Records the delay of a tick. Returns true at the end of a window if late ticks took more than half of it. Each pause counts
-   * as at most one election timeout, so a single long pause is not starvation.
+   * Records the delay of a tick. Returns true if it is late, and late ticks took more than half of the window that ends now. Each
+   * pause counts as at most one election timeout, so a single long pause is not starvation.
    */
   recordTick(nowMs: number, lateMs: number): boolean {
-    if (lateMs > this.#electionTimeoutMs / 2) this.#lostMs += Math.min(lateMs, this.#electionTimeoutMs);
-    if (nowMs - this.#windowStartMs < this.#windowMs) return false;
-    const isStarved = this.#lostMs > (nowMs - this.#windowStartMs) / 2;
-    this.#windowStartMs = nowMs;
-    this.#lostMs = 0;
-    return isStarved;
+    if (lateMs <= this.#electionTimeoutMs / 2) return false;
+    this.#pauses.push({ endMs: nowMs, lostMs: Math.min(lateMs, this.#electionTimeoutMs) });
+    this.#pauses = this.#pauses.filter(({ endMs, lostMs }) => endMs - lostMs >= nowMs - this.#windowMs);
+    return this.#pauses.reduce((sum, { lostMs }) => sum + lostMs, 0) > this.#windowMs / 2;
+  }
+
+  /** Returns true at most once per window, because a handover aborts open transactions. */
+  tryBeginHandover(nowMs: number): boolean {
+    if (nowMs < this.#nextHandoverMs) return false;
+    this.#nextHandoverMs = nowMs + this.#windowMs;
+    return true;
   }
 }

@@ -75,6 +75,20 @@ export class StepDownPolicy {
     else this.#handOverIfWorse(working, intervalMs, nowMs);
   }
 
+  /**
+   * For a CPU-starved leader, whose late ticks postpone every quorum check. It cannot transfer leadership without a majority, and
+   * its heartbeats keep the remaining followers from voting. Returns whether it has resigned.
+   */
+  resignIfMajoritySilent(nowMs: number): boolean {
+    const { configuration, progress } = this.#node.raft;
+    const all = voters(configuration);
+    const followers = all.flatMap(({ id }) => progress?.get(id) ?? []);
+    const silent = followers.filter(({ lastReplyMs }) => nowMs - lastReplyMs >= this.#electionTimeoutMs);
+    if (all.length - silent.length >= majorityOf(all.length)) return false;
+    this.#resign('it gets too little CPU time, and too few voters respond');
+    return true;
+  }
+
   /** A voter that needs an election timeout to store its vote cannot take part in an election. */
   #canWrite({ disk: { state, latencyMs = 0 }, countsForQuorum }: PeerProgress): boolean {
     return countsForQuorum && state !== 'unwritable' && latencyMs < this.#electionTimeoutMs;

@@ -28,7 +28,7 @@ const fail =
     host.files.inject({ ...which, code: 'EIO', at: 1, repeat: true });
 
 /** Lets the process run for `runMs` between pauses of `pauseMs`. */
-function pauseRepeatedly(machine: Machine, world: LivenessWorld, pauseMs: number, runMs: number): void {
+export function pauseRepeatedly(machine: Machine, world: LivenessWorld, pauseMs: number, runMs: number): void {
   const faults = world.faultsOf(machine);
   const pause = (): void => {
     if (world.faultsOf(machine) !== faults) return;

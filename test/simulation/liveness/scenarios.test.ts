@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MIB } from '../../../src/base/lib/bytes.ts';
 import { Machine } from '../witness/world.ts';
-import { WRITES } from './faults.ts';
+import { pauseRepeatedly, WRITES } from './faults.ts';
 import { LivenessWorld, PAGED, RESUME_MS, type LivenessWorldOptions } from './world.ts';
 
 type Scenario = (world: LivenessWorld, leader: Machine, followers: Machine[]) => Promise<void>;
@@ -260,3 +260,18 @@ scenario('a pair continues with one copy if its link becomes ever slower', { siz
   await world.keepsWriting(30_000);
   assert.equal(leader.state!.protection, 'one-copy');
 });
+
+for (const delayMs of [0, 5100]) {
+  scenario(
+    `a leader that loses its majority after ${delayMs} ms of starvation releases its last follower`,
+    { size: 5 },
+    async (world, leader, [down, , ...unreachable]) => {
+      down!.end('kill');
+      pauseRepeatedly(leader, world, 2500, 20);
+      await world.sleep(delayMs);
+      for (const { name } of unreachable) world.network.block(leader.name, name);
+      await replaced(world, leader, 10_000);
+      await world.writes(RESUME_MS - 10_000);
+    },
+  );
+}
