@@ -31,7 +31,10 @@ async function start(t: TestContext, voters: number, options: MemberOptions): Pr
 
 for (const [storage, options] of Object.entries({ memory: {}, 'the page file': PAGED })) {
   test(`erases a database in ${storage} after a failover, and the old leader follows when it returns`, async t => {
-    const [cluster, tenants] = await start(t, 3, { ...options, roles: { replaceAfterMs: 1000 } });
+    const [cluster, tenants] = await start(t, 3, options);
+    // Shorten the wait for a member only now, because role management would race with the promotions of `start`.
+    for (const member of cluster.members) await member.stop();
+    for (const member of cluster.members) await member.start({ roles: { replaceAfterMs: 1000 } });
     const down = await cluster.leader();
     await down.stop();
     const { erased, unreached } = await within(tenants.delete('leaving', { erase: true }), 'the erasure');
