@@ -87,15 +87,14 @@ export class MixedCluster {
           ? await CNode.start(this.#scope, base, address)
           : await CNode.join(this.#scope, base, address, this.#nextId++, addresses);
       member = new Member(kind, node, address);
-      if (members.length > 0) await this.#promote(address);
     } else {
       const id = members.length === 0 ? FOUNDER_ID : this.#nextId++;
       const node = await this.serve(id, address);
-      if (members.length > 0) await this.admin.add({ id, address, role: 'voter' });
+      if (members.length > 0) await this.#add(id, address);
       member = new Member(kind, node, address);
     }
     members.push(member);
-    await this.isVoter(address);
+    await this.#promote(address);
     return member;
   }
 
@@ -124,7 +123,14 @@ export class MixedCluster {
     return (await this.admin.servers()).find(server => server.address === address)?.role;
   }
 
-  /** A C node stays a spare in a cluster of two. In a larger one, it promotes itself, which races with this request. */
+  async #add(id: bigint, address: string): Promise<void> {
+    await this.eventually(`${address} is added`, async () => {
+      if ((await this.#roleOf(address)) === undefined) await this.admin.add({ id, address });
+      return true;
+    });
+  }
+
+  /** Races with go-dqlite's role management: a C node may promote itself, and a C leader adjusts all roles every 30 s. */
   async #promote(address: string): Promise<void> {
     await this.eventually(`${address} becomes a voter`, async () => {
       const server = (await this.admin.servers()).find(one => one.address === address);
@@ -196,6 +202,12 @@ export class MixedCluster {
     try {
       await this.admin.transfer(await this.idOf(to));
     } catch (error) {
+      // A C leader demotes a fourth voter within 30 s.
+      const isRefused = from.kind === 'c' && error instanceof DqliteError && error.code === 'SQLITE';
+      if (isRefused && (await this.#roleOf(to.address)) !== 'voter') {
+        await this.#promote(to.address);
+        return this.handOver(from, to);
+      }
       // The connection is lost shortly before the process exit is reported.
       const isLost = error instanceof DqliteError && error.code === 'CONNECTION';
       if (from.kind !== 'c' || !isLost) throw error;
