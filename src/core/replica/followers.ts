@@ -5,7 +5,7 @@
 
 import type { Following } from '../../protocol/report.ts';
 import type { Logger } from '../../base/host/types.ts';
-import type { Raft, ServerId } from '../raft/index.ts';
+import { voters, type Raft, type ServerId } from '../raft/index.ts';
 
 /** The part of `Raft` that `FollowerMonitor.sample` reads. */
 export type LeaderView = Pick<Raft, 'progress'> & { readonly log: Pick<Raft['log'], 'lastIndex'> };
@@ -28,6 +28,13 @@ const LOG_AFTER_MS = 5000;
 /** Above this count the samples are thinned out. An entry's age then has a relative error of at most 1 / `LAG_PRECISION`. */
 const MAX_SAMPLES = 2000;
 const LAG_PRECISION = 50;
+
+/** Returns the other voters that have replied to this leader after `sinceMs`. */
+export function responsiveVoters({ configuration, progress }: Raft, sinceMs: number): FollowerProgress[] {
+  return voters(configuration)
+    .flatMap(({ id }) => progress?.get(id) ?? [])
+    .filter(({ isVersionKnown, lastReplyMs }) => isVersionKnown && lastReplyMs > sinceMs);
+}
 
 export class FollowerMonitor {
   readonly #logger: Logger;

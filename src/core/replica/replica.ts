@@ -478,7 +478,7 @@ export class Replica implements Replicator, RaftLoop {
   /** Hands over the leadership, because the machine of another voter may be less busy. */
   #yieldLeadership(nowMs: number): void {
     if (this.raft.role !== 'leader' || this.raft.isOnlyVoter) return;
-    if (this.#stepDown.resignIfMajoritySilent(nowMs) || !this.#starvation.tryBeginHandover(nowMs)) return;
+    if (this.#stepDown.resignWithoutMajority(nowMs) || !this.#starvation.tryBeginHandover(nowMs)) return;
     this.logger.warn({}, 'this node gets too little processor time to lead: it hands over');
     this.transferLeadership(0n, () => {});
   }

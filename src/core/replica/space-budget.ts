@@ -16,6 +16,7 @@ import {
   type LogIndex,
   type RaftEntry,
 } from '../raft/index.ts';
+import { responsiveVoters } from './followers.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { SnapshotManager } from './snapshots.ts';
 
@@ -227,7 +228,7 @@ export class SpaceBudget {
     this.#creditBytes -= wantedBytes;
     if (this.#creditBytes >= 0) return undefined;
     this.#measureNow(wantedBytes);
-    const spaces = this.#responsiveVoters(demand);
+    const spaces = this.#voterSpaces(demand);
     const hasPlenty = this.#canCommit(spaces, LOW_SPARE_BYTES, false);
     this.#creditBytes = hasPlenty ? MEASURE_INTERVAL_BYTES : 0;
     if (hasPlenty || this.#canCommit(spaces, 0, demand.mayUseReserve)) return undefined;
@@ -241,7 +242,7 @@ export class SpaceBudget {
   }
 
   /** Returns this node, and then the other voters that respond. */
-  #responsiveVoters({ pages, unspilledPages, grows, mayUseReserve }: SpaceDemand): VoterSpace[] {
+  #voterSpaces({ pages, unspilledPages, grows, mayUseReserve }: SpaceDemand): VoterSpace[] {
     const { clock, engine, log, raft } = this.#loop;
     const keptBytes = mayUseReserve ? ELECTION_BYTES : RESERVE_BYTES;
     const workingBytes = grows && !mayUseReserve ? this.#workingBytes : 0;
@@ -252,13 +253,9 @@ export class SpaceBudget {
       const fileBytes = Math.max(0, uncommittedBytes + flushedPages * PAGE_SIZE + workingBytes - slotBytes);
       return keptBytes + uncommittedBytes + pages * PAGE_SIZE + fileBytes;
     };
-    const followers = voters(raft.configuration)
-      .flatMap(({ id }) => raft.progress?.get(id) ?? [])
-      .filter(
-        ({ isVersionKnown, lastReplyMs }) =>
-          isVersionKnown && clock.monotonicMs() - lastReplyMs < this.#electionTimeoutMs,
-      )
-      .map(({ peer, disk }) => voterSpace(peer.address, disk, neededBytes(Math.max(pages, unspilledPages))));
+    const followers = responsiveVoters(raft, clock.monotonicMs() - this.#electionTimeoutMs).map(({ peer, disk }) =>
+      voterSpace(peer.address, disk, neededBytes(Math.max(pages, unspilledPages))),
+    );
     const localDisk = { ...raft.disk, spareBytes: this.spareBytes };
     return [voterSpace(raft.address, localDisk, neededBytes(unspilledPages)), ...followers];
   }

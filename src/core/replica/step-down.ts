@@ -7,7 +7,7 @@ import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { leadershipRank, majorityOf, voters } from '../raft/index.ts';
 import type { LogIndex, PeerProgress, ServerId } from '../raft/index.ts';
 import { SLOW_PERIOD_MS, SLOW_WRITE_MS, type DiskMonitor } from './disk-monitor.ts';
-import type { FollowerMonitor } from './followers.ts';
+import { responsiveVoters, type FollowerMonitor } from './followers.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { FinishCallback } from './raft-requests.ts';
 
@@ -63,13 +63,13 @@ export class StepDownPolicy {
       return;
     }
     const followers = voters(raft.configuration).flatMap(({ id }) => progress.get(id) ?? []);
-    const responsive = followers.filter(
-      ({ isVersionKnown, lastReplyMs }) => isVersionKnown && nowMs - lastReplyMs < this.#electionTimeoutMs,
-    );
+    const responsive = responsiveVoters(raft, nowMs - this.#electionTimeoutMs);
     const working = responsive.filter(follower => this.#canWrite(follower));
     const isBlocking = this.#blocksOtherMajority(working, followers.length - responsive.length, nowMs);
     this.#blockingForMs = isBlocking ? this.#blockingForMs + Math.min(intervalMs, BLOCKING_MS / 3) : 0;
-    if (this.#blockingForMs >= BLOCKING_MS)
+    // A new leader has no transactions to lose, and the cluster has already waited for its predecessor.
+    const isNew = raft.log.termAt(raft.commitIndex) !== raft.term;
+    if (this.#blockingForMs >= BLOCKING_MS || (isNew && this.#quorumProblem(nowMs) === 'unwritable'))
       this.#resign('too few of the voters that it reaches store its entries in time');
     else if (disk.isHung) this.#resignIfFollowerWrites(working, nowMs);
     else this.#handOverIfWorse(working, intervalMs, nowMs);
@@ -79,14 +79,27 @@ export class StepDownPolicy {
    * For a CPU-starved leader, whose late ticks postpone every quorum check. It cannot transfer leadership without a majority, and
    * its heartbeats keep the remaining followers from voting. Returns whether it has resigned.
    */
-  resignIfMajoritySilent(nowMs: number): boolean {
+  resignWithoutMajority(nowMs: number): boolean {
+    if (this.#quorumProblem(nowMs) === undefined) return false;
+    this.#resign('it gets too little CPU time, and too few voters store its entries');
+    return true;
+  }
+
+  /**
+   * Returns `silent` if no majority has replied for an election timeout. Returns `unwritable` if the majority needs a voter that
+   * cannot write, while the other voters might form one without it.
+   */
+  #quorumProblem(nowMs: number): 'silent' | 'unwritable' | undefined {
     const { configuration, progress } = this.#node.raft;
     const all = voters(configuration);
+    const majority = majorityOf(all.length);
     const followers = all.flatMap(({ id }) => progress?.get(id) ?? []);
-    const silent = followers.filter(({ lastReplyMs }) => nowMs - lastReplyMs >= this.#electionTimeoutMs);
-    if (all.length - silent.length >= majorityOf(all.length)) return false;
-    this.#resign('it gets too little CPU time, and too few voters respond');
-    return true;
+    // A voter that has yet to reply to a new leader is not silent until the timeout has passed.
+    const reachable = followers.filter(({ lastReplyMs }) => nowMs - lastReplyMs < this.#electionTimeoutMs);
+    const silent = followers.length - reachable.length;
+    if (all.length - silent < majority) return 'silent';
+    const working = reachable.filter(follower => this.#canWrite(follower)).length;
+    return 1 + working < majority && working + silent >= majority ? 'unwritable' : undefined;
   }
 
   /** A voter that needs an election timeout to store its vote cannot take part in an election. */

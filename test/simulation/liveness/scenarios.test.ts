@@ -275,3 +275,31 @@ for (const delayMs of [0, 5100]) {
     },
   );
 }
+
+scenario(
+  'a starved leader whose majority needs a full disk releases its last follower',
+  { size: 5 },
+  async (world, leader, [full, , ...unreachable]) => {
+    pauseRepeatedly(leader, world, 2500, 20);
+    full!.host.files.disk.capacity = 0;
+    for (const { name } of unreachable) world.network.block(leader.name, name);
+    await replaced(world, leader, 10_000);
+    await world.writes(RESUME_MS - 10_000);
+  },
+);
+
+scenario(
+  'a new leader whose majority needs its hung predecessor resigns after one election timeout',
+  { size: 5 },
+  async (world, leader) => {
+    const { configuration } = leader.replica!.raft;
+    // Among equals, the last voter of the configuration is the successor.
+    const [successor, , ...unreachable] = configuration.servers
+      .flatMap(({ id }) => world.othersThan(leader).filter(({ node }) => node!.id === id))
+      .toReversed();
+    for (const { name } of unreachable) world.network.block(successor!.name, name);
+    world.inject('hung log', leader);
+    await world.until(() => successor!.replica!.raft.role === 'leader', 'the election', 7000);
+    await replaced(world, leader, 3500);
+  },
+);
