@@ -6,11 +6,19 @@
 /** The minimum measurement window. A busy machine may pause for longer than a short election timeout. */
 const MIN_WINDOW_MS = 10_000;
 const WINDOW_ELECTION_TIMEOUTS = 4;
+/** Shorter pauses count too, but over a longer window, because a burst of work in the application can cause them. */
+const MIN_SHORT_PAUSE_MS = 500;
+const SHORT_PAUSE_WINDOWS = 3;
+
+interface Pause {
+  readonly endMs: number;
+  readonly lostMs: number;
+}
 
 export class StarvationDetector {
   readonly #electionTimeoutMs: number;
   readonly #windowMs: number;
-  #pauses: { readonly endMs: number; readonly lostMs: number }[] = [];
+  #pauses: Pause[] = [];
   #nextHandoverMs = -Infinity;
 
   constructor(electionTimeoutMs: number) {
@@ -19,14 +27,18 @@ export class StarvationDetector {
   }
 
   /**
-   * Records the delay of a tick. Returns true if it is late, and late ticks took more than half of the window that ends now. Each
+   * Records the delay of a tick. Returns true if it is late, and late ticks took more than half of a window that ends now. Each
    * pause counts as at most one election timeout, so a single long pause is not starvation.
    */
   recordTick(nowMs: number, lateMs: number): boolean {
-    if (lateMs <= this.#electionTimeoutMs / 2) return false;
+    const longPauseMs = this.#electionTimeoutMs / 2;
+    const shortPauseMs = Math.max(MIN_SHORT_PAUSE_MS, longPauseMs / SHORT_PAUSE_WINDOWS);
+    if (lateMs <= Math.min(longPauseMs, shortPauseMs)) return false;
+    const longWindowMs = SHORT_PAUSE_WINDOWS * this.#windowMs;
     this.#pauses.push({ endMs: nowMs, lostMs: Math.min(lateMs, this.#electionTimeoutMs) });
-    this.#pauses = this.#pauses.filter(({ endMs, lostMs }) => endMs - lostMs >= nowMs - this.#windowMs);
-    return this.#pauses.reduce((sum, { lostMs }) => sum + lostMs, 0) > this.#windowMs / 2;
+    this.#pauses = since(this.#pauses, nowMs - longWindowMs);
+    const long = since(this.#pauses, nowMs - this.#windowMs).filter(({ lostMs }) => lostMs > longPauseMs);
+    return totalMs(long) > this.#windowMs / 2 || totalMs(this.#pauses) > longWindowMs / 2;
   }
 
   /** Returns true at most once per window, because a handover aborts open transactions. */
@@ -35,4 +47,12 @@ export class StarvationDetector {
     this.#nextHandoverMs = nowMs + this.#windowMs;
     return true;
   }
+}
+
+function since(pauses: readonly Pause[], startMs: number): Pause[] {
+  return pauses.filter(({ endMs, lostMs }) => endMs - lostMs >= startMs);
+}
+
+function totalMs(pauses: readonly Pause[]): number {
+  return pauses.reduce((sum, { lostMs }) => sum + lostMs, 0);
 }

@@ -303,3 +303,9 @@ scenario(
     await replaced(world, leader, 3500);
   },
 );
+
+scenario('a leader with one-second pauses hands over only if they persist', { size: 3 }, async (world, leader) => {
+  pauseRepeatedly(leader, world, 1000, 20);
+  assert.equal(await world.reaches(() => world.leader !== leader, 18_000), false);
+  await replaced(world, leader, 15_000);
+});
