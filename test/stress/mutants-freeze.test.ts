@@ -10,7 +10,7 @@ const MUTANTS = [
   {
     what: 'a session keeps its write permission',
     patch: {
-      file: 'core/engine/permissions',
+      file: 'core/engine/settings/permissions',
       find: 'this.isFrozen(key) && client !== NODE_IDENTITY',
       replace: 'false',
     },
@@ -20,11 +20,11 @@ const MUTANTS = [
   {
     what: 'a freeze does not wait for executed writes',
     patch: {
-      file: 'core/engine/freeze',
+      file: 'core/engine/admin/freeze',
       find: 'function drainWrites(engine, key, finished) {',
       replace: 'function drainWrites(engine, key, finished) { return finished();',
     },
-    file: 'core/engine/freeze',
+    file: 'core/engine/admin/freeze',
     failure: /one answer/,
   },
 ];

@@ -26,7 +26,7 @@ const MUTANTS: Readonly<Record<string, Patch>> = {
     replace: 'undefined',
   },
   'a new epoch leaves the sessions of the old one open': {
-    file: 'core/engine/epoch-change',
+    file: 'core/engine/admin/epoch-change',
     find: 'session.epochChanged();',
     replace: ';',
   },

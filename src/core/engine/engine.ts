@@ -26,7 +26,7 @@ import { ForkManager } from './database/forks.ts';
 import { whenAllPassed, type LockBarrier } from './database/lock-barrier.ts';
 import { EntryBuffers } from './database/entry-buffers.ts';
 import { notLeader } from './failure.ts';
-import { HeapLimiter } from './heap-limiter.ts';
+import { HeapLimiter } from './memory/heap-limiter.ts';
 import type {
   DoneCallback,
   DatabaseEngine,
@@ -39,7 +39,7 @@ import type {
   SessionEngine,
 } from './interfaces.ts';
 import { LiveQueries } from './live/live-queries.ts';
-import { EngineMaintenance } from './maintenance.ts';
+import { EngineMaintenance } from './memory/maintenance.ts';
 import {
   largeBufferBytes,
   MAX_RECORD_MEMORY_BYTES,
@@ -47,21 +47,21 @@ import {
   type EngineOptions,
 } from './options.ts';
 import { DedicatedConnections } from './dedicated-connections.ts';
-import type { RetainedDiskSpace } from './old-reads.ts';
+import type { RetainedDiskSpace } from './memory/old-reads.ts';
 import { PageFetcher, type BackgroundReader } from './database/page-fetcher.ts';
 import { LongStepPause } from './database/pause.ts';
 import { isLastSlice, SplitTransactions } from './database/batch-slice.ts';
 import type { InProcessReaders } from './database/in-process-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
-import { isSystemDatabase, Permissions } from './permissions.ts';
-import { Epochs } from './epochs.ts';
+import { isSystemDatabase, Permissions } from './settings/permissions.ts';
+import { Epochs } from './settings/epochs.ts';
 import { ReadRunners } from './runners/read-runners.ts';
 import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type HandshakeOptions } from './session/session.ts';
 import { StatisticsStore } from './statistics/store.ts';
 import { bytesToKey, keyToBytes } from './text/sql-text.ts';
-import { UnreadResponses } from './unread.ts';
+import { UnreadResponses } from './memory/unread.ts';
 import { Upload } from './database/upload.ts';
 import { EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
 import { LostPragmas } from './lost-pragmas.ts';

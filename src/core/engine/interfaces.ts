@@ -19,7 +19,7 @@ import type { RecentWrites } from './database/recent-writes.ts';
 import type { LongReadExecutor } from './runners/runner-read.ts';
 import type { LongWriteExecutor } from './runners/write-messages.ts';
 import type { StatisticsStore } from './statistics/store.ts';
-import type { UnreadResponses } from './unread.ts';
+import type { UnreadResponses } from './memory/unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
 import type { LostPragmas } from './lost-pragmas.ts';
 

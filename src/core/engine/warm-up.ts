@@ -8,7 +8,7 @@ import type { Engine } from './engine.ts';
 import { notLeader } from './failure.ts';
 import type { ProposedCommand, Replicator } from './interfaces.ts';
 import { executionRequest, type ResponseSink, type ExecutionRequest } from './request.ts';
-import { NODE_IDENTITY } from './permissions.ts';
+import { NODE_IDENTITY } from './settings/permissions.ts';
 import type { Session } from './session/session.ts';
 
 /** Typical first statements of an application. */

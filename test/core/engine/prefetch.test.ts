@@ -12,7 +12,7 @@ import {
 import { DatabaseImage } from '../../../src/core/engine/database/database-image.ts';
 import { ShadowConnection } from '../../../src/core/engine/database/shadow.ts';
 import { MEMBER_IDENTITY, SqlError } from '../../../src/core/engine/index.ts';
-import { PERMISSION_LEVEL } from '../../../src/core/engine/permissions.ts';
+import { PERMISSION_LEVEL } from '../../../src/core/engine/settings/permissions.ts';
 import { executionRequest } from '../../../src/core/engine/request.ts';
 import type { Session } from '../../../src/core/engine/session/session.ts';
 import { PAGE_SIZE, PageFile } from '../../../src/core/pages/index.ts';

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { SQLITE_ERROR, SQLITE_FULL } from '../../../src/base/lib/sqlite-codes.ts';
 import { describeDatabases, MEMBER_IDENTITY } from '../../../src/core/engine/index.ts';
-import { Quotas } from '../../../src/core/engine/quotas.ts';
+import { Quotas } from '../../../src/core/engine/settings/quotas.ts';
 import { copySnapshot, EngineWorld, type Outcome } from '../../support/engine/engine-world.ts';
 import { codeOf, run, settled } from '../../support/engine/pending-writes.ts';
 

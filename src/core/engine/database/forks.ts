@@ -26,7 +26,7 @@ import {
 } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
 import type { EngineBase, DoneCallback, ProposedCommand, IncompatibilityKind } from '../interfaces.ts';
-import type { Permissions } from '../permissions.ts';
+import type { Permissions } from '../settings/permissions.ts';
 import { bytesToKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import type { DatabaseCatalog } from './catalog.ts';

@@ -36,7 +36,7 @@ import {
 import type { ChangedRows, ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
 import { foreignKeyActionError, lostPragmaError, rowsFromExecError, type ForeignKeyGuard } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
-import type { UnreadResponses } from '../unread.ts';
+import type { UnreadResponses } from '../memory/unread.ts';
 import { bindParameters } from './bind.ts';
 import { readWriter, RowCursor, rowWriter } from './cursor.ts';
 import { RowidInsert, type RowidChooser } from './rowid-insert.ts';

@@ -4,7 +4,7 @@ import type { Clock, Logger, Threads } from '../../../base/host/types.ts';
 import { MIB } from '../../../base/lib/bytes.ts';
 import { SLICE_MS, type EngineOptions } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
-import type { UnreadResponses } from '../unread.ts';
+import type { UnreadResponses } from '../memory/unread.ts';
 import { FairQueue } from './fair-queue.ts';
 import { ReadHistory } from './read-history.ts';
 import { hasRoom, LANES, lanesOf, MAX_AGE_MS, sharedThreadsOf, SHORT_LANES, type Lane } from './read-lanes.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { nodejsHost, silentLogger } from '../../../base/host/index.ts';
 import { ByteWriter } from '../../../base/lib/bytes.ts';
-import { UnreadResponses } from '../unread.ts';
+import { UnreadResponses } from '../memory/unread.ts';
 import type { ReadJob } from './read-messages.ts';
 import { RunnerRead } from './runner-read.ts';
 

@@ -6,7 +6,7 @@ import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type ReadDependencies } from '../../sqlite/index.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
-import { UnreadResponse, type UnreadResponses } from '../unread.ts';
+import { UnreadResponse, type UnreadResponses } from '../memory/unread.ts';
 import type { ReadJob, ReadStart } from './read-messages.ts';
 
 /** The number of chunks buffered for a client that reads slowly. */

@@ -14,7 +14,7 @@ import type { SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled, statementTailError } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
 import { expectsRows, checkNoTail, type ExecutionRequest } from '../request.ts';
-import { PERMISSION_LEVEL } from '../permissions.ts';
+import { PERMISSION_LEVEL } from '../settings/permissions.ts';
 import { emptyRowsMessage } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';

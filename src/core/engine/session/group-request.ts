@@ -5,7 +5,7 @@ import type { GroupOutcome, GroupStatements } from '../database/group-statements
 import type { GroupedRequest } from '../database/write-group.ts';
 import { noDatabaseError } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { PERMISSION_LEVEL } from '../permissions.ts';
+import { PERMISSION_LEVEL } from '../settings/permissions.ts';
 import type { ClientState } from './client-state.ts';
 import type { PendingResponse } from './response.ts';
 

@@ -4,7 +4,7 @@
  */
 
 import type { PageFetcher } from '../database/page-fetcher.ts';
-import { PERMISSION_LEVEL } from '../permissions.ts';
+import { PERMISSION_LEVEL } from '../settings/permissions.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { NO_KEY, statementKind, statementName } from '../text/sql-text.ts';
 import type { TrialHistory } from '../text/statement-cache.ts';

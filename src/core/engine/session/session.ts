@@ -16,7 +16,7 @@ import { RequestRouter } from './request-router.ts';
 import { noDatabaseError, noStatementError, resultCanceled } from '../failure.ts';
 import type { ConnectionHolder, DatabaseSession, SessionEngine } from '../interfaces.ts';
 import type { ResponseSink, ExecutionRequest } from '../request.ts';
-import { PERMISSION_LEVEL, accessDenied } from '../permissions.ts';
+import { PERMISSION_LEVEL, accessDenied } from '../settings/permissions.ts';
 import { toSqlSource, type SqlSource } from '../text/sql-text.ts';
 
 /** The options that a client negotiated in the handshake. */

@@ -13,7 +13,7 @@ import {
   STMT_LEAVES_STATE,
   type SqlStatement,
 } from '../../sqlite/index.ts';
-import { PERMISSION_LEVEL } from '../permissions.ts';
+import { PERMISSION_LEVEL } from '../settings/permissions.ts';
 import { countersOf, isRead, runRequest, type RequestRules } from '../rows/run-statement.ts';
 import { checkToRecord, runChecked, type EncodedRowsOutcome } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';

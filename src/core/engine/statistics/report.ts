@@ -15,7 +15,7 @@ import { TRUNCATED_SUFFIX } from '../../../base/sql/normalize.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { Engine } from '../engine.ts';
-import { isSystemDatabase } from '../permissions.ts';
+import { isSystemDatabase } from '../settings/permissions.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
 import { NOT_COMPILED_SUFFIX } from './normalize.ts';

@@ -8,7 +8,7 @@ import type { SqlStatement } from '../../sqlite/index.ts';
 import { cannotShrinkError } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
 import { RESIDENT_VACUUM_BYTES } from '../options.ts';
-import { PERMISSION_LEVEL, accessDenied } from '../permissions.ts';
+import { PERMISSION_LEVEL, accessDenied } from '../settings/permissions.ts';
 
 /** Checks a write that holds the lock. `length` is the size of its SQL. */
 export function writeRejection(

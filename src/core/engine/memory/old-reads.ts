@@ -1,9 +1,9 @@
 /** Limits the memory and the disk space that long reads keep in use (design rules, "Old page versions"). */
 
-import type { Logger } from '../../base/host/types.ts';
-import { PAGE_SIZE } from '../pages/index.ts';
-import type { MaintenanceEngine, VersionHolder } from './interfaces.ts';
-import { OLD_READ_AGE_MS } from './options.ts';
+import type { Logger } from '../../../base/host/types.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
+import type { MaintenanceEngine, VersionHolder } from '../interfaces.ts';
+import { OLD_READ_AGE_MS } from '../options.ts';
 
 const WARN_INTERVAL_MS = 600_000;
 /** The minimum time between two cancellations, which lets a sweep free the page file slots of the canceled read. */

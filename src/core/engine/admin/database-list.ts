@@ -1,9 +1,9 @@
 /** Lists the databases for a client, with their sizes and quotas (wire spec section 3.22). */
 
-import { decodeUtf8 } from '../../base/lib/bytes.ts';
-import { PAGE_SIZE, spaceUsage, type StoredVersion } from '../pages/index.ts';
-import { pageFileError, SqlError } from '../sqlite/index.ts';
-import type { Engine } from './engine.ts';
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import { PAGE_SIZE, spaceUsage, type StoredVersion } from '../../pages/index.ts';
+import { pageFileError, SqlError } from '../../sqlite/index.ts';
+import type { Engine } from '../engine.ts';
 
 interface ListedDatabase {
   readonly name: string;

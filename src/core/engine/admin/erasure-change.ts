@@ -4,19 +4,19 @@
  * resumes after the first step.
  */
 
-import { decodeUtf8 } from '../../base/lib/bytes.ts';
-import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { quoteText } from '../../base/sql/quote.ts';
-import { SqlError } from '../sqlite/index.ts';
-import type { Engine } from './engine.ts';
-import { ERASURE_TABLES_SQL } from './erasures.ts';
-import { cannotShrinkError } from './failure.ts';
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import { PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
+import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import { SqlError } from '../../sqlite/index.ts';
+import type { Engine } from '../engine.ts';
+import { ERASURE_TABLES_SQL } from '../settings/erasures.ts';
+import { cannotShrinkError } from '../failure.ts';
 import { drainWrites, FREEZE_TABLES_SQL, writeInNextTurn } from './freeze.ts';
-import { GRANT_INDEXES_TABLE_SQL } from './grant-indexes.ts';
-import type { DoneCallback } from './interfaces.ts';
-import { isSystemDatabase } from './permissions.ts';
-import { keyToBytes } from './text/sql-text.ts';
+import { GRANT_INDEXES_TABLE_SQL } from '../settings/grant-indexes.ts';
+import type { DoneCallback } from '../interfaces.ts';
+import { isSystemDatabase } from '../settings/permissions.ts';
+import { keyToBytes } from '../text/sql-text.ts';
 
 const RESUME_INTERVAL_MS = 1000;
 

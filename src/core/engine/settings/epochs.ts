@@ -3,11 +3,11 @@
  * database, which it reloads after each commit to that database.
  */
 
-import { EPOCHS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { formatEpoch, type LeaseAssignment, type Epoch } from '../../protocol/lease/index.ts';
-import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
-import { SqlError } from '../sqlite/index.ts';
-import { notLeader } from './failure.ts';
+import { EPOCHS_DATABASE } from '../../../base/lib/internal-databases.ts';
+import { formatEpoch, type LeaseAssignment, type Epoch } from '../../../protocol/lease/index.ts';
+import { SQLITE_PERM_FENCED } from '../../../base/lib/sqlite-codes.ts';
+import { SqlError } from '../../sqlite/index.ts';
+import { notLeader } from '../failure.ts';
 import type { PermissionEngine } from './permissions.ts';
 import { queryAsText } from './system-database.ts';
 

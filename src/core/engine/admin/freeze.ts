@@ -1,16 +1,16 @@
 /** Freezes and unfreezes databases, and deletes frozen databases (design rules, "Frozen databases"). */
 
-import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { encodeUtf8 } from '../../base/lib/bytes.ts';
-import { quoteText } from '../../base/sql/quote.ts';
-import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { SqlError, catchSqlError } from '../sqlite/index.ts';
-import type { Engine } from './engine.ts';
-import type { DoneCallback } from './interfaces.ts';
+import { PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import { SqlError, catchSqlError } from '../../sqlite/index.ts';
+import type { Engine } from '../engine.ts';
+import type { DoneCallback } from '../interfaces.ts';
 import { PERMISSION_TABLES_SQL } from './permission-change.ts';
-import { isSystemDatabase } from './permissions.ts';
+import { isSystemDatabase } from '../settings/permissions.ts';
 import { writeAsNode } from './system-write.ts';
-import { bytesToKey } from './text/sql-text.ts';
+import { bytesToKey } from '../text/sql-text.ts';
 
 export const FREEZE_KINDS = ['freeze', 'unfreeze', 'deleteFrozen'] as const;
 

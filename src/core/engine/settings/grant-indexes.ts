@@ -3,12 +3,12 @@
  * because earlier versions write all columns of `grants` by position.
  */
 
-import { encodeUtf8 } from '../../base/lib/bytes.ts';
-import { quoteText } from '../../base/sql/quote.ts';
-import type { Sqlite } from '../sqlite/index.ts';
-import type { ReplicatedDatabase } from './database/database.ts';
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import type { Sqlite } from '../../sqlite/index.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
 import { hasTable, queryAsText } from './system-database.ts';
-import { bytesToKey } from './text/sql-text.ts';
+import { bytesToKey } from '../text/sql-text.ts';
 
 /** The permissions that give access to history. */
 export type HistoryPermission = 'read' | 'owner';

@@ -1,12 +1,12 @@
 /** A node's parsed copy of the quotas, and the limits that follow from them for each database (design rules, "Quotas"). */
 
-import { formatBytes } from '../../base/lib/bytes-text.ts';
-import { decodeUtf8 } from '../../base/lib/bytes.ts';
-import { INTERNAL_PREFIX } from '../../base/lib/internal-databases.ts';
-import { nameMatcher } from '../../base/lib/name-pattern.ts';
-import { PAGE_SIZE, spaceUsage, type PageQuota, type PageStore } from '../pages/index.ts';
-import type { Sqlite } from '../sqlite/index.ts';
-import type { ReplicatedDatabase } from './database/database.ts';
+import { formatBytes } from '../../../base/lib/bytes-text.ts';
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import { INTERNAL_PREFIX } from '../../../base/lib/internal-databases.ts';
+import { nameMatcher } from '../../../base/lib/name-pattern.ts';
+import { PAGE_SIZE, spaceUsage, type PageQuota, type PageStore } from '../../pages/index.ts';
+import type { Sqlite } from '../../sqlite/index.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
 import { hasTable, queryAsText } from './system-database.ts';
 
 export interface QuotaRule {

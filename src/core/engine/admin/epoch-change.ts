@@ -1,13 +1,13 @@
 /** Begins the next epoch of an application, after the last write of the current one (design rules, "Fencing"). */
 
-import { EPOCHS_DATABASE } from '../../base/lib/internal-databases.ts';
-import type { LeaseAssignment } from '../../protocol/lease/index.ts';
-import { assert } from '../../base/lib/assert.ts';
-import { quoteText } from '../../base/sql/quote.ts';
-import type { SqlError } from '../sqlite/index.ts';
-import type { Engine } from './engine.ts';
-import { notLeader } from './failure.ts';
-import type { DoneCallback } from './interfaces.ts';
+import { EPOCHS_DATABASE } from '../../../base/lib/internal-databases.ts';
+import type { LeaseAssignment } from '../../../protocol/lease/index.ts';
+import { assert } from '../../../base/lib/assert.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import type { SqlError } from '../../sqlite/index.ts';
+import type { Engine } from '../engine.ts';
+import { notLeader } from '../failure.ts';
+import type { DoneCallback } from '../interfaces.ts';
 import { writeAsNode } from './system-write.ts';
 
 const EPOCHS_TABLE_SQL = `CREATE TABLE IF NOT EXISTS applications (

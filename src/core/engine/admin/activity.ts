@@ -1,11 +1,11 @@
 /** Lists running statements and lock holders for operators. It inspects the open sessions and keeps no history. */
 
-import { decodeUtf8 } from '../../base/lib/bytes.ts';
-import type { Engine } from './engine.ts';
-import type { WriteReport } from './runners/write-meter.ts';
-import { LongWrite } from './session/long-write.ts';
-import { Session } from './session/session.ts';
-import { keyToBytes } from './text/sql-text.ts';
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import type { Engine } from '../engine.ts';
+import type { WriteReport } from '../runners/write-meter.ts';
+import { LongWrite } from '../session/long-write.ts';
+import { Session } from '../session/session.ts';
+import { keyToBytes } from '../text/sql-text.ts';
 
 /** Requests and open transactions are listed only after they have lasted this long. */
 const MIN_LISTED_AGE_MS = 100;

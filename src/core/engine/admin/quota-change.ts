@@ -1,15 +1,15 @@
-/** Sets and removes quotas, in one transaction of the permissions database (`quotas.ts`). */
+/** Sets and removes quotas, in one transaction of the permissions database (`settings/quotas.ts`). */
 
-import { INTERNAL_PREFIX, PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { patternError } from '../../base/lib/name-pattern.ts';
-import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { quoteText } from '../../base/sql/quote.ts';
-import { PAGE_SIZE } from '../pages/index.ts';
-import { SqlError } from '../sqlite/index.ts';
-import type { Engine } from './engine.ts';
-import type { DoneCallback } from './interfaces.ts';
+import { INTERNAL_PREFIX, PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
+import { patternError } from '../../../base/lib/name-pattern.ts';
+import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
+import type { Engine } from '../engine.ts';
+import type { DoneCallback } from '../interfaces.ts';
 import { PERMISSION_TABLES_SQL } from './permission-change.ts';
-import { hasWildcard, type QuotaRule } from './quotas.ts';
+import { hasWildcard, type QuotaRule } from '../settings/quotas.ts';
 import { writeAsNode } from './system-write.ts';
 
 /** The fields of a request, which are not validated yet. */

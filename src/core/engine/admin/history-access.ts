@@ -1,7 +1,7 @@
 /** Decides how much of the history of a database name a client may read (design rules, "Access to history"). */
 
-import type { Engine } from './engine.ts';
-import type { HistoryPermission } from './grant-indexes.ts';
+import type { Engine } from '../engine.ts';
+import type { HistoryPermission } from '../settings/grant-indexes.ts';
 
 /** Limits the states that a client may read. Reading a commit requires access to the state before it. */
 export interface HistoryLimit {

@@ -1,11 +1,11 @@
-/** Changes the grants, in one transaction of their database (`permissions.ts`). */
+/** Changes the grants, in one transaction of their database (`settings/permissions.ts`). */
 
-import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { quoteText } from '../../base/sql/quote.ts';
-import type { Engine } from './engine.ts';
-import { GRANT_INDEXES_TABLE_SQL, recordGrantSql } from './grant-indexes.ts';
-import type { DoneCallback } from './interfaces.ts';
-import { type PermissionGrant } from './permissions.ts';
+import { PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import type { Engine } from '../engine.ts';
+import { GRANT_INDEXES_TABLE_SQL, recordGrantSql } from '../settings/grant-indexes.ts';
+import type { DoneCallback } from '../interfaces.ts';
+import { type PermissionGrant } from '../settings/permissions.ts';
 import { writeAsNode } from './system-write.ts';
 
 export type PermissionChange =

@@ -1,9 +1,9 @@
 /** Reads the system databases, which hold permissions and epochs. */
 
-import { SQLITE_DONE, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
-import { quoteText } from '../../base/sql/quote.ts';
-import { SqlConnection, type Sqlite } from '../sqlite/index.ts';
-import type { ReplicatedDatabase } from './database/database.ts';
+import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import { SqlConnection, type Sqlite } from '../../sqlite/index.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
 
 /** Runs a query on the committed version, and returns its values as text. Throws SqlError. */
 export function queryAsText(sqlite: Sqlite, { store }: ReplicatedDatabase, sql: string, columns: number): string[][] {

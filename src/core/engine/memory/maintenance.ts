@@ -4,9 +4,9 @@
  * versions that have no readers.
  */
 
-import type { Logger, Timer } from '../../base/host/types.ts';
-import type { PageStore } from '../pages/index.ts';
-import type { MaintenanceEngine, ClosableDatabase } from './interfaces.ts';
+import type { Logger, Timer } from '../../../base/host/types.ts';
+import type { PageStore } from '../../pages/index.ts';
+import type { MaintenanceEngine, ClosableDatabase } from '../interfaces.ts';
 import { OldReadLimiter } from './old-reads.ts';
 
 const INTERVAL_MS = 1000;

@@ -5,18 +5,18 @@
  * their permission level, so requests need no lookup (`Session.permissionsChanged`).
  */
 
-import { EPOCHS_DATABASE, FILES_PREFIX, PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
-import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
-import { SqlError, type Sqlite } from '../sqlite/index.ts';
-import type { ReplicatedDatabase } from './database/database.ts';
+import { EPOCHS_DATABASE, FILES_PREFIX, PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
+import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../../base/lib/sqlite-codes.ts';
+import { SqlError, type Sqlite } from '../../sqlite/index.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
 import { Erasures } from './erasures.ts';
-import { noDatabaseError } from './failure.ts';
+import { noDatabaseError } from '../failure.ts';
 import { grantId, readGrantIndexes, type GrantIndexes, type HistoryPermission } from './grant-indexes.ts';
 import { Quotas, readQuotas } from './quotas.ts';
 import { hasTable, queryAsText } from './system-database.ts';
-import { bytesToKey, keyToBytes } from './text/sql-text.ts';
-import type { EngineBase } from './interfaces.ts';
+import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
+import type { EngineBase } from '../interfaces.ts';
 
 /** Whether a database is reserved for the node's internal writes. Administrators can only read it. */
 export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DATABASE || key === EPOCHS_DATABASE;

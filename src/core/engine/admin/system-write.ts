@@ -1,11 +1,11 @@
-/** Writes to the system databases, which hold permissions and epochs (`system-database.ts`). */
+/** Writes to the system databases, which hold permissions and epochs (`settings/system-database.ts`). */
 
-import { encodeUtf8 } from '../../base/lib/bytes.ts';
-import type { Engine } from './engine.ts';
-import { noDatabaseError } from './failure.ts';
-import type { DoneCallback } from './interfaces.ts';
-import { executionRequest } from './request.ts';
-import { NODE_IDENTITY } from './permissions.ts';
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import type { Engine } from '../engine.ts';
+import { noDatabaseError } from '../failure.ts';
+import type { DoneCallback } from '../interfaces.ts';
+import { executionRequest } from '../request.ts';
+import { NODE_IDENTITY } from '../settings/permissions.ts';
 
 /** Runs statements in one transaction. `finished` is called when it is committed, or with an error. */
 export function writeAsNode(engine: Engine, key: string, sql: string, finished: DoneCallback): void {

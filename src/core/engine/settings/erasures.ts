@@ -3,15 +3,15 @@
  * that was ever erased, so it is queried instead of loaded.
  */
 
-import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
-import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { quoteText } from '../../base/sql/quote.ts';
-import { catchSqlError, SqlError } from '../sqlite/index.ts';
-import type { ReplicatedDatabase } from './database/database.ts';
-import type { EngineBase } from './interfaces.ts';
+import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
+import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import { catchSqlError, SqlError } from '../../sqlite/index.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
+import type { EngineBase } from '../interfaces.ts';
 import { queryAsText } from './system-database.ts';
-import { bytesToKey, keyToBytes } from './text/sql-text.ts';
+import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
 
 export const ERASURE_TABLES_SQL: string = `
   CREATE TABLE IF NOT EXISTS erasing (database TEXT PRIMARY KEY, was_frozen INTEGER NOT NULL) WITHOUT ROWID;

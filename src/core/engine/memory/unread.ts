@@ -3,9 +3,9 @@
  * client decides when to read it.
  */
 
-import type { Clock, Logger } from '../../base/host/types.ts';
-import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
-import { SqlError } from '../sqlite/index.ts';
+import type { Clock, Logger } from '../../../base/host/types.ts';
+import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
+import { SqlError } from '../../sqlite/index.ts';
 
 /** Responses up to this size are never rejected, because the connection limit bounds their total memory. */
 const SMALL_RESPONSE_BYTES = 256 * 1024;

@@ -4,8 +4,8 @@
  * the most memory.
  */
 
-import type { Logger } from '../../base/host/types.ts';
-import type { HeapEngine, VersionHolder } from './interfaces.ts';
+import type { Logger } from '../../../base/host/types.ts';
+import type { HeapEngine, VersionHolder } from '../interfaces.ts';
 
 /** Memory is reclaimed above this fraction of the limit. The rest is reserved for running statements. */
 const RECLAIM_FRACTION = 3 / 4;
