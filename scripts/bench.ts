@@ -168,7 +168,8 @@ function signalGroup(pid: number | undefined, signal: NodeJS.Signals): void {
 
 /** Stops all processes that the benchmark has started and removes its files, so benchmarks need no cleanup code. */
 async function measure(name: string, plan: Plan, execPath: string): Promise<Result> {
-  const directory = mkdtempSync(path.join(os.tmpdir(), 'dqlite-bench-'));
+  const parent = publishes(name) && BENCHMARKS[name]!.modelsDisks ? '/dev/shm' : os.tmpdir();
+  const directory = mkdtempSync(path.join(parent, 'dqlite-bench-'));
   // PostgreSQL works in a subdirectory as another user.
   chmodSync(directory, 0o711);
   const args = [name, directory, JSON.stringify(plan)];

@@ -48,6 +48,8 @@ export interface Benchmark {
   readonly workloads?: readonly string[];
   /** Set if the performance page has its tables. `--update` cancels a run that takes several times as long. */
   readonly limitSeconds?: number;
+  /** It models its disks. `--update` keeps its files in memory, so that the real disk adds no delay. */
+  readonly modelsDisks?: boolean;
   /** It runs on the Node.js that `--node` names. */
   readonly usesSecondNode?: boolean;
   /** Returns tables, or prints its results itself. `bench.ts` stops the processes that are left, and removes `directory`. */

@@ -131,5 +131,6 @@ export const production: Benchmark = {
   sides: ['ours', 'postgres'],
   workloads: PHASES,
   limitSeconds: 900,
+  modelsDisks: true,
   measure: measureProduction,
 };
