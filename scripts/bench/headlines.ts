@@ -67,7 +67,7 @@ function setupOf(sections: PageSections, benchmark: string): string {
 
 /** Returns the README's section. It leaves out the rows whose source is missing from the page. */
 export function headlinesOf(sections: PageSections): string {
-  const table = [['Calls per second', 'dqlite-node', 'With `--leases`', 'Peer', 'Compared with']];
+  const table = [['Calls per second', 'dqlite-node', 'With `--leases`', "Peer's result", 'Peer']];
   const setups = new Set<string>();
   for (const { workload, peer, cells } of HEADLINES) {
     const [ours, theirs, withLeases = ''] = cells.map(cell => cell && numberIn(sections, cell));
