@@ -2,6 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { nodejsHost } from '../../../src/base/host/index.ts';
+import { MemberAgent } from '../../../src/node/http/forwarding/member-agent.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask, execute, httpNode, results, valuesOf } from '../../support/http/http.ts';
 import { HranaClient } from '../../support/http/websocket.ts';
@@ -11,6 +13,7 @@ const FAMILY = `CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child
 const OFF = 'PRAGMA foreign_keys=OFF';
 const DROP = '/* old */ drop table parent';
 const REJECTED = /foreign_keys=OFF was sent on another HTTP stream/;
+const HEADER = 'dqlite-node-lost-pragma';
 const http = { address: '127.0.0.1:0' };
 
 async function script(address: string, sql: string, database = 'app', token = ''): Promise<string> {
@@ -111,5 +114,61 @@ test('the guard survives a leader change, and ends with ON through any node', as
     assert.match(await script(address, DROP, `db${i}`), REJECTED);
     await script(leader.node.httpAddress!, 'PRAGMA foreign_keys=ON', `db${i}`);
     assert.equal(await script(address, DROP, `db${i}`), 'ok');
+  }
+});
+
+test('the guard follows the pragmas within a script, and its error says what to do', async t => {
+  const address = await httpNode(t);
+  await script(address, FAMILY);
+  const { code, message } = JSON.parse(await script(address, `BEGIN; ${OFF}; ROLLBACK; ${DROP}`));
+  assert.equal(code, 'SQLITE_ERROR');
+  assert.equal(
+    message,
+    'DROP TABLE would delete or change rows in other tables, because PRAGMA foreign_keys=OFF was sent on another HTTP ' +
+      'stream and does not apply to this one. Send both on the same stream or in one request. Instead of drizzle-kit push, use ' +
+      'drizzle-kit generate and dqlite-node migrate. If those rows should change, send PRAGMA foreign_keys=ON first',
+  );
+  assert.match(await script(address, `BEGIN; ${OFF}; ${DROP}`), /has no effect inside a transaction/);
+  assert.equal(await script(address, `PRAGMA foreign_keys=ON; ${DROP}`), 'ok');
+});
+
+test('a leader without an HTTP listener exchanges records with members on every SQL route', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const { address } = await cluster.leader();
+  const agent = new MemberAgent(nodejsHost(), address);
+  t.after(() => agent.destroy());
+  const forward = (route: string, fields: object, headers = {}) =>
+    ask(address, `/caf%C3%A9/${route}`, { agent, headers, body: JSON.stringify(fields) });
+  assert.equal((await forward('execute', { sql: FAMILY })).headers[HEADER], undefined);
+  const copy = { [HEADER]: `1 ${Date.now() + 600_000}` };
+  assert.match((await forward('execute', { sql: DROP }, copy)).text, REJECTED);
+  const routes: Record<string, (sql: string) => object> = {
+    execute: sql => ({ sql }),
+    query: sql => ({ sql }),
+    batch: sql => ({ statements: [sql] }),
+    rows: sql => ({ sql, changes: true }),
+    'v1/execute': sql => ({ stmt: { sql } }),
+    'v3/pipeline': sql => ({ requests: [execute(sql)] }),
+    'v3/cursor': sql => ({ batch: { steps: [{ stmt: { sql } }] } }),
+  };
+  for (const [route, fieldsOf] of Object.entries(routes)) {
+    assert.match(String((await forward(route, fieldsOf('PRAGMA foreign_keys=ON'))).headers[HEADER]), /^\d+ 0$/, route);
+    assert.match(String((await forward(route, fieldsOf(OFF))).headers[HEADER]), /^\d{13} \d{13}$/, route);
+    assert.match((await forward(route, fieldsOf(DROP))).text, REJECTED, route);
+  }
+  // A connection of the wire protocol keeps its settings, so it is not guarded.
+  await (await cluster.client('café')).exec(DROP);
+});
+
+test('a client can neither see nor replace a record', async t => {
+  const cluster = await TestCluster.start(t, 2, { http });
+  const address = (await cluster.leader()).node.httpAddress!;
+  await script(address, FAMILY);
+  await script(address, OFF);
+  const question = { body: JSON.stringify({ sql: 'SELECT 1' }), headers: { [HEADER]: '999999999999999 0' } };
+  for (const { node } of cluster.members) {
+    const { status, headers } = await ask(node.httpAddress!, '/app/query', question);
+    assert.deepEqual([status, headers[HEADER]], [200, undefined]);
+    assert.match(await script(address, DROP), REJECTED);
   }
 });

@@ -27,13 +27,14 @@ export interface Question {
   readonly body?: string | Uint8Array;
   /** Aborts the connection. */
   readonly signal?: AbortSignal;
+  readonly agent?: http.Agent;
 }
 
 /** `address`: host:port. A body makes it a POST. Resolves with a response whose body is not read yet. */
 export function begin(
   address: string,
   path: string,
-  { method, headers = {}, body, signal }: Question = {},
+  { method, headers = {}, body, signal, agent }: Question = {},
 ): Promise<http.IncomingMessage> {
   return new Promise((resolve, reject) => {
     const [host, port] = address.split(':');
@@ -43,7 +44,7 @@ export function begin(
       path,
       headers,
       method: method ?? (body === undefined ? 'GET' : 'POST'),
-      agent: false,
+      agent: agent ?? false,
       signal,
     };
     const request = http.request(options, resolve);
