@@ -64,7 +64,6 @@ import { bytesToKey, keyToBytes } from './text/sql-text.ts';
 import { UnreadResponses } from './memory/unread.ts';
 import { Upload } from './database/upload.ts';
 import { EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
-import { LostPragmas } from './lost-pragmas.ts';
 
 const DRAIN_POLL_MS = 2;
 
@@ -84,7 +83,6 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly forks: ForkManager = new ForkManager(this);
   readonly liveQueries: LiveQueries = new LiveQueries(this);
   readonly unread: UnreadResponses;
-  readonly lostPragmas: LostPragmas;
   readonly heapLimiter: HeapLimiter;
   readonly pause: LongStepPause;
   /** Buffers for log entries. The replica returns them once the log and the network are done with them. */
@@ -151,7 +149,6 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#logger = logger;
     this.sqlite = sqlite;
     this.proposer = new Proposer(this);
-    this.lostPragmas = new LostPragmas(this.clock);
     this.unread = new UnreadResponses(options.maxUnreadBytes, clock, logger);
     this.heapLimiter = new HeapLimiter(this, logger);
     this.#maintenance = new EngineMaintenance(this, logger);

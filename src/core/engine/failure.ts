@@ -50,8 +50,8 @@ export const resultCanceled = (): SqlError =>
 export const rowsFromExecError = (): SqlError =>
   new SqlError(SQLITE_ERROR, 'rows yielded when none expected for EXEC request');
 
-/** Why the client wrongly expects foreign keys to be off: its PRAGMA ran inside a transaction, or on another HTTP stream. */
-export type ForeignKeyGuard = 'none' | 'ignoredPragma' | 'lostPragma';
+/** Whether a statement fails if foreign key actions change rows: with `foreignKeyActionError`, or with the given message. */
+export type ForeignKeyGuard = 'none' | 'ignoredPragma' | { readonly message: string };
 
 export const foreignKeyActionError = (): SqlError =>
   new SqlError(
@@ -59,14 +59,6 @@ export const foreignKeyActionError = (): SqlError =>
     'this statement would change rows in other tables through foreign key actions, because PRAGMA ' +
       'foreign_keys=OFF has no effect inside a transaction. Run the pragma before BEGIN on the same connection ' +
       '(reserve() in the client), and turn foreign keys back on after COMMIT',
-  );
-
-export const lostPragmaError = (): SqlError =>
-  new SqlError(
-    SQLITE_ERROR,
-    'DROP TABLE would delete or change rows in other tables, because PRAGMA foreign_keys=OFF was sent on another HTTP ' +
-      'stream and does not apply to this one. Send both on the same stream or in one request. Instead of drizzle-kit push, use ' +
-      'drizzle-kit generate and dqlite-node migrate. If those rows should change, send PRAGMA foreign_keys=ON first',
   );
 
 export const cannotShrinkError = (): SqlError => new SqlError(SQLITE_IOERR_WRITE, CANNOT_SHRINK_MESSAGE);

@@ -5,7 +5,13 @@ export { commandError, nameError } from './database/catalog.ts';
 export { advanceEpoch } from './admin/epoch-change.ts';
 export { Engine } from './engine.ts';
 export { ErasureRequests } from './admin/erasure-change.ts';
-export type { LeadershipCallback, ProposedCommand, IncompatibilityKind, Replicator } from './interfaces.ts';
+export type {
+  DropTableGuard,
+  LeadershipCallback,
+  ProposedCommand,
+  IncompatibilityKind,
+  Replicator,
+} from './interfaces.ts';
 export { executionRequest, type ResponseSink, type ExecutionMode, type RowSource } from './request.ts';
 export type { Parameters, BoundValue } from './rows/json/parameters.ts';
 export type { StatementDescription } from './rows/form.ts';
@@ -13,7 +19,6 @@ export { delimiters, jsonBeforeRows, type RowStyle, type ValueStyle } from './ro
 export * from './failure.ts';
 export { historyLimitOf, isHistoryOpen, type HistoryLimit } from './admin/history-access.ts';
 export type { LiveSubscriber, LiveSubscription } from './live/live-queries.ts';
-export type { LostPragma } from './lost-pragmas.ts';
 export { LongWrite } from './session/long-write.ts';
 export { largeBufferBytes, defaultEngineOptions, type EngineOptions } from './options.ts';
 export { main as runnerMain } from './runners/read-program.ts';

@@ -21,7 +21,6 @@ import type { LongWriteExecutor } from './runners/write-messages.ts';
 import type { StatisticsStore } from './statistics/store.ts';
 import type { UnreadResponses } from './memory/unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
-import type { LostPragmas } from './lost-pragmas.ts';
 
 /** Called with an error, or with undefined on success. Callbacks that run together can share one clock read, `nowMs`. */
 export type DoneCallback = (error: SqlError | undefined, nowMs?: number) => void;
@@ -193,8 +192,21 @@ export interface ConnectionSource {
   holderClosed(holder: ConnectionHolder): void;
 }
 
+/** Lets the owner of a session keep DROP TABLE from changing rows in other tables (design rules, "Foreign keys that stay on"). */
+export interface DropTableGuard {
+  /** Read before each statement, because it can change during a request. */
+  readonly isActive: boolean;
+  /** The error message of a rejected statement. */
+  readonly message: string;
+  /** Called after `PRAGMA foreign_keys=OFF`, even if it had no effect. */
+  turnedOff(): void;
+  /** Called after `PRAGMA foreign_keys=ON`, even if it had no effect. */
+  turnedOn(): void;
+  /** Called when the session commits a write outside a write group. */
+  wrote(): void;
+}
+
 export interface SessionEngine extends EngineBase, StreamEngine {
-  readonly lostPragmas: LostPragmas;
   /** If undefined, every statement runs on this thread. */
   readonly readRunners: LongReadExecutor | undefined;
   /** If undefined, every write runs on this thread. */

@@ -4,8 +4,9 @@ import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { realClock } from '../../base/host/index.ts';
 import type { ByteWriter } from '../../base/lib/bytes.ts';
-import type { LostPragma, UnreadResponse } from '../../core/engine/index.ts';
+import type { UnreadResponse } from '../../core/engine/index.ts';
 import { type HttpFailure, clientDisconnected } from './failure.ts';
+import { LOST_PRAGMA_HEADER, type LostPragma } from './lost-pragmas.ts';
 
 /** After an error, how long to wait for the client to finish sending its request before the response is ended. */
 const LINGER_MS = 1000;
@@ -23,18 +24,9 @@ export interface HttpExchange {
   lostPragma?: LostPragma;
 }
 
-/** Carries a `LostPragma` between members in both directions, so that it survives a leader change. */
-export const LOST_PRAGMA_HEADER = 'dqlite-node-lost-pragma';
-
 export function trackLostPragma(exchange: HttpExchange, lostPragma: LostPragma): void {
   exchange.lostPragma = lostPragma;
   if (exchange.isForwarded) lostPragma.merge(exchange.request.headers[LOST_PRAGMA_HEADER]);
-}
-
-/** Adds the client's record to a response for a forwarding member. */
-export function reportLostPragma({ response, isForwarded, lostPragma }: HttpExchange): void {
-  const encoded = isForwarded ? lostPragma?.encode() : undefined;
-  if (encoded !== undefined && !response.headersSent) response.setHeader(LOST_PRAGMA_HEADER, encoded);
 }
 
 /** The header that carries the read token, both in responses and in requests for local reads. */
@@ -47,16 +39,25 @@ export function sendText({ response }: HttpExchange, status: number, text: strin
   response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);
 }
 
+/** Sends the status and headers of a response with SQL results. */
+export function sendResultHead(
+  { response, isForwarded, lostPragma }: HttpExchange,
+  headers: http.OutgoingHttpHeaders,
+): void {
+  const record = isForwarded ? lostPragma?.encode() : undefined;
+  if (record !== undefined) response.setHeader(LOST_PRAGMA_HEADER, record);
+  response.writeHead(200, headers);
+}
+
 export function sendJson(exchange: HttpExchange, writer: ByteWriter): void {
   const { response, readToken } = exchange;
-  reportLostPragma(exchange);
   const body = writer.written();
-  const headers = {
+  sendResultHead(exchange, {
     'content-type': 'application/json',
     'content-length': body.length,
     [READ_TOKEN_HEADER]: readToken(),
-  };
-  response.writeHead(200, headers).end(body);
+  });
+  response.end(body);
 }
 
 /** Sends an error as JSON. Hrana clients recognize it by the content type `application/json`. */

@@ -23,6 +23,7 @@ import { serveCursor, servePipeline, singleRequestHandler, type StreamHolder } f
 import { HranaStream, databaseKey } from './hrana/requests.ts';
 import type { StreamLoss } from './hrana/loss.ts';
 import { LeaderRouter, NO_BODY } from './forwarding/leadership.ts';
+import { LostPragmas } from './lost-pragmas.ts';
 import { streamChanges } from './plain/changes.ts';
 import { idempotencyKeyOf, runIdempotently, type SqlRoute } from './plain/once.ts';
 import { FollowerReads, wantsLocalRead, type FollowerNode } from './follower-reads.ts';
@@ -40,6 +41,7 @@ import { allowsWrites, streamRows } from './plain/rows.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
 import { batonNodeId, remoteStreamLoss, StreamRegistry, type IssuedBaton } from './hrana/streams.ts';
+import type { SqlHost } from './statement.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 /** What the HTTP endpoint needs from the node. */
@@ -77,6 +79,8 @@ export class HttpService {
   readonly #adminRoutes: AdminRoutes;
   readonly #fetchStatus: HttpNode['status'];
   readonly #followerReads: FollowerReads;
+  readonly #lostPragmas: LostPragmas;
+  readonly #sqlHost: SqlHost;
 
   /** `baseUrl` is the public URL of this node, if one is configured. */
   constructor(node: HttpNode, baseUrl: string | undefined) {
@@ -88,13 +92,22 @@ export class HttpService {
     this.#adminRoutes = new AdminRoutes(node, this.#router, this.#memory);
     this.#fetchStatus = coalesceCalls(() => node.status());
     this.#followerReads = new FollowerReads(node);
+    this.#lostPragmas = new LostPragmas(node.clock);
+    this.#sqlHost = {
+      engine: node.engine,
+      clock: node.clock,
+      openSession: (key, options, user, peer) => {
+        const session = node.engine.open(key, { storedValues: true, strictNames: true, ...options }, user, peer);
+        session.client.dropTableGuard = this.#lostPragmas.of(user, key);
+        return session;
+      },
+    };
     this.#forwardedServer = http.createServer({ requestTimeout: 0 }, (request, response) => {
       void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
     });
     this.#forwardedServer.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
     this.sockets = new HranaSocketServer({
-      engine: node.engine,
-      clock: node.clock,
+      ...this.#sqlHost,
       memory: this.#memory,
       net: node.net,
       logInternalError: error => node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed'),
@@ -163,7 +176,7 @@ export class HttpService {
     const answered = rest.length === 0 ? this.#serveNodeRoute(exchange, method, first) : undefined;
     if (answered !== undefined) return answered;
     checkDatabaseName(first);
-    trackLostPragma(exchange, engine.lostPragmas.of(exchange.user, databaseKey(first)));
+    trackLostPragma(exchange, this.#lostPragmas.of(exchange.user, databaseKey(first)));
     switch (`${method} ${rest.join('/')}`) {
       case 'GET v2':
       case 'GET v3':
@@ -184,7 +197,7 @@ export class HttpService {
         return this.#servePlainJson(exchange, first, 'query', true);
       case 'POST rows':
         return withJsonBody(exchange, this.#memory, ({ fields, json, body }) => {
-          const runLocally = (): Promise<void> => streamRows(exchange, engine, this.#node.clock, first, fields, json);
+          const runLocally = (): Promise<void> => streamRows(exchange, this.#sqlHost, first, fields, json);
           return this.#router.run(exchange, { body, runLocally, isRetryable: () => !allowsWrites(fields) });
         });
       case 'POST past':
@@ -287,14 +300,15 @@ export class HttpService {
     serve: typeof servePipeline,
   ): Promise<void> {
     const { isForwarded, user } = exchange;
-    const { engine, clock, id } = this.#node;
+    const { engine, id } = this.#node;
     await withJsonBody(exchange, this.#memory, async ({ fields, body }) => {
       const serveOn = (stream: HranaStream): Promise<void> =>
         this.#withStream(exchange, stream, database, streamHolder => serve(exchange, stream, fields, streamHolder));
       const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> => {
         const [key, peer] = [databaseKey(database), peerOf(exchange.request, isForwarded)];
+        const memory = this.#memory;
         return serveOn(
-          new HranaStream({ engine, clock, memory: this.#memory, user, database: key, version, isLocal, loss, peer }),
+          new HranaStream({ memory, user, database: key, version, isLocal, loss, peer, ...this.#sqlHost }),
         );
       };
       const atLeader = (loss?: StreamLoss): Promise<void> => {
@@ -408,9 +422,8 @@ export class HttpService {
     return withJsonBody(exchange, this.#memory, async ({ fields, json, body }) => {
       const key = isReader ? undefined : idempotencyKeyOf(exchange.request, fields);
       const run = async (isLocal: boolean): Promise<void> => {
-        const dialect = { storedValues: true, strictNames: true, isHttp: true, isReader, isLocal };
         const peer = peerOf(exchange.request, exchange.isForwarded);
-        const session = engine.open(databaseKey(database), dialect, user, peer);
+        const session = this.#sqlHost.openSession(databaseKey(database), { isReader, isLocal }, user, peer);
         const onClose = (): void => session.disconnected();
         response.once('close', onClose);
         try {

@@ -4,14 +4,30 @@ import type { Clock } from '../../base/host/types.ts';
 import { encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import {
   executionRequest,
+  type Engine,
   type ResponseSink,
   type ExecutionMode,
+  type HandshakeOptions,
   type Parameters,
   type RowSource,
   type RowStyle,
   type Session,
   type StatementDescription,
 } from '../../core/engine/index.ts';
+
+/** What SQL requests need from the node. */
+export interface SqlHost {
+  /** Omits `open`, which would bypass the settings and guards of `openSession`. */
+  readonly engine: Pick<Engine, 'unread' | 'refusal'>;
+  readonly clock: Clock;
+  /** Opens a session for an HTTP client. `key` is the database name as a byte string. Throws SqlError. */
+  readonly openSession: (
+    key: string,
+    options: Pick<HandshakeOptions, 'isLocal' | 'isReader'>,
+    user: string,
+    peer: string | undefined,
+  ) => Session;
+}
 
 /** Receives the JSON of results. */
 export interface JsonOutput {

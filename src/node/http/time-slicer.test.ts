@@ -27,6 +27,7 @@ test('yields to the event loop between statements or requests after 10 ms', asyn
   const stream = new HranaStream({
     ...{ engine: {} as Engine, clock, memory: new HttpMemoryBudget(clock) },
     ...{ database: 'app', user: 'everybody', version: 3 },
+    openSession: () => assert.fail('no statement runs'),
   });
 
   // None of these steps runs, because a condition without alternatives never holds.

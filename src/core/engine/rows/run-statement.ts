@@ -34,7 +34,7 @@ import {
   STMT_MAY_WRITE,
 } from '../../sqlite/index.ts';
 import type { ChangedRows, ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
-import { foreignKeyActionError, lostPragmaError, rowsFromExecError, type ForeignKeyGuard } from '../failure.ts';
+import { foreignKeyActionError, rowsFromExecError, type ForeignKeyGuard } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../memory/unread.ts';
 import { bindParameters } from './bind.ts';
@@ -223,7 +223,7 @@ function inSavepoint<T>(
     if (failure !== undefined && !needsNoCleanup(failure)) throw failure;
     // `changes` counts only direct changes (including rows that DROP TABLE deletes), so any excess is indirect.
     if (guard !== 'none' && after.totalChanges - before.totalChanges > after.changes)
-      throw guard === 'lostPragma' ? lostPragmaError() : foreignKeyActionError();
+      throw guard === 'ignoredPragma' ? foreignKeyActionError() : new SqlError(SQLITE_ERROR, guard.message);
     // In autocommit mode, RELEASE commits. The commit fails if a deferred foreign key is violated.
     connection.savepoint('release');
     connection.loadCounters(after);

@@ -27,7 +27,7 @@ const statementOf = (job: ReadJob, rowid?: bigint): RecordedStatement => ({
     counters: { lastInsertId: -(2n ** 63n), changes: 4, totalChanges: 5 },
     flags: 0xffff_ffff,
     firstRowid: 7,
-    foreignKeyGuard: 'ignoredPragma',
+    foreignKeyGuard: rowid === undefined ? 'ignoredPragma' : { message: 'rejected' },
   },
   check: { resultDigest: '19 "ä\0"', changesDigest: rowid?.toString(), rowid },
 });

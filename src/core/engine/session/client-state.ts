@@ -27,7 +27,7 @@ import { compile, type CompiledSql } from '../text/compile.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { RequestTag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
-import type { ConnectionHolder, DoneCallback, SessionEngine } from '../interfaces.ts';
+import type { ConnectionHolder, DoneCallback, DropTableGuard, SessionEngine } from '../interfaces.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { mayActWhenCompiled, NO_KEY, statementName, type SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
@@ -37,7 +37,6 @@ import type { LongTransaction } from './long-transaction.ts';
 import { assertTransition, IDLE, isOpen, type ClientTransactionMode } from './transaction-mode.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 import type { RowidChooser } from '../rows/rowid-insert.ts';
-import type { LostPragma } from '../lost-pragmas.ts';
 
 /** The size of each client's statement cache. */
 const MAX_CACHED_STATEMENTS = 64;
@@ -110,8 +109,7 @@ export class ClientState implements ClientCounters {
   keepsIdleLock = false;
   /** Whether the client has asked for `feature.optimistic`. */
   prefersOptimistic = false;
-  /** Set for an HTTP client. */
-  lostPragma: LostPragma | undefined = undefined;
+  dropTableGuard: DropTableGuard | undefined = undefined;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
   /** Whether the client has half-closed the connection. If so, its writes fail instead of waiting for the lock. */

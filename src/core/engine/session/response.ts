@@ -176,7 +176,7 @@ export class PendingResponse implements StreamResponse {
    * write.
    */
   published(version: number, tail: number, isQuery = false): void {
-    this.#client.lostPragma?.wrote();
+    this.#client.dropTableGuard?.wrote();
     this.#version = version;
     this.#createdVersion = true;
     this.#hasPublished = true;

@@ -33,8 +33,6 @@ export interface HandshakeOptions {
   readonly mustExist?: boolean;
   /** Whether the client has asked for `feature.optimistic`. */
   readonly prefersOptimistic?: boolean;
-  /** Whether the session is an HTTP stream or request, which its client may mistake for a lasting connection. */
-  readonly isHttp?: boolean;
   /** The epoch of the supervised application that the client belongs to. */
   readonly epoch?: Epoch | undefined;
 }
@@ -78,7 +76,6 @@ export class Session implements DatabaseSession, ConnectionHolder {
       isReader = false,
       mustExist = false,
       prefersOptimistic = false,
-      isHttp = false,
       epoch,
     }: HandshakeOptions,
     user: string,
@@ -94,7 +91,6 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.user = user;
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#permissionLevel);
     this.client.prefersOptimistic = prefersOptimistic;
-    if (isHttp) this.client.lostPragma = engine.lostPragmas.of(user, database.key);
     database.addSession(this);
   }
 

@@ -4,7 +4,7 @@ import { isBytes } from '../../../base/lib/bytes.ts';
 import { sleep, type Clock, type Net, type Timer } from '../../../base/host/index.ts';
 import { SqlError, type Engine } from '../../../core/engine/index.ts';
 import type { RaftPeer } from '../../../core/raft/index.ts';
-import { endResponse, LOST_PRAGMA_HEADER, sendHead, type HttpExchange } from '../exchange.ts';
+import { endResponse, sendHead, type HttpExchange } from '../exchange.ts';
 import {
   uploadInterruptedError,
   LeaderLost,
@@ -13,7 +13,7 @@ import {
   failureOf,
   outcomeUnknownError,
 } from '../failure.ts';
-import { MemberAgent, sendToMember, type Body } from './member-agent.ts';
+import { consumeHopHeaders, MemberAgent, sendToMember, type Body } from './member-agent.ts';
 
 export interface LeadershipNode {
   readonly id: bigint;
@@ -151,9 +151,7 @@ export class LeaderRouter {
       answer.destroy();
       throw failure;
     }
-    const { connection: _connection, 'keep-alive': _keepAlive, [LOST_PRAGMA_HEADER]: record, ...endToEnd } = headers;
-    exchange.lostPragma?.merge(record);
-    sendHead(exchange, statusCode, endToEnd);
+    sendHead(exchange, statusCode, consumeHopHeaders(exchange, headers));
     answer.pipe(response, { end: false });
     answer.once('end', () => endResponse(exchange));
     await new Promise<void>(resolve => {

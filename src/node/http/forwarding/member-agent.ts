@@ -16,9 +16,10 @@ import {
   type WireRequest,
 } from '../../../protocol/wire/index.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf } from '../access.ts';
-import { LOST_PRAGMA_HEADER, type HttpExchange } from '../exchange.ts';
+import type { HttpExchange } from '../exchange.ts';
 import { ConnectionStream } from './connection-stream.ts';
 import { LeaderLost, HttpUnsupported } from '../failure.ts';
+import { LOST_PRAGMA_HEADER } from '../lost-pragmas.ts';
 
 /** The member could not be reached, so no request was sent. */
 class MemberUnreachable extends Error {}
@@ -187,4 +188,14 @@ export function sendToMember(
     // Do not consume the body until the connection is established, because a retry needs the whole body.
     else sent.once('socket', () => body.pipe(sent));
   });
+}
+
+/** Processes the headers of a member's response that are meant for this node. Returns the headers for the client. */
+export function consumeHopHeaders(
+  { lostPragma }: HttpExchange,
+  headers: http.IncomingHttpHeaders,
+): http.OutgoingHttpHeaders {
+  const { connection: _connection, 'keep-alive': _keepAlive, [LOST_PRAGMA_HEADER]: record, ...endToEnd } = headers;
+  lostPragma?.merge(record);
+  return endToEnd;
 }

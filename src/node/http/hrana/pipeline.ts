@@ -7,7 +7,7 @@ import { toErrorBody, type HranaStream } from './requests.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import type { StreamState } from './loss.ts';
 import { BufferedOutput } from '../buffered.ts';
-import { READ_TOKEN_HEADER, reportLostPragma, sendJson, sendChunk, type HttpExchange } from '../exchange.ts';
+import { READ_TOKEN_HEADER, sendJson, sendChunk, sendResultHead, type HttpExchange } from '../exchange.ts';
 import { listField, requireObject, type JsonFields } from '../shape.ts';
 import type { TimeSlicer } from '../time-slicer.ts';
 
@@ -112,8 +112,7 @@ export async function serveCursor(
     response.once('close', onClose);
     // Send a read token only if the batch is complete, because its remaining statements may write.
     if (isComplete) response.setHeader(READ_TOKEN_HEADER, readToken());
-    reportLostPragma(exchange);
-    response.writeHead(200, { 'content-type': 'application/x-ndjson' });
+    sendResultHead(exchange, { 'content-type': 'application/x-ndjson' });
     response.write(`${JSON.stringify({ baton, base_url: holder.baseUrl ?? null })}\n`);
   };
   const send = async (): Promise<void> => {

@@ -1,8 +1,7 @@
 /** Runs the requests of a stream in Hrana 1 to 3, the protocol of libSQL clients, over both HTTP and WebSockets. */
 
-import type { Clock } from '../../../base/host/types.ts';
 import { jsonBeforeRows, noDatabaseError, SqlError } from '../../../core/engine/index.ts';
-import type { Engine, Parameters, RowStyle, Session, BoundValue } from '../../../core/engine/index.ts';
+import type { Parameters, RowStyle, Session, BoundValue } from '../../../core/engine/index.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
 import type { HttpMemoryBudget } from '../body.ts';
@@ -12,7 +11,14 @@ import { cursorStyle, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultStyle } from './sty
 import { decodeBase64 } from '../base64.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import { integerField, booleanFieldOrTrue, listField, requireObject, stringField, type JsonFields } from '../shape.ts';
-import { NO_PARAMETERS, runSql, type StatementEffect, type JsonOutput, type StatementRequest } from '../statement.ts';
+import {
+  NO_PARAMETERS,
+  runSql,
+  type SqlHost,
+  type StatementEffect,
+  type JsonOutput,
+  type StatementRequest,
+} from '../statement.ts';
 import { StoredSql } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
@@ -23,9 +29,7 @@ export const WRITE_IDLE_TIMEOUT_MS = 4000;
 /** The maximum nesting depth of conditions in a batch. */
 const MAX_CONDITION_DEPTH = 100;
 
-export interface HranaStreamOptions {
-  readonly engine: Engine;
-  readonly clock: Clock;
+export interface HranaStreamOptions extends SqlHost {
   readonly memory: HttpMemoryBudget;
   /** The name of the database as a byte string. */
   readonly database: string;
@@ -361,11 +365,11 @@ export class HranaStream {
       this.#session = undefined;
     }
     if (this.#session !== undefined) return this.#session;
-    const { engine, database, user, peer } = this.#options;
+    const { engine, openSession, database, user, peer } = this.#options;
     const isLocal = this.#isLocal;
     const refusal = isLocal ? undefined : engine.refusal();
     if (refusal !== undefined) throw refusal;
-    this.#session = engine.open(database, { storedValues: true, strictNames: true, isHttp: true, isLocal }, user, peer);
+    this.#session = openSession(database, { isLocal }, user, peer);
     if (this.#isDisconnected) this.#session.disconnected();
     return this.#session;
   }

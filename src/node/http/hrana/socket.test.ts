@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { WebSocket } from 'ws';
-import { noDatabaseError, UnreadResponses, type ResponseSink, type Engine } from '../../../core/engine/index.ts';
+import {
+  noDatabaseError,
+  UnreadResponses,
+  type ResponseSink,
+  type Engine,
+  type Session,
+} from '../../../core/engine/index.ts';
 import { nodejsHost, silentLogger } from '../../../base/host/index.ts';
 import { HttpMemoryBudget } from '../body.ts';
 import { HranaSocket } from './socket.ts';
@@ -24,7 +30,8 @@ test('batches queued behind the first cursor count as pending requests until the
     terminate: () => {},
   };
   const unread = new UnreadResponses(MIB, clock, silentLogger);
-  const engine = { unread, refusal: () => undefined, open: () => session } as unknown as Engine;
+  const engine = { unread, refusal: () => undefined };
+  const openSession = () => session as unknown as Session;
   const memory = new HttpMemoryBudget(clock);
   const turn = (): Promise<void> => new Promise(resolve => clock.defer(resolve));
   const open = (): { ask: (request: object, size: number) => Promise<void>; codes: number[]; closed: () => void } => {
@@ -36,7 +43,16 @@ test('batches queued behind the first cursor count as pending requests until the
       send: (_data: unknown, _options: unknown, sent: () => void) => sent(),
       close: (code: number) => codes.push(code),
     };
-    const host = { engine, clock, memory, database: 'app', user: 'everybody', version: 3, logInternalError: () => {} };
+    const host = {
+      engine,
+      clock,
+      openSession,
+      memory,
+      database: 'app',
+      user: 'everybody',
+      version: 3,
+      logInternalError: () => {},
+    };
     const client = new HranaSocket(socket as unknown as WebSocket, host);
     const ask = (request: object, size: number): Promise<void> => {
       client.onMessage({ request_id: 1, request }, size);
@@ -73,6 +89,7 @@ test('pending requests are limited per WebSocket and in total', () => {
     };
     const client = new HranaSocket(socket as unknown as WebSocket, {
       engine,
+      openSession: () => assert.fail('no SQL is sent'),
       clock,
       memory,
       version: 3,

@@ -20,6 +20,7 @@ test('an unsolicited pong is harmless while the leader is unresponsive', async t
   };
   const sockets = new HranaSocketServer({
     engine,
+    openSession: () => assert.fail('no SQL is sent'),
     clock,
     memory: new HttpMemoryBudget(clock),
     net: { connect } as unknown as Net,

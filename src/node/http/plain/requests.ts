@@ -53,7 +53,7 @@ export class JsonSqlRunner {
     const { writes } = client.transaction;
     await request();
     // Committing only the key must not count as a write that has used `PRAGMA foreign_keys=OFF`.
-    if (client.transaction.writes === writes) client.lostPragma = undefined;
+    if (client.transaction.writes === writes) client.dropTableGuard = undefined;
   }
 
   /** Runs one statement inside a transaction that the caller manages. */

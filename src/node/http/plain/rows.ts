@@ -1,16 +1,15 @@
 /** Streams the rows of a statement as they are produced, one per line. */
 
-import type { Clock } from '../../../base/host/types.ts';
 import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
-import { noDatabaseError, UnreadResponse, type Engine, type RowStyle } from '../../../core/engine/index.ts';
+import { noDatabaseError, UnreadResponse, type RowStyle } from '../../../core/engine/index.ts';
 import { peerOf } from '../access.ts';
-import { reportLostPragma, sendChunk, type HttpExchange } from '../exchange.ts';
+import { sendChunk, sendResultHead, type HttpExchange } from '../exchange.ts';
 import { failureOf, MisdirectedRequest, needsLeader, invalidRequest, clientDisconnected } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { idempotencyKeyOf } from './once.ts';
 import { parametersOf, VALUE_STYLE } from './requests.ts';
 import { stringField, type JsonFields } from '../shape.ts';
-import { runSql } from '../statement.ts';
+import { runSql, type SqlHost } from '../statement.ts';
 
 const JSON_LINES_STYLE: RowStyle = {
   values: VALUE_STYLE,
@@ -30,8 +29,7 @@ export const allowsWrites = (fields: JsonFields): boolean => fields['changes'] =
  */
 export async function streamRows(
   exchange: HttpExchange,
-  engine: Engine,
-  clock: Clock,
+  { engine, clock, openSession }: SqlHost,
   database: string,
   fields: JsonFields,
   json: string,
@@ -42,18 +40,17 @@ export async function streamRows(
       '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
     throw invalidRequest(message);
   }
-  const dialect = { storedValues: true, strictNames: true, isHttp: true, isReader: !allowsWrites(fields) };
+  const options = { isReader: !allowsWrites(fields) };
   const request = { sql: stringField(fields, 'sql'), mode: 'query', style: JSON_LINES_STYLE } as const;
   const parameters = parametersOf(fields, json);
-  const session = engine.open(databaseKey(database), dialect, user, peerOf(exchange.request, exchange.isForwarded));
+  const session = openSession(databaseKey(database), options, user, peerOf(exchange.request, exchange.isForwarded));
   const onClose = (): void => session.disconnected();
   response.once('close', onClose);
   const writer = new ByteWriter(1024);
   const unread = new UnreadResponse(engine.unread, () => response.destroy());
   const flush = async (): Promise<void> => {
     if (response.destroyed) throw clientDisconnected();
-    reportLostPragma(exchange);
-    if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/x-ndjson' });
+    if (!response.headersSent) sendResultHead(exchange, { 'content-type': 'application/x-ndjson' });
     if (writer.offset > 0) await sendChunk(response, writer, unread);
   };
   const writeLastLine = (line: object): void => writer.raw(encodeUtf8(`${JSON.stringify(line)}\n`));

@@ -4,9 +4,17 @@
  */
 
 import type { Clock } from '../../base/host/types.ts';
+import type { DropTableGuard } from '../../core/engine/index.ts';
 
+/** Carries a record between members in both directions, so that it survives a leader change. */
+export const LOST_PRAGMA_HEADER = 'dqlite-node-lost-pragma';
 export const LOST_PRAGMA_MS = 600_000;
 export const MAX_LOST_PRAGMAS = 10_000;
+
+const LOST_PRAGMA_MESSAGE =
+  'DROP TABLE would delete or change rows in other tables, because PRAGMA foreign_keys=OFF was sent on another HTTP ' +
+  'stream and does not apply to this one. Send both on the same stream or in one request. Instead of drizzle-kit push, use ' +
+  'drizzle-kit generate and dqlite-node migrate. If those rows should change, send PRAGMA foreign_keys=ON first';
 
 interface PragmaRecord {
   /** The wall time of the last change. It orders the copies that members exchange. */
@@ -31,7 +39,8 @@ export class LostPragmas {
   }
 }
 
-export class LostPragma {
+export class LostPragma implements DropTableGuard {
+  readonly message: string = LOST_PRAGMA_MESSAGE;
   readonly #clock: Pick<Clock, 'wallMs'>;
   readonly #records: Map<string, PragmaRecord>;
   readonly #key: string;
