@@ -57,20 +57,9 @@ export interface DqliteErrorOptions {
   readonly sql?: string | undefined;
 }
 
-/** The message for a statement that was interrupted because of the time limit on the node's main thread. */
-export const STEP_TIMEOUT_MESSAGE = 'the statement ran longer than one step may take (maxStepMs)';
-
 export const STEP_TIMEOUT_HINT: string =
   'run the statement on a connection without temporary objects, attached databases or unusual pragmas, ' +
   'or start the nodes with a larger --max-step-ms';
-
-export const CONFLICT_MESSAGE =
-  'this transaction was rolled back because a concurrent transaction changed data that it had read. Retry it';
-/** Tells a client that the transaction conflicts with every commit, because one of its reads cannot be replayed. */
-export const LOCK_CONFLICT_MESSAGE: string = `${CONFLICT_MESSAGE} with the write lock, because it has a search or a long read`;
-/** Tells a client with `feature.optimistic` that a retry without the lock would probably conflict again. */
-export const ROWID_CONFLICT_MESSAGE =
-  'this transaction was rolled back because a concurrent transaction took the id of a row that it had inserted. Retry it';
 
 const ERROR_BRAND = Symbol.for('dqlite-node.DqliteError');
 

@@ -29,6 +29,3 @@ function matchesGlob(pattern: readonly string[], name: readonly string[]): boole
   while (pattern[p] === '*') p++;
   return p === pattern.length;
 }
-
-/** Returns the error message for a database that does not exist. */
-export const missingDatabaseText = (name: string): string => `the database ${JSON.stringify(name)} does not exist`;

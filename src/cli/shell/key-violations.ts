@@ -3,6 +3,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_CONSTRAINT_TRIGGER } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 import { queryStrings } from './dump.ts';
 import type { ShellQuery } from './session.ts';
 
@@ -63,5 +64,8 @@ export function isForeignKeyError(error: unknown): error is DqliteError {
   // ON DELETE RESTRICT fails with the error code for trigger constraints.
   if (sqliteCode === SQLITE_CONSTRAINT_TRIGGER) return message.includes('FOREIGN KEY');
   // A missing parent table is reported with "main.". The server rejects `PRAGMA foreign_keys=OFF` in a transaction.
-  return /no such table: main\.|foreign key mismatch|REFERENCES column|foreign_keys=OFF/.test(message);
+  return (
+    /no such table: main\.|foreign key mismatch|REFERENCES column/.test(message) ||
+    hasReason(error, 'foreignKeysStayOn')
+  );
 }

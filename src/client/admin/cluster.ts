@@ -8,7 +8,7 @@ import { statisticsFilterError } from '../../base/lib/statement-statistics.ts';
 import type { StatisticsFilter, StatisticsReport } from '../../base/lib/statement-statistics.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
 import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
-import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
+import { clientRole, type WireRequest, hasReason } from '../../protocol/wire/index.ts';
 import { resolvePromptly, resolveServers, type ClientHost } from '../host.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { expectKind, WireConnection, type WireReply, type ReplyOf } from '../transport/connection.ts';
@@ -437,7 +437,7 @@ export class Cluster {
     try {
       return await this.#withConnection(address, send, options);
     } catch (error) {
-      if (!(error instanceof DqliteError) || !error.message.startsWith('unrecognized request')) throw error;
+      if (!(error instanceof DqliteError) || !hasReason(error, 'unknownRequest')) throw error;
       throw unsupported(error);
     }
   }

@@ -4,6 +4,7 @@ import { sleep } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { parseNodeReport, type MemberReport, type NodeReport } from '../../protocol/report.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import type { CallOptions } from '../types.ts';
 import { parseJsonReply } from './permissions.ts';
@@ -140,7 +141,7 @@ class ErasureCall {
       return await this.#requestEntry(JSON.stringify({ kind: 'erase', database, notBefore }));
     } catch (error) {
       // An older leader may have taken over since the first request checked the version.
-      if (error instanceof DqliteError && error.message.includes('invalid permission change'))
+      if (error instanceof DqliteError && hasReason(error, 'invalidPermissionChange'))
         await this.#requestEntry('', INTERRUPTED_HINT);
       throw error;
     }

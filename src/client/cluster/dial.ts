@@ -1,7 +1,7 @@
 /** Requests to a specific server, which need not be the leader. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { feature } from '../../protocol/wire/index.ts';
+import { feature, hasReason } from '../../protocol/wire/index.ts';
 import { supportsReports } from '../admin/requests.ts';
 import { resolveServers, type ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
@@ -50,7 +50,7 @@ export function probeShrinking(host: ClientHost, address: string): Promise<boole
       return false;
     } catch (error) {
       if (!(error instanceof DqliteError) || error.sqliteCode === undefined) throw error;
-      return error.message.startsWith('database does not exists');
+      return hasReason(error, 'nothingToDump');
     }
   });
 }
@@ -83,7 +83,7 @@ export function sendWitnessSync(host: ClientHost, address: string, json: string)
       const reply = await connection.call({ kind: 'witnessSync', json });
       return reply.kind === 'report' ? reply.json : undefined;
     } catch (error) {
-      if (error instanceof DqliteError && error.message.startsWith('unrecognized request')) return 'unsupported';
+      if (error instanceof DqliteError && hasReason(error, 'unknownRequest')) return 'unsupported';
       throw error;
     }
   });

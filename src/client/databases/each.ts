@@ -2,8 +2,9 @@
 
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../../base/lib/errors.ts';
-import { missingDatabaseText, nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
+import { nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
+import { FAILURES } from '../../protocol/wire/index.ts';
 import type { Cluster, DatabaseSummary } from '../admin/cluster.ts';
 import { throwUsageError } from '../options.ts';
 import type { CallOptions } from '../types.ts';
@@ -78,7 +79,7 @@ export async function listMatching(cluster: Cluster, match: string, options?: Ca
 const wasDeleted = (database: string, error: unknown): boolean =>
   error instanceof DqliteError &&
   error.sqliteCode === SQLITE_CANTOPEN &&
-  error.message.includes(missingDatabaseText(database)) &&
+  error.message.includes(FAILURES.missingDatabase.text(database)) &&
   !database.includes('\uFFFD');
 
 /** Runs `work` on each database that still exists, and keeps the order of `names`. Rejects with DatabasesError or `onProgress`'s error. */

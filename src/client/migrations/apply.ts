@@ -7,6 +7,7 @@ import { quoteText } from '../../base/sql/quote.ts';
 import { searchNameWarnings } from '../../base/sql/search-names.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
@@ -256,7 +257,7 @@ function migrationError(error: DqliteError, { name }: Migration): DqliteError {
     message = ORPHANS_MESSAGE;
     hint =
       'the migration ran with foreign keys off and was rolled back: change its SQL so that it leaves no orphaned rows';
-  } else if (message.includes('foreign_keys=OFF')) {
+  } else if (hasReason(error, 'foreignKeysStayOn')) {
     message = 'DROP TABLE would delete or change rows in tables that reference this one';
     hint = 'add PRAGMA foreign_keys=OFF to the file to leave those rows unchanged';
   } else if (DOUBLE_QUOTED_STRING_ERROR.test(message)) {

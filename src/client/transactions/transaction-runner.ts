@@ -1,14 +1,8 @@
 /** Runs the callback of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
 
-import {
-  DqliteError,
-  isError,
-  LOCK_CONFLICT_MESSAGE,
-  messageOf,
-  ROWID_CONFLICT_MESSAGE,
-} from '../../base/lib/errors.ts';
+import { DqliteError, isError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
-import { feature } from '../../protocol/wire/index.ts';
+import { feature, hasReason } from '../../protocol/wire/index.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { CallTrace } from '../tracing/trace.ts';
@@ -118,14 +112,12 @@ async function runAttempt<T>(
   }
 }
 
-const isConflict = (error: unknown): boolean =>
+const isConflict = (error: unknown): error is DqliteError & { sqliteCode: typeof SQLITE_BUSY_SNAPSHOT } =>
   error instanceof DqliteError && error.sqliteCode === SQLITE_BUSY_SNAPSHOT;
 
-const isLockConflict = (error: unknown): boolean =>
-  isConflict(error) && messageOf(error).includes(LOCK_CONFLICT_MESSAGE);
+const isLockConflict = (error: unknown): boolean => isConflict(error) && hasReason(error, 'lockConflict');
 
-const isRowidConflict = (error: unknown): boolean =>
-  isConflict(error) && messageOf(error).includes(ROWID_CONFLICT_MESSAGE);
+const isRowidConflict = (error: unknown): boolean => isConflict(error) && hasReason(error, 'rowidConflict');
 
 /** Returns whether a transaction that failed with this error had no effect, so that it can be run again. */
 function hadNoEffect(thrown: unknown): boolean {

@@ -1,6 +1,6 @@
 /** Converts a FAILURE (wire spec section 4.6) into an error that reports whether anything was written. */
 
-import { DqliteError, STEP_TIMEOUT_MESSAGE, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
+import { DqliteError, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
 import type { DqliteErrorOptions, ErrorCode } from '../../base/lib/errors.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import {
@@ -20,7 +20,7 @@ import {
   SQLITE_PERM,
   SQLITE_READONLY_FROZEN,
 } from '../../base/lib/sqlite-codes.ts';
-import type { WireFailure } from '../../protocol/wire/index.ts';
+import { hasReason, type WireFailure } from '../../protocol/wire/index.ts';
 import { postgresqlHint } from '../parsing/postgresql-hints.ts';
 
 /** The statement that failed. */
@@ -36,8 +36,8 @@ export interface SentStatement {
   readonly reportsKeptRows: boolean;
 }
 
-function errorCode({ code, message }: WireFailure): ErrorCode {
-  switch (code) {
+function errorCode(failure: WireFailure): ErrorCode {
+  switch (failure.code) {
     case SQLITE_IOERR_NOT_LEADER:
     case LEGACY_IOERR_NOT_LEADER:
       return 'NOT_LEADER';
@@ -46,7 +46,7 @@ function errorCode({ code, message }: WireFailure): ErrorCode {
       return 'LEADERSHIP_LOST';
     case SQLITE_NOTFOUND:
       // Treat these as NOT_LEADER: a server that loses leadership closes the databases and statements of its connections.
-      return /^no (database opened|statement with)/.test(message) ? 'NOT_LEADER' : 'SQLITE';
+      return hasReason(failure, 'noDatabase') || hasReason(failure, 'noStatement') ? 'NOT_LEADER' : 'SQLITE';
     default:
       return 'SQLITE';
   }
@@ -64,8 +64,8 @@ const FROZEN_HINT =
   'if it has moved, connect to its new cluster. Otherwise an administrator can run: dqlite-node cluster unfreeze DATABASE';
 
 /** Returns the command that grants a missing permission. `admin` is cluster-wide, so it takes no database name. */
-function missingPermissionHint(message: string): string {
-  const words = message.includes('administer the cluster') ? 'admin' : 'RIGHT DATABASE';
+function missingPermissionHint(failure: WireFailure): string {
+  const words = hasReason(failure, 'needsAdmin') ? 'admin' : 'RIGHT DATABASE';
   return `an administrator can grant the permission: dqlite-node cluster grant CLIENT ${words}`;
 }
 
@@ -92,18 +92,18 @@ function notAuthorizedHint(sql: string): string {
 }
 
 /** Returns the hint for a failed request that has no SQL. */
-function requestHint({ code, message }: WireFailure): string | undefined {
-  if (code === SQLITE_AUTH) {
-    return message.includes('its certificate')
+function requestHint(failure: WireFailure): string | undefined {
+  if (failure.code === SQLITE_AUTH) {
+    return hasReason(failure, 'certificateRejected')
       ? 'connect with a certificate or a secret that the cluster accepts'
       : 'connect with the cluster secret: --secret-file FILE, or connect({ secret })';
   }
-  if (code === SQLITE_CANTOPEN && /^the database ".*" does not exist$/.test(message))
+  if (failure.code === SQLITE_CANTOPEN && hasReason(failure, 'missingDatabase'))
     return 'check the name, which is case-sensitive. Only a write without create: false or --no-create creates a database';
-  if (message.startsWith('no connection to remote server')) {
+  if (hasReason(failure, 'memberUnreachable')) {
     return 'check that the server is running and that the leader can reach it at its address in the cluster configuration';
   }
-  if (!message.startsWith('a configuration change')) return undefined;
+  if (!hasReason(failure, 'changeInProgress')) return undefined;
   return 'membership changes run one at a time, and a promotion waits until the new voter is running and has caught up';
 }
 
@@ -152,10 +152,10 @@ function errorWithDeepStack(code: ErrorCode, message: string, options: DqliteErr
 
 function hintFor(failure: WireFailure, code: ErrorCode, sent: SentStatement | undefined): string | undefined {
   if (failure.keptRows === true) return KEPT_ROWS_HINT;
-  if (failure.code === SQLITE_PERM) return missingPermissionHint(failure.message);
+  if (failure.code === SQLITE_PERM) return missingPermissionHint(failure);
   if (failure.code === SQLITE_READONLY_FROZEN) return FROZEN_HINT;
-  if (failure.message === STEP_TIMEOUT_MESSAGE) return STEP_TIMEOUT_HINT;
-  if (failure.code === SQLITE_BUSY && failure.message.includes(' in a queue')) return WRITE_QUEUE_HINT;
+  if (hasReason(failure, 'stepTimeout')) return STEP_TIMEOUT_HINT;
+  if (failure.code === SQLITE_BUSY && hasReason(failure, 'writeQueue')) return WRITE_QUEUE_HINT;
   if (failure.code === SQLITE_AUTH && sent !== undefined) return notAuthorizedHint(sent.sql);
   return (
     HINTS[code] ??

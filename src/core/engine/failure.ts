@@ -1,6 +1,5 @@
 /** Common errors that do not come from SQLite. The wire protocol sends them as FAILURE, with the codes of wire spec section 4.6. */
 
-import { missingDatabaseText } from '../../base/lib/name-pattern.ts';
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
@@ -14,6 +13,7 @@ import {
   SQLITE_OK,
   SQLITE_READONLY,
 } from '../../base/lib/sqlite-codes.ts';
+import { FAILURES } from '../../protocol/wire/index.ts';
 import { CANNOT_SHRINK_MESSAGE, SqlError } from '../sqlite/index.ts';
 
 /** This node is not the leader, and the request had no effect. */
@@ -35,13 +35,15 @@ export const clientClosed = (): SqlError =>
 
 export const emptyStatement = (): SqlError => new SqlError(SQLITE_OK, 'empty statement');
 
-export const statementTailError = (): SqlError => new SqlError(SQLITE_ERROR, 'nonempty statement tail');
+export const statementTailError = (): SqlError =>
+  new SqlError(SQLITE_ERROR, 'nonempty statement tail', -1, 'statementTail');
 
-export const noDatabaseError = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no database opened');
+export const noDatabaseError = (): SqlError => new SqlError(SQLITE_NOTFOUND, FAILURES.noDatabase.text);
 
-export const missingDatabase = (name: string): SqlError => new SqlError(SQLITE_CANTOPEN, missingDatabaseText(name));
+export const missingDatabase = (name: string): SqlError =>
+  new SqlError(SQLITE_CANTOPEN, FAILURES.missingDatabase.text(name));
 
-export const noStatementError = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no statement with the given id');
+export const noStatementError = (): SqlError => new SqlError(SQLITE_NOTFOUND, FAILURES.noStatement.text);
 
 /** The error that ends a result which the client will never read. */
 export const resultCanceled = (): SqlError =>
@@ -53,13 +55,7 @@ export const rowsFromExecError = (): SqlError =>
 /** Whether a statement fails if foreign key actions change rows: with `foreignKeyActionError`, or with the given message. */
 export type ForeignKeyGuard = 'none' | 'ignoredPragma' | { readonly message: string };
 
-export const foreignKeyActionError = (): SqlError =>
-  new SqlError(
-    SQLITE_ERROR,
-    'this statement would change rows in other tables through foreign key actions, because PRAGMA ' +
-      'foreign_keys=OFF has no effect inside a transaction. Run the pragma before BEGIN on the same connection ' +
-      '(reserve() in the client), and turn foreign keys back on after COMMIT',
-  );
+export const foreignKeyActionError = (): SqlError => new SqlError(SQLITE_ERROR, FAILURES.foreignKeysStayOn.text);
 
 export const cannotShrinkError = (): SqlError => new SqlError(SQLITE_IOERR_WRITE, CANNOT_SHRINK_MESSAGE);
 

@@ -25,6 +25,7 @@ import {
   writeResult,
   type WireRequest,
   type WireResponse,
+  FAILURES,
 } from '../../protocol/wire/index.ts';
 import {
   bytesToKey,
@@ -193,7 +194,7 @@ export class Dispatcher implements ResponseSink {
         return this.#runOrFail(() => this.#respond(handleRetain(node, this.#requester, request.json)));
       case 'heartbeat':
         // Unreachable: `decodeRequest` rejects this request.
-        return this.fail(DQLITE_PARSE, 'unrecognized request type');
+        return this.fail(DQLITE_PARSE, FAILURES.unknownRequest.text);
       case 'readIndex':
         if (this.#sendIndexUnderLock(request.id)) return;
         break;

@@ -6,7 +6,7 @@
 import { encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type DatabaseImage, type RowSource } from '../engine/index.ts';
-import { MAX_BODY_WORDS, responseType, writeHeader } from '../../protocol/wire/index.ts';
+import { MAX_BODY_WORDS, responseType, writeHeader, FAILURES } from '../../protocol/wire/index.ts';
 
 /** C dqlite shortens file names to this many bytes. */
 const MAX_FILE_NAME_SIZE = 1019;
@@ -26,7 +26,7 @@ export class DumpStream implements ChunkSource {
 
   /** Creates a stream for an image. Throws SqlError if `image` is undefined, which means that the database does not exist. */
   static of(image: DumpSource | undefined): DumpStream {
-    if (image === undefined) throw new SqlError(DQLITE_NOTFOUND, 'database does not exists');
+    if (image === undefined) throw new SqlError(DQLITE_NOTFOUND, FAILURES.nothingToDump.text);
     return new DumpStream(image);
   }
 

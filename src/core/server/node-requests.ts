@@ -17,7 +17,7 @@ import {
   SQLITE_PERM,
 } from '../../base/lib/sqlite-codes.ts';
 import { statisticsFilterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
-import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
+import { clientRole, type WireRequest, FAILURES } from '../../protocol/wire/index.ts';
 import {
   accessDenied,
   bytesToKey,
@@ -300,13 +300,13 @@ function encodeDatabaseCommands(entries: readonly RaftEntry[], key: string): Uin
 const RAFT_FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
   notLeader: { code: SQLITE_IOERR_NOT_LEADER, message: 'server is not the leader' },
   leadershipLost: { code: SQLITE_IOERR_LEADERSHIP_LOST, message: 'server has lost leadership' },
-  cannotChange: { code: SQLITE_BUSY, message: 'a configuration change is already in progress' },
+  cannotChange: { code: SQLITE_BUSY, message: FAILURES.changeInProgress.text },
   duplicateId: { code: SQLITE_ERROR, message: 'server ID already in use' },
   duplicateAddress: { code: SQLITE_ERROR, message: 'server address already in use' },
   badId: { code: SQLITE_ERROR, message: 'server ID is not valid' },
   badRole: { code: SQLITE_ERROR, message: 'server role is not valid' },
   notFound: { code: SQLITE_ERROR, message: 'Resource not found' },
-  noConnection: { code: SQLITE_ERROR, message: 'no connection to remote server available' },
+  noConnection: { code: SQLITE_ERROR, message: FAILURES.memberUnreachable.text },
   notClosed: {
     code: SQLITE_ERROR,
     message:

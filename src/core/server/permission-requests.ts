@@ -25,6 +25,7 @@ import {
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
+import { FAILURES } from '../../protocol/wire/index.ts';
 import type { RequestFailure, GatewayNode } from './gateway-node.ts';
 
 const CLIENT_ID_PATTERN = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
@@ -64,7 +65,7 @@ export function handlePermissions(
     if (fields['kind'] === 'erase') return handleErasure(fields, node.erasureRequests, finished);
     parsed = parseFreezeChange(fields) ?? parseQuotaChange(fields) ?? parsePermissionChange(fields);
   } catch (error) {
-    return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
+    return finished({ code: SQLITE_ERROR, message: FAILURES.invalidPermissionChange.text(messageOf(error)) });
   }
   if ('frozen' in parsed) return runFreezeCommand(engine, parsed, node.freezeObstacle?.(), changed);
   if ('pattern' in parsed) return changeQuota(engine, parsed, node.quotaObstacle?.(), changed);
@@ -168,9 +169,7 @@ function permissionChangeError(
     ({ client, right }) => right === 'admin' && (client === user || client === EVERYBODY),
   );
   if (!willBeOn || user === MEMBER_IDENTITY || isAdministrator) return undefined;
-  const message =
-    'you would no longer be able to administer the cluster: use the cluster secret, or grant yourself the "admin" permission first';
-  return { code: SQLITE_PERM, message };
+  return { code: SQLITE_PERM, message: FAILURES.needsAdmin.lockoutText };
 }
 
 function grantsAfter(grants: readonly PermissionGrant[], change: PermissionChange): readonly PermissionGrant[] {

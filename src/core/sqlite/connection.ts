@@ -5,7 +5,6 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
-import { STEP_TIMEOUT_MESSAGE } from '../../base/lib/errors.ts';
 import {
   SQLITE_AUTH,
   SQLITE_CONSTRAINT_COMMITHOOK,
@@ -60,7 +59,7 @@ import {
 } from './constants.ts';
 import { findCounters, readCounter, writeCounter } from './internals/counters.ts';
 import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts';
-import { SqlError, catchSqlError } from './error.ts';
+import { SqlError, catchSqlError, stepTimeoutError, TIMED_OUT } from './error.ts';
 import { StatementAnalysis, VIRTUAL_TABLES_SQL, VirtualTables } from './statement-analysis.ts';
 import { MainFile, type VersionSelector } from './main-file.ts';
 import { PlannerStatistics } from './planner-statistics.ts';
@@ -562,17 +561,18 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const primary = code & 0xff;
     // Use the recorded cause only for codes that a callback can produce. With any other code, the cause is stale.
     const isFromCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
-    const isLate = vfs.failureCause === STEP_TIMEOUT_MESSAGE;
+    const isLate = vfs.failureCause === TIMED_OUT;
     const cause = isFromCallback ? vfs.failureCause : undefined;
     vfs.failureCause = undefined;
     // A commit or an allocation was rejected because the time limit had expired.
     if (code === SQLITE_CONSTRAINT_COMMITHOOK || (isLate && (code === SQLITE_NOMEM || code === SQLITE_IOERR_NOMEM)))
-      return new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
+      return stepTimeoutError();
     if (code === SQLITE_NOMEM) return new SqlError(code, 'out of memory');
     if (code === SQLITE_AUTH && this.#analysis.limitError !== undefined)
       return new SqlError(SQLITE_TOOBIG, this.#analysis.limitError);
-    const message = cause ?? heap.string(exports.sqlite3_errmsg(this.pointer)) ?? 'unknown error';
     const offset = exports.sqlite3_error_offset(this.pointer);
+    if (cause === TIMED_OUT) return stepTimeoutError(code, offset);
+    const message = cause ?? heap.string(exports.sqlite3_errmsg(this.pointer)) ?? 'unknown error';
     return new SqlError(code, this.search.explain(message), offset);
   }
 

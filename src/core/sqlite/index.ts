@@ -3,12 +3,12 @@ export * from './authorizer.ts';
 export { ChangedRows, MAX_CHANGED_ROWS } from './changed-rows.ts';
 export { ChangesDigest } from './changes-digest.ts';
 export { SqlConnection, type ClientCounters, type ConnectionRole, type SqlStatement } from './connection.ts';
-export { catchSqlError, SqliteCrashError, SqlError } from './error.ts';
+export { catchSqlError, SqliteCrashError, SqlError, stepTimeoutError } from './error.ts';
 export type { PageSource } from './page-source.ts';
 export { ReadSet, type ReadDependencies } from './read-set.ts';
 export { Heap } from './internals/heap.ts';
 export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
-export { CANNOT_SHRINK_CAUSE, CANNOT_SHRINK_MESSAGE, type MainFile, type VersionSelector } from './main-file.ts';
+export { CANNOT_SHRINK_MESSAGE, type MainFile, type VersionSelector } from './main-file.ts';
 export {
   databasesFullMessage,
   LEGACY_MEMBER_TEXT,

@@ -10,6 +10,7 @@
  *    its `pin`. Those writes cannot be published.
  */
 
+import { FAILURES } from '../../protocol/wire/failure-messages.ts';
 import { spaceUsage, headerError, isUtf16, schemaCookie, rawPageCount } from '../pages/index.ts';
 import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 import type { PageSource } from './page-source.ts';
@@ -18,14 +19,9 @@ import { quotaError } from './size-limits.ts';
 /** The version that a connection reads, starting with its next SHARED lock. */
 export type VersionSelector = 'committed' | 'newest' | Pin;
 
-/** How every release begins `CANNOT_SHRINK_MESSAGE`. Clients recognize it, so it must not change. */
-export const CANNOT_SHRINK_CAUSE: string =
-  'a member of the cluster runs a dqlite version that cannot shrink databases (VACUUM, auto_vacuum, delete_database), ' +
-  'or a member has not responded since this node became leader';
-
 /** The error for a transaction that makes a database smaller (design rules, "Shrinking databases"). */
 export const CANNOT_SHRINK_MESSAGE: string =
-  `${CANNOT_SHRINK_CAUSE}. Find the member with "dqlite-node status". Start it if it is down, and upgrade or remove it ` +
+  `${FAILURES.cannotShrink.text}. Find the member with "dqlite-node status". Start it if it is down, and upgrade or remove it ` +
   'if it runs cowsql or C dqlite before 1.18.3';
 
 export class MainFile {

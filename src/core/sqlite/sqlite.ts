@@ -7,7 +7,6 @@
  * creates a new instance for the same page stores.
  */
 
-import { STEP_TIMEOUT_MESSAGE } from '../../base/lib/errors.ts';
 import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
 import { watchAllocations } from './internals/allocations.ts';
 import { enlargeStack } from './internals/stack.ts';
@@ -16,7 +15,7 @@ import { DIRECT_FUNCTION_FLAGS, ROWID_FUNCTION, STATUS_MEMORY_USED } from './con
 import type { CounterOffsets } from './internals/counters.ts';
 import type { DigestKernel } from './internals/digest-kernel.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
-import { SqliteCrashError, SqlError } from './error.ts';
+import { SqliteCrashError, SqlError, TIMED_OUT } from './error.ts';
 import type { Heap } from './internals/heap.ts';
 import { SearchVisibility } from './search/visibility.ts';
 import { StringFunctions } from './string-functions.ts';
@@ -410,7 +409,7 @@ export class Sqlite {
       // Never interrupt a statement that has published its transaction. SQLite calls the progress handler once more after a
       // commit, and the client would get an error for a committed change.
       if (!this.#isPastDeadline() || this.vfs.hasPublished) return 0;
-      this.vfs.failureCause = STEP_TIMEOUT_MESSAGE;
+      this.vfs.failureCause = TIMED_OUT;
       this.timedOut = true;
       return 1;
     } catch (error) {
@@ -460,7 +459,7 @@ export class Sqlite {
   /** Returns false after the time limit. The failed allocation then ends the compilation or long-running function. */
   #mayAllocate(): boolean {
     if (!this.isTimeLimited || !this.#failsAllocations || !this.#isPastDeadline() || this.vfs.hasPublished) return true;
-    this.vfs.failureCause = STEP_TIMEOUT_MESSAGE;
+    this.vfs.failureCause = TIMED_OUT;
     this.timedOut = true;
     // Allow allocations for a grace period: SQLite needs memory to roll back, or to continue without this allocation.
     this.deadlineMs = this.clockCheckedMs + this.#currentLimitMs / GRACE_DIVISOR;

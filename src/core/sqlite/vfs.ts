@@ -50,7 +50,7 @@ import {
   OPEN_MAIN_DB,
   OPEN_TEMP_DB,
 } from './constants.ts';
-import { SqlError } from './error.ts';
+import { SqlError, type TIMED_OUT } from './error.ts';
 import type { MainFile } from './main-file.ts';
 import { readFromSource, type PageSource } from './page-source.ts';
 import type { ReadSet } from './read-set.ts';
@@ -128,7 +128,7 @@ export class Vfs {
   /** The maximum number of pages that one transaction may write. */
   maxTransactionPages = 0;
   /** Why a callback has failed. The client gets this text instead of SQLite's "disk I/O error". */
-  failureCause: string | undefined = undefined;
+  failureCause: string | typeof TIMED_OUT | undefined = undefined;
   /** Overrides the time and random numbers that SQL functions see. If undefined, real values are used. */
   timeAndSeed: TimeAndSeed | undefined = undefined;
   /** Records what the running statement reads, for live queries. */

@@ -1,6 +1,6 @@
 /** Errors for HTTP clients. Each has a message and a machine-readable code. */
 
-import { sqliteCodeName, STEP_TIMEOUT_MESSAGE, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
+import { sqliteCodeName, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
 import {
   SQLITE_IOERR_LEADERSHIP_LOST,
   SQLITE_IOERR_NOT_LEADER,
@@ -86,17 +86,17 @@ export const uploadInterruptedError = (): HttpFailure => {
 export function failureOf(error: unknown): HttpFailure {
   if (error instanceof HttpFailure) return error;
   if (!(error instanceof SqlError)) throw error;
-  const { code, message } = error;
+  const { code, message, reason } = error;
   if (code === SQLITE_IOERR_LEADERSHIP_LOST) return outcomeUnknownError('the leader changed');
   if (code === SQLITE_IOERR_NOT_LEADER) return new HttpFailure('NOT_LEADER', 'this node is no longer the leader');
   if (code === SQLITE_OK) return new HttpFailure('SQL_NO_STATEMENT', 'the SQL string contains no statement');
-  if (message === 'nonempty statement tail') {
+  if (reason === 'statementTail') {
     return new HttpFailure(
       'SQL_MANY_STATEMENTS',
       'the SQL string contains more than one statement: send them separately',
     );
   }
-  const text = message === STEP_TIMEOUT_MESSAGE ? `${message}: ${STEP_TIMEOUT_HINT}` : message;
+  const text = reason === 'stepTimeout' ? `${message}: ${STEP_TIMEOUT_HINT}` : message;
   const status = code === SQLITE_PERM ? 403 : undefined;
   const extended = code > 0xff ? sqliteCodeName(code) : undefined;
   return new HttpFailure(sqliteCodeName(code & 0xff) ?? 'SQLITE_ERROR', text, status, extended);

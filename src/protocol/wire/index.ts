@@ -3,6 +3,7 @@
 export * from './codes.ts';
 export type { DumpedFile } from './fields.ts';
 export { type WireFailure, decodeFailure } from './failure.ts';
+export { FAILURES, hasReason } from './failure-messages.ts';
 export {
   type Frame,
   type FrameHeader,

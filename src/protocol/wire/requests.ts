@@ -9,6 +9,7 @@ import { DQLITE_PARSE, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { type RequestKind, requestType } from './codes.ts';
 import type { WireFailure } from './failure.ts';
 import { type MessageOf, indexByType, codecsOf } from './messages.ts';
+import { FAILURES } from './failure-messages.ts';
 
 const requestFields = {
   leader: { unused: 'unused64' },
@@ -125,7 +126,7 @@ export class UnsupportedRequestError extends DecodeError {
  */
 export function decodeRequest(type: number, schema: number, body: Uint8Array): WireRequest {
   const codec = supportedCodecs[type];
-  if (codec === undefined) throw new UnsupportedRequestError(DQLITE_PARSE, 'unrecognized request type');
+  if (codec === undefined) throw new UnsupportedRequestError(DQLITE_PARSE, FAILURES.unknownRequest.text);
   if (schema > codec.maxSchema) {
     const code = codec.maxSchema === 0 ? DQLITE_PARSE : SQLITE_ERROR;
     throw new UnsupportedRequestError(code, 'unrecognized schema version');

@@ -6,9 +6,9 @@ import { checkDatabaseExists, DumpReader, eachDatabase, LeaderAccess, listMatchi
 import type { WireConnection } from '../../client/internal.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
-import { missingDatabaseText } from '../../base/lib/name-pattern.ts';
 import { DQLITE_NOTFOUND, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
+import { FAILURES } from '../../protocol/wire/index.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
 import { fileNamesFor, foldFileName } from '../restore/file-names.ts';
 import { readDumpedPages } from './dumped-pages.ts';
@@ -76,7 +76,7 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
     const isAmbiguous = spellings.get(foldFileName(database))! > 1;
     if (resume && !isAmbiguous && (await files.kindOf?.(path)) === 'file') return { file: path, isKept: true };
     const missing = async (): Promise<DqliteError> =>
-      new DqliteError('SQLITE', missingDatabaseText(database), { sqliteCode: SQLITE_CANTOPEN });
+      new DqliteError('SQLITE', FAILURES.missingDatabase.text(database), { sqliteCode: SQLITE_CANTOPEN });
     const connection = await access.openChannel();
     const abort = (): void => connection.close(abortError(signal));
     signal.addEventListener('abort', abort);

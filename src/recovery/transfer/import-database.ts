@@ -11,10 +11,10 @@
  */
 
 import { sleep } from '../../base/host/index.ts';
-import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { DqliteError, messageOf, isError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { CANNOT_SHRINK_CAUSE } from '../../core/sqlite/index.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 import { fts5CopyProblem } from './fts5-rows.ts';
 import { hasAutoVacuum, layoutNotes, planImport, findRejectedDefinition } from './import-plan.ts';
 import type { ImportPlan, RowCopyPlan, ImportedObject } from './import-plan.ts';
@@ -196,7 +196,7 @@ class ImportRun {
     try {
       return (await this.#upload(source)) ? imported : undefined;
     } catch (error) {
-      if (hasAutoVacuum(source) && messageOf(error).includes(CANNOT_SHRINK_CAUSE)) return undefined;
+      if (hasAutoVacuum(source) && isError(error) && hasReason(error, 'cannotShrink')) return undefined;
       throw error;
     }
   }

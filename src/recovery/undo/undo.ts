@@ -1,7 +1,8 @@
 /** Rolls back tables or a whole database in a running cluster, or reverts one log entry (design rules, "Undo"). */
 
 import type { CommitVersions } from '../archive/index.ts';
-import { DqliteError, messageOf, STEP_TIMEOUT_MESSAGE } from '../../base/lib/errors.ts';
+import { DqliteError, messageOf, isError } from '../../base/lib/errors.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 import { tableFilter } from '../history/history.ts';
 import { openVersion } from '../restore/restored-source.ts';
 import { connectToLeader, type DatabaseAddress, type TransferConnection } from '../transfer/server-connection.ts';
@@ -136,7 +137,7 @@ async function commitUndo(planner: UndoPlanner, options: UndoOptions): Promise<s
       return [...notes, ...(await createDeferredIndexes(server, deferred))];
     } catch (error) {
       // If creating an index timed out, retry and create it after the commit, where the time limit is higher.
-      if (building === undefined || !messageOf(error).includes(STEP_TIMEOUT_MESSAGE)) throw error;
+      if (building === undefined || !isError(error) || !hasReason(error, 'causedByStepTimeout')) throw error;
       deferred.set(building.name, building.sql);
     }
   }

@@ -9,6 +9,7 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { DurationObserver } from '../../../base/lib/observer.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
+import { FAILURES } from '../../../protocol/wire/index.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import type { LongStepPause } from './pause.ts';
 
@@ -90,8 +91,7 @@ export class WriteLock {
     const isOneHolder = this.#owner !== undefined && nowMs - this.#acquiredAtMs >= waitedMs / 2;
     if (isOneHolder || this.grantCount === grants) return this.describeOwner();
     const wait = waitedMs < 1000 ? `${Math.round(waitedMs)} ms` : `${Math.round(waitedMs / 1000)} s`;
-    const others = `${this.grantCount - grants + 1} writers ahead of it held the lock in turn`;
-    return `this write waited ${wait} in a queue, while ${others} (${this.#queue.length} more waiting)`;
+    return FAILURES.writeQueue.text(wait, this.grantCount - grants + 1, this.#queue.length);
   }
 
   #setOwner(owner: LockOwner): void {

@@ -15,7 +15,6 @@ import { readJobOf, checkNoTail, type ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
 import { tryReadOnMainThread } from '../rows/fast-read.ts';
-import { isRowTooLarge } from '../rows/row-size.ts';
 import type { ReadRunners } from '../runners/read-runners.ts';
 import { StatementMeter } from '../statistics/meter.ts';
 import type { StatisticsStore } from '../statistics/store.ts';
@@ -138,7 +137,8 @@ export function runOnRunner(
   const read = readRunners!.start(job, new DatabaseImage(database), meter);
   const writer = new ByteWriter();
   const take = (): LiveResult | undefined => {
-    const hasOversizedRow = read.failure !== undefined && isRowTooLarge(read.failure, MAX_RESULT_BYTES);
+    // If the node's `maxRowBytes` is the lower limit, its error is reported instead.
+    const hasOversizedRow = read.failure?.reason === 'rowTooLarge' && maxRowBytes === MAX_RESULT_BYTES;
     const isComplete = !hasOversizedRow && read.fill(writer);
     if (hasOversizedRow || writer.offset > MAX_RESULT_BYTES) {
       const message = `the result of a live query exceeds ${MAX_RESULT_BYTES} bytes: add a LIMIT, or use changes()`;

@@ -15,11 +15,7 @@ export interface EncodedSizes {
 }
 
 export function rowTooLargeError(maxRowBytes: number): SqlError {
-  return new SqlError(SQLITE_TOOBIG, `a result row is larger than ${maxRowBytes} bytes`);
-}
-
-export function isRowTooLarge({ message }: SqlError, maxRowBytes: number): boolean {
-  return message === rowTooLargeError(maxRowBytes).message;
+  return new SqlError(SQLITE_TOOBIG, `a result row is larger than ${maxRowBytes} bytes`, -1, 'rowTooLarge');
 }
 
 /** Throws SqlError if the texts and blobs of the current row alone exceed `maxRowBytes`. Does not expand a `zeroblob`. */

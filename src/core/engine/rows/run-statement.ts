@@ -5,7 +5,6 @@
  */
 
 import { ByteWriter } from '../../../base/lib/bytes.ts';
-import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import {
   SQLITE_CONSTRAINT,
   SQLITE_CONSTRAINT_CHECK,
@@ -17,7 +16,6 @@ import {
   SQLITE_CORRUPT,
   SQLITE_DONE,
   SQLITE_ERROR,
-  SQLITE_INTERRUPT,
   SQLITE_NOMEM,
   SQLITE_OK,
   SQLITE_ROW,
@@ -32,6 +30,7 @@ import {
   STMT_FOREIGN_KEY_ACTION,
   STMT_INTEGRITY_CHECK,
   STMT_MAY_WRITE,
+  stepTimeoutError,
 } from '../../sqlite/index.ts';
 import type { ChangedRows, ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
 import { foreignKeyActionError, rowsFromExecError, type ForeignKeyGuard } from '../failure.ts';
@@ -190,7 +189,7 @@ function bufferRows(
       throw new SqlError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
     }
     // The time limit covers all steps together, because other clients are blocked until the last step is done.
-    if (sqlite.clockCheckedMs > endMs) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
+    if (sqlite.clockCheckedMs > endMs) throw stepTimeoutError();
   }
   unread?.admit(rows.offset);
   return rows;

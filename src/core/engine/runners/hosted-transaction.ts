@@ -4,9 +4,8 @@
  */
 
 import { ByteWriter, concatParts } from '../../../base/lib/bytes.ts';
-import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_ERROR, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import {
   STMT_DEFINES_SCHEMA,
   STMT_DELETE_DATABASE,
@@ -16,6 +15,7 @@ import {
   type SqlConnection,
   type Sqlite,
   type SqlStatement,
+  stepTimeoutError,
 } from '../../sqlite/index.ts';
 import { SchemaSizeLimiter } from '../database/schema-size.ts';
 import { SLICE_MS } from '../options.ts';
@@ -283,7 +283,7 @@ export class HostedTransaction {
     reply.rows = result?.copy();
     // SQLite may have continued after the time limit made an allocation or a page read fail.
     this.#mustRollBack = sqlite.timedOut && (limits.timeoutScope === 'pages' || kind !== 'pragma');
-    if (this.#mustRollBack) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
+    if (this.#mustRollBack) throw stepTimeoutError();
     const check = this.#recorded === undefined ? 'nothing' : checkToRecord(statement, kind, checked);
     if (typeof check === 'object' && clock.monotonicMs() < replayableUntilMs) this.#recorded!.push({ input, check });
     else if (check !== 'nothing') this.#recorded = undefined;

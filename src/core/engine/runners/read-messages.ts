@@ -1,6 +1,12 @@
 /** The messages between a node's main thread and its read runners (worker threads). */
 
-import type { ClientCounters, ReadDependencies, SqliteLimits, StatementCost } from '../../sqlite/index.ts';
+import {
+  SqlError,
+  type ClientCounters,
+  type ReadDependencies,
+  type SqliteLimits,
+  type StatementCost,
+} from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonFormat } from '../rows/form.ts';
 import type { ScanEvidence } from '../statistics/index-advice.ts';
@@ -92,7 +98,11 @@ export interface RunnerFailure {
   readonly code: number;
   readonly message: string;
   readonly offset: number;
+  readonly reason?: SqlError['reason'];
 }
+
+export const errorOf = ({ code, message, offset, reason }: RunnerFailure): SqlError =>
+  new SqlError(code, message, offset, reason);
 
 /** A runner sends this if its SQLite instance is broken. The node then terminates the thread. */
 export interface SqliteCrashMessage {

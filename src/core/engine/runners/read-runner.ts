@@ -2,10 +2,9 @@
 
 import type { Threads } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
-import { SqlError } from '../../sqlite/index.ts';
 import { JobStopwatch } from './job-stopwatch.ts';
 import { LONG_READ_MS, runnerLimitsOf, type Lane } from './read-lanes.ts';
-import type { FromReadRunner, ReadReply, ToReadRunner } from './read-messages.ts';
+import { errorOf, type FromReadRunner, type ReadReply, type ToReadRunner } from './read-messages.ts';
 import { main } from './read-program.ts';
 import type { RunnerPool } from './runner-pool.ts';
 import { RunnerThread } from './runner-thread.ts';
@@ -171,7 +170,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
       read.version.release();
     }
     if (message.kind === 'failed') {
-      read.failAfterChunk(message.bytes, new SqlError(message.code, message.message, message.offset));
+      read.failAfterChunk(message.bytes, errorOf(message));
       return;
     }
     read.computedMs += message.computedMs;

@@ -4,20 +4,25 @@
  */
 
 import { ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
-import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import { fingerprint } from '../../../base/lib/fingerprint.ts';
 import {
   SQLITE_BUSY_SNAPSHOT,
   SQLITE_CONSTRAINT,
   SQLITE_ERROR,
-  SQLITE_INTERRUPT,
   SQLITE_MISMATCH,
   SQLITE_RANGE,
   SQLITE_READONLY,
 } from '../../../base/lib/sqlite-codes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { ParameterTuple, type ParameterCursor } from '../../../protocol/wire/index.ts';
-import { catchSqlError, ChangesDigest, SqlError, STMT_LEAVES_STATE, STMT_MAY_WRITE } from '../../sqlite/index.ts';
+import {
+  catchSqlError,
+  ChangesDigest,
+  SqlError,
+  STMT_LEAVES_STATE,
+  STMT_MAY_WRITE,
+  stepTimeoutError,
+} from '../../sqlite/index.ts';
 import type { ClientCounters, SqlConnection, SqlStatement, TimeAndSeed, TimeLimits } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionMode, ExecutionRequest } from '../request.ts';
@@ -236,7 +241,7 @@ export function replayExactly(connection: SqlConnection, recorded: RecordedState
   connection.loadCounters(recorded.input.counters);
   if (resultDigest === NO_EFFECT.resultDigest) return sqlite.withTimeLimits(limits, () => openJournal(connection));
   const { outcome, check } = replay(connection, uncachedCompiler(connection), recorded, limits, true);
-  if (sqlite.timedOut) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
+  if (sqlite.timedOut) throw stepTimeoutError();
   if (check.resultDigest === resultDigest && check.changesDigest === changesDigest && check.rowid === rowid) return;
   if (outcome.error !== undefined && !isRepeatableError(outcome.error)) throw outcome.error;
   throw new SqlError(

@@ -1,7 +1,6 @@
 /** A runner's clock. It measures CPU time, and lets the node interrupt a job. */
 
 import type { ThreadHost } from '../../../base/host/types.ts';
-import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import type { SqliteEnvironment, SqlError } from '../../sqlite/index.ts';
 import { CONTROL_SLOT, type RunnerFailure, type SpillOptions } from './read-messages.ts';
@@ -9,9 +8,9 @@ import { CONTROL_SLOT, type RunnerFailure, type SpillOptions } from './read-mess
 const TIME_LIMIT_MESSAGE = 'the statement exceeded its time limit (maxStatementMs)';
 
 /** Converts an SqlError to plain data. A timeout gets a message that names `maxStatementMs`, followed by `advice`. */
-export function failureOf({ code, message, offset }: SqlError, advice: string = ''): RunnerFailure {
-  if (message === STEP_TIMEOUT_MESSAGE) return { code: SQLITE_INTERRUPT, message: TIME_LIMIT_MESSAGE + advice, offset };
-  return { code, message, offset };
+export function failureOf({ code, message, offset, reason }: SqlError, advice: string = ''): RunnerFailure {
+  if (reason === 'stepTimeout') return { code: SQLITE_INTERRUPT, message: TIME_LIMIT_MESSAGE + advice, offset };
+  return { code, message, offset, reason };
 }
 
 /** How often the thread's CPU time is sampled. Between samples, it is extrapolated from elapsed time. */

@@ -4,10 +4,14 @@
  */
 
 import { ByteWriter } from '../../../base/lib/bytes.ts';
-import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
-import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { SqlError, STMT_INTEGRITY_CHECK, STMT_NEEDS_RUNNER, type SqlStatement } from '../../sqlite/index.ts';
+import {
+  SqlError,
+  STMT_INTEGRITY_CHECK,
+  STMT_NEEDS_RUNNER,
+  type SqlStatement,
+  stepTimeoutError,
+} from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import { readJobOf } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
@@ -107,7 +111,7 @@ function readOnRunner(
   const { engine, database, storedValues } = client;
   const { connection, parameterCount } = statement;
   const { committed } = database.store;
-  client.statementEnded(kind, new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE));
+  client.statementEnded(kind, stepTimeoutError());
   connection.endLeftoverRead();
   // An uncommitted version could be undone while a runner reads it. Without a pin, any later version will do, so wait only once.
   running.isSlowRead =

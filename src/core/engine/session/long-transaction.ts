@@ -8,7 +8,7 @@ import { SQLITE_BUSY_SNAPSHOT, SQLITE_NOMEM } from '../../../base/lib/sqlite-cod
 import { catchSqlError, SqlError } from '../../sqlite/index.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import { notLeader, statementCanceled } from '../failure.ts';
-import type { ReadJob } from '../runners/read-messages.ts';
+import { errorOf, type ReadJob } from '../runners/read-messages.ts';
 import type {
   RunnerTransaction,
   LongWriteExecutor,
@@ -217,9 +217,7 @@ export class LongTransaction implements RunnerTransaction {
     if (isAnswered) this.#reply(step, result);
     // If the reply ended the transaction normally, this object is already closed and `#abort` does nothing.
     if (!isOpen || (hasChanged && !isAnswered)) {
-      this.#abort(
-        kind === 'run' || failure === undefined ? statementCanceled() : new SqlError(failure.code, failure.message),
-      );
+      this.#abort(kind === 'run' || failure === undefined ? statementCanceled() : errorOf({ ...failure, offset: -1 }));
     }
     if (step.callback !== undefined) this.#failLater(step);
     this.#sendNext();

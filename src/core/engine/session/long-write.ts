@@ -4,7 +4,7 @@
  * canceled at any time.
  */
 
-import { SqlError } from '../../sqlite/index.ts';
+import type { SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { notLeader } from '../failure.ts';
 import type { LockOwner } from '../database/write-lock.ts';
@@ -14,6 +14,7 @@ import { countersOf } from '../rows/run-statement.ts';
 import type { RunnerWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
 import { statementName } from '../text/sql-text.ts';
+import { errorOf } from '../runners/read-messages.ts';
 import { foreignKeyGuardOf } from './foreign-key-guard.ts';
 
 export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {
@@ -123,7 +124,7 @@ export class LongWrite implements RunnerWrite, LockOwner {
     this.#hasEnded = true;
     let error = rejection;
     if (error === undefined && failure !== undefined) {
-      error = new SqlError(failure.code, failure.message, failure.offset);
+      error = errorOf(failure);
       error.keptRows = version > 0;
     }
     // If the pages were rejected, reset the change counters, as SQLite does when a commit fails.

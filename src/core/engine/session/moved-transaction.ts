@@ -13,7 +13,7 @@ import { emptyStatement, statementCanceled } from '../failure.ts';
 import { defaultEngineOptions, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
-import type { ReadJob, RunnerFailure } from '../runners/read-messages.ts';
+import { errorOf, type ReadJob } from '../runners/read-messages.ts';
 import { RunnerRead } from '../runners/runner-read.ts';
 import { replayExactly } from '../runners/replay.ts';
 import type { StepResult } from '../runners/write-messages.ts';
@@ -30,8 +30,6 @@ import type { Timer } from '../../../base/host/types.ts';
 
 const NO_RECORD_MESSAGE =
   'this transaction was rolled back because the disk had no room for the record of its statements';
-
-const errorOf = ({ code, message, offset }: RunnerFailure): SqlError => new SqlError(code, message, offset);
 
 export class MovedTransaction {
   readonly #client: ClientState;

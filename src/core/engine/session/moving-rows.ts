@@ -4,9 +4,8 @@
  */
 
 import type { ByteWriter } from '../../../base/lib/bytes.ts';
-import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
-import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
+import { SqlError, type SqlConnection, stepTimeoutError } from '../../sqlite/index.ts';
 import type { DoneCallback, StreamEngine } from '../interfaces.ts';
 import type { RowCursor } from '../rows/cursor.ts';
 import { tryReadOnMainThread, type RunnerFallback } from '../rows/fast-read.ts';
@@ -130,7 +129,7 @@ export class RowsWithRunnerFallback extends RunnerRows {
     rejectIfClosed(this.#cursor.statement.connection);
     if (tryReadOnMainThread(this.#cursor, writer, this.#runnerFallback)) return true;
     this.remote = this.#runnerFallback.run();
-    this.#statementEnded(new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE));
+    this.#statementEnded(stepTimeoutError());
     return false;
   }
 }

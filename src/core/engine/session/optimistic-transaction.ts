@@ -12,6 +12,7 @@
 import { foldCase } from '../../../base/sql/quote.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
+import { FAILURES } from '../../../protocol/wire/index.ts';
 import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
 import {
   STMT_FOREIGN_KEY_ACTION,
@@ -38,7 +39,6 @@ import type { EncodedRowsOutcome, StatementCompiler } from '../runners/replay.ts
 import type { RecordedStatement, ReplayCheck, TransactionStatement } from '../runners/write-messages.ts';
 import { ReportedRowids, type RowidEntry } from './reported-rowids.ts';
 import { recordedBytesOf, TransactionRecord } from './transaction-record.ts';
-import { CONFLICT_MESSAGE, LOCK_CONFLICT_MESSAGE, ROWID_CONFLICT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { RowidReservation, RowidSequences } from '../database/rowid-sequences.ts';
 import type { RowidChooser, RowidInsert } from '../rows/rowid-insert.ts';
 import { normalize } from '../statistics/normalize.ts';
@@ -234,7 +234,7 @@ export class OptimisticTransaction {
       const isNewest = !connection.autocommit && (this.#replayFromVersion ?? file.version) === database.store.newest;
       if (!isNewest && this.#unrecordedRead !== undefined) {
         this.#countConflict(this.#unrecordedRead);
-        throw new SqlError(SQLITE_BUSY_SNAPSHOT, LOCK_CONFLICT_MESSAGE);
+        throw new SqlError(SQLITE_BUSY_SNAPSHOT, FAILURES.lockConflict.text);
       }
       const keepsPages = isNewest && connection.isWriting && this.#replayFromVersion === undefined;
       if (!keepsPages && !connection.autocommit) connection.rollBack();
@@ -377,7 +377,7 @@ export class OptimisticTransaction {
 
   #conflictError(): SqlError {
     const isRowid = this.#hasNewRowid && this.#client.prefersOptimistic;
-    return new SqlError(SQLITE_BUSY_SNAPSHOT, isRowid ? ROWID_CONFLICT_MESSAGE : CONFLICT_MESSAGE);
+    return new SqlError(SQLITE_BUSY_SNAPSHOT, isRowid ? FAILURES.rowidConflict.text : FAILURES.conflict.text);
   }
 
   #inputOf({ request, offset, usedParameters }: RequestStatement): TransactionStatement {

@@ -3,7 +3,6 @@
  * statement. Reads go to `dedicated-read.ts`. Any other statement runs to completion, or restarts on its slow path.
  */
 
-import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import {
   ChangesDigest,
@@ -101,8 +100,7 @@ function tryRunOnMainThread(
   pause.recordStep(startMs);
   // In a transaction, SQLite may have continued after the time limit made an allocation or a page read fail.
   const isLate =
-    (sqlite.timedOut && (inTransaction || outcome.error !== undefined)) ||
-    outcome.error?.message === STEP_TIMEOUT_MESSAGE;
+    (sqlite.timedOut && (inTransaction || outcome.error !== undefined)) || outcome.error?.reason === 'stepTimeout';
   if (mayMove && isLate && statement.connection.file.published === 0) {
     if (!inTransaction) database.slowWrites.add(request.key);
     return 'long';
@@ -136,7 +134,7 @@ function runRecorded(
   const checked = runChecked(statement, kind, timeAndSeed, new ChangesDigest(statement), run);
   const { outcome } = checked;
   if (client.record === undefined && (inTransaction || !connection.autocommit)) client.startRecord(record);
-  if (sqlite.timedOut || (mayMove && outcome.error?.message === STEP_TIMEOUT_MESSAGE)) {
+  if (sqlite.timedOut || (mayMove && outcome.error?.reason === 'stepTimeout')) {
     // Success after a timeout means that SQLite continued past a failed allocation, which a replay could not reproduce.
     if (!mayMove && outcome.error === undefined) record.drop();
     return outcome;

@@ -8,6 +8,7 @@
 import { EPOCHS_DATABASE, FILES_PREFIX, PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../../base/lib/sqlite-codes.ts';
+import { FAILURES } from '../../../protocol/wire/index.ts';
 import { SqlError, type Sqlite } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { Erasures } from './erasures.ts';
@@ -34,11 +35,10 @@ export type PermissionLevel = (typeof PERMISSIONS)[number];
 /** Numeric permission levels. Each level includes the lower ones. */
 export const PERMISSION_LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
-const ACTION_VERBS: Readonly<Record<PermissionLevel, string>> = {
+const ACTION_VERBS: Readonly<Record<Exclude<PermissionLevel, 'admin'>, string>> = {
   read: 'read',
   write: 'write to',
   owner: 'change the schema of',
-  admin: 'administer',
 };
 
 export interface PermissionGrant {
@@ -235,7 +235,8 @@ function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
 
 /** The error for a client that lacks a permission. `key` is the database name as a byte string. */
 export function accessDenied(key: string, right: PermissionLevel): SqlError {
+  if (right === 'admin') return new SqlError(SQLITE_PERM, FAILURES.needsAdmin.text);
   const name = decodeUtf8(keyToBytes(key));
-  const what = right === 'admin' ? 'the cluster' : `the database ${JSON.stringify(name)}`;
+  const what = `the database ${JSON.stringify(name)}`;
   return new SqlError(SQLITE_PERM, `this client has no right to ${ACTION_VERBS[right]} ${what}`);
 }
