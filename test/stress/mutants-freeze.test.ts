@@ -24,7 +24,7 @@ const MUTANTS = [
       find: 'function drainWrites(engine, key, finished) {',
       replace: 'function drainWrites(engine, key, finished) { return finished();',
     },
-    file: 'core/engine/admin/freeze',
+    file: 'core/engine/freeze',
     failure: /one answer/,
   },
 ];
