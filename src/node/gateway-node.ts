@@ -6,7 +6,7 @@ import { ByteWriter } from '../base/lib/bytes.ts';
 import { messageOf, type DqliteError } from '../base/lib/errors.ts';
 import { toJson } from '../base/lib/json.ts';
 import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
-import { findServer, type Raft } from '../core/raft/index.ts';
+import { findServer, type MemberFlag, type Raft } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
 import { rejectConnection } from './connection-set.ts';
@@ -21,13 +21,9 @@ export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boole
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
 /** Returns the address of another voter or standby that has reported this support. Undefined support means no response yet. */
-function memberWith(
-  raft: Raft,
-  feature: 'supportsFreezing' | 'supportsQuotas',
-  support: false | undefined,
-): string | undefined {
+function memberWith(raft: Raft, feature: MemberFlag, support: false | undefined): string | undefined {
   return raft.configuration.servers.find(
-    ({ id, role }) => id !== raft.id && role !== 'spare' && raft.progress?.get(id)?.[feature] === support,
+    ({ id, role }) => id !== raft.id && role !== 'spare' && raft.progress?.get(id)?.reports(feature) === support,
   )?.address;
 }
 

@@ -301,7 +301,7 @@ function createLeases(
     },
     voterWithoutFencing: () =>
       raft.configuration.servers.find(
-        ({ id, role }) => role === 'voter' && raft.progress?.get(id)?.supportsFencing === false,
+        ({ id, role }) => role === 'voter' && raft.progress?.get(id)?.reports('supportsFencing') === false,
       )?.address,
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
     transferTo(address) {

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { FileError } from '../../src/base/host/index.ts';
 import { surveyCluster } from '../../src/client/cluster/survey.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
+import type { MemberFlag, PeerProgress } from '../../src/core/raft/index.ts';
 import { WitnessWorld, type Machine } from './witness/world.ts';
 
 /** Runs a script on two voters that have a witness. */
@@ -24,6 +25,11 @@ async function findingsOf(world: WitnessWorld, { address }: Machine): Promise<st
   return findings!.map(({ severity, kind, message }) => `${severity} ${kind}: ${message}`).join('\n');
 }
 
+function hideFlag(progress: PeerProgress, hidden: MemberFlag): void {
+  const reports = progress.reports.bind(progress);
+  progress.reports = flag => flag !== hidden && reports(flag);
+}
+
 test('reports a member that does not enforce freezing only while a database is frozen', () =>
   withPair(async (world, leader) => {
     const { cluster } = new LeaderAccess(world.clientHost, [leader.address]);
@@ -32,7 +38,7 @@ test('reports a member that does not enforce freezing only while a database is f
     assert.equal(await findingsOf(world, leader), '');
     // The follower is downgraded.
     const [progress] = leader.replica!.raft.progress!.values();
-    Object.defineProperty(progress, 'supportsFreezing', { get: () => false, set() {} });
+    hideFlag(progress!, 'supportsFreezing');
     assert.match(
       await findingsOf(world, leader),
       new RegExp(`^problem freeze-not-enforced: .* remove ${progress!.peer.address}$`),
@@ -47,7 +53,7 @@ test('a member that ignores quotas is reported, and prevents setting a quota but
     await cluster.setQuota('a', 1e6);
     assert.equal(await findingsOf(world, leader), '');
     const [progress] = leader.replica!.raft.progress!.values();
-    Object.defineProperty(progress, 'supportsQuotas', { get: () => false, set() {} });
+    hideFlag(progress!, 'supportsQuotas');
     assert.match(await findingsOf(world, leader), /^warning quota-not-enforced: /);
     await assert.rejects(cluster.setQuota('b', 1e6), /runs a version that would ignore it/);
     await cluster.removeQuota('a');

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { encodeFeatures, wantsCommitAnnouncements } from './features.ts';
+import { encodeFeatures, flagsOf, hasFlag } from './features.ts';
 import { append, ELECTION_TIMEOUT_MS, sent, Single } from './raft.test.helpers.ts';
 
 const SILENT = encodeFeatures(ELECTION_TIMEOUT_MS);
@@ -78,7 +78,7 @@ test("a follower's responses indicate whether its replica has readers", () => {
   const asks = (): boolean => {
     const [answer] = sent(single.receive(2, append(1, 1, 1)));
     assert.ok(answer?.message.kind === 'appendEntriesResult');
-    return wantsCommitAnnouncements(answer.message.features);
+    return hasFlag(flagsOf(answer.message.features), 'wantsCommitAnnouncements');
   };
   assert.equal(asks(), false);
   single.step({ kind: 'wantCommits', isWanted: true });

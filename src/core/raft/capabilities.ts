@@ -24,8 +24,8 @@ export const NO_CAPABILITIES: Capabilities = {
 export function capabilitiesOf(members: readonly PeerProgress[]): Capabilities {
   return {
     hasLegacyMembers: members.some(({ shrinkSupport }) => shrinkSupport.canShrink !== true),
-    acceptsParts: members.every(({ acceptsParts }) => acceptsParts !== false),
-    acceptsForks: members.every(({ acceptsForks }) => acceptsForks !== false),
-    membersHavePageFiles: members.every(({ hasPageFile }) => hasPageFile !== false),
+    acceptsParts: members.every(member => member.reports('acceptsParts') !== false),
+    acceptsForks: members.every(member => member.reports('acceptsForks') !== false),
+    membersHavePageFiles: members.every(member => member.reports('hasPageFile') !== false),
   };
 }

@@ -5,37 +5,49 @@
  * ("Shrinking databases").
  * - Bits 32-55: the election timeout, or 0 without leases. The member refuses to vote for this long after it hears from its
  * leader, and after it starts ("Leases").
- * - Bit 0: the member can apply transaction parts ("Large transactions").
- * - Bit 1: the member asks the leader to announce commits ("Local reads").
- * - Bit 2: the member applies transactions of any size without extra memory ("The page file").
- * - Bit 3: the member can apply forks ("Forks"). Bit 9: it accepts snapshots that store shared pages once ("Forks").
- * - Bit 4: the member's databases are damaged, so it asks the leader for a snapshot ("Repair").
- * - Bit 5: the member accepts page deltas. `peers` sets this bit; the core never does ("Page deltas").
+ * - Bits 0-5, 9, 12-13 and 15: the flags in `FLAGS`.
  * - Bits 6-8 and 10-11: the low and high bits of the member's level of spare disk space ("Full disks").
- * - Bit 12: as a leader, the member rejects clients of old epochs ("Fencing").
- * - Bit 13: as a leader, the member enforces quotas ("Quotas").
- * - Bit 15: as a leader, the member rejects writes to frozen databases ("Frozen databases").
  * - Bits 16-17: the state of the member's disk. Bits 18-31: its latency in milliseconds, or 0 if unknown ("Slow disks").
  */
 
 import { MIB } from '../../base/lib/bytes.ts';
 import type { DiskReport, DiskState } from './types.ts';
 
+/** The position of each flag in the word. */
+const FLAGS = {
+  /** The member can apply transaction parts ("Large transactions"). */
+  acceptsParts: 0,
+  /** Clients read the member's local replica, so it asks the leader to announce each commit ("Local reads"). */
+  wantsCommitAnnouncements: 1,
+  /** The member applies transactions of any size without extra memory ("The page file"). */
+  hasPageFile: 2,
+  /** The member can apply forks ("Forks"). */
+  acceptsForks: 3,
+  /** The member's databases are damaged, so it asks the leader for a snapshot ("Repair"). */
+  isDamaged: 4,
+  /** The member accepts page deltas. `peers` sets this bit; the core never does ("Page deltas"). */
+  acceptsDeltas: 5,
+  /** The member accepts snapshots that store shared pages once ("Forks"). */
+  acceptsSharedPages: 9,
+  /** As a leader, the member rejects clients of old epochs ("Fencing"). */
+  supportsFencing: 12,
+  /** As a leader, the member enforces quotas ("Quotas"). */
+  supportsQuotas: 13,
+  /** As a leader, the member rejects writes to frozen databases ("Frozen databases"). */
+  supportsFreezing: 15,
+} as const;
+
+export type MemberFlag = keyof typeof FLAGS;
+
+const bitOf = (flag: MemberFlag): bigint => 1n << BigInt(FLAGS[flag]);
+
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
 const DQLITE_NODE_SIGNATURE = 0xd7n;
 const SIGNATURE_SHIFT = 56n;
 const TIMEOUT_SHIFT = 32n;
 const TIMEOUT_MASK = 0xffffffn;
-const ACCEPTS_PARTS = 1n;
-const WANTS_COMMIT_ANNOUNCEMENTS = 2n;
-const HAS_PAGE_FILE = 4n;
-const ACCEPTS_FORKS = 8n;
-const IS_DAMAGED = 16n;
-const ACCEPTS_DELTAS = 32n;
-const ACCEPTS_SHARED_PAGES = 1n << 9n;
-const SUPPORTS_FENCING = 1n << 12n;
-const SUPPORTS_QUOTAS = 1n << 13n;
-const SUPPORTS_FREEZING = 1n << 15n;
+const ALL_FLAGS = Object.values(FLAGS).reduce((mask, bit) => mask | (1n << BigInt(bit)), 0n);
+const ACCEPTS_DELTAS = bitOf('acceptsDeltas');
 const DISK_STATE_SHIFT = 16n;
 const DISK_STATE_MASK = 3n;
 const DISK_LATENCY_SHIFT = 18n;
@@ -56,18 +68,12 @@ const SPARE_LEVEL_MASK = SPARE_LEVEL_BITS.reduce((mask, bit) => mask | (1n << bi
 /** What is assumed of a member that reports nothing. */
 export const UNMEASURED_DISK: DiskReport = { state: 'healthy', latencyMs: undefined };
 
+/** Returns the word of this version, in which every flag is set unless it depends on the state of the node. */
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
-  const requests = (wantsCommits ? WANTS_COMMIT_ANNOUNCEMENTS : 0n) | (isDamaged ? IS_DAMAGED : 0n);
-  const bits =
-    ACCEPTS_PARTS |
-    HAS_PAGE_FILE |
-    ACCEPTS_FORKS |
-    ACCEPTS_SHARED_PAGES |
-    SUPPORTS_FENCING |
-    SUPPORTS_QUOTAS |
-    SUPPORTS_FREEZING |
-    requests;
+  let bits = ALL_FLAGS & ~ACCEPTS_DELTAS;
+  if (!wantsCommits) bits &= ~bitOf('wantsCommitAnnouncements');
+  if (!isDamaged) bits &= ~bitOf('isDamaged');
   return (DQLITE_NODE_SIGNATURE << SIGNATURE_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
@@ -80,21 +86,13 @@ export function electionTimeoutOf(features: bigint | undefined): number | undefi
   return isDqliteNode(features) ? Number((features >> TIMEOUT_SHIFT) & TIMEOUT_MASK) : undefined;
 }
 
-/** Returns whether a member can apply parts of transactions. */
-export function acceptsParts(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & ACCEPTS_PARTS) !== 0n;
+/** Returns the flags of a word as a small integer, which `hasFlag` tests without allocating. A C member has none. */
+export function flagsOf(features: bigint | undefined): number {
+  return isDqliteNode(features) ? Number(features & ALL_FLAGS) : 0;
 }
 
-export function hasPageFile(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & HAS_PAGE_FILE) !== 0n;
-}
-
-export function acceptsForks(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & ACCEPTS_FORKS) !== 0n;
-}
-
-export function acceptsSharedPages(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & ACCEPTS_SHARED_PAGES) !== 0n;
+export function hasFlag(flags: number, flag: MemberFlag): boolean {
+  return (flags & (1 << FLAGS[flag])) !== 0;
 }
 
 export function withDeltas(features: bigint): bigint {
@@ -102,23 +100,7 @@ export function withDeltas(features: bigint): bigint {
 }
 
 export function acceptsDeltas(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & ACCEPTS_DELTAS) !== 0n;
-}
-
-export function supportsFencing(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & SUPPORTS_FENCING) !== 0n;
-}
-
-export function supportsQuotas(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & SUPPORTS_QUOTAS) !== 0n;
-}
-
-export function supportsFreezing(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & SUPPORTS_FREEZING) !== 0n;
-}
-
-export function isDamaged(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & IS_DAMAGED) !== 0n;
+  return hasFlag(flagsOf(features), 'acceptsDeltas');
 }
 
 export function withDiskReport(features: bigint, { state, latencyMs = 0, spareBytes }: DiskReport): bigint {
@@ -155,8 +137,4 @@ function decodeSpareBytes(features: bigint): number | undefined {
 /** Returns 0 for a member that is fit to lead, and up to 2 for one that should leave that to a member of a lower rank. */
 export function leadershipRank(member: { readonly disk: DiskReport; readonly isDamaged: boolean }): number {
   return DISK_STATES.indexOf(member.isDamaged ? 'unwritable' : member.disk.state);
-}
-
-export function wantsCommitAnnouncements(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & WANTS_COMMIT_ANNOUNCEMENTS) !== 0n;
 }

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeFeatures } from './features.ts';
+import { PeerProgress } from './progress.ts';
 import { command, ELECTION_TIMEOUT_MS, kinds, sent, Single } from './raft.test.helpers.ts';
 import type { RaftOutput } from './types.ts';
 
@@ -140,4 +141,29 @@ test('sends a commit index beyond the matched entries only to a connected dqlite
   assert.deepEqual(commitsIn(ours.tick()), []);
   ours.receive(2, { kind: 'readProbeResult', term: ours.raft.term, number: 0, lastIndex: 3, features: C });
   assert.deepEqual(commitsIn(ours.tick()), [2]);
+});
+
+test('each flag keeps its released bit, is unknown before the first reply, and is false for a C member', () => {
+  assert.equal(encodeFeatures(1000), 0xd70003e8_0000b20dn);
+  assert.equal(encodeFeatures(0, true, true), 0xd7000000_0000b21fn);
+  for (const [flag, bit] of [
+    ['acceptsParts', 0x1n],
+    ['wantsCommitAnnouncements', 0x2n],
+    ['hasPageFile', 0x4n],
+    ['acceptsForks', 0x8n],
+    ['isDamaged', 0x10n],
+    ['acceptsDeltas', 0x20n],
+    ['acceptsSharedPages', 0x200n],
+    ['supportsFencing', 0x1000n],
+    ['supportsQuotas', 0x2000n],
+    ['supportsFreezing', 0x8000n],
+  ] as const) {
+    const progress = new PeerProgress({ id: 2n, address: 'n2' }, 1);
+    assert.equal(progress.reports(flag), undefined);
+    const reported = [undefined, (0xd7n << 56n) | bit, OURS & ~bit, bit].map(word => {
+      progress.recordFeatures(word);
+      return progress.reports(flag);
+    });
+    assert.deepEqual(reported, [false, true, false, false], flag);
+  }
 });

@@ -13,20 +13,7 @@
  */
 
 import { Queue } from '../../base/lib/queue.ts';
-import {
-  acceptsForks,
-  acceptsSharedPages,
-  acceptsParts,
-  diskReportOf,
-  electionTimeoutOf,
-  supportsFencing,
-  supportsFreezing,
-  supportsQuotas,
-  hasPageFile,
-  isDamaged,
-  UNMEASURED_DISK,
-  wantsCommitAnnouncements,
-} from './features.ts';
+import { diskReportOf, electionTimeoutOf, flagsOf, hasFlag, UNMEASURED_DISK, type MemberFlag } from './features.ts';
 import { ShrinkSupport } from './shrink-support.ts';
 import type { DiskReport, LogIndex, RaftPeer } from './types.ts';
 
@@ -96,30 +83,13 @@ export class PeerProgress {
   readonly shrinkSupport: ShrinkSupport = new ShrinkSupport();
   /** Entries up to this index may shrink a database: earlier leaders appended them before this member received the log. */
   maybeShrunkIndex: LogIndex = 0;
-  /** Whether the member can apply transaction parts, and whether it can apply forks; undefined until it replies. */
-  acceptsParts: boolean | undefined = undefined;
-  acceptsForks: boolean | undefined = undefined;
-  /** Whether the member can keep its databases on disk; undefined before the first reply. */
-  hasPageFile: boolean | undefined = undefined;
-  /** Whether the member enforces fencing when it leads; undefined before the first reply. */
-  supportsFencing: boolean | undefined = undefined;
-  /** Whether the member enforces quotas when it leads; undefined before the first reply. */
-  supportsQuotas: boolean | undefined = undefined;
-  /** Whether the member rejects writes to frozen databases when it leads; undefined before the first reply. */
-  supportsFreezing: boolean | undefined = undefined;
-  /** Whether the member wants each commit announced immediately, because clients read its local replica. */
-  wantsCommitAnnouncements = false;
   /** The commit index in the last message to the member. */
   announcedCommit: LogIndex = 0;
   /** The index of the last transaction part that was withheld because the member may be unable to apply it. */
   withheldPart: LogIndex = 0;
   /** The index of the last fork that was withheld because the member may be unable to apply it. */
   withheldFork: LogIndex = 0;
-  /** Whether the member has reported that its databases are damaged. */
-  isDamaged = false;
   disk: DiskReport = UNMEASURED_DISK;
-  /** Whether the member accepts snapshots that contain pages shared between databases only once. */
-  acceptsSharedPages = false;
   /** To repair the member, the leader sends a snapshot instead of the entries up to this index (see `repair.ts`). */
   repairIndex: LogIndex = 0;
   /** During a repair, the deadline for the snapshot transfer to start. Otherwise, the earliest time for the next repair. */
@@ -130,6 +100,8 @@ export class PeerProgress {
   rejectionsOfAckedEntry = 0;
   /** The feature word of the last reply, cached because decoding it for each reply would allocate a dozen BigInts. */
   #features: bigint | undefined = undefined;
+  /** The flags of that word; undefined before the first reply. */
+  #flags: number | undefined = undefined;
   readonly #inflight = new Queue<InflightMessage>();
   #inflightBytes = 0;
   #unacked: UnackedMessage[] = [];
@@ -139,9 +111,23 @@ export class PeerProgress {
     this.next = next;
   }
 
+  /**
+   * Returns whether the member's last reply had a flag, or undefined before its first reply. The result is kept while the
+   * member is down, so check `isVersionKnown` before sending entries that depend on it.
+   */
+  reports(flag: MemberFlag): boolean | undefined {
+    return this.#flags === undefined ? undefined : hasFlag(this.#flags, flag);
+  }
+
+  get isDamaged(): boolean {
+    return this.reports('isDamaged') === true;
+  }
+
   /** Returns whether the member wants commit announcements and has not been sent this commit index yet. */
   needsCommitAnnounced(index: LogIndex): boolean {
-    return this.wantsCommitAnnouncements && this.state === 'pipeline' && this.announcedCommit < index;
+    return (
+      this.reports('wantsCommitAnnouncements') === true && this.state === 'pipeline' && this.announcedCommit < index
+    );
   }
 
   /**
@@ -182,20 +168,12 @@ export class PeerProgress {
   recordFeatures(features: bigint | undefined): boolean {
     if (this.isVersionKnown && features === this.#features) return false;
     this.#features = features;
+    this.#flags = flagsOf(features);
     this.isVersionKnown = true;
     this.shrinkSupport.recordFeatures(features);
     this.electionTimeoutMs = electionTimeoutOf(features);
-    this.acceptsParts = acceptsParts(features);
-    this.acceptsForks = acceptsForks(features);
-    this.acceptsSharedPages = acceptsSharedPages(features);
-    this.isDamaged = isDamaged(features);
     if (!this.isDamaged) this.failedRepairs = 0;
     this.disk = diskReportOf(features);
-    this.hasPageFile = hasPageFile(features);
-    this.supportsFencing = supportsFencing(features);
-    this.supportsQuotas = supportsQuotas(features);
-    this.supportsFreezing = supportsFreezing(features);
-    this.wantsCommitAnnouncements = wantsCommitAnnouncements(features);
     return true;
   }
 

@@ -195,12 +195,11 @@ export class LogReplicator {
 
   /** Returns the last index withheld from the member, as possibly unsupported or to force a repair; 0 if none. */
   #lastWithheldIndex(progress: PeerProgress): LogIndex {
-    const { isVersionKnown, shrinkSupport, acceptsParts, acceptsForks, maybeShrunkIndex, withheldPart, withheldFork } =
-      progress;
+    const { isVersionKnown, shrinkSupport, maybeShrunkIndex, withheldPart, withheldFork } = progress;
     const shrunk =
       isVersionKnown && shrinkSupport.canShrink === true ? 0 : Math.max(this.#core.lastShrinkIndex, maybeShrunkIndex);
-    const part = isVersionKnown && acceptsParts === true ? 0 : withheldPart;
-    const fork = isVersionKnown && acceptsForks === true ? 0 : withheldFork;
+    const part = isVersionKnown && progress.reports('acceptsParts') === true ? 0 : withheldPart;
+    const fork = isVersionKnown && progress.reports('acceptsForks') === true ? 0 : withheldFork;
     return Math.max(shrunk, part, fork, progress.repairIndex);
   }
 
@@ -210,8 +209,8 @@ export class LogReplicator {
     firstIndex: LogIndex,
     entries: readonly RaftEntry[],
   ): readonly RaftEntry[] {
-    const acceptsParts = progress.isVersionKnown && progress.acceptsParts === true;
-    if (acceptsParts && progress.acceptsForks === true) return entries;
+    const acceptsParts = progress.isVersionKnown && progress.reports('acceptsParts') === true;
+    if (acceptsParts && progress.reports('acceptsForks') === true) return entries;
     const { isPart, isFork } = this.#core.settings;
     const position = entries.findIndex(
       ({ type, data }) => type === 'command' && (isFork(data) || (!acceptsParts && isPart(data))),

@@ -6,7 +6,7 @@ import { clusterStatus, deriveStatus, surveyCluster } from '../../client/cluster
 import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
 import { VERSION } from '../../base/lib/version.ts';
-import type { RaftServer } from '../../core/raft/index.ts';
+import type { MemberFlag, RaftServer } from '../../core/raft/index.ts';
 import { readRecovery, type FollowerMonitor, type ReplicaEvent, type Replica } from '../../core/replica/index.ts';
 import type { Leases } from '../../core/server/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
@@ -209,8 +209,8 @@ function witnessFindings(
 }
 
 /** Lists the members without a feature. Enabling it checks the versions, but older members can join or be promoted later. */
-function addressesWithout(raft: NodeParts['raft'], feature: 'supportsFreezing' | 'supportsQuotas'): string {
-  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.[feature] === false);
+function addressesWithout(raft: NodeParts['raft'], feature: MemberFlag): string {
+  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.reports(feature) === false);
   return older.map(({ address }) => address).join(', ');
 }
 
