@@ -8,11 +8,8 @@ import type { SqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
 import { notLeader } from '../failure.ts';
 import type { DoneCallback } from '../interfaces.ts';
+import { createTablesSql } from '../settings/system-database.ts';
 import { writeAsNode } from './system-write.ts';
-
-const EPOCHS_TABLE_SQL = `CREATE TABLE IF NOT EXISTS applications (
-  name TEXT PRIMARY KEY, epoch INTEGER NOT NULL, address TEXT NOT NULL, supervisor TEXT NOT NULL
-) WITHOUT ROWID`;
 
 /** Commits `next` as the application's epoch, then calls `finished`, with an error on failure. Leader only. */
 export function advanceEpoch(engine: Engine, application: string, next: LeaseAssignment, finished: DoneCallback): void {
@@ -27,7 +24,8 @@ export function advanceEpoch(engine: Engine, application: string, next: LeaseAss
     const rejection = engine.writeRejection() ?? (isOutdated ? notLeader() : undefined);
     if (rejection !== undefined) return done(rejection);
     const values = [quoteText(application), next.epoch, quoteText(next.address), quoteText(next.supervisor)].join(', ');
-    writeAsNode(engine, EPOCHS_DATABASE, `${EPOCHS_TABLE_SQL}; REPLACE INTO applications VALUES (${values})`, done);
+    const sql = `${createTablesSql(EPOCHS_DATABASE)} REPLACE INTO applications VALUES (${values})`;
+    writeAsNode(engine, EPOCHS_DATABASE, sql, done);
   };
   epochs.pendingChanges.add(application);
   for (const { sessions } of engine.databases.values()) for (const session of sessions) session.epochChanged();

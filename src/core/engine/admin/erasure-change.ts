@@ -10,12 +10,11 @@ import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { quoteText } from '../../../base/sql/quote.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
-import { ERASURE_TABLES_SQL } from '../settings/erasures.ts';
 import { cannotShrinkError } from '../failure.ts';
-import { drainWrites, FREEZE_TABLES_SQL, writeInNextTurn } from './freeze.ts';
-import { GRANT_INDEXES_TABLE_SQL } from '../settings/grant-indexes.ts';
+import { drainWrites, writeInNextTurn } from './freeze.ts';
 import type { DoneCallback } from '../interfaces.ts';
 import { isSystemDatabase } from '../settings/permissions.ts';
+import { createTablesSql } from '../settings/system-database.ts';
 import { keyToBytes } from '../text/sql-text.ts';
 
 const RESUME_INTERVAL_MS = 1000;
@@ -93,7 +92,7 @@ export class ErasureRequests {
 
 /** Older leaders run the trigger too. Without it, an erasure that they cancel would resume at the next owner's freeze. */
 function beginningSql(name: string): string {
-  return `${FREEZE_TABLES_SQL} ${ERASURE_TABLES_SQL} ${GRANT_INDEXES_TABLE_SQL}
+  return `${createTablesSql(PERMISSIONS_DATABASE, 'frozen', 'erasing', 'erased', 'grant_indexes')}
     CREATE TRIGGER IF NOT EXISTS cancel_erasure AFTER DELETE ON frozen
       BEGIN DELETE FROM erasing WHERE database = old.database; END;
     INSERT OR IGNORE INTO erasing VALUES (${name}, ${name} IN frozen);

@@ -7,8 +7,8 @@ import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts
 import { SqlError, catchSqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
 import type { DoneCallback } from '../interfaces.ts';
-import { PERMISSION_TABLES_SQL } from './permission-change.ts';
 import { isSystemDatabase } from '../settings/permissions.ts';
+import { createTablesSql } from '../settings/system-database.ts';
 import { writeAsNode } from './system-write.ts';
 import { bytesToKey } from '../text/sql-text.ts';
 
@@ -19,8 +19,6 @@ export interface FreezeChange {
   /** The name of the database. It must not contain NUL. */
   readonly frozen: string;
 }
-
-export const FREEZE_TABLES_SQL: string = `${PERMISSION_TABLES_SQL} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
 
 /** Freezes, unfreezes or deletes a database. If set, `obstacle` is why a future leader might ignore a freeze. */
 export function runFreezeCommand(
@@ -54,7 +52,7 @@ export function runFreezeCommand(
   writeInNextTurn(
     engine,
     PERMISSIONS_DATABASE,
-    `${FREEZE_TABLES_SQL} REPLACE INTO frozen VALUES (${quoteText(name)})`,
+    `${createTablesSql(PERMISSIONS_DATABASE, 'frozen')} REPLACE INTO frozen VALUES (${quoteText(name)})`,
     error => (error === undefined ? drainWrites(engine, key, finished) : finished(error)),
   );
 }

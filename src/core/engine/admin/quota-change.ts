@@ -8,8 +8,8 @@ import { PAGE_SIZE } from '../../pages/index.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
 import type { DoneCallback } from '../interfaces.ts';
-import { PERMISSION_TABLES_SQL } from './permission-change.ts';
 import { hasWildcard, type QuotaRule } from '../settings/quotas.ts';
+import { createTablesSql } from '../settings/system-database.ts';
 import { writeAsNode } from './system-write.ts';
 
 /** The fields of a request, which are not validated yet. */
@@ -24,8 +24,7 @@ const MAX_QUOTAS = 10_000;
 /** A list of databases compares each name with each of these patterns. */
 const MAX_WILDCARD_QUOTAS = 100;
 
-const QUOTA_TABLES_SQL = `${PERMISSION_TABLES_SQL}
-  CREATE TABLE IF NOT EXISTS quotas (pattern TEXT PRIMARY KEY, bytes INTEGER NOT NULL) WITHOUT ROWID;`;
+const QUOTA_TABLES_SQL = createTablesSql(PERMISSIONS_DATABASE, 'quotas');
 
 /** Returns undefined for other kinds of changes. */
 export function parseQuotaChange({ kind, pattern, bytes }: Record<string, unknown>): QuotaChange | undefined {

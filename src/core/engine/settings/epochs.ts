@@ -8,19 +8,18 @@ import { formatEpoch, type LeaseAssignment, type Epoch } from '../../../protocol
 import { SQLITE_PERM_FENCED } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import { notLeader } from '../failure.ts';
-import type { PermissionEngine } from './permissions.ts';
-import { queryAsText } from './system-database.ts';
+import { SystemDatabase, type SettingsEngine } from './system-database.ts';
 
 const UNASSIGNED: LeaseAssignment = { epoch: 0, address: '', supervisor: '' };
 
 export class Epochs {
   /** The applications whose next epoch is not committed yet. Their current epoch is suspended. */
   readonly pendingChanges: Set<string> = new Set();
-  readonly #engine: PermissionEngine;
+  readonly #engine: SettingsEngine;
   /** Undefined if the table cannot be read. No epoch is valid then. */
   #assignments: ReadonlyMap<string, LeaseAssignment> | undefined = undefined;
 
-  constructor(engine: PermissionEngine) {
+  constructor(engine: SettingsEngine) {
     this.#engine = engine;
   }
 
@@ -44,28 +43,22 @@ export class Epochs {
 
   /** Reads the table again. Must be called after each commit of its database. */
   reload(): void {
-    const engine = this.#engine;
-    const database = engine.databases.get(EPOCHS_DATABASE);
-    this.#assignments = database === undefined || database.isEmpty ? new Map() : undefined;
-    if (this.#assignments !== undefined) return;
-    engine.guard(() => {
-      try {
-        const rows = queryAsText(
-          engine.sqlite,
-          database!,
-          'SELECT name, epoch, address, supervisor FROM applications',
-          4,
-        );
-        this.#assignments = new Map(
-          rows.map(([name, epoch, address, supervisor]) => [
-            name!,
-            { epoch: Number(epoch), address: address!, supervisor: supervisor! },
-          ]),
-        );
-      } catch (error) {
-        if (!(error instanceof SqlError)) throw error;
-        engine.logError('the epochs of applications cannot be read: "dqlite-node run" starts no application', error);
-      }
+    const database = new SystemDatabase(this.#engine, EPOCHS_DATABASE);
+    this.#assignments = undefined;
+    const error = database.read(() => {
+      const rows = database.rowsOf('applications', 'name, epoch, address, supervisor');
+      this.#assignments = new Map(
+        rows.map(([name, epoch, address, supervisor]) => [
+          name!,
+          { epoch: Number(epoch), address: address!, supervisor: supervisor! },
+        ]),
+      );
     });
+    if (error instanceof SqlError) {
+      this.#engine.logError(
+        'the epochs of applications cannot be read: "dqlite-node run" starts no application',
+        error,
+      );
+    }
   }
 }

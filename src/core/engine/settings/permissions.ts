@@ -9,15 +9,13 @@ import { EPOCHS_DATABASE, FILES_PREFIX, PERMISSIONS_DATABASE } from '../../../ba
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../../base/lib/sqlite-codes.ts';
 import { FAILURES } from '../../../protocol/wire/index.ts';
-import { SqlError, type Sqlite } from '../../sqlite/index.ts';
-import type { ReplicatedDatabase } from '../database/database.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import { Erasures } from './erasures.ts';
 import { noDatabaseError } from '../failure.ts';
 import { grantId, readGrantIndexes, type GrantIndexes, type HistoryPermission } from './grant-indexes.ts';
 import { Quotas, readQuotas } from './quotas.ts';
-import { hasTable, queryAsText } from './system-database.ts';
+import { SystemDatabase, type SettingsEngine } from './system-database.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
-import type { EngineBase } from '../interfaces.ts';
 
 /** Whether a database is reserved for the node's internal writes. Administrators can only read it. */
 export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DATABASE || key === EPOCHS_DATABASE;
@@ -57,11 +55,6 @@ export interface PermissionState {
   readonly grants: readonly PermissionGrant[];
 }
 
-/** The part of the engine that `Permissions` uses. */
-export interface PermissionEngine extends EngineBase {
-  readonly databases: ReadonlyMap<string, ReplicatedDatabase>;
-}
-
 const NOT_ENFORCED: PermissionState = { isOn: false, grants: [] };
 /** The fallback state if the grants cannot be read: only cluster members have access. */
 const MEMBERS_ONLY: PermissionState = { isOn: true, grants: [] };
@@ -69,7 +62,8 @@ const MEMBERS_ONLY: PermissionState = { isOn: true, grants: [] };
 export class Permissions {
   readonly quotas: Quotas = new Quotas();
   readonly erasures: Erasures;
-  readonly #engine: PermissionEngine;
+  readonly #engine: SettingsEngine;
+  readonly #database: SystemDatabase;
   #state = NOT_ENFORCED;
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
@@ -77,9 +71,10 @@ export class Permissions {
   readonly #fingerprints = new Map<string, string>();
   #frozenKeys: ReadonlySet<string> = new Set();
 
-  constructor(engine: PermissionEngine) {
+  constructor(engine: SettingsEngine) {
     this.#engine = engine;
-    this.erasures = new Erasures(engine);
+    this.#database = new SystemDatabase(engine, PERMISSIONS_DATABASE);
+    this.erasures = new Erasures(this.#database);
   }
 
   get state(): PermissionState {
@@ -176,27 +171,19 @@ export class Permissions {
 
   /** Reads the grants again, and updates all sessions. Must be called after each commit of the database with the grants. */
   reload(): void {
-    const database = this.#engine.databases.get(PERMISSIONS_DATABASE);
-    if (database === undefined || database.isEmpty) {
-      this.quotas.rules = [];
+    const database = this.#database;
+    const error = database.read(() => {
+      this.quotas.rules = readQuotas(database);
       this.erasures.reload();
-      this.#frozenKeys = new Set();
-      if (this.#state !== NOT_ENFORCED) this.#setState(NOT_ENFORCED);
-      return;
-    }
-    this.#engine.guard(() => {
-      try {
-        this.quotas.rules = readQuotas(this.#engine.sqlite, database);
-        this.erasures.reload();
-        this.#frozenKeys = readFrozen(this.#engine.sqlite, database);
-        this.#grantIndexes = readGrantIndexes(this.#engine.sqlite, database);
-        this.#setState(readGrants(this.#engine.sqlite, database));
-      } catch (error) {
-        if (!(error instanceof SqlError)) throw error;
-        this.#engine.logError('the rights of clients cannot be read: only members may do anything', error);
-        this.#setState(MEMBERS_ONLY);
-      }
+      this.#frozenKeys = readFrozen(database);
+      this.#grantIndexes = readGrantIndexes(database);
+      const state = database.isEmpty ? NOT_ENFORCED : readGrants(database);
+      if (state !== this.#state) this.#setState(state);
     });
+    if (error instanceof SqlError) {
+      this.#engine.logError('the rights of clients cannot be read: only members may do anything', error);
+      this.#setState(MEMBERS_ONLY);
+    }
   }
 
   #setState(state: PermissionState): void {
@@ -215,11 +202,12 @@ export class Permissions {
 }
 
 /** Reads the grants and the enforcement flag from the permissions database. Throws SqlError. */
-function readGrants(sqlite: Sqlite, database: ReplicatedDatabase): PermissionState {
-  const query = 'SELECT client, name, database, level FROM grants ORDER BY name, client, database';
+function readGrants(database: SystemDatabase): PermissionState {
+  const isOn = database.rowsOf('enforced', '1').length > 0;
+  const rows = database.rowsOf('grants', 'client, name, database, level', 'name, client, database');
   return {
-    isOn: queryAsText(sqlite, database, 'SELECT 1 FROM enforced', 1).length > 0,
-    grants: queryAsText(sqlite, database, query, 4).flatMap(([client, name, database, text]) => {
+    isOn,
+    grants: rows.flatMap(([client, name, database, text]) => {
       const right = PERMISSIONS.find(known => known === text);
       return right === undefined ? [] : [{ client: client!, name: name!, database: database!, right }];
     }),
@@ -227,9 +215,8 @@ function readGrants(sqlite: Sqlite, database: ReplicatedDatabase): PermissionSta
 }
 
 /** Reads the keys of the frozen databases. Throws SqlError. */
-function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
-  if (!hasTable(sqlite, database, 'frozen')) return new Set();
-  const names = queryAsText(sqlite, database, 'SELECT database FROM frozen ORDER BY database', 1);
+function readFrozen(database: SystemDatabase): Set<string> {
+  const names = database.rowsOf('frozen', 'database', 'database');
   return new Set(names.map(([name]) => bytesToKey(encodeUtf8(name!))));
 }
 

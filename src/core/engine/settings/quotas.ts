@@ -5,9 +5,8 @@ import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import { INTERNAL_PREFIX } from '../../../base/lib/internal-databases.ts';
 import { nameMatcher } from '../../../base/lib/name-pattern.ts';
 import { PAGE_SIZE, spaceUsage, type PageQuota, type PageStore } from '../../pages/index.ts';
-import type { Sqlite } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
-import { hasTable, queryAsText } from './system-database.ts';
+import type { SystemDatabase } from './system-database.ts';
 
 export interface QuotaRule {
   readonly pattern: string;
@@ -88,8 +87,7 @@ export class Quotas {
 }
 
 /** Reads the quotas from the permissions database. Throws SqlError. */
-export function readQuotas(sqlite: Sqlite, database: ReplicatedDatabase): QuotaRule[] {
-  if (!hasTable(sqlite, database, 'quotas')) return [];
-  const rows = queryAsText(sqlite, database, 'SELECT pattern, bytes FROM quotas ORDER BY pattern', 2);
+export function readQuotas(database: SystemDatabase): QuotaRule[] {
+  const rows = database.rowsOf('quotas', 'pattern, bytes', 'pattern');
   return rows.map(([pattern, bytes]) => ({ pattern: pattern!, bytes: Number(bytes) }));
 }
