@@ -456,7 +456,8 @@ export class Replica implements Replicator, RaftLoop {
       this.guard(() => this.#stepDown.tick());
       // Exclude time spent in long statements, which would delay any other leader just as much.
       const lateMs = nowMs - dueMs - this.engine.pause.takeLongStepsMs();
-      if (this.#starvation.recordTick(nowMs, lateMs)) this.guard(() => this.#yieldLeadership(nowMs));
+      const isStarved = this.#starvation.recordTick(nowMs, lateMs, this.raft.role === 'leader');
+      if (isStarved) this.guard(() => this.#stepDown.onStarved(nowMs));
       if (this.#options.identity.id === undefined) this.guard(() => this.#discoverIdentity());
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
       if (this.#snapshots.hasPendingWork) this.#snapshots.takeIfDue();
@@ -473,14 +474,6 @@ export class Replica implements Replicator, RaftLoop {
     // handled first (design rules, "Late ticks"). The timer also keeps the process alive, because a sole voter does not
     // listen until it leads.
     this.#ticker = clock.setTimer(heartbeatMs, () => clock.defer(() => clock.defer(tick)), true);
-  }
-
-  /** Hands over the leadership, because the machine of another voter may be less busy. */
-  #yieldLeadership(nowMs: number): void {
-    if (this.raft.role !== 'leader' || this.raft.isOnlyVoter) return;
-    if (this.#stepDown.resignWithoutMajority(nowMs) || !this.#starvation.tryBeginHandover(nowMs)) return;
-    this.logger.warn({}, 'this node gets too little processor time to lead: it hands over');
-    this.transferLeadership(0n, () => {});
   }
 
   /** Tries to learn or propose an identity for a cluster that was bootstrapped without one. */

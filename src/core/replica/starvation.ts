@@ -6,7 +6,7 @@
 /** The minimum measurement window. A busy machine may pause for longer than a short election timeout. */
 const MIN_WINDOW_MS = 10_000;
 const WINDOW_ELECTION_TIMEOUTS = 4;
-/** Shorter pauses count too, but over a longer window, because a burst of work in the application can cause them. */
+/** A leader's shorter pauses count too, but over a longer window, because a burst of work in the application can cause them. */
 const MIN_SHORT_PAUSE_MS = 500;
 const SHORT_PAUSE_WINDOWS = 3;
 
@@ -19,7 +19,6 @@ export class StarvationDetector {
   readonly #electionTimeoutMs: number;
   readonly #windowMs: number;
   #pauses: Pause[] = [];
-  #nextHandoverMs = -Infinity;
 
   constructor(electionTimeoutMs: number) {
     this.#electionTimeoutMs = electionTimeoutMs;
@@ -30,22 +29,15 @@ export class StarvationDetector {
    * Records the delay of a tick. Returns true if it is late, and late ticks took more than half of a window that ends now. Each
    * pause counts as at most one election timeout, so a single long pause is not starvation.
    */
-  recordTick(nowMs: number, lateMs: number): boolean {
+  recordTick(nowMs: number, lateMs: number, isLeader: boolean): boolean {
     const longPauseMs = this.#electionTimeoutMs / 2;
     const shortPauseMs = Math.max(MIN_SHORT_PAUSE_MS, longPauseMs / SHORT_PAUSE_WINDOWS);
-    if (lateMs <= Math.min(longPauseMs, shortPauseMs)) return false;
+    if (lateMs <= (isLeader ? Math.min(longPauseMs, shortPauseMs) : longPauseMs)) return false;
     const longWindowMs = SHORT_PAUSE_WINDOWS * this.#windowMs;
     this.#pauses.push({ endMs: nowMs, lostMs: Math.min(lateMs, this.#electionTimeoutMs) });
     this.#pauses = since(this.#pauses, nowMs - longWindowMs);
     const long = since(this.#pauses, nowMs - this.#windowMs).filter(({ lostMs }) => lostMs > longPauseMs);
     return totalMs(long) > this.#windowMs / 2 || totalMs(this.#pauses) > longWindowMs / 2;
-  }
-
-  /** Returns true at most once per window, because a handover aborts open transactions. */
-  tryBeginHandover(nowMs: number): boolean {
-    if (nowMs < this.#nextHandoverMs) return false;
-    this.#nextHandoverMs = nowMs + this.#windowMs;
-    return true;
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * Decides when a leader that still has a quorum gives up leadership (design rules, "Slow disks"). Each rule needs evidence that
- * another voter would do better, so leadership does not circulate if all voters share a fault.
+ * Decides when a leader that still has a quorum gives up leadership (design rules, "Slow disks"). Each disk rule needs evidence
+ * that another voter would do better, so leadership does not circulate if all voters share a fault.
  */
 
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
@@ -17,7 +17,7 @@ const SLOW_FACTOR = 10;
 const BLOCKING_MS = 1500;
 /** A backlog that drains at least this fast is load on a thin link, which the next leader would get too. */
 const SATURATED_LINK_BYTES_PER_MS = 50;
-/** The pause between handovers, which abort open transactions. It grows in case leading is what makes a disk slow. */
+/** The pause between handovers, which abort open transactions. It grows in case leading is what makes a node slow. */
 const HANDOVER_BACKOFF = { firstMs: 10_000, maxMs: 600_000 };
 
 interface LeadingNode extends RaftLoop {
@@ -75,14 +75,16 @@ export class StepDownPolicy {
     else this.#handOverIfWorse(working, intervalMs, nowMs);
   }
 
-  /**
-   * For a CPU-starved leader, whose late ticks postpone every quorum check. It cannot transfer leadership without a majority, and
-   * its heartbeats keep the remaining followers from voting. Returns whether it has resigned.
-   */
-  resignWithoutMajority(nowMs: number): boolean {
-    if (this.#quorumProblem(nowMs) === undefined) return false;
-    this.#resign('it gets too little CPU time, and too few voters store its entries');
-    return true;
+  /** Gives up leadership, because the machine of another voter may be less busy. Followers report nothing that would show it. */
+  onStarved(nowMs: number): void {
+    const { logger, raft } = this.#node;
+    if (raft.role !== 'leader' || raft.isOnlyVoter) return;
+    // A transfer needs a majority. Late ticks postpone the other checks, while heartbeats keep the followers from voting.
+    if (this.#quorumProblem(nowMs) !== undefined)
+      return this.#resign('it gets too little CPU time, and too few voters store its entries');
+    if (!this.#tryBeginHandover(nowMs)) return;
+    logger.warn({}, 'this node gets too little processor time to lead: it hands over');
+    this.#node.transferLeadership(0n, () => {});
   }
 
   /**
@@ -98,7 +100,7 @@ export class StepDownPolicy {
     const reachable = followers.filter(({ lastReplyMs }) => nowMs - lastReplyMs < this.#electionTimeoutMs);
     const silent = followers.length - reachable.length;
     if (all.length - silent < majority) return 'silent';
-    const working = reachable.filter(follower => this.#canWrite(follower)).length;
+    const working = reachable.filter(({ disk }) => disk.state !== 'unwritable').length;
     return 1 + working < majority && working + silent >= majority ? 'unwritable' : undefined;
   }
 
@@ -177,9 +179,7 @@ export class StepDownPolicy {
 
   #handOver({ peer }: PeerProgress, reason: string, nowMs: number): void {
     const { disk, logger, raft } = this.#node;
-    if (nowMs < this.#nextHandoverMs) return;
-    if (nowMs > this.#nextHandoverMs + HANDOVER_BACKOFF.maxMs) this.#recentHandovers = 0;
-    this.#nextHandoverMs = nowMs + backoffDelayMs(HANDOVER_BACKOFF, this.#recentHandovers++);
+    if (!this.#tryBeginHandover(nowMs)) return;
     logger.warn({ reason, to: peer.address }, 'this node gives up leadership');
     disk.startProbation();
     const { term } = raft;
@@ -188,6 +188,13 @@ export class StepDownPolicy {
       const isDelayedByDisk = error !== undefined && raft.term === term && raft.storedIndex < raft.log.lastIndex;
       if (isDelayedByDisk) this.#node.step({ kind: 'resign' });
     });
+  }
+
+  #tryBeginHandover(nowMs: number): boolean {
+    if (nowMs < this.#nextHandoverMs) return false;
+    if (nowMs > this.#nextHandoverMs + HANDOVER_BACKOFF.maxMs) this.#recentHandovers = 0;
+    this.#nextHandoverMs = nowMs + backoffDelayMs(HANDOVER_BACKOFF, this.#recentHandovers++);
+    return true;
   }
 
   #resign(reason: string): void {

@@ -309,3 +309,14 @@ scenario('a leader with one-second pauses hands over only if they persist', { si
   assert.equal(await world.reaches(() => world.leader !== leader, 18_000), false);
   await replaced(world, leader, 15_000);
 });
+
+for (const pauseMs of [1300, 2000]) {
+  scenario(`handovers become rare if all voters keep pausing for ${pauseMs} ms`, { size: 3 }, async world => {
+    world.stopClients();
+    for (const machine of world.members) pauseRepeatedly(machine, world, pauseMs, 200);
+    await world.sleep(600_000);
+    const { term } = world;
+    await world.sleep(300_000);
+    assert.ok(world.term - term <= world.members.length, `${world.term - term} elections`);
+  });
+}
