@@ -91,6 +91,28 @@ test('sequences cover several rows, DEFAULT VALUES and the triggers of a full-te
   assert.equal(await rowsOf(db, "SELECT rowid FROM search('b')"), '2');
 });
 
+const REPLACE_WORD = "REPLACE INTO words (rowid, v) VALUES (1, 'mine')";
+const ADD_WORD = "INSERT INTO words (rowid, v) VALUES (2, 'mine')";
+for (const [mine, theirs, rows] of [
+  [ADD_WORD, "UPDATE words SET v = 'new' WHERE rowid = 1", '1:a 2:b'],
+  [ADD_WORD, `${ADD_WORD}; DELETE FROM words WHERE rowid = 2`, '2:b 3:a'],
+  [REPLACE_WORD, "UPDATE words SET v = 'new' WHERE rowid = 1", '2:b 3:a'],
+  [REPLACE_WORD, 'DELETE FROM words WHERE rowid = 1', '2:b 3:a'],
+] as const) {
+  test(`only the same row of a full-text table orders ids: ${mine} around ${theirs}`, async t => {
+    const { db } = await open(
+      t,
+      `${TABLE}; CREATE VIRTUAL TABLE words USING fts5 (v); INSERT INTO words VALUES ('old')`,
+    );
+    const work = (value: string, sql: string) => async (tx: Transaction) => {
+      await insert(value)(tx);
+      await tx.exec(sql);
+    };
+    await around(db, work('a', mine), () => db.transaction(work('b', theirs)));
+    assert.equal(await rowsOf(db), rows);
+  });
+}
+
 test('a column named oid is an ordinary column', async t => {
   const { db } = await open(t, 'CREATE TABLE t (id INTEGER PRIMARY KEY, oid)');
   const sql = 'INSERT INTO t (oid, _rowid_) VALUES (?, NULL) RETURNING id';

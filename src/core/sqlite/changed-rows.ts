@@ -13,6 +13,7 @@ const ROW_STORE = /_(?:content|docsize|rowid)$/i;
 /**
  * A key is a table and a rowid. SQLite reports the rowid 0 in a WITHOUT ROWID table, so such a table counts as one row. A row
  * that is deleted and inserted again can get another rowid, so all removals from a table share a key, on which its inserts depend.
+ * A virtual table has no unique key besides the rowid, so each of its removals has its own key.
  */
 export class ChangedRows {
   readonly #written = new Set<string>();
@@ -62,6 +63,7 @@ export class ChangedRows {
     let { totalChanges } = before;
     let lastTable: Pointer = 0;
     let name: string | undefined;
+    let isShadow = false;
     sqlite.changeListener = {
       callback: sqlite.changeCallback,
       rowChanged: (action, table, oldRowid, newRowid) => {
@@ -70,9 +72,10 @@ export class ChangedRows {
         if (table !== lastTable) {
           lastTable = table;
           name = sqlite.heap.string(table)!;
-          if (connection.isShadowTable(name) && !ROW_STORE.test(name)) name = undefined;
+          isShadow = connection.isShadowTable(name);
+          if (isShadow && !ROW_STORE.test(name)) name = undefined;
         }
-        if (name !== undefined) this.#add(action, name, oldRowid, newRowid);
+        if (name !== undefined) this.#add(action, name, isShadow, oldRowid, newRowid);
         if (!this.#isComplete) stop();
       },
     };
@@ -84,13 +87,13 @@ export class ChangedRows {
     return result;
   }
 
-  #add(action: number, table: string, oldRowid: bigint, newRowid: bigint): void {
+  #add(action: number, table: string, isShadow: boolean, oldRowid: bigint, newRowid: bigint): void {
     this.#longestName = Math.max(this.#longestName, table.length);
     const isMoved = oldRowid !== newRowid;
     if (action !== ACTION_INSERT) this.#overwritten.add(`${oldRowid} ${table}`);
-    if (action !== ACTION_DELETE) this.#written.add(`${newRowid} ${table}`);
-    if (action === ACTION_INSERT || isMoved) this.#overwritten.add(`removed ${table}`);
-    if (action === ACTION_DELETE || isMoved) this.#written.add(`removed ${table}`);
+    if (action !== ACTION_DELETE || isShadow) this.#written.add(`${newRowid} ${table}`);
+    if (action === ACTION_INSERT || isMoved) this.#overwritten.add(`removed ${isShadow ? newRowid : 'any'} ${table}`);
+    if (action === ACTION_DELETE || isMoved) this.#written.add(`removed ${isShadow ? oldRowid : 'any'} ${table}`);
     if (this.size > MAX_CHANGED_ROWS) this.#isComplete = false;
   }
 }
