@@ -22,7 +22,16 @@ function resigns(backlogBytes: number): boolean {
     disk: { isHung: false, hangMs: 3000 },
     log: { bytesAfter: () => backlogBytes },
     logger: { warn: () => {} },
-    raft: { progress, disk, configuration, committedConfiguration: configuration, commitIndex: 5, storedIndex: 9 },
+    raft: {
+      progress,
+      disk,
+      configuration,
+      committedConfiguration: configuration,
+      commitIndex: 5,
+      storedIndex: 9,
+      term: 1,
+      log: { termAt: () => 1 },
+    },
     step: () => (hasResigned = true),
   };
   const policy = new StepDownPolicy(node as never, { lagMs: () => 12_000 } as never, 3000);

@@ -27,6 +27,20 @@ interface LeadingNode extends RaftLoop {
   transferLeadership(target: ServerId, finished: FinishCallback): void;
 }
 
+class HandoverBackoff {
+  #recentHandovers = 0;
+  #nextHandoverMs = -Infinity;
+
+  tryBegin(nowMs: number): boolean {
+    if (nowMs < this.#nextHandoverMs) return false;
+    if (nowMs > this.#nextHandoverMs + HANDOVER_BACKOFF.maxMs) this.#recentHandovers = 0;
+    this.#nextHandoverMs = nowMs + backoffDelayMs(HANDOVER_BACKOFF, this.#recentHandovers++);
+    return true;
+  }
+}
+
+const isWritable = ({ disk, countsForQuorum }: PeerProgress): boolean => countsForQuorum && disk.state !== 'unwritable';
+
 export class StepDownPolicy {
   readonly #node: LeadingNode;
   readonly #followers: FollowerMonitor;
@@ -40,8 +54,8 @@ export class StepDownPolicy {
   #blockingForMs = 0;
   /** Grows while a follower's disk is far faster than this node's, and shrinks otherwise. */
   #slowerForMs = 0;
-  #recentHandovers = 0;
-  #nextHandoverMs = -Infinity;
+  readonly #diskBackoff = new HandoverBackoff();
+  readonly #starvationBackoff = new HandoverBackoff();
 
   constructor(node: LeadingNode, followers: FollowerMonitor, electionTimeoutMs: number) {
     this.#node = node;
@@ -69,7 +83,7 @@ export class StepDownPolicy {
     this.#blockingForMs = isBlocking ? this.#blockingForMs + Math.min(intervalMs, BLOCKING_MS / 3) : 0;
     // A new leader has no transactions to lose, and the cluster has already waited for its predecessor.
     const isNew = raft.log.termAt(raft.commitIndex) !== raft.term;
-    if (this.#blockingForMs >= BLOCKING_MS || (isNew && this.#quorumProblem(nowMs) === 'unwritable'))
+    if (this.#blockingForMs >= BLOCKING_MS || (isNew && this.#quorumProblem(nowMs, isWritable) === 'unwritable'))
       this.#resign('too few of the voters that it reaches store its entries in time');
     else if (disk.isHung) this.#resignIfFollowerWrites(working, nowMs);
     else this.#handOverIfWorse(working, intervalMs, nowMs);
@@ -80,9 +94,9 @@ export class StepDownPolicy {
     const { logger, raft } = this.#node;
     if (raft.role !== 'leader' || raft.isOnlyVoter) return;
     // A transfer needs a majority. Late ticks postpone the other checks, while heartbeats keep the followers from voting.
-    if (this.#quorumProblem(nowMs) !== undefined)
+    if (this.#quorumProblem(nowMs, follower => this.#canWrite(follower)) !== undefined)
       return this.#resign('it gets too little CPU time, and too few voters store its entries');
-    if (!this.#tryBeginHandover(nowMs)) return;
+    if (!this.#starvationBackoff.tryBegin(nowMs)) return;
     logger.warn({}, 'this node gets too little processor time to lead: it hands over');
     this.#node.transferLeadership(0n, () => {});
   }
@@ -91,7 +105,7 @@ export class StepDownPolicy {
    * Returns `silent` if no majority has replied for an election timeout. Returns `unwritable` if the majority needs a voter that
    * cannot write, while the other voters might form one without it.
    */
-  #quorumProblem(nowMs: number): 'silent' | 'unwritable' | undefined {
+  #quorumProblem(nowMs: number, canWrite: (follower: PeerProgress) => boolean): 'silent' | 'unwritable' | undefined {
     const { configuration, progress } = this.#node.raft;
     const all = voters(configuration);
     const majority = majorityOf(all.length);
@@ -100,13 +114,13 @@ export class StepDownPolicy {
     const reachable = followers.filter(({ lastReplyMs }) => nowMs - lastReplyMs < this.#electionTimeoutMs);
     const silent = followers.length - reachable.length;
     if (all.length - silent < majority) return 'silent';
-    const working = reachable.filter(({ disk }) => disk.state !== 'unwritable').length;
+    const working = reachable.filter(canWrite).length;
     return 1 + working < majority && working + silent >= majority ? 'unwritable' : undefined;
   }
 
   /** A voter that needs an election timeout to store its vote cannot take part in an election. */
-  #canWrite({ disk: { state, latencyMs = 0 }, countsForQuorum }: PeerProgress): boolean {
-    return countsForQuorum && state !== 'unwritable' && latencyMs < this.#electionTimeoutMs;
+  #canWrite(follower: PeerProgress): boolean {
+    return isWritable(follower) && (follower.disk.latencyMs ?? 0) < this.#electionTimeoutMs;
   }
 
   /** A follower may not have noticed yet that its disk hangs too, so it must first store a new entry. */
@@ -179,7 +193,7 @@ export class StepDownPolicy {
 
   #handOver({ peer }: PeerProgress, reason: string, nowMs: number): void {
     const { disk, logger, raft } = this.#node;
-    if (!this.#tryBeginHandover(nowMs)) return;
+    if (!this.#diskBackoff.tryBegin(nowMs)) return;
     logger.warn({ reason, to: peer.address }, 'this node gives up leadership');
     disk.startProbation();
     const { term } = raft;
@@ -188,13 +202,6 @@ export class StepDownPolicy {
       const isDelayedByDisk = error !== undefined && raft.term === term && raft.storedIndex < raft.log.lastIndex;
       if (isDelayedByDisk) this.#node.step({ kind: 'resign' });
     });
-  }
-
-  #tryBeginHandover(nowMs: number): boolean {
-    if (nowMs < this.#nextHandoverMs) return false;
-    if (nowMs > this.#nextHandoverMs + HANDOVER_BACKOFF.maxMs) this.#recentHandovers = 0;
-    this.#nextHandoverMs = nowMs + backoffDelayMs(HANDOVER_BACKOFF, this.#recentHandovers++);
-    return true;
   }
 
   #resign(reason: string): void {

@@ -318,5 +318,10 @@ for (const pauseMs of [1300, 2000]) {
     const { term } = world;
     await world.sleep(300_000);
     assert.ok(world.term - term <= world.members.length, `${world.term - term} elections`);
+
+    await world.settle();
+    const leader = world.leader!;
+    leaveSpace(leader, 10 * MIB);
+    await replaced(world, leader, 60_000);
   });
 }
