@@ -22,6 +22,7 @@ export const RELEASES = [
   { version: '0.11.1', commit: '2342f8d1' },
   { version: '0.12.0', commit: '9c5d536d' },
   { version: '0.13.0', commit: '389b8619' },
+  { version: '0.14.0', commit: '5f4b17cd' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
