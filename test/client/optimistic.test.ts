@@ -113,6 +113,22 @@ for (const [mine, theirs, rows] of [
   });
 }
 
+for (const options of ["content=''", "content='', columnsize=0"]) {
+  test(`the same row of a full-text table with ${options} orders ids`, async t => {
+    const { db } = await open(
+      t,
+      `${TABLE}; CREATE VIRTUAL TABLE Words USING fts5 (v, ${options}); INSERT INTO words (rowid, v) VALUES (1, 'old')`,
+    );
+    const reindex = (value: string) => async (tx: Transaction) => {
+      await insert(value)(tx);
+      await tx.exec("INSERT INTO words (words, rowid, v) VALUES ('delete', 1, 'old')");
+      await tx.exec("INSERT INTO words (rowid, v) VALUES (1, 'old')");
+    };
+    await around(db, reindex('a'), () => db.transaction(reindex('b')));
+    assert.equal(await rowsOf(db), '2:b 3:a');
+  });
+}
+
 test('a column named oid is an ordinary column', async t => {
   const { db } = await open(t, 'CREATE TABLE t (id INTEGER PRIMARY KEY, oid)');
   const sql = 'INSERT INTO t (oid, _rowid_) VALUES (?, NULL) RETURNING id';

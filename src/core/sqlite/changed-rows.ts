@@ -1,7 +1,7 @@
 /** The keys of the rows that statements change, also through triggers and foreign key actions (design rules, "Rowid sequences"). */
 
 import type { ClientCounters, SqlStatement } from './connection.ts';
-import { ACTION_DELETE, ACTION_INSERT, COUNTER_TABLE } from './constants.ts';
+import { ACTION_DELETE, ACTION_INSERT, ACTION_UPDATE, COUNTER_TABLE } from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
 
 export const MAX_CHANGED_ROWS = 10_000;
@@ -82,6 +82,9 @@ export class ChangedRows {
     sqlite.exports.sqlite3_preupdate_hook(connection.pointer, sqlite.changeCallback, 0);
     const result = run();
     stop();
+    // SQLite reports no rows of such a table, so it counts as one row. Its deletions are INSERT statements too.
+    for (const table of statement.insertedTables)
+      if (connection.isIndexOnlyTable(table)) this.#add(ACTION_UPDATE, table, false, 0n, 0n);
     // A DELETE without WHERE counts its rows, but does not report them.
     if (statement.deletesRows && connection.totalChanges !== totalChanges) this.#isComplete = false;
     return result;

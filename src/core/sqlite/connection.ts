@@ -549,6 +549,10 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return this.#virtualTables.isShadow(name);
   }
 
+  isIndexOnlyTable(name: string): boolean {
+    return this.#virtualTables.isIndexOnly(name);
+  }
+
   #flagIfFullText(table: Pointer): void {
     const name = this.sqlite.heap.string(table);
     if (name !== undefined && this.#virtualTables.fullTextNames.has(foldCase(name)))

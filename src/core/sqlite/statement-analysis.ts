@@ -1,7 +1,7 @@
 /** Collects a statement's flags and checks its trigger limits, from the authorizer calls during compilation. */
 
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
-import { moduleOf, tableClassifier, type TableDefinition } from '../../base/sql/virtual-table.ts';
+import { fts5OptionOf, moduleOf, tableClassifier, type TableDefinition } from '../../base/sql/virtual-table.ts';
 import {
   autoVacuumSetting,
   isRowChange,
@@ -176,11 +176,20 @@ export class VirtualTables {
   #kindOf = tableClassifier([]);
   /** The case-folded names of the full-text tables. */
   fullTextNames: ReadonlySet<string> = new Set();
+  /** The full-text tables whose rows are in neither a shadow table nor a content table. */
+  #indexOnlyNames: readonly string[] = [];
 
   set(tables: readonly TableDefinition[]): void {
     this.#kindOf = tableClassifier(tables);
     const fullText = tables.filter(({ sql }) => moduleOf(sql)?.startsWith('fts') === true);
     this.fullTextNames = new Set(fullText.map(({ name }) => foldCase(name)));
+    this.#indexOnlyNames = fullText
+      .filter(({ sql }) => fts5OptionOf(sql, 'content') === '' && fts5OptionOf(sql, 'columnsize') === '0')
+      .map(({ name }) => name);
+  }
+
+  isIndexOnly(table: string): boolean {
+    return this.#indexOnlyNames.includes(table);
   }
 
   /** Returns whether `table` is a shadow table, which stores a virtual table's content and is changed only by SQLite. */
