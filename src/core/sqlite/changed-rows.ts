@@ -82,7 +82,7 @@ export class ChangedRows {
     sqlite.exports.sqlite3_preupdate_hook(connection.pointer, sqlite.changeCallback, 0);
     const result = run();
     stop();
-    // SQLite reports no rows of such a table, so it counts as one row. Its deletions are INSERT statements too.
+    // The hook may see no rowid of such a table, so it counts as one row. Its deletions are INSERT statements too.
     for (const table of statement.insertedTables)
       if (connection.isIndexOnlyTable(table)) this.#add(ACTION_UPDATE, table, false, 0n, 0n);
     // A DELETE without WHERE counts its rows, but does not report them.

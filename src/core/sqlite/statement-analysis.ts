@@ -176,7 +176,7 @@ export class VirtualTables {
   #kindOf = tableClassifier([]);
   /** The case-folded names of the full-text tables. */
   fullTextNames: ReadonlySet<string> = new Set();
-  /** The full-text tables whose rows are in neither a shadow table nor a content table. */
+  /** The full-text tables that keep neither the text nor the size of their rows. */
   #indexOnlyNames: readonly string[] = [];
 
   set(tables: readonly TableDefinition[]): void {
