@@ -67,7 +67,8 @@ class Player {
 
   async play(): Promise<void> {
     this.#other.exec(SCHEMA);
-    assert.ok(!hasFailed(await this.#stage.other.script!(SCHEMA, [])));
+    const created = await this.#stage.other.script!(SCHEMA, []);
+    assert.ok(!hasFailed(created), `cannot create the schema: ${inspect(created)}`);
     for (let i = 0; i < UNITS; i++) await this.#unit(withFlushes(this.#workload.next()));
     for (const unit of this.#workload.schemaEdits()) await this.#unit(withFlushes(unit));
     for (const unit of this.#workload.searches()) await this.#unit(unit);

@@ -618,8 +618,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const code = this.#schemaProbe.step();
     this.#schemaProbe.reset();
     if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
-    this.#schemaCookie = schemaCookie;
     this.#findVirtualTables();
+    this.#schemaCookie = schemaCookie;
     this.flags |= deferred;
   }
 
@@ -664,8 +664,10 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   #findVirtualTables(): void {
     const probe = (this.#virtualTablesProbe ??= this.prepareInternal(VIRTUAL_TABLES_SQL));
     const tables = [];
-    while (probe.step() === SQLITE_ROW) tables.push({ name: probe.text(0), sql: probe.text(1) });
+    let code = probe.step();
+    for (; code === SQLITE_ROW; code = probe.step()) tables.push({ name: probe.text(0), sql: probe.text(1) });
     probe.reset();
+    if (code !== SQLITE_DONE) throw this.error(code);
     this.#virtualTables.set(tables);
   }
 

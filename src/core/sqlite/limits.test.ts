@@ -222,6 +222,38 @@ describe('time limits', () => {
     });
   }
 
+  /** Has enough tables for SQLite to check the clock while it scans the schema. */
+  function connectToLargeSchema(world: World): SqlConnection {
+    const connection = world.connect();
+    for (let i = 0; i < 400; i++) run(connection, `CREATE TABLE t${i}(a)`);
+    return connection;
+  }
+
+  test('a shortened limit does not apply to the schema reload after its statement', async () => {
+    const world = await World.create();
+    const connection = connectToLargeSchema(world);
+    const statement = prepare(connection, 'CREATE VIRTUAL TABLE words USING fts5(v)');
+    world.sqlite.withTimeLimits({ maxStepMs: 0, grantedMs: 20 }, () => stepAll(statement));
+    statement.finalize();
+    world.environment.tickMs = 50;
+    connection.refreshStatistics();
+    assert.equal(world.sqlite.timedOut, false);
+    assert.ok(connection.isShadowTable('words_data'));
+  });
+
+  test('an interrupted scan for virtual tables fails, and is repeated', async () => {
+    const world = await World.create();
+    const connection = connectToLargeSchema(world);
+    const statement = prepare(connection, 'CREATE VIRTUAL TABLE words USING fts5(v)');
+    stepAll(statement);
+    statement.finalize();
+    world.environment.tickMs = 50;
+    const limits = { maxStepMs: 20, timeoutScope: 'nothing' } as const;
+    assert.throws(() => world.sqlite.withTimeLimits(limits, () => connection.readSchema()), { message: CAUSE });
+    world.sqlite.withTimeLimits({ maxStepMs: 0 }, () => connection.readSchema());
+    assert.ok(connection.isShadowTable('words_data'));
+  });
+
   test('a statement that runs too long is interrupted and its writes are rolled back', async () => {
     const world = await World.create();
     const connection = world.connect({ cachePages: 10 });

@@ -325,6 +325,8 @@ export class Sqlite {
       if (timed !== undefined) timed.computedMs = beforeMs + this.elapsedMs(startMs);
       this.#failsAllocations = failedAllocations;
       vfs.failsReadsAfterDeadline = failedReads;
+      // Only `work` can restart on a runner. What follows it, such as a schema reload, would fail instead.
+      if (grantedMs !== maxStepMs) this.deadlineMs = Infinity;
     }
   }
 
