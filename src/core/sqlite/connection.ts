@@ -615,12 +615,15 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     // Outside a transaction, any read resets `defer_foreign_keys`, so restore the flag after this internal read.
     const deferred = this.flags & FLAG_DEFER_FOREIGN_KEYS;
     this.#schemaProbe ??= this.prepareInternal('SELECT 1 FROM sqlite_schema LIMIT 0');
-    const code = this.#schemaProbe.step();
-    this.#schemaProbe.reset();
-    if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
-    this.#findVirtualTables();
-    this.#schemaCookie = schemaCookie;
-    this.flags |= deferred;
+    try {
+      const code = this.#schemaProbe.step();
+      this.#schemaProbe.reset();
+      if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
+      this.#findVirtualTables();
+      this.#schemaCookie = schemaCookie;
+    } finally {
+      this.flags |= deferred;
+    }
   }
 
   /**

@@ -229,16 +229,29 @@ describe('time limits', () => {
     return connection;
   }
 
-  test('a shortened limit does not apply to the schema reload after its statement', async () => {
+  for (const limits of [{ maxStepMs: 20 }, { maxStepMs: 0, grantedMs: 20 }]) {
+    test(`${JSON.stringify(limits)} does not apply to the schema reload after its statement`, async () => {
+      const world = await World.create();
+      const connection = connectToLargeSchema(world);
+      const statement = prepare(connection, 'CREATE VIRTUAL TABLE words USING fts5(v)');
+      world.sqlite.withTimeLimits(limits, () => stepAll(statement));
+      statement.finalize();
+      world.environment.tickMs = 50;
+      connection.refreshStatistics();
+      assert.equal(world.sqlite.timedOut, false);
+      assert.ok(connection.isShadowTable('words_data'));
+    });
+  }
+
+  test('a statement keeps a deadline after a nested call', async () => {
     const world = await World.create();
-    const connection = connectToLargeSchema(world);
-    const statement = prepare(connection, 'CREATE VIRTUAL TABLE words USING fts5(v)');
-    world.sqlite.withTimeLimits({ maxStepMs: 0, grantedMs: 20 }, () => stepAll(statement));
-    statement.finalize();
-    world.environment.tickMs = 50;
-    connection.refreshStatistics();
-    assert.equal(world.sqlite.timedOut, false);
-    assert.ok(connection.isShadowTable('words_data'));
+    const statement = prepare(world.connect(), `SELECT count(*) FROM (${ENDLESS.replace('max(i)', 'i')} LIMIT 100000)`);
+    const limits = { maxStepMs: 0, grantedMs: 20 };
+    world.environment.tickMs = 1;
+    world.sqlite.withTimeLimits(limits, () => {
+      world.sqlite.withTimeLimits(limits, () => {});
+      assert.throws(() => stepAll(statement), { message: CAUSE });
+    });
   });
 
   test('an interrupted scan for virtual tables fails, and is repeated', async () => {
@@ -247,9 +260,12 @@ describe('time limits', () => {
     const statement = prepare(connection, 'CREATE VIRTUAL TABLE words USING fts5(v)');
     stepAll(statement);
     statement.finalize();
+    connection.execute('PRAGMA defer_foreign_keys = ON');
+    const { flags } = connection;
     world.environment.tickMs = 50;
     const limits = { maxStepMs: 20, timeoutScope: 'nothing' } as const;
     assert.throws(() => world.sqlite.withTimeLimits(limits, () => connection.readSchema()), { message: CAUSE });
+    assert.equal(connection.flags, flags);
     world.sqlite.withTimeLimits({ maxStepMs: 0 }, () => connection.readSchema());
     assert.ok(connection.isShadowTable('words_data'));
   });

@@ -145,6 +145,8 @@ export class Sqlite {
   /** When the running statement must end, on the monotonic clock. */
   deadlineMs: number = Infinity;
   #maxStepMs = 0;
+  /** The number of nested `withTimeLimits` calls that are running. */
+  #timeLimitDepth = 0;
   /** The time limit of the running compilation or step; 0 if there is none. */
   #currentLimitMs = 0;
   /** This thread's CPU time when the running statement first passed its deadline. */
@@ -319,14 +321,15 @@ export class Sqlite {
     const startMs = this.#setDeadline(grantedMs);
     // Assign the total instead of adding to it, so that nested calls do not count their time twice.
     const beforeMs = timed?.computedMs ?? 0;
+    this.#timeLimitDepth++;
     try {
       return work(startMs);
     } finally {
       if (timed !== undefined) timed.computedMs = beforeMs + this.elapsedMs(startMs);
       this.#failsAllocations = failedAllocations;
       vfs.failsReadsAfterDeadline = failedReads;
-      // Only `work` can restart on a runner. What follows it, such as a schema reload, would fail instead.
-      if (grantedMs !== maxStepMs) this.deadlineMs = Infinity;
+      // The deadline must not interrupt what follows the statement, such as a schema reload.
+      if (--this.#timeLimitDepth === 0) this.deadlineMs = Infinity;
     }
   }
 

@@ -5,7 +5,7 @@
 
 import { ByteWriter, concatParts } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { SQLITE_ERROR, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_DONE, SQLITE_ERROR, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import {
   STMT_DEFINES_SCHEMA,
   STMT_DELETE_DATABASE,
@@ -295,13 +295,15 @@ export class HostedTransaction {
   #rejectTemporaryObjects(connection: SqlConnection): void {
     this.#mustRollBack = true;
     const probe = connection.prepareInternal("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
-    if (probe.step() === SQLITE_ROW) {
+    const code = probe.step();
+    if (code === SQLITE_ROW) {
       const advice = `Nothing was committed. Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
       throw new SqlError(
         SQLITE_ERROR,
         `${MOVED_TO_WORKER_MESSAGE}, where temporary objects cannot outlive it. ${advice}`,
       );
     }
+    if (code !== SQLITE_DONE) throw connection.error(code);
     this.#mustRollBack = false;
   }
 
