@@ -22,7 +22,8 @@ const MUTANTS: Readonly<Record<string, readonly [failure: RegExp, ...patches: Pa
   'a reserved id replaces a row': [
     /overwritten/,
     { file: SEQUENCES, find: 'insert.isFree(first) && ', replace: '' },
-    IGNORES_OVERWRITES,
+    // In other tables, this patch would cause another violation first.
+    { ...IGNORES_OVERWRITES, replace: "action !== ACTION_INSERT && table !== 'item'" },
   ],
   'an unread id fills a gap': [/hides .* outbox/, { file: TRANSACTION, find: '!isSeen || ', replace: '' }],
   'a gap is filled in a queried table': [

@@ -14,6 +14,8 @@ const TESTS: Readonly<Record<string, readonly string[]>> = {
   'core/page-file/model': [],
   'core/page-file/slots': [],
   'core/page-file/scans': [],
+  'core/page-file/aging': [],
+  'core/page-file/defragmentation': [],
   'core/page-file/damage': [],
   'core/page-file/disk': ['after a VACUUM on a runner', 'after a VACUUM on the main', 'of 400 pages on the main'],
   'core/page-file/dormant': ['installed as a root file'],
@@ -26,16 +28,19 @@ const testFile = (root: string, tested: string): string => path.join(root, `dist
 
 function fileWith(name: string): string {
   const has = (tested: string): boolean => readFileSync(testFile(ROOT, tested), 'utf8').includes(name);
-  return Object.keys(TESTS).find(tested => TESTS[tested]!.includes(name) || has(tested))!;
+  const found = Object.keys(TESTS).find(tested => TESTS[tested]!.includes(name) || has(tested));
+  return found ?? assert.fail(`no file in TESTS has a test named "${name}"`);
 }
 
 assertPatchesApply(PAGE_FILE_MUTANTS.map(([, file, find, replace]) => ({ file, find, replace })));
 
 for (const [what, file, find, replace, name] of PAGE_FILE_MUTANTS) {
+  // Looked up outside the test, so that patches.test.ts notices a missing file.
+  const tested = fileWith(name);
   test(`detects the injected bug: ${what}`, async t => {
     const root = patchedBuild(t, [{ file, find, replace }]);
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
-    const words = ['--test-reporter=tap', `--test-name-pattern=${name}`, testFile(root, fileWith(name))];
+    const words = ['--test-reporter=tap', `--test-name-pattern=${name}`, testFile(root, tested)];
     const { stdout } = await run(t, process.execPath, words, {
       env: { ...env, SEED: '1', SEEDS: String(MAX_RUNS) },
       deadlineMs: 600_000,

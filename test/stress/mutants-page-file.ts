@@ -189,7 +189,13 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     '',
     'unresponsive maintenance',
   ],
-  ['the page file is truncated while a claim is open', SLOTS, 'if (this.#claims.size > 0)\n', 'if (false)\n', MODEL],
+  [
+    'the page file is truncated while a claim is open',
+    SLOTS,
+    'if (this.#claims.size > 0)\n',
+    'if (false)\n',
+    'while a runner can take',
+  ],
   [
     'a writer does not keep the pages that it links',
     'core/pages/version-writer',

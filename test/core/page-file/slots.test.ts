@@ -53,6 +53,19 @@ test('a reused slot is not read from a stale cache line with the same checksum',
   assert.deepEqual(found, second);
 });
 
+// The model cannot find this race, because it runs no other thread during a truncation.
+test('the file is not truncated while a runner can take its last slots', async () => {
+  const pages = await open();
+  const { slots } = pages.file;
+  write(pages, pageOf(1));
+  await sweep(pages);
+  const { count } = slots;
+  const claim = slots.openClaim();
+  assert.deepEqual([pages.trim(), slots.count], [false, count]);
+  slots.closeClaim(claim);
+  assert.deepEqual([pages.trim(), slots.count], [true, 1]);
+});
+
 test('the cache reuses the memory of replaced pages before it grows', async () => {
   const { file } = await open();
   let version: StoredVersion | undefined;
