@@ -53,7 +53,7 @@ test('a reused slot is not read from a stale cache line with the same checksum',
   assert.deepEqual(found, second);
 });
 
-// The model cannot find this race, because it runs no other thread during a truncation.
+// The model runs no other thread during a truncation, so this race needs its own test.
 test('the file is not truncated while a runner can take its last slots', async () => {
   const pages = await open();
   const { slots } = pages.file;
