@@ -82,7 +82,7 @@ export class ChangedRows {
     sqlite.exports.sqlite3_preupdate_hook(connection.pointer, sqlite.changeCallback, 0);
     const result = run();
     stop();
-    // The hook may see no rowid of such a table, so it counts as one row. Its deletions are INSERT statements too.
+    // An index-only FTS5 table counts as one row, because the hook may see none of its rowids. INSERT also deletes from it.
     for (const table of statement.insertedTables)
       if (connection.isIndexOnlyTable(table)) this.#add(ACTION_UPDATE, table, false, 0n, 0n);
     // A DELETE without WHERE counts its rows, but does not report them.

@@ -136,7 +136,7 @@ export class ShadowConnection {
       if (!isReadOnly) connection.savepoint('begin');
       return this.#stepOnCachedPages(statement, request, options.maxStepMs);
     });
-    // This also clears the trial's deadline and `timedOut`, which would make SQLite reject another connection's commit.
+    // This also clears the trial's `timedOut`, which would make SQLite reject another connection's commit.
     sqlite.withTimeLimits({ maxStepMs: options.maxStepMs }, () => this.rollBack());
     if (this.isOpen && catchSqlError(() => this.#connection!.endLeftoverRead()) !== undefined) this.close();
     return outcome ?? 'unsuitable';
