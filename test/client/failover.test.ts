@@ -12,7 +12,7 @@ import {
   type Transaction,
 } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
-import { feature } from '../../src/protocol/wire/index.ts';
+import { FAILURES, feature } from '../../src/protocol/wire/index.ts';
 import { rejects } from '../support/client/suite.ts';
 import { busy, FakeServer, leadershipLost, notLeader } from '../support/client/fake-server.ts';
 import { freePort } from '../support/ports.ts';
@@ -285,6 +285,24 @@ test('after a lost response, the client retries a read but not a write', async t
   await rejects(db.exec('DELETE FROM t'), { code: 'PROTOCOL', committed: 'unknown' });
 });
 
+test('a BEGIN whose response is lost is retried, and never has an unknown outcome', async t => {
+  const [a] = (await servers(t, 1)) as [FakeServer];
+  const db = await client(t, [a]);
+  for (const mode of ['immediate', 'deferred', 'lazy'] as const) {
+    let begins = 0;
+    a.react = (_, sql) => (sql.startsWith('BEGIN') && begins++ === 0 ? 'hang up' : 'default');
+    await db.transaction(tx => tx.exec(`DELETE FROM t_${mode}`), { mode });
+    assert.equal(begins, 2);
+    assert.equal(a.statements().filter(sql => sql.endsWith(mode)).length, 1);
+  }
+  a.react = (_, sql) => (sql.startsWith('BEGIN') ? 'hang up' : 'default');
+  await rejects(
+    db.transaction(() => assert.fail('the transaction has not begun')),
+    { code: 'CONNECTION', committed: false },
+  );
+  await rejects(db.exec('BEGIN; DELETE FROM t; COMMIT'), { code: 'CONNECTION', committed: 'unknown' });
+});
+
 test('a failed transaction reports whether it committed, and is retried only when that is safe', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
   // With a second connection in the pool, a discarded one would not have to be replaced.
@@ -376,6 +394,20 @@ test('the client keeps its connection when the server answers a request and its 
   await rejects(db.exec('DELETE FROM t', [], { timeoutMs: 10 }), { code: 'TIMEOUT', committed: false });
   assert.equal(a.requests.filter(({ kind }) => kind === 'open').length, 1, 'the connection is kept');
   assert.deepEqual(await db.sql`SELECT 1 AS x`, [{ x: 1 }]);
+});
+
+test('a shutdown notice in response to an INTERRUPT is not a protocol error', async t => {
+  const [a] = (await servers(t, 1)) as [FakeServer];
+  const db = await client(t, [a]);
+  await using connection = await db.reserve();
+  const controller = new AbortController();
+  a.react = ({ kind }) => {
+    if (kind === 'execSql') controller.abort();
+    return kind === 'interrupt' ? { kind: 'failure', code: 10250, message: FAILURES.shuttingDown.text } : 'default';
+  };
+  // The statement has succeeded, because its response precedes the notice.
+  await connection.exec('DELETE FROM t', [], { signal: controller.signal });
+  await rejects(connection.exec('DELETE FROM t'), { code: 'NOT_LEADER', committed: false });
 });
 
 test('the client rejects unknown options and invalid option values', async () => {

@@ -50,6 +50,7 @@ test('every wire message keeps its text and is recognized', () => {
     [FAILURES.noStatement.text, 'no statement with the given id', 'noStatement'],
     [FAILURES.unknownRequest.text, 'unrecognized request type', 'unknownRequest'],
     [FAILURES.nothingToDump.text, 'database does not exists', 'nothingToDump'],
+    [FAILURES.shuttingDown.text, 'this node is shutting down', 'shuttingDown'],
     [FAILURES.missingDatabase.text('app'), 'the database "app" does not exist', 'missingDatabase'],
     [FAILURES.changeInProgress.text, 'a configuration change is already in progress', 'changeInProgress'],
     [FAILURES.memberUnreachable.text, 'no connection to remote server available', 'memberUnreachable'],

@@ -7,6 +7,7 @@ import { isError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { Multiplexer } from '../../protocol/multiplex/index.ts';
 import {
+  decodeFailure,
   decodeResponse,
   encodeRequest,
   EXTENSION_ID,
@@ -15,11 +16,12 @@ import {
   protocolVersion,
   responseType,
   type Frame,
+  type WireFailure,
   type WireRequest,
   type WireResponse,
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
-import { errorFromFailure } from './failure.ts';
+import { errorFromFailure, isShutdownNotice } from './failure.ts';
 
 export type WireReply = Exclude<WireResponse, { kind: 'failure' }>;
 export type ReplyOf<Kind> = Extract<WireReply, { kind: Kind }>;
@@ -71,6 +73,7 @@ export class WireConnection implements ConnectionHandlers {
   readonly #receivers = new Queue<ResponseReceiver>();
   #rawReceiver: RawReceiver | undefined = undefined;
   #error: DqliteError | undefined = undefined;
+  #shutdownNotice: WireFailure | undefined = undefined;
   #isPaused = false;
   receivedBytes = 0;
   /** Called once, when the connection breaks or is closed. */
@@ -145,6 +148,11 @@ export class WireConnection implements ConnectionHandlers {
   /** The error that closed the connection, if any. */
   get error(): DqliteError | undefined {
     return this.#error;
+  }
+
+  /** The FAILURE with which a stopping server has rejected all pending requests, if it has. */
+  get shutdownNotice(): WireFailure | undefined {
+    return this.#shutdownNotice;
   }
 
   /** Sends a request whose response is one message. Rejects with DqliteError for a FAILURE or a broken connection. */
@@ -250,6 +258,7 @@ export class WireConnection implements ConnectionHandlers {
   #dispatchMessages(bytes: Uint8Array): void {
     try {
       for (let frame = this.#parser.next(); frame !== undefined; frame = this.#parser.next()) {
+        if (frame.type === responseType.failure && this.#closeIfShutdownNotice(frame)) return;
         const receiver = this.#receivers.peek();
         if (receiver === undefined) return this.#handleUnsolicited(frame);
         if (receiver.message(frame)) this.#receivers.shift();
@@ -263,7 +272,16 @@ export class WireConnection implements ConnectionHandlers {
     }
   }
 
-  /** Closes the connection when a message arrives that answers no request, such as the FAILURE of a server shutting down. */
+  /** Returns whether it closed the connection. A stopping server sends one notice, which answers all pending requests. */
+  #closeIfShutdownNotice({ schema, body }: Frame): boolean {
+    const failure = decodeFailure(body, schema);
+    if (!isShutdownNotice(failure)) return false;
+    this.#shutdownNotice = failure;
+    this.close(errorFromFailure(failure, undefined));
+    return true;
+  }
+
+  /** Closes the connection when a message arrives that answers no request, such as an older server's shutdown notice. */
   #handleUnsolicited({ type, schema, body }: Frame): void {
     const response = decodeResponse(type, schema, body);
     if (response.kind !== 'failure') throw new DecodeError('unsolicited message', 0);

@@ -30,7 +30,7 @@ export interface SentStatement {
   readonly isRead: boolean;
   /** Whether the SQL is atomic. If not, part of the script may have taken effect before the error. */
   readonly isAtomic: boolean;
-  /** Whether the statement runs in a transaction, so that a later COMMIT decides whether it takes effect. */
+  /** Whether the statement begins a transaction or runs in one, so that a later COMMIT decides whether it takes effect. */
   readonly inTransaction: boolean;
   /** Whether this server's FAILURE responses indicate when a failed statement's changes were kept. */
   readonly reportsKeptRows: boolean;
@@ -125,7 +125,7 @@ export function committedAfterFailure(
   failure: WireFailure | undefined,
 ): false | 'unknown' | undefined {
   if (sent.isRead) return undefined;
-  if (sent.inTransaction) return false;
+  if (sent.inTransaction || (failure !== undefined && isShutdownNotice(failure))) return false;
   if (failure === undefined || !sent.isAtomic) return 'unknown';
   const code = errorCode(failure);
   if (code === 'NOT_LEADER') return false;
@@ -178,6 +178,11 @@ export function errorFromFailure(failure: WireFailure, sent: SentStatement | und
 
 /** Thrown when a statement had no effect and must be retried on another connection, for example to bypass a slow read. */
 export class RetryElsewhere extends Error {}
+
+/** Whether a stopping server has ended the connection, without running the requests that it has not answered. */
+export function isShutdownNotice(failure: WireFailure): boolean {
+  return failure.code === SQLITE_IOERR_NOT_LEADER && hasReason(failure, 'shuttingDown');
+}
 
 /** Whether the statement did not run because another client holds the write lock. */
 export function isBusy(error: DqliteError): boolean {

@@ -258,12 +258,13 @@ export class LeaderSession {
   errorOf(plan: ParsedSql, end: Exclude<CallOutcome, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
     if (end.kind === 'unreadable') return end.error;
     if (end.kind === 'abandoned') return new RetryElsewhere();
+    const onlyBegins = plan.statements.length === 1 && plan.firstStatement.kind === 'begin';
     const sent: SentStatement = {
       sql: plan.sql,
       isRead: plan.isRead,
       isAtomic: plan.isAtomic,
       // A COMMIT does not count as inside the transaction, because it may have taken effect even if its response was lost.
-      inTransaction: this.inTransaction && plan.firstStatement.kind !== 'commit',
+      inTransaction: onlyBegins || (this.inTransaction && plan.firstStatement.kind !== 'commit'),
       reportsKeptRows: this.supports(feature.keptRows),
     };
     const cause = cancellation?.error;
@@ -276,7 +277,10 @@ export class LeaderSession {
       const committed = outcomeAfterInterrupt(sent, end.tookEffect);
       return withOutcome(cause ?? new DqliteError('ABORTED', 'the statement was stopped'), { sql, committed });
     }
-    return withOutcome(cause ?? end.error, { sql, committed: committedAfterFailure(sent, undefined) });
+    return withOutcome(cause ?? end.error, {
+      sql,
+      committed: committedAfterFailure(sent, this.connection.shutdownNotice),
+    });
   }
 
   /** Whether the server has the features of dqlite 1.18.2: script parameters, RETURNING, and over 255 parameters. */

@@ -85,7 +85,7 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
 
   /** Returns why a listener should use another node now, or undefined. */
   unavailableError(): SqlError | undefined {
-    if (this.#isClosed) return failoverError('this node is shutting down');
+    if (this.#isClosed) return failoverError('this node is shutting down and accepts no subscriptions');
     if (!this.node.receivesLog()) return failoverError('this node does not have a replica of the data');
     if (this.node.leaderCommit() === undefined) return failoverError('this node has no contact with a leader');
     return this.#progress.stuckTicks < STUCK_TICKS

@@ -11,7 +11,13 @@
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DQLITE_PARSE, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type RowSource } from '../engine/index.ts';
-import { decodeRequest, requestType, UnsupportedRequestError, writeFailure } from '../../protocol/wire/index.ts';
+import {
+  decodeRequest,
+  FAILURES,
+  requestType,
+  UnsupportedRequestError,
+  writeFailure,
+} from '../../protocol/wire/index.ts';
 import type { Frame, WireRequest } from '../../protocol/wire/index.ts';
 import { Dispatcher, type Responder } from './dispatcher.ts';
 import type { ChunkSource } from './dump.ts';
@@ -134,7 +140,7 @@ export class Gateway implements Responder {
     // Send "not leader". A client that has just sent a request reads it as the response, and so knows that the request had
     // no effect. A client that holds the write lock may finish its transaction first.
     else if (this.#isShuttingDown && this.#dispatcher.session?.ownsWriteLock !== true)
-      this.#failAndFinish(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
+      this.#failAndFinish(SQLITE_IOERR_NOT_LEADER, FAILURES.shuttingDown.text);
   }
 
   /** Whether the next request is a query that may run while earlier responses are held back. */

@@ -11,6 +11,8 @@ export const FAILURES = {
   noStatement: { text: 'no statement with the given id', pattern: /^no statement with/ as RegExp },
   unknownRequest: { text: 'unrecognized request type', pattern: /^unrecognized request/ as RegExp },
   nothingToDump: { text: 'database does not exists', pattern: /^database does not exists/ as RegExp },
+  /** The last message on a connection. The server has not run, and will not run, any request that is still unanswered. */
+  shuttingDown: { text: 'this node is shutting down', pattern: /^this node is shutting down$/ as RegExp },
   missingDatabase: {
     text: (name: string): string => `the database ${JSON.stringify(name)} does not exist`,
     pattern: /^the database ".*" does not exist$/ as RegExp,

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { inspect } from 'node:util';
 import { connect } from '../../../src/client/index.ts';
 import { JoiningCluster } from '../../support/cluster/joining.ts';
 import { until } from '../../support/wait.ts';
@@ -31,7 +32,7 @@ test('a rolling restart under load causes no client errors', async t => {
         written++;
         await db.query('SELECT count(*) FROM t');
       } catch (error) {
-        errors.push(String(error));
+        errors.push(inspect(error));
       }
     }
   });
