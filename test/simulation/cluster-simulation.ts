@@ -48,6 +48,8 @@ const SAME_MS = 60_000;
 /** A leader without a majority has stepped down by then. */
 const DEPOSED_MS = 700;
 const WRITE_MS = 30_000;
+/** A hung runner holds the write lock for up to 6 s, so a series of them could use up `WRITE_MS`. None begins after this. */
+const SETTLE_HANGS_MS = WRITE_MS / 2;
 /** A repair can be abandoned and retried, with pauses of 30 s. */
 const REPAIR_MS = 200_000;
 const HOUR_MS = 3_600_000;
@@ -99,6 +101,7 @@ class ClusterSimulation {
   /** Long statements run on threads, which may hang. */
   readonly #hasRunners: boolean;
   #runnersHang = false;
+  #hangsEndMs = Infinity;
   /** Clients that are started for a single fault, and their count so far. */
   readonly #visits: Promise<unknown>[] = [];
   #visitors = 0;
@@ -116,7 +119,7 @@ class ClusterSimulation {
     this.#hasRunners = options.onRunners ?? seed % 5 === 0;
     const runners = randomStreamFor(seed, 'runners');
     const runnerHangs = (): boolean => {
-      const hangs = this.#runnersHang && runners.chance(0.05);
+      const hangs = this.#runnersHang && this.#world.scheduler.nowMs < this.#hangsEndMs && runners.chance(0.05);
       if (hangs) this.#count('hanging runner');
       return hangs;
     };
@@ -328,7 +331,9 @@ class ClusterSimulation {
     }
     // A client that waits for a powered-off machine eventually detects it.
     world.clientHost.net.resetConnections();
+    this.#hangsEndMs = world.scheduler.nowMs + SETTLE_HANGS_MS;
     await world.answered(this.#write(), 'a write to a cluster that is well', WRITE_MS);
+    this.#hangsEndMs = Infinity;
     this.#count('integrity checks', await world.answered(world.checkIntegrity(DATABASES[0]!), 'integrity_check'));
   }
 
