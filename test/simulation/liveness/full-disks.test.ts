@@ -16,12 +16,9 @@ import { LivenessWorld, RESUME_MS } from './world.ts';
 const DATABASE = 'bulk';
 const TABLE = 'CREATE TABLE IF NOT EXISTS t (v)';
 const FULL = { sqliteCode: SQLITE_FULL, message: /database or disk is full: no space for this write on n\d/ };
-const REMEDIES = [
-  'DELETE FROM t',
-  'DROP TABLE t',
-  'DROP TABLE t; VACUUM',
-  'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT',
-];
+/** Only the same database can reuse the pages that these free. */
+const DELETES = ['DELETE FROM t', 'DROP TABLE t'];
+const REMEDIES = [...DELETES, 'DROP TABLE t; VACUUM', 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'];
 
 class FillingWorld extends LivenessWorld {
   /** The bytes that acknowledged inserts have added. */
@@ -99,9 +96,17 @@ class FillingWorld extends LivenessWorld {
   }
 
   async checkRecovery(): Promise<void> {
-    await this.exec(this.random.pick(REMEDIES));
+    const remedy = this.random.pick(REMEDIES);
+    await this.exec(remedy);
     this.insertedBytes = 0;
     await this.load(6 * MIB);
+    if (DELETES.includes(remedy)) {
+      await this.checkReads();
+      // The clients write to another database, which may be unable to grow until this one shrinks.
+      await this.exec('DROP TABLE t; VACUUM');
+      this.insertedBytes = 0;
+      await this.load(MIB);
+    }
     await this.writes(RESUME_MS);
     await this.checkReads();
   }
