@@ -1,7 +1,7 @@
 /** Runs seeds of the simulations in one process, and prints what happened in them. Exits with 1 if a run failed. */
 
 import { numberOption, UsageError } from '../src/cli/usage.ts';
-import { SIMULATIONS } from '../test/simulation/kinds.ts';
+import { SIMULATIONS, warmUpLazyImports } from '../test/simulation/kinds.ts';
 import { freshSeed } from '../test/support/seeds.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
@@ -76,6 +76,7 @@ function settings(): Settings {
 }
 
 const { seconds, runs, firstSeed, kinds, steps, onRunners, paged, bail, trace } = orUsage(USAGE, settings);
+await warmUpLazyImports();
 const endMs = performance.now() + seconds * 1000;
 const total: Record<string, Record<string, number>> = {};
 let passed = 0;

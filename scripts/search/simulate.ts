@@ -4,7 +4,7 @@
  */
 
 import { inspect } from 'node:util';
-import { SIMULATIONS } from '../../test/simulation/kinds.ts';
+import { SIMULATIONS, warmUpLazyImports } from '../../test/simulation/kinds.ts';
 import { formatEvent, type TestEvent } from '../test/events.ts';
 
 /** Waits for the write, so that the search knows the seed even if this process then hangs or crashes. */
@@ -15,6 +15,7 @@ function report(event: TestEvent): Promise<unknown> {
 const { run, steps } = SIMULATIONS[process.argv[2]!]!;
 const [firstSeed, maxSeeds, durationMs] = process.argv.slice(3).map(Number) as [number, number, number];
 
+await warmUpLazyImports();
 for (let seed = firstSeed; seed < firstSeed + maxSeeds; seed++) {
   const name = String(seed);
   await report({ type: 'start', name });

@@ -4,7 +4,9 @@
  */
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
 import { ReplicatedDatabase, type IncompatibilityKind } from '../../src/core/engine/index.ts';
 import type { OpenOptions } from '../../src/base/host/types.ts';
 import type { FramesCommand } from '../../src/core/disk-format/index.ts';
@@ -79,6 +81,15 @@ test('the cluster simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateCluster({ seed: 5, steps: 3 });
   assert.equal((await simulateCluster({ seed: 5, steps: 3 })).hash, hash);
   assert.notEqual((await simulateCluster({ seed: 6, steps: 3 })).hash, hash);
+});
+
+fullTest('a seed has the same schedule alone as after another seed', () => {
+  const script = fileURLToPath(new URL('../../scripts/sim.js', import.meta.url));
+  const hashOf = (...args: string[]): string => {
+    const command = [script, '--kind', 'prefetch', '--steps', '1', '--trace', ...args];
+    return /^prefetch seed 72645205: (\w+)$/m.exec(execFileSync(process.execPath, command, { encoding: 'utf8' }))![1]!;
+  };
+  assert.equal(hashOf('--seed', '72645205'), hashOf('--seed', '72645204', '--runs', '2'));
 });
 
 fullTest('the simulation detects nodes that acknowledge entries that are not on disk', async () => {

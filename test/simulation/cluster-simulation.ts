@@ -50,6 +50,8 @@ const DEPOSED_MS = 700;
 const WRITE_MS = 30_000;
 /** A hung runner holds the write lock for up to 6 s, so a series of them could use up `WRITE_MS`. None begins after this. */
 const SETTLE_HANGS_MS = WRITE_MS / 2;
+/** A runner that hangs while it is idle fails its next read only after the watchdog's start timeout of 60 s. */
+const INTEGRITY_CHECK_MS = 65_000;
 /** A repair can be abandoned and retried, with pauses of 30 s. */
 const REPAIR_MS = 200_000;
 const HOUR_MS = 3_600_000;
@@ -334,7 +336,8 @@ class ClusterSimulation {
     this.#hangsEndMs = world.scheduler.nowMs + SETTLE_HANGS_MS;
     await world.answered(this.#write(), 'a write to a cluster that is well', WRITE_MS);
     this.#hangsEndMs = Infinity;
-    this.#count('integrity checks', await world.answered(world.checkIntegrity(DATABASES[0]!), 'integrity_check'));
+    const checked = await world.answered(world.checkIntegrity(DATABASES[0]!), 'integrity_check', INTEGRITY_CHECK_MS);
+    this.#count('integrity checks', checked);
   }
 
   async #write(): Promise<void> {

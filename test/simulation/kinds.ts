@@ -1,6 +1,7 @@
 /** The kinds of simulation. `npm run sim` and `npm run search` run all that are listed here. */
 
 import { DEFAULT_HAPPENINGS, simulateCluster } from './cluster-simulation.ts';
+import { ClusterWorld } from './cluster-world.ts';
 import { DEFAULT_FAULTS, simulateCoordination, simulateLive, simulateOptimistic } from './coordination/simulation.ts';
 import { DEFAULT_ACCIDENTS, simulateHealth } from './health/simulation.ts';
 import { DEFAULT_LIVENESS_ROUNDS, simulateLiveness } from './liveness/simulation.ts';
@@ -47,3 +48,23 @@ export const SIMULATIONS: Readonly<Record<string, SimulationKind>> = {
   tenants: { run: simulateTenants, steps: DEFAULT_TENANT_STEPS, description: "steps of each tenant's life" },
   witness: { run: simulateWitness, steps: DEFAULT_WITNESS_FAULTS, description: 'faults of two voters and a witness' },
 };
+
+/**
+ * Must precede the first run. A lazy import takes more microtasks on its first use, so a seed would otherwise have another schedule
+ * when it is reproduced alone than it had in a batch.
+ */
+export async function warmUpLazyImports(): Promise<void> {
+  const storage = { snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 };
+  const world = new ClusterWorld(
+    { seed: 1, nodes: 1, ...storage, fileLatencyMs: () => 1, latencyMs: () => 1 },
+    () => {},
+  );
+  const connect = async (): Promise<void> => {
+    await world.found();
+    const member = world.members[0]!;
+    const client = await member.node!.connect('warm-up');
+    await client.close();
+    await member.close();
+  };
+  await world.scheduler.run(connect());
+}
