@@ -544,3 +544,38 @@ for (const kind of LOST_ANSWERS) {
     await assert.rejects(commitShipped(connection.session, brought, 1), { code: 'CONNECTION', committed: 'unknown' });
   });
 }
+
+test('a script is not resent without the signal that it never started', async t => {
+  for (const features of [0, feature.keptRows, feature.keptRows | feature.scripts]) {
+    const [a] = (await servers(t, 1)) as [FakeServer];
+    a.features = features;
+    const db = await client(t, [a]);
+    const script = 'DELETE FROM t; DELETE FROM u';
+    a.react = (_, sql) => (sql === script ? notLeader : 'default');
+    await rejects(db.exec(script), { code: 'NOT_LEADER', committed: 'unknown' });
+    assert.deepEqual(a.statements(), [script]);
+  }
+});
+
+test("a handover's abort is retried for a batch, but not for a script", async t => {
+  const [a] = (await servers(t, 1)) as [FakeServer];
+  const db = await client(t, [a]);
+  const message = FAILURES.transactionAborted.text(FAILURES.handover.text);
+  let sent = 0;
+  a.react = (_, sql) => (sql.includes('DELETE') && ++sent !== 2 ? { kind: 'failure', code: 516, message } : 'default');
+  await db.batch(['DELETE FROM t']);
+  await rejects(db.exec('BEGIN; DELETE FROM t; COMMIT; BEGIN; DELETE FROM u; COMMIT'), {
+    code: 'SQLITE',
+    committed: 'unknown',
+  });
+  assert.equal(sent, 3);
+});
+
+test('a transaction with retries runs again if leadership is lost before its COMMIT', async t => {
+  const [a] = (await servers(t, 1)) as [FakeServer];
+  const db = await client(t, [a]);
+  let sent = 0;
+  a.react = (_, sql) => (sql.startsWith('DELETE') && ++sent === 1 ? leadershipLost : 'default');
+  await db.transaction(tx => tx.exec('DELETE FROM t'), { retries: 1 });
+  assert.equal(sent, 2);
+});

@@ -51,6 +51,12 @@ test('every wire message keeps its text and is recognized', () => {
     [FAILURES.unknownRequest.text, 'unrecognized request type', 'unknownRequest'],
     [FAILURES.nothingToDump.text, 'database does not exists', 'nothingToDump'],
     [FAILURES.shuttingDown.text, 'this node is shutting down', 'shuttingDown'],
+    [FAILURES.handover.text, 'leadership is being transferred to another node', 'handover'],
+    [
+      FAILURES.transactionAborted.text('idle'),
+      'the transaction was rolled back: idle; send ROLLBACK to continue',
+      'transactionAborted',
+    ],
     [FAILURES.missingDatabase.text('app'), 'the database "app" does not exist', 'missingDatabase'],
     [FAILURES.changeInProgress.text, 'a configuration change is already in progress', 'changeInProgress'],
     [FAILURES.memberUnreachable.text, 'no connection to remote server available', 'memberUnreachable'],
@@ -108,9 +114,9 @@ test('recognizes variants of a message, and quoted messages only where the reaso
   const quoted = (text: string) => reasonsOf(`the transaction was rolled back: ${text}; send ROLLBACK to continue`);
   assert.deepEqual(reasonsOf('no statement with id 7'), ['noStatement']);
   assert.deepEqual(reasonsOf('unrecognized request'), ['unknownRequest']);
-  assert.deepEqual(quoted(FAILURES.rowidConflict.text), ['rowidConflict']);
-  assert.deepEqual(quoted(FAILURES.stepTimeout.text), ['causedByStepTimeout']);
-  assert.deepEqual(quoted(FAILURES.noDatabase.text), []);
+  assert.deepEqual(quoted(FAILURES.rowidConflict.text), ['transactionAborted', 'rowidConflict']);
+  assert.deepEqual(quoted(FAILURES.stepTimeout.text), ['transactionAborted', 'causedByStepTimeout']);
+  assert.deepEqual(quoted(FAILURES.noDatabase.text), ['transactionAborted']);
 });
 
 test("an error's reason survives the return from a runner, and selects the HTTP error", () => {

@@ -30,6 +30,7 @@ export class RetryPlan {
     this.retryCount++;
     // The last attempt runs with the write lock, so that it cannot conflict.
     if (this.mode === 'concurrent' && (needsLock || this.retryCount >= this.#maxRetries)) this.mode = 'immediate';
+    if (this.mode === 'deferred' && needsLock) this.mode = 'immediate';
     return true;
   }
 }

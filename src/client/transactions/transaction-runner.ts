@@ -7,7 +7,7 @@ import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
-import { isBusy, canRetryOnAnotherServer } from '../transport/failure.ts';
+import { isBusy, isHandoverAbort, canRetryOnAnotherServer } from '../transport/failure.ts';
 import { BEGIN, BEGIN_IMMEDIATE } from '../transport/session.ts';
 import type { TransactionOptions } from '../types.ts';
 import { LazyBegin } from './lazy-begin.ts';
@@ -107,7 +107,9 @@ async function runAttempt<T>(
     const mayBeStale = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.abortCause));
     const mayRecur = session.supports(feature.optimistic) ? isRowidConflict : isConflict;
     const causes = [failure, transaction.abortCause];
-    const needsLock = causes.some(isLockConflict) || (ids?.wasRead === true && causes.some(mayRecur));
+    // After a handover, BEGIN IMMEDIATE waits for the next leader. Any other mode could waste an attempt on this one.
+    const needsLock =
+      causes.some(isLockConflict) || causes.some(isHandoverAbort) || (ids?.wasRead === true && causes.some(mayRecur));
     return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), needsLock };
   }
 }
@@ -124,5 +126,6 @@ function hadNoEffect(thrown: unknown): boolean {
   // Unwrap the error, because an ORM that runs inside the transaction wraps the client's errors.
   const error = isError(thrown) && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
   if (!(error instanceof DqliteError) || error.committed === 'unknown' || error.clusterChanged === true) return false;
-  return isBusy(error) || canRetryOnAnotherServer(error) || isConflict(error) || error.code === 'NO_LEADER';
+  if (error.code === 'NO_LEADER' || error.code === 'LEADERSHIP_LOST') return true;
+  return isBusy(error) || canRetryOnAnotherServer(error) || isConflict(error);
 }

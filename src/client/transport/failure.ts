@@ -34,6 +34,8 @@ export interface SentStatement {
   readonly inTransaction: boolean;
   /** Whether this server's FAILURE responses indicate when a failed statement's changes were kept. */
   readonly reportsKeptRows: boolean;
+  /** Whether they indicate when the first statement never started. */
+  readonly reportsNotStarted: boolean;
 }
 
 function errorCode(failure: WireFailure): ErrorCode {
@@ -126,9 +128,13 @@ export function committedAfterFailure(
 ): false | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction || (failure !== undefined && isShutdownNotice(failure))) return false;
-  if (failure === undefined || !sent.isAtomic) return 'unknown';
+  if (failure === undefined) return 'unknown';
   const code = errorCode(failure);
+  // The code alone proves nothing for a script: older servers also send it after the script's first commit.
+  if (code === 'NOT_LEADER' && sent.reportsNotStarted && failure.notStarted === true) return false;
+  if (!sent.isAtomic) return 'unknown';
   if (code === 'NOT_LEADER') return false;
+  if (failure.code === SQLITE_ABORT_ROLLBACK && hasReason(failure, 'transactionAborted')) return false;
   if (failure.keptRows === true) return 'unknown';
   const mayKeepRows = !sent.reportsKeptRows && (failure.code & 0xff) === SQLITE_CONSTRAINT;
   if (mayKeepRows && OR_FAIL_CLAUSE.test(sent.sql)) return 'unknown';
@@ -194,9 +200,17 @@ export function isBusy(error: DqliteError): boolean {
   );
 }
 
-/** Whether another server may run the statement: it had no effect, and failed with NOT_LEADER or a broken connection. */
+/** Whether a planned leader change has rolled the transaction back. */
+export function isHandoverAbort(error: unknown): boolean {
+  if (!(error instanceof DqliteError) || !hasReason(error, 'handover')) return false;
+  // If the connection has closed too, the transaction's later errors have the result code only in their cause.
+  return error.sqliteCode === SQLITE_ABORT_ROLLBACK || isHandoverAbort(error.cause);
+}
+
+/** Whether another server may run the statement: it had no effect, and failed through a leader change or a broken connection. */
 export function canRetryOnAnotherServer(error: DqliteError): boolean {
-  return error.code === 'NOT_LEADER' || (error.code === 'CONNECTION' && error.committed !== 'unknown');
+  if (error.committed === 'unknown') return false;
+  return error.code === 'NOT_LEADER' || error.code === 'CONNECTION' || isHandoverAbort(error);
 }
 
 /** Returns a copy of the error with the given `sql` and `committed`. */

@@ -120,6 +120,7 @@ export class LeaderSession {
       const features =
         feature.storedValues |
         feature.keptRows |
+        feature.scripts |
         feature.readsAhead |
         feature.changes |
         feature.changesBase |
@@ -266,6 +267,7 @@ export class LeaderSession {
       // A COMMIT does not count as inside the transaction, because it may have taken effect even if its response was lost.
       inTransaction: onlyBegins || (this.inTransaction && plan.firstStatement.kind !== 'commit'),
       reportsKeptRows: this.supports(feature.keptRows),
+      reportsNotStarted: this.supports(feature.scripts),
     };
     const cause = cancellation?.error;
     const { sql } = plan;

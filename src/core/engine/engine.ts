@@ -57,6 +57,7 @@ import { CommittedReceipts } from './database/receipts.ts';
 import { isSystemDatabase, Permissions } from './settings/permissions.ts';
 import { Epochs } from './settings/epochs.ts';
 import { ReadRunners } from './runners/read-runners.ts';
+import { FAILURES } from '../../protocol/wire/index.ts';
 import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type HandshakeOptions } from './session/session.ts';
 import { StatisticsStore } from './statistics/store.ts';
@@ -119,6 +120,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly receipts: CommittedReceipts = new CommittedReceipts();
   readonly splitTransactions: SplitTransactions = new SplitTransactions();
   readonly lockBarriers: Set<LockBarrier> = new Set();
+  /** Called after `stopLeading` has ended the sessions. */
+  readonly stepDownListeners: Set<() => void> = new Set();
 
   /** Creates an engine. Long statements run on the calling thread until `useThreads` is called. */
   static async create(
@@ -235,6 +238,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     }
     this.forks.failAll(proposed);
     this.#resumeWaiting();
+    for (const listener of this.stepDownListeners) listener();
   }
 
   /**
@@ -254,7 +258,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       if (elapsedMs > limitMs) return false;
       if (elapsedMs > graceMs) {
         // Use the "not leader" code, so that a client retries an autocommit write on the next leader.
-        const cause = new SqlError(SQLITE_IOERR_NOT_LEADER, 'leadership is being transferred to another node');
+        const cause = new SqlError(SQLITE_IOERR_NOT_LEADER, FAILURES.handover.text);
         for (const { lock } of all) lock.owner?.abort(cause);
       }
       await new Promise<void>(resolve => this.clock.setTimer(DRAIN_POLL_MS, resolve, true));

@@ -61,7 +61,7 @@ export const cannotShrinkError = (): SqlError => new SqlError(SQLITE_IOERR_WRITE
 
 /** The server has ended the transaction. The client must send ROLLBACK (design rules, "Aborted transactions"). */
 export const transactionAborted = (cause: string): SqlError =>
-  new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction was rolled back: ${cause}; send ROLLBACK to continue`);
+  new SqlError(SQLITE_ABORT_ROLLBACK, FAILURES.transactionAborted.text(cause));
 
 /** The error for a transaction on a runner, which cannot continue after one of its writes was canceled. */
 export const statementCanceled = (): SqlError =>

@@ -22,6 +22,7 @@ import {
   setTransactionStatus,
   writeEmpty,
   writeFailure,
+  writeNotStarted,
   writeResult,
   type WireRequest,
   type WireResponse,
@@ -105,6 +106,7 @@ export class Dispatcher implements ResponseSink {
     this.#negotiated = {
       dialect,
       reportsKeptRows: false,
+      hasScripts: false,
       hasLockTimeout: false,
       reportsTransaction: false,
       reportsCold: false,
@@ -265,7 +267,7 @@ export class Dispatcher implements ResponseSink {
       if (this.#responder.isDisconnected) return;
       const rejection = engine.refusal();
       if (rejection === undefined) work();
-      else this.failed(rejection);
+      else this.failed(rejection, true);
     });
   }
 
@@ -344,7 +346,7 @@ export class Dispatcher implements ResponseSink {
   #sessionOf(request: StatementRequest): Session | undefined {
     const session = request.database === 0 ? this.#currentSession() : undefined;
     if (session === undefined)
-      this.failed(this.#node.engine.permissions.closedDatabaseError(this.#requester.user, this.#databaseKey));
+      this.failed(this.#node.engine.permissions.closedDatabaseError(this.#requester.user, this.#databaseKey), true);
     return session;
   }
 
@@ -437,8 +439,10 @@ export class Dispatcher implements ResponseSink {
     this.#responder.sendResponse();
   }
 
-  failed(error: SqlError): void {
-    writeFailure(this.#node.writer, error.code, error.message, error.keptRows && this.#negotiated.reportsKeptRows);
+  failed({ code, message, keptRows }: SqlError, notStarted = false): void {
+    const { writer } = this.#node;
+    if (notStarted && this.#negotiated.hasScripts) writeNotStarted(writer, code, message);
+    else writeFailure(writer, code, message, keptRows && this.#negotiated.reportsKeptRows);
     this.#responder.sendResponse();
   }
 
@@ -491,6 +495,8 @@ interface NegotiatedFeatures {
   readonly dialect: HandshakeOptions;
   /** Whether a FAILURE response reports that the failed statement has kept changed rows. */
   readonly reportsKeptRows: boolean;
+  /** Whether the client has asked for `feature.scripts`. */
+  readonly hasScripts: boolean;
   /** Whether the client's OPEN request specifies how long writes wait for the lock. */
   readonly hasLockTimeout: boolean;
   /** Whether responses report the transaction status. */
@@ -521,6 +527,7 @@ function negotiate(id: bigint, wanted: number | undefined, node: GatewayNode): N
       prefersOptimistic: has(feature.optimistic),
     },
     reportsKeptRows: has(feature.keptRows),
+    hasScripts: has(feature.scripts),
     hasLockTimeout: has(feature.lockTimeout),
     reportsTransaction: has(feature.transactionStatus),
     reportsCold: has(feature.coldStatements),

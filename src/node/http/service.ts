@@ -112,6 +112,7 @@ export class HttpService {
       net: node.net,
       logInternalError: error => node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed'),
     });
+    node.engine.stepDownListeners.add(this.sockets.closeServed);
   }
 
   /** Takes over a connection on which another member forwards HTTP requests. */
@@ -127,6 +128,7 @@ export class HttpService {
   }
 
   close(): void {
+    this.#node.engine.stepDownListeners.delete(this.sockets.closeServed);
     this.#streams.close();
     this.sockets.close();
     this.#router.close();

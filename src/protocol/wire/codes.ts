@@ -129,6 +129,8 @@ export const feature = {
   lazyBegin: 262_144,
   /** The server supports EPOCH and LEASE. */
   fencing: 1_048_576,
+  /** A FAILURE response reports if the request's first statement never started. */
+  scripts: 2_097_152,
   /** OPEN fails if the database does not exist, and deleting the database ends the session. */
   mustExist: 16_777_216,
   /** WATCH accepts a pattern of database names, and multiplexed channels accept WATCH and LIVE. */

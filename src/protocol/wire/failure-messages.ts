@@ -13,6 +13,13 @@ export const FAILURES = {
   nothingToDump: { text: 'database does not exists', pattern: /^database does not exists/ as RegExp },
   /** The last message on a connection. The server has not run, and will not run, any request that is still unanswered. */
   shuttingDown: { text: 'this node is shutting down', pattern: /^this node is shutting down$/ as RegExp },
+  /** The server rolled the transaction back before this statement could commit it. */
+  transactionAborted: {
+    text: (cause: string): string => `the transaction was rolled back: ${cause}; send ROLLBACK to continue`,
+    pattern: /^the transaction was rolled back: / as RegExp,
+  },
+  /** A planned leader change has aborted the holder of the write lock (design rules, "Drain"). */
+  handover: { text: 'leadership is being transferred to another node' },
   missingDatabase: {
     text: (name: string): string => `the database ${JSON.stringify(name)} does not exist`,
     pattern: /^the database ".*" does not exist$/ as RegExp,

@@ -12,10 +12,12 @@ export interface WireFailure {
   readonly message: string;
   /** Set if the changes that the statement made before its error were kept. Requires the feature `keptRows`. */
   readonly keptRows?: true;
+  /** Set if the request's first statement never started. Requires the feature `scripts`. */
+  readonly notStarted?: true;
 }
 
-/** The schema number of a FAILURE response whose statement's changes were kept. */
-export const KEPT_ROWS_SCHEMA = 1;
+/** The schema number of a FAILURE response reports the request's effect. */
+export const failureSchema = { plain: 0, keptRows: 1, notStarted: 2 } as const;
 
 /** Throws `DecodeError` if the body does not end with a code and a text. */
 export function decodeFailure(body: Uint8Array, schema = 0): WireFailure {
@@ -27,5 +29,6 @@ export function decodeFailure(body: Uint8Array, schema = 0): WireFailure {
   const start = pad8(nul + 1);
   const code = new ByteReader(body, start - WORD_SIZE).safeUint64('failure code');
   const message = decodeUtf8(body.subarray(start, lastWord + length));
-  return schema === KEPT_ROWS_SCHEMA ? { code, message, keptRows: true } : { code, message };
+  if (schema === failureSchema.notStarted) return { code, message, notStarted: true };
+  return schema === failureSchema.keptRows ? { code, message, keptRows: true } : { code, message };
 }

@@ -27,6 +27,7 @@ export {
   encodeResponse,
   writeEmpty,
   writeFailure,
+  writeNotStarted,
   writeResult,
 } from './responses.ts';
 export {

@@ -5,7 +5,7 @@
 
 import { DecodeError, type ByteWriter, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { type ResponseKind, responseType } from './codes.ts';
-import { decodeFailure, KEPT_ROWS_SCHEMA } from './failure.ts';
+import { decodeFailure, failureSchema } from './failure.ts';
 import { beginMessage, endMessage } from './framing.ts';
 import { type MessageOf, indexByType, codecsOf } from './messages.ts';
 import { writeTextUntilNul } from './text.ts';
@@ -78,7 +78,7 @@ export function decodeResponse(
 ): WireResponse {
   const codec = variant !== undefined && responseType[variant] === type ? codecs[variant] : defaultCodecs[type];
   if (codec === undefined) throw new DecodeError(`unknown response type ${type}`, 0);
-  const maxSchema = codec === codecs.failure ? KEPT_ROWS_SCHEMA : codec.maxSchema;
+  const maxSchema = codec === codecs.failure ? failureSchema.notStarted : codec.maxSchema;
   if (schema > maxSchema) throw new DecodeError(`unknown schema ${schema} for response type ${type}`, 0);
   if (codec === codecs.failure) return { kind: 'failure', ...decodeFailure(body, schema) };
   return codec.decode(body, schema) as WireResponse;
@@ -113,7 +113,16 @@ export function writeEmpty(writer: ByteWriter): void {
  * only for clients that have requested that feature.
  */
 export function writeFailure(writer: ByteWriter, code: number, message: string, keptRows = false): void {
-  const start = beginMessage(writer, responseType.failure, keptRows ? KEPT_ROWS_SCHEMA : 0);
+  writeFailureAs(writer, keptRows ? failureSchema.keptRows : failureSchema.plain, code, message);
+}
+
+/** Writes the FAILURE of a request whose first statement never started. The client must have the feature `scripts`. */
+export function writeNotStarted(writer: ByteWriter, code: number, message: string): void {
+  writeFailureAs(writer, failureSchema.notStarted, code, message);
+}
+
+function writeFailureAs(writer: ByteWriter, schema: number, code: number, message: string): void {
+  const start = beginMessage(writer, responseType.failure, schema);
   writer.safeUint64(code);
   writeTextUntilNul(writer, encodeUtf8(message));
   endMessage(writer, start);

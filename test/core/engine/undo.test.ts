@@ -144,6 +144,32 @@ test('a script that may have partly committed does not report that it had no eff
   }
 });
 
+test('a script that is between two statements when leadership ends does not report that it had no effect', async () => {
+  const world = await EngineWorld.create();
+  const client = world.connect('x');
+  world.exec(client, 'CREATE TABLE t (a)');
+  world.clock.tickMs = 20;
+  client.exec('INSERT INTO t VALUES (1); INSERT INTO t VALUES (2)');
+  world.clock.tickMs = 0;
+  world.loseLeadership();
+  const answer = client.take();
+  assert.equal(answer.kind === 'failure' && answer.code, 10_506);
+  world.close();
+});
+
+test('a handover reports its reason to a transaction that is reading rows', async () => {
+  const world = await EngineWorld.create();
+  const client = world.connect('x');
+  world.exec(client, 'BEGIN IMMEDIATE');
+  client.query('WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT x FROM n');
+  void world.engine.drain(-1, 1000);
+  world.settle();
+  const answer = client.answers.at(-1);
+  assert.ok(answer?.kind === 'failure');
+  assert.match(`${answer.code} ${answer.message}`, /^516 .* leadership is being transferred/);
+  world.close();
+});
+
 test('a timed-out statement reports the timeout, even if its node has lost leadership meanwhile', async () => {
   const endless = 'WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT count(*) FROM n';
   for (const sql of [endless, `INSERT INTO t ${endless}`, `SELECT 1 WHERE (${endless}) > 0`]) {

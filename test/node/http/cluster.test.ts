@@ -132,3 +132,40 @@ test('a follower can forward requests to a leader that is at its client limit', 
   const [result] = await results(follower.node.httpAddress!, execute('SELECT 1'));
   assert.equal(result?.type, 'ok', JSON.stringify(result));
 });
+
+/** A write that never ends if `condition` holds. */
+const endlessWrite = (condition: string): string =>
+  `INSERT INTO t WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c WHERE ${condition}) SELECT n FROM c WHERE n = 0`;
+
+test('a script that a handover aborts after its first commit is not repeated', async t => {
+  const cluster = await TestCluster.start(t, 3, options);
+  const db = await cluster.client('app');
+  await db.exec('CREATE TABLE t (a)');
+  const address = (await cluster.follower()).node.httpAddress!;
+  const sql = `INSERT INTO t VALUES (1); ${endlessWrite('(SELECT count(*) FROM t) = 1')}`;
+  const routes = { execute: { sql }, 'v3/pipeline': { requests: [{ type: 'sequence', sql }] } };
+  for (const [route, request] of Object.entries(routes)) {
+    const answer = ask(address, `/app/${route}`, { body: JSON.stringify(request) });
+    await until(async () => (await db.query('SELECT a FROM t')).length > 0, 'the first statement has committed');
+    await cluster.admin.transfer();
+    const { text } = await answer;
+    assert.deepEqual(await db.query('DELETE FROM t RETURNING a'), [{ a: 1 }]);
+    assert.match(text, /OUTCOME_UNKNOWN/);
+  }
+});
+
+test('a request with an idempotency key that a handover aborts is retried on the next leader', async t => {
+  const cluster = await TestCluster.start(t, 3, options);
+  const { node } = await cluster.leader();
+  await results(node.httpAddress!, execute('CREATE TABLE t (a)'));
+  const next = await cluster.follower();
+  const isRetried = next.net.await('WITH RECURSIVE');
+  const request = { body: JSON.stringify({ sql: endlessWrite('1') }), headers: { 'idempotency-key': 'a' } };
+  // The request ends when the cluster stops.
+  ask(node.httpAddress!, '/app/execute', request).catch(() => {});
+  const probe = await cluster.client('app', { busyTimeoutMs: 0, lockTimeoutMs: 0 });
+  const isLocked = () => probe.transaction(async () => false).catch(() => true);
+  await until(isLocked, 'the request holds the lock');
+  await cluster.admin.transfer(next.id);
+  await until(isRetried, 'the next leader has the request');
+});

@@ -279,3 +279,21 @@ test('closing a cursor cancels its endless read, and the stream stays usable', a
   assert.deepEqual(valuesOf({ type: 'ok', response: response! }), [['1']]);
   await client.ask({ type: 'close_stream', stream_id: 1 });
 });
+
+test('a leader change closes idle WebSockets on every node, and others after their last response', async t => {
+  const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
+  const leader = await cluster.leader();
+  const clients = [leader, ...cluster.members].map(({ node }) => new HranaClient(t, node.httpAddress!));
+  for (const client of clients) {
+    await client.send({ type: 'hello', jwt: null });
+    await client.next();
+    await client.ask({ type: 'open_stream', stream_id: 1 });
+    await client.ask(onStream(1, execute('SELECT 1')));
+  }
+  const [busy, ...idle] = clients as [HranaClient, ...HranaClient[]];
+  await busy.ask({ type: 'open_cursor', stream_id: 1, cursor_id: 1, batch: { steps: [] } });
+  await cluster.admin.transfer();
+  for (const client of idle) assert.equal(await within(client.closed, 'an idle socket closes'), 1012);
+  assert.equal((await busy.ask({ type: 'close_cursor', cursor_id: 1 })).type, 'response_ok');
+  assert.equal(await within(busy.closed, 'the last socket closes'), 1012);
+});

@@ -19,6 +19,6 @@ export function writeAsNode(engine: Engine, key: string, sql: string, finished: 
     prepared() {},
     rows: source => source.close(),
     result: () => done(undefined),
-    failed: done,
+    failed: error => done(error),
   });
 }

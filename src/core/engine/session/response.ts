@@ -81,6 +81,10 @@ export class PendingResponse implements StreamResponse {
   #hasPublished = false;
   /** Whether a statement before the current one has created a version. */
   #hasEarlierWrite = false;
+  /** How many statements the request has reached. A statement that restarts counts again. */
+  #statementCount = 0;
+  /** Whether the request has failed while its first statement was waiting to start. */
+  #hasFailedUnstarted = false;
   /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
   #undoCount: number;
   #hasRetried = false;
@@ -165,6 +169,7 @@ export class PendingResponse implements StreamResponse {
   }
 
   onStatementStart(): void {
+    this.#statementCount++;
     this.#createdVersion = false;
     this.#hasEarlierWrite = this.#hasPublished;
     this.#receipt = undefined;
@@ -307,7 +312,8 @@ export class PendingResponse implements StreamResponse {
     this.#stream?.terminate(error);
   }
 
-  fail(error: SqlError): void {
+  fail(cause: SqlError): void {
+    const error = this.#recordFailure(cause);
     // The client may have pipelined the transaction's next statements.
     if (parseBeginConcurrent(this.#request.sql, 0) !== undefined) this.#client.rejectUntilRollback(error.message);
     this.#receipt?.recordFailure(error);
@@ -317,16 +323,25 @@ export class PendingResponse implements StreamResponse {
     // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client would
     // get "not leader" instead and retry the statement.
     if (error.code === SQLITE_INTERRUPT && !this.#hasEarlierWrite) this.failNow(error);
-    else this.#send(() => this.#sink.failed(error));
+    else this.#send(() => this.#sink.failed(error, this.#hasFailedUnstarted));
   }
 
-  failNow(error: SqlError): void {
+  failNow(cause: SqlError): void {
+    const error = this.#recordFailure(cause);
     this.meter.fail();
     this.end();
-    // Clients retry after "not leader", because it means that nothing was done. Report "leadership lost" instead if the
-    // next leader may still commit earlier statements of this script.
-    const isUncertain = this.#hasEarlierWrite && error.code === SQLITE_IOERR_NOT_LEADER;
-    this.#sink.failed(isUncertain ? leadershipLost() : error);
+    this.#sink.failed(error, this.#hasFailedUnstarted);
+  }
+
+  /** Records how far the request has come, and returns the error for the client (design rules, "Drain"). */
+  #recordFailure(error: SqlError): SqlError {
+    const state = this.#state;
+    const isWaiting = state === 'waitingForLock' || state === 'waitingForPages' || state === 'waitingToRetry';
+    this.#hasFailedUnstarted ||= isWaiting && this.#statementCount <= 1 && !this.#hasPublished;
+    // Clients retry after "not leader", because it means that nothing was done. Only the wait for a commit can establish
+    // that for a published version, and only for the last one.
+    const mayHaveCommitted = state === 'waitingForCommit' ? this.#hasEarlierWrite : this.#hasPublished;
+    return mayHaveCommitted && error.code === SQLITE_IOERR_NOT_LEADER ? leadershipLost() : error;
   }
 
   // --- Waiting --------------------------------------------------------------------------------------------------

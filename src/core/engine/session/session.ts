@@ -8,7 +8,7 @@ import { assert } from '../../../base/lib/assert.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
 import { LOCK_NONE, SqlError, type ClientCounters } from '../../sqlite/index.ts';
 import { shipPages } from './shipped-pages.ts';
-import type { TransactionStatus } from '../../../protocol/wire/index.ts';
+import { hasReason, type TransactionStatus } from '../../../protocol/wire/index.ts';
 import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { Prefetch } from './prefetch.ts';
@@ -393,6 +393,9 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Rolls the client's transaction back, between two requests or while the client reads rows. */
   abort(cause: SqlError): void {
+    // An open result would report only its closed connection, but clients need the reason to retry.
+    if (this.client.inTransaction && !this.client.hasConnectionState && hasReason(cause, 'handover'))
+      this.#router?.response.endStream(this.client.abortedError(cause.message));
     this.#abortTransaction(cause.message);
   }
 

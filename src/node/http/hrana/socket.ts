@@ -36,6 +36,8 @@ const CLOSE_INTERNAL_ERROR = 1011;
 export const CLOSE_SERVICE_RESTART = 1012;
 export const CLOSE_TRY_AGAIN_LATER = 1013;
 
+export const LEADER_CHANGED_REASON = 'the leader changed';
+
 interface SocketStream {
   readonly hrana: HranaStream;
   /** Settles when the stream's latest request has finished. */
@@ -69,6 +71,7 @@ export class HranaSocket {
   /** The value of `#receivedCount` at the last ping, if no request was running at that time. */
   #countAtIdlePing: number | undefined = undefined;
   #sendsIdlePongs = false;
+  #onIdle: (() => void) | undefined = undefined;
 
   constructor(socket: WebSocket, host: SocketHost) {
     this.#socket = socket;
@@ -85,6 +88,12 @@ export class HranaSocket {
   /** Whether every request has been answered and every batch has ended. */
   get isIdle(): boolean {
     return this.#runningCount === 0 && this.#cursors.size === 0;
+  }
+
+  /** Calls back, possibly synchronously, when the socket is idle. Replaces an earlier callback. */
+  whenIdle(callback: () => void): void {
+    this.#onIdle = this.isIdle ? undefined : callback;
+    if (this.isIdle) callback();
   }
 
   /** Handles a client request. `size` is the length of the message in bytes. */
@@ -116,6 +125,7 @@ export class HranaSocket {
       void (this.#cursorBatches.get(request) ?? Promise.resolve()).then(() => reservation.release());
       this.#runningCount--;
       this.#runningBytes -= size;
+      if (this.#onIdle !== undefined) this.whenIdle(this.#onIdle);
       if (this.#isFull || !this.#socket.isPaused) return;
       this.#socket.resume();
       this.#hasAnsweredPing = true; // The pong may still be queued behind unread requests.
@@ -145,7 +155,7 @@ export class HranaSocket {
       if (error instanceof MisdirectedRequest) {
         // Close the socket, so that the client reconnects and reaches the new leader.
         this.#socket.send(writer.written(), { binary: false });
-        return this.#socket.close(CLOSE_SERVICE_RESTART, 'the leader changed');
+        return this.#socket.close(CLOSE_SERVICE_RESTART, LEADER_CHANGED_REASON);
       }
     }
     return new Promise(resolve =>

@@ -9,7 +9,13 @@ import type { RaftPeer } from '../../../core/raft/index.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type HttpAuthenticator } from '../access.ts';
 import { RequestReservation, MAX_BODY_BYTES, type HttpMemoryBudget } from '../body.ts';
 import { HttpFailure, failureOf, HttpUnsupported } from '../failure.ts';
-import { HranaSocket, CLOSE_PROTOCOL_ERROR, CLOSE_SERVICE_RESTART, CLOSE_TRY_AGAIN_LATER } from './socket.ts';
+import {
+  HranaSocket,
+  CLOSE_PROTOCOL_ERROR,
+  CLOSE_SERVICE_RESTART,
+  CLOSE_TRY_AGAIN_LATER,
+  LEADER_CHANGED_REASON,
+} from './socket.ts';
 import type { SocketHost } from './socket.ts';
 import { MemberAgent } from '../forwarding/member-agent.ts';
 import { requireObject, type JsonFields } from '../shape.ts';
@@ -46,6 +52,8 @@ interface SocketState {
   readonly inbox: Inbox;
   /** Whether every request has been answered. */
   isIdle: () => boolean;
+  /** Set if this node serves the socket, instead of relaying it. */
+  served?: HranaSocket;
   /** The client's identity. Undefined before authentication, or if another member authenticated it. */
   user: string | undefined;
 }
@@ -101,6 +109,15 @@ export class HranaSocketServer {
       if (isIdle()) inbox.close(CLOSE_SERVICE_RESTART, SHUTDOWN_REASON);
   }
 
+  /**
+   * Closes each connection that this node has served as the leader, once its requests are answered. Its client then
+   * reconnects before the next request. A member that relays the connection passes the close on.
+   */
+  readonly closeServed = (): void => {
+    for (const { inbox, served } of this.#openSockets.values())
+      served?.whenIdle(() => inbox.close(CLOSE_SERVICE_RESTART, LEADER_CHANGED_REASON));
+  };
+
   /** Closes connections whose token has been revoked. */
   closeRevoked(access: HttpAuthenticator): void {
     for (const { inbox, user } of this.#openSockets.values()) {
@@ -145,6 +162,7 @@ export class HranaSocketServer {
     const { inbox } = state;
     const socket = new HranaSocket(client, { ...this.#node, ...served, version: client.protocol === 'hrana3' ? 3 : 2 });
     state.isIdle = () => socket.isIdle;
+    state.served = socket;
     inbox.deliverTo((data, isBinary) => {
       const message = parseMessage(data, isBinary);
       if (message?.['type'] === 'request') socket.onMessage(message, data.length);

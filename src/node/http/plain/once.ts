@@ -7,6 +7,7 @@ import { createHash } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { Clock } from '../../../base/host/index.ts';
 import { SqlError, type BoundValue } from '../../../core/engine/index.ts';
+import { hasReason } from '../../../protocol/wire/index.ts';
 import { DEFAULT_KEY_RETENTION_SECONDS, missingPermissionError, ONCE_SQL } from '../../../client/coordination/index.ts';
 import { decodeUtf8, encodeUtf8, isBytes, ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
@@ -55,8 +56,10 @@ export async function runIdempotently(
     isCommitting = true;
     await queryRows(sql, 'COMMIT');
   } catch (error) {
-    const { code } = failureOf(error);
-    throw code === 'NOT_LEADER' || (code === 'OUTCOME_UNKNOWN' && !isCommitting) ? new MisdirectedRequest() : error;
+    const { code, extendedCode, message } = failureOf(error);
+    const isHandover = extendedCode === 'SQLITE_ABORT_ROLLBACK' && hasReason({ message }, 'handover');
+    const hadNoEffect = isHandover || code === 'NOT_LEADER' || (code === 'OUTCOME_UNKNOWN' && !isCommitting);
+    throw hadNoEffect ? new MisdirectedRequest() : error;
   }
 }
 
