@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
 import type { CommitGate } from './commit-gate.ts';
 import { Reference, type Answer } from './reference.ts';
-import { withObjects, type Subject } from './subjects.ts';
+import { committedOf, withObjects, type Subject } from './subjects.ts';
 import { EDIT, plain, SCHEMA, Workload, type Step, type TransactionUnit, type Unit } from './workload.ts';
 
 const UNITS = 120;
@@ -73,6 +73,7 @@ class Player {
     for (const unit of this.#workload.schemaEdits()) await this.#unit(withFlushes(unit));
     for (const unit of this.#workload.searches()) await this.#unit(unit);
     for (const unit of this.#workload.tunings()) await this.#unit(withFlushes(unit));
+    for (const step of this.#workload.violations()) await this.#autocommit(step);
     const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);
@@ -93,7 +94,7 @@ class Player {
       const step = plain('SELECT count(*) FROM main.a');
       await this.#unit({ kind: unit.kind === 'other' ? 'other' : 'statement', step });
     }
-    if (unit.kind === 'statement') await this.#step(unit.step);
+    if (unit.kind === 'statement') await this.#autocommit(unit.step);
     else if (unit.kind === 'other')
       this.#compare(await this.#ask(stage.other.run, unit.step, 'other'), this.#other.run(unit.step));
     else if (unit.kind === 'upload') await this.#upload();
@@ -149,10 +150,22 @@ class Player {
     assert.deepEqual(comparable(shown(ours)), comparable(shown(theirs)));
   }
 
-  async #step(step: Step): Promise<void> {
+  /** An error must report kept rows if and only if SQLite has committed a change. */
+  async #autocommit(step: Step): Promise<void> {
+    const before = this.#other.dataVersion;
+    const committed = committedOf.get(await this.#step(step));
+    if (committed === undefined) return;
+    // The reference undoes a schema edit with a savepoint, and then commits the restored pages.
+    const hasChanged = this.#other.dataVersion !== before && !step.sql.startsWith(EDIT);
+    assert.equal(committed, hasChanged ? 'unknown' : false, `committed is ${committed}`);
+  }
+
+  async #step(step: Step): Promise<Answer> {
     const { subject } = this.#stage;
-    this.#compare(await this.#ask(subject.run, step), this.#mine.run(step));
+    const answer = await this.#ask(subject.run, step);
+    this.#compare(answer, this.#mine.run(step));
     assert.equal(subject.inTransaction ?? this.#mine.inTransaction, this.#mine.inTransaction, 'inTransaction');
+    return answer;
   }
 
   async #locked({ begin, steps, commits }: TransactionUnit): Promise<void> {

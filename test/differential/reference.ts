@@ -93,6 +93,11 @@ export class Reference {
     capi.sqlite3_set_last_insert_rowid(this.#db, id);
   }
 
+  /** Changes whenever another connection commits a change to the file. */
+  get dataVersion(): number {
+    return Number(this.#db.selectValue('PRAGMA main.data_version'));
+  }
+
   get content(): Uint8Array {
     return capi.sqlite3_js_db_export(this.#db);
   }

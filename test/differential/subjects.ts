@@ -28,10 +28,15 @@ export interface Subject {
   close(): Promise<unknown>;
 }
 
+/** The `committed` value of each failure of the asynchronous client. The other APIs have none. */
+export const committedOf: WeakMap<Answer, DqliteError['committed']> = new WeakMap();
+
 function failure(error: unknown): Answer {
   if (error instanceof SqliteError) return { error: error.message, code: error.code };
   if (!(error instanceof DqliteError) || error.sqliteCode === undefined) throw error;
-  return { error: error.message, code: nameOfCode(error.sqliteCode) };
+  const answer = { error: error.message, code: nameOfCode(error.sqliteCode) };
+  committedOf.set(answer, error.committed);
+  return answer;
 }
 
 /** The client's `collect` runs any statement, whether or not it returns rows. */

@@ -131,6 +131,30 @@ export class Workload {
     ];
   }
 
+  /** Returns autocommit writes that violate a constraint after they have changed a row, directly or through a trigger. */
+  violations(): Step[] {
+    const setup = [
+      `CREATE TABLE checked (id INTEGER PRIMARY KEY, immediate_key REFERENCES checked,
+         deferred_key REFERENCES checked DEFERRABLE INITIALLY DEFERRED, required NOT NULL DEFAULT 0, raises)`,
+      `CREATE TRIGGER checking BEFORE INSERT ON checked WHEN new.raises NOT NULL BEGIN
+         INSERT INTO log (n) VALUES (new.raises);
+         SELECT iif(new.raises = 'fail', RAISE(FAIL, 'failed'), RAISE(ABORT, 'aborted')); END`,
+    ];
+    const rows = [
+      '(immediate_key) VALUES (NULL), (-1)',
+      '(deferred_key) VALUES (NULL), (-1)',
+      '(required) VALUES (1), (NULL)',
+      '(required) VALUES (NULL)',
+      '(immediate_key, required) VALUES (-1, 1), (NULL, NULL)',
+      '(deferred_key, required) VALUES (-1, 1), (NULL, NULL)',
+      "(id) VALUES (NULL), ('text')",
+      "(raises) VALUES ('fail')",
+      "(raises) VALUES ('abort')",
+    ];
+    const inserts = rows.flatMap(values => ['INSERT', 'INSERT OR FAIL'].map(verb => `${verb} INTO checked ${values}`));
+    return [...setup, ...inserts.flatMap(sql => [sql, `${sql} RETURNING id`])].map(sql => special(sql));
+  }
+
   /** Returns units that edit `sqlite_schema`, and then depend on the edits. */
   schemaEdits(): Unit[] {
     const n = this.#n;

@@ -112,6 +112,7 @@ const SAVEPOINT_SQL = {
   begin: 'SAVEPOINT dqlite_statement',
   rollBack: 'ROLLBACK TO dqlite_statement',
   release: 'RELEASE dqlite_statement',
+  rollBackOutermost: 'ROLLBACK',
 } as const;
 
 /** Includes a leftover `temp.sqlite_sequence`, which hides the main one. */

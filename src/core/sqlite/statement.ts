@@ -14,6 +14,7 @@ import {
   TRANSIENT,
 } from './constants.ts';
 import type { StatementAnalysis } from './statement-analysis.ts';
+import { hasEndedWithFail } from './internals/conflict-resolution.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { ConnectionSearch } from './search/connection-search.ts';
 import type { SearchFeature } from './search/visibility.ts';
@@ -208,6 +209,11 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.#isRunning = false;
     this.connection.activate();
     return this.connection.sqlite.exports.sqlite3_reset(this.pointer);
+  }
+
+  /** Whether a FAIL clause has ended the statement, so that SQLite keeps its earlier changes. Valid until `reset`. */
+  get hasEndedWithFail(): boolean {
+    return hasEndedWithFail(this.connection.sqlite.heap, this.pointer);
   }
 
   clearBindings(): void {

@@ -269,6 +269,24 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), [1]);
   });
 
+  suiteTest('a write with RETURNING that is undone reports no kept rows', async () => {
+    if (!server.isOurs) return;
+    await using client = await fresh();
+    await client.exec(
+      'CREATE TABLE u (id INTEGER PRIMARY KEY, a REFERENCES u, b REFERENCES u DEFERRABLE INITIALLY DEFERRED)',
+    );
+    for (const insert of [
+      '(a) VALUES (7) RETURNING id',
+      '(b) VALUES (7) RETURNING id',
+      '(id) VALUES (1), (1) RETURNING id',
+      "(id) VALUES (1) RETURNING json('{')",
+      '(id) VALUES (1), (2), (3) RETURNING zeroblob(5000000)',
+    ]) {
+      await rejects(client.query(`INSERT INTO u ${insert}`), { code: 'SQLITE', committed: false });
+    }
+    assert.deepEqual(await client.sql`SELECT id FROM u`, []);
+  });
+
   suiteTest('text with a NUL round-trips on dqlite-node and is rejected for C dqlite', async () => {
     await using client = await fresh();
     const texts = ['\0', 'a\0b', `${'long '.repeat(20)}\0\0ä`, 'plain'];

@@ -195,7 +195,12 @@ function bufferRows(
   return rows;
 }
 
-/** Runs a write in a savepoint, and rolls back to it if the write fails and SQLite does not undo it. Throws SqlError. */
+/**
+ * Runs a write in a savepoint, and rolls back to it if the write fails and SQLite does not undo it. Throws SqlError.
+ *
+ * In autocommit mode, a write that is undone must end with ROLLBACK. RELEASE would commit the restored pages as a new version,
+ * and an error that comes with a version reports kept rows.
+ */
 function inSavepoint<T>(
   statement: SqlStatement,
   before: ClientCounters,
@@ -203,6 +208,7 @@ function inSavepoint<T>(
   guard: ForeignKeyGuard,
 ): T {
   const { connection } = statement;
+  const isOutermost = connection.autocommit;
   connection.savepoint('begin');
   // Full-text tables write internal rows when a savepoint begins or ends. Exclude those rows from the client's counters.
   connection.loadCounters(before);
@@ -214,12 +220,13 @@ function inSavepoint<T>(
     if (!(error instanceof SqlError)) throw error;
     failure = error;
   }
+  const mayReleaseAfterError = !isOutermost || statement.hasEndedWithFail;
   const isRefusedBySqlite = statement.reset() !== SQLITE_OK;
   const after = countersOf(connection);
   // Some errors end the whole transaction, and the savepoint with it.
   if (failure !== undefined && connection.autocommit) throw failure;
   try {
-    if (failure !== undefined && !needsNoCleanup(failure)) throw failure;
+    if (failure !== undefined && !(mayReleaseAfterError && needsNoCleanup(failure))) throw failure;
     // `changes` counts only direct changes (including rows that DROP TABLE deletes), so any excess is indirect.
     if (guard !== 'none' && after.totalChanges - before.totalChanges > after.changes)
       throw guard === 'ignoredPragma' ? foreignKeyActionError() : new SqlError(SQLITE_ERROR, guard.message);
@@ -229,8 +236,11 @@ function inSavepoint<T>(
   } catch (error) {
     // A disk error during RELEASE can end the transaction too.
     if (!(error instanceof SqlError) || connection.autocommit) throw error;
-    connection.savepoint('rollBack');
-    connection.savepoint('release');
+    if (isOutermost) connection.savepoint('rollBackOutermost');
+    else {
+      connection.savepoint('rollBack');
+      connection.savepoint('release');
+    }
     // If the statement itself succeeded, SQLite has counted its changes, although they are rolled back here.
     const isCounted = !isRefusedBySqlite || error !== failure;
     connection.loadCounters(isCounted ? { ...after, changes: 0, totalChanges: before.totalChanges } : after);

@@ -9,6 +9,7 @@ import { test } from 'node:test';
 import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { watchAllocations } from './allocations.ts';
 import { hookFts5Deadline, replaceBuiltIn, readWildcards } from './built-ins.ts';
+import { hasEndedWithFail } from './conflict-resolution.ts';
 import { findCounters, readCounter, writeCounter } from './counters.ts';
 import {
   findValueLayout,
@@ -312,4 +313,22 @@ assumption(13, 'the pre-update hook can find the new row in the registers', buil
     hashOf('INSERT INTO plain VALUES (1, 0, 5) ON CONFLICT DO UPDATE SET b = excluded.b'),
     hashOf('UPDATE plain SET b = 5 WHERE id = 1'),
   );
+});
+
+assumption(14, 'a failed statement remembers its conflict resolution', build => {
+  build.run('PRAGMA foreign_keys = ON');
+  build.run('CREATE TABLE t (id INTEGER PRIMARY KEY, parent REFERENCES t)');
+  build.run('CREATE VIRTUAL TABLE box USING rtree (id, low, high)');
+  for (const clause of ['ABORT', 'FAIL', 'ROLLBACK']) {
+    for (const rows of ['t VALUES (1, 1), (1, 1)', 't VALUES (1, 7), (1, 1)', 'box VALUES (1, 0, 0), (1, 0, 0)']) {
+      const sql = `INSERT OR ${clause} INTO ${rows}`;
+      build.run('BEGIN');
+      const statement = build.prepare(sql);
+      assert.notEqual(statement.step(), SQLITE_DONE);
+      const keptRows = build.integer('SELECT (SELECT count(*) FROM t) + (SELECT count(*) FROM box)');
+      assert.equal(hasEndedWithFail(build.heap, statement.pointer), keptRows > 0, sql);
+      statement.finalize();
+      build.run('ROLLBACK');
+    }
+  }
 });
