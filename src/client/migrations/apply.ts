@@ -13,6 +13,7 @@ import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
 import { RECORDS_TABLE } from './history.ts';
 import type { ToolFormat, Migration } from './migration.ts';
+import { orphanCheckOf } from './orphan-check.ts';
 import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
 import { parseScript, type MigrationScript } from './script.ts';
@@ -36,7 +37,6 @@ export interface ApplyContext {
 
 type ForeignKeysSetting = 'on' | 'off';
 
-const COUNT_VIOLATIONS_SQL = '(SELECT count(*) FROM pragma_foreign_key_check)';
 const FIND_UPDATE_ACTION_SQL = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
   WHERE t.type = 'table' AND k.on_update NOT IN ('NO ACTION', 'RESTRICT') LIMIT 1`;
 /** With a trigger or ON CONFLICT REPLACE, any write may delete or update other rows. */
@@ -137,7 +137,7 @@ async function chooseForeignKeySettings(
 ): Promise<readonly [ForeignKeysSetting, ForeignKeysSetting?]> {
   if (foreignKeys !== undefined) return [foreignKeys];
   if (format === 'plain' || format === 'Prisma') return ['on'];
-  // The other tools leave foreign keys off by default, but that requires checking the whole database afterwards. To avoid
+  // The other tools leave foreign keys off by default, but that requires a check for orphaned rows. To avoid
   // the check, try with foreign keys on first if the migration can trigger no foreign key action.
   const has = async (inFile: RegExp, inSchema: string): Promise<boolean> =>
     inFile.test(sql) || (await db.query(inSchema, [], { ...call, rows: 'array' })).length > 0;
@@ -167,10 +167,7 @@ function buildTransaction(
   check: ReusedKeyCheck | undefined,
 ): string {
   const recordCondition = `name = ${quoteText(migration.name)}`;
-  const count = (sign: string): string =>
-    keys === 'on'
-      ? ''
-      : `UPDATE ${RECORDS_TABLE} SET orphans = orphans ${sign} ${COUNT_VIOLATIONS_SQL} WHERE ${recordCondition};`;
+  const orphanCheck = keys === 'off' ? orphanCheckOf(migration, statements) : undefined;
   // Inside a transaction, this PRAGMA cannot turn foreign keys off. It only makes DROP TABLE fail if that would change rows
   // in child tables (design rules, "Foreign keys that stay on").
   const body = statements.flatMap(statement =>
@@ -181,12 +178,12 @@ function buildTransaction(
   return [
     'BEGIN IMMEDIATE;',
     recorder.prologueSql(migration),
-    count('-'),
+    orphanCheck?.beforeSql ?? '',
     check?.setupSql ?? '',
     ...body,
     // If the migration turned CHECK constraints off, turn them on again: one of them detects orphaned rows.
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
-    count('+'),
+    orphanCheck?.afterSql ?? '',
     check?.verifySql ?? '',
     recorder.epilogueSql(migration),
     'COMMIT',
