@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { after, test, type TestContext } from 'node:test';
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core';
-import { Kysely, type Generated } from 'kysely';
-import { connect, connectMany, type Client, type Transaction } from '../../src/client/index.ts';
+import { CamelCasePlugin, Kysely, sql as kyselySql, type Generated } from 'kysely';
+import { connect, connectMany, type Client, type ExecResult, type Transaction } from '../../src/client/index.ts';
 import { drizzle } from '../../src/drivers/drizzle/index.ts';
 import { DqliteDialect, transaction } from '../../src/drivers/kysely/index.ts';
 import { run } from '../support/child.ts';
@@ -272,6 +272,85 @@ test('an id that may not have been read fills no gap', async t => {
     void tx.exec('INSERT INTO other VALUES (2)');
   });
   assert.equal(await rowsOf(db, 'SELECT v FROM t ORDER BY id'), 'a b c d');
+});
+
+const ADD_LAST = "INSERT INTO t (v) VALUES ('last')";
+
+/** Runs a transaction that inserts `last` without reading its id, and calls `pause` before it commits. */
+type UnreadInsert = (db: Client, pause: () => Promise<void>) => Promise<unknown>;
+
+const throughClient =
+  (work: (tx: Transaction) => PromiseLike<unknown>): UnreadInsert =>
+  (db, pause) =>
+    db.transaction(async tx => work(tx).then(pause));
+
+const throughKysely =
+  (work: (tx: Kysely<{ t: { v: string } }>) => Promise<unknown>, plugins = [new CamelCasePlugin()]): UnreadInsert =>
+  (db, pause) =>
+    transaction(new Kysely<{ t: { v: string } }>({ dialect: new DqliteDialect(db), plugins }), tx =>
+      work(tx).then(pause),
+    );
+
+const UNREAD_INSERTS: Readonly<Record<string, readonly [attempts: number, run: UnreadInsert]>> = {
+  'a batch': [1, throughClient(tx => tx.batch([ADD_LAST, 'DELETE FROM other']))],
+  'a savepoint': [1, throughClient(tx => tx.transaction(inner => inner.query(ADD_LAST).result()))],
+  "RETURNING another table's id": [1, throughClient(tx => tx.query(`${ADD_LAST} RETURNING (SELECT id FROM other)`))],
+  "RETURNING another row's id": [
+    1,
+    throughClient(tx => tx.query(`${ADD_LAST} RETURNING (SELECT id FROM t WHERE v = '')`)),
+  ],
+  'once, which stores the result': [2, (db, pause) => db.once('key', tx => tx.exec(ADD_LAST).finally(pause))],
+  'once without a result': [1, (db, pause) => db.once('key', tx => tx.exec(ADD_LAST).then(pause))],
+  'raw SQL in Kysely': [1, throughKysely(tx => kyselySql.raw(ADD_LAST).execute(tx), [])],
+  'raw SQL in Kysely, whose plugin copies the result': [2, throughKysely(tx => kyselySql.raw(ADD_LAST).execute(tx))],
+  'Kysely with a plugin, returning another column': [
+    1,
+    throughKysely(tx => tx.insertInto('t').values({ v: 'last' }).returning('v').execute()),
+  ],
+  Drizzle: [
+    1,
+    (db, pause) =>
+      drizzle(db).transaction(tx =>
+        tx
+          .insert(sqliteTable('t', { v: text() }))
+          .values({ v: 'last' })
+          .then(pause),
+      ),
+  ],
+};
+
+for (const [name, [expectedAttempts, insertLast]] of Object.entries(UNREAD_INSERTS)) {
+  test(`an id that the application has not read ends up above all rows: ${name}`, async t => {
+    const { db } = await open(t, `${TABLE}; CREATE TABLE other (id INTEGER PRIMARY KEY)`);
+    let attempts = 0;
+    await insertLast(db, async () => {
+      if (attempts++ === 0) await insert('first')(db);
+    });
+    assert.deepEqual([await rowsOf(db, 'SELECT v FROM t ORDER BY id'), attempts], ['first last', expectedAttempts]);
+  });
+}
+
+test("reading the id of Kysely's raw SQL, or of its insert builder with a plugin, causes no conflict", async t => {
+  for (const insertLast of [
+    throughKysely(async tx => assert.equal((await kyselySql.raw(ADD_LAST).execute(tx)).insertId, 1n), []),
+    throughKysely(async tx =>
+      assert.equal((await tx.insertInto('t').values({ v: 'last' }).executeTakeFirst()).insertId, 1n),
+    ),
+  ]) {
+    const { db } = await open(t);
+    await insertLast(db, async () => void (await insert('first')(db)));
+    assert.equal(await rowsOf(db), '1:last 2:first');
+  }
+});
+
+test('a batch reports its final id, and keeps an id that the application has read', async t => {
+  const { db } = await open(t);
+  const batch = (tx: Transaction, v: string): Promise<ExecResult> => tx.batch([`INSERT INTO t (v) VALUES ('${v}')`]);
+  const unread = await db.transaction(tx => batch(tx, 'a').finally(() => insert('b')(db)));
+  const read = await db.transaction(async tx => ({ ...(await batch(tx, 'c').finally(() => insert('d')(db))) }));
+  assert.equal(await rowsOf(db), '2:b 3:a 4:c 5:d');
+  assert.equal(JSON.stringify(unread), '{"rowsAffected":1,"lastInsertId":3}');
+  assert.equal(read.lastInsertId, 4n);
 });
 
 const RELATED = `${TABLE}; CREATE VIEW latest AS SELECT v FROM t WHERE v = 'none';

@@ -13,6 +13,10 @@ export interface StatementExecutor {
   ): PromiseLike<readonly (readonly unknown[])[]>;
 }
 
+export interface OnceTransaction extends StatementExecutor {
+  copyRowids<T>(copy: () => T): T;
+}
+
 export interface OnceDatabase<Transaction extends StatementExecutor> extends StatementExecutor {
   transaction<T>(
     work: (transaction: Transaction) => Promise<T>,

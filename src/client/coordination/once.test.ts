@@ -3,13 +3,13 @@ import { test } from 'node:test';
 import { nodejsHost } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
-import type { OnceDatabase, StatementExecutor } from './database.ts';
+import type { OnceDatabase, OnceTransaction } from './database.ts';
 import { once } from './once.ts';
 
 test('once() claims its key without RETURNING on a server that rejects the clause', async () => {
   for (const isNewKey of [true, false]) {
-    const db: OnceDatabase<StatementExecutor> = {
-      transaction: work => work(db),
+    const db: OnceDatabase<OnceTransaction> = {
+      transaction: work => work({ ...db, copyRowids: copy => copy() }),
       exec: async () => ({ rowsAffected: isNewKey ? 1 : 0 }),
       query: async sql => {
         if (!sql.includes('RETURNING')) return [['"stored"']];

@@ -9,7 +9,7 @@ import { DqliteError, type ErrorCode } from '../../base/lib/errors.ts';
 import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
-import type { OnceDatabase, StatementExecutor } from './database.ts';
+import type { OnceDatabase, OnceTransaction } from './database.ts';
 import { withHelperTable } from './helper-table.ts';
 import { CLAIM_SQL, DEFAULT_KEY_RETENTION_SECONDS, ONCE_SQL, READ_FENCE_SQL } from './once-table.ts';
 
@@ -30,7 +30,7 @@ const AS_ARRAYS = { rows: 'array' } as const;
 type StoredResult = string | null;
 
 /** Runs `work` in a transaction that takes effect once per key. Returns the first call's result, parsed from JSON. */
-export async function once<Transaction extends StatementExecutor>(
+export async function once<Transaction extends OnceTransaction>(
   db: OnceDatabase<Transaction>,
   host: ClientHost,
   key: string,
@@ -44,7 +44,7 @@ export async function once<Transaction extends StatementExecutor>(
   return stored === null ? undefined : JSON.parse(stored);
 }
 
-class OnceCall<Transaction extends StatementExecutor> {
+class OnceCall<Transaction extends OnceTransaction> {
   readonly #db: OnceDatabase<Transaction>;
   readonly #clock: Clock;
   readonly #key: string;
@@ -105,7 +105,8 @@ class OnceCall<Transaction extends StatementExecutor> {
       stored = row![0] as StoredResult;
     } else {
       await transaction.exec(ONCE_SQL.forget);
-      stored = serializeResult(await work(transaction));
+      const result = await work(transaction);
+      stored = transaction.copyRowids(() => serializeResult(result));
       await transaction.exec(ONCE_SQL.keep, [this.#key, stored]);
     }
     this.#isCommitting = true;

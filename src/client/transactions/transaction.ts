@@ -287,8 +287,14 @@ export class Transaction extends Executor {
   /** Runs the statements one by one, and combines their results. @internal */
   async collectAll(statements: readonly BoundSql[], options: CallOptions): Promise<ExecResult> {
     const results: ExecResult[] = [];
-    for (const bound of statements) results.push(await this.collect(bound, options));
+    for (const bound of statements) results.push((await this.collect(bound, options)).result);
     return combineResults(results, this.defaults.integers);
+  }
+
+  /** Runs `copy`, which reads the rowids of results although the application may never use them. @internal */
+  copyRowids<T>(copy: () => T): T {
+    const ids = this.session.provisionalIds;
+    return ids === undefined ? copy() : ids.readInCommitOrder(copy);
   }
 
   /** Runs the statements without a savepoint, which would block the caller's concurrent statements. @internal */

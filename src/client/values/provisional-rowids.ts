@@ -37,6 +37,14 @@ export class ProvisionalRowids {
     this.#pinnedCount = Infinity;
   }
 
+  /** Runs `read`. A rowid that it is the first to read causes a conflict instead of ending up below another row. */
+  readInCommitOrder<T>(read: () => T): T {
+    const unreadCount = this.#unread?.size;
+    const result = read();
+    if (this.#unread?.size !== unreadCount) this.pinAll();
+    return result;
+  }
+
   /** Returns the parameters of COMMIT (wire spec section 3.2.1). */
   startCommit(): number[] {
     this.#state = 'committing';

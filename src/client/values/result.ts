@@ -37,8 +37,14 @@ export function lazyResult(rowsAffected: number, read: () => bigint): ExecResult
   return Object.defineProperty(result, Symbol.for('nodejs.util.inspect.custom'), INSPECT_AS_PLAIN);
 }
 
+const isLazy = (result: ExecResult): boolean =>
+  Object.getOwnPropertyDescriptor(result, 'lastInsertId')?.get !== undefined;
+
 /** Combines the results of several statements: the last one's row count, and the last inserted rowid. */
 export function combineResults(results: readonly ExecResult[], integers: Integers): ExecResult {
-  const lastInsertId = results.findLast(result => result.lastInsertId !== 0n)?.lastInsertId ?? 0n;
-  return withToJson({ rowsAffected: results.at(-1)?.rowsAffected ?? 0, lastInsertId }, integers);
+  const rowsAffected = results.at(-1)?.rowsAffected ?? 0;
+  const readId = (): bigint => results.findLast(result => result.lastInsertId !== 0n)?.lastInsertId ?? 0n;
+  // Reading a provisional rowid pins it, so leave that to the application.
+  const combined = results.some(isLazy) ? lazyResult(rowsAffected, readId) : { rowsAffected, lastInsertId: readId() };
+  return withToJson(combined, integers);
 }

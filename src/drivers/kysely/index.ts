@@ -19,7 +19,14 @@ import {
   type MigrationLockOptions,
 } from 'kysely';
 import { isTransactionControl } from '../../base/sql/statements.ts';
-import { DqliteError, type Client, type Parameter, type Reserved, type Transaction } from '../../client/index.ts';
+import {
+  DqliteError,
+  type Client,
+  type Parameter,
+  type QueryResult as ClientResult,
+  type Reserved,
+  type Transaction,
+} from '../../client/index.ts';
 import { ParsedSqlCache, holdLock, type HeldLock, type ParsedSql } from '../../client/internal.ts';
 import { optionsForBegin, retryTransaction, type RetryOptions } from '../retried-transaction.ts';
 import { TransactionScopes, transactionModeOf, type TransactionMode } from '../scopes.ts';
@@ -79,6 +86,29 @@ export function transaction<DB, T>(
   options: RetryOptions = {},
 ): Promise<T> {
   return retryTransaction(attempt => db.transaction().execute(attempt), work, options);
+}
+
+/**
+ * Returns a result that reads its provisional rowid on demand. Plugins such as CamelCasePlugin copy all properties of a result,
+ * in order. With `scope`, such a copy does not let the row end up below another one (design rules, "Rowid sequences").
+ */
+function lazyQueryResult<R>(result: ClientResult<R>, scope: Transaction | undefined): QueryResult<R> {
+  const readId = (): bigint => result.lastInsertId;
+  let numAffectedRows = BigInt(result.rowsAffected);
+  let mayBeCopied = false;
+  return {
+    rows: result.rows,
+    get numAffectedRows(): bigint {
+      mayBeCopied = true;
+      return numAffectedRows;
+    },
+    set numAffectedRows(count) {
+      numAffectedRows = count;
+    },
+    get insertId(): bigint {
+      return mayBeCopied && scope !== undefined ? scope.copyRowids(readId) : readId();
+    },
+  };
 }
 
 class DqliteDriver implements Driver {
@@ -163,17 +193,10 @@ class KyselyConnection implements DatabaseConnection {
     try {
       const query = executor.query<R>(sql, parameters as Parameter[], { signal });
       const result = await query.result();
-      const { rows } = result;
-      const numAffectedRows = BigInt(result.rowsAffected);
-      if (!this.#isOptimistic) return { rows, numAffectedRows, insertId: result.lastInsertId };
-      // Use a getter, because reading the rowid makes the transaction conflict with other inserts into that table.
-      return {
-        rows,
-        numAffectedRows,
-        get insertId(): bigint {
-          return result.lastInsertId;
-        },
-      };
+      // Kysely's insert builder always reads the rowid, and returns it to the application.
+      if (this.#isOptimistic)
+        return lazyQueryResult(result, node.kind === 'InsertQueryNode' ? undefined : this.scopes.current);
+      return { rows: result.rows, numAffectedRows: BigInt(result.rowsAffected), insertId: result.lastInsertId };
     } catch (error) {
       const isStopped = error instanceof DqliteError && error.code === 'ABORTED' && error.committed !== 'unknown';
       throw isStopped ? (signal?.reason ?? error) : error;

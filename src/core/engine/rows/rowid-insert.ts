@@ -75,7 +75,7 @@ export class RowidInsert {
     const next = `SELECT max(${highest}, coalesce(${counter}, -1)) + 1`;
     this.table = table;
     this.rowCount = rowCount;
-    this.returnsId = returnsColumn(original, table.idColumn);
+    this.returnsId = returnsIdOf(original, table);
     this.nextRowidSql = toSqlSource(encodeUtf8(next), false);
     connection.defineRowidFunction();
     this.statement = prepare(sql);
@@ -118,10 +118,12 @@ function readNumber(query: SqlStatement): number {
 const compile = (connection: SqlConnection, sql: string): SqlStatement =>
   connection.prepare(encodeUtf8(sql), 0, true).statement!;
 
-function returnsColumn({ connection, pointer, columnCount }: SqlStatement, name: string): boolean {
+function returnsIdOf({ connection, pointer, columnCount }: SqlStatement, table: TableFacts): boolean {
   const { exports, heap } = connection.sqlite;
-  const origins = Array.from({ length: columnCount }, (_, i) => exports.sqlite3_column_origin_name(pointer, i));
-  return origins.some(origin => heap.string(origin) === name);
+  const isId = (column: number): boolean =>
+    heap.string(exports.sqlite3_column_table_name(pointer, column)) === table.name &&
+    heap.string(exports.sqlite3_column_origin_name(pointer, column)) === table.idColumn;
+  return Array.from({ length: columnCount }, (_, column) => column).some(isId);
 }
 
 /** Returns undefined if the table cannot take chosen ids. Throws SqlError if it has no rowid. */
