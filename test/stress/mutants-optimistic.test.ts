@@ -26,6 +26,14 @@ const MUTANTS: Readonly<Record<string, readonly [failure: RegExp, ...patches: Pa
     { ...IGNORES_OVERWRITES, replace: "action !== ACTION_INSERT && table !== 'item'" },
   ],
   'an unread id fills a gap': [/hides .* outbox/, { file: TRANSACTION, find: '!isSeen || ', replace: '' }],
+  'a batch reads its id': [
+    /hides .* mail/,
+    { file: 'client/values/result', find: 'results.some(isLazy)', replace: 'false' },
+  ],
+  'a gap is filled after an update of the same full-text row': [
+    /hides .* unsized_text_log/,
+    { file: 'core/sqlite/changed-rows', find: 'connection.isIndexOnlyTable(table)', replace: 'false' },
+  ],
   'a gap is filled in a queried table': [
     /hides .* ledger/,
     { file: TRANSACTION, find: '...statement.queriedTables, ', replace: '' },

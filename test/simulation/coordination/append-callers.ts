@@ -12,10 +12,27 @@ const appendedTable = (name: string, key = 'id INTEGER PRIMARY KEY,'): string =>
     INSERT INTO appended VALUES ('${name}', new.topic, new.rowid);
   END`;
 
+/** The ways in which a full-text table can store its rows. The pre-update hook sees each of them differently. */
+const FULL_TEXT_TABLES: Readonly<Record<string, string>> = {
+  stored_text: '',
+  contentless_text: ", content = '', contentless_delete = 1",
+  unsized_text: ", content = '', columnsize = 0",
+};
+
+const fullTextTable = ([name, options]: [string, string]): string => `
+  CREATE VIRTUAL TABLE ${name} USING fts5 (body ${options});
+  INSERT INTO ${name} (rowid, body) VALUES (1, 'text');
+  ${appendedTable(`${name}_log`)}`;
+
 export const APPENDS: string = `
   CREATE TABLE appended (name, topic, id);
-  ${['outbox', 'ledger', 'history', 'job_log'].map(name => appendedTable(name)).join(';')};
+  ${['outbox', 'ledger', 'history', 'job_log', 'mail', 'article'].map(name => appendedTable(name)).join(';')};
   ${appendedTable('star_log', '')};
+  ${Object.entries(FULL_TEXT_TABLES).map(fullTextTable).join(';')};
+  CREATE VIRTUAL TABLE article_text USING fts5 (topic, content = article, content_rowid = id);
+  CREATE TRIGGER article_indexed AFTER INSERT ON article BEGIN
+    INSERT INTO article_text (rowid, topic) VALUES (new.id, new.topic);
+  END;
   CREATE TABLE ticket (id INTEGER PRIMARY KEY, status);
   INSERT INTO ticket VALUES (0, 0), (1, 0);
   CREATE TABLE payment (amount);
@@ -57,6 +74,20 @@ const PATTERNS: readonly ((tx: Transaction, call: number) => PromiseLike<unknown
     if (rowsAffected === 0) await tx.exec('INSERT INTO star VALUES (0)');
     await append(tx, 'star_log', 0);
   },
+  tx => tx.batch(['INSERT INTO article (topic) VALUES (-1)', 'INSERT INTO mail (topic) VALUES (0)']),
+  tx => tx.query('INSERT INTO mail (topic) VALUES (1) RETURNING (SELECT id FROM ticket)'),
+  (tx, call) => append(tx, 'article', call),
+  ...['stored_text', 'contentless_text'].map(table => async (tx: Transaction) => {
+    await tx.exec(`UPDATE ${table} SET body = 'text' WHERE rowid = 1`);
+    await append(tx, `${table}_log`, 0);
+  }),
+  async tx => {
+    await tx.batch([
+      "INSERT INTO unsized_text (unsized_text, rowid, body) VALUES ('delete', 1, 'text')",
+      "INSERT INTO unsized_text (rowid, body) VALUES (1, 'text')",
+    ]);
+    await append(tx, 'unsized_text_log', 0);
+  },
 ];
 
 export class AppendCallers {
@@ -93,6 +124,8 @@ export class AppendCallers {
   }
 
   async verify(db: Client): Promise<void> {
+    // Fails unless the index has each article under its final id.
+    await db.exec("INSERT INTO article_text (article_text, rank) VALUES ('integrity-check', 1)");
     const subtotals = await db.query<{ value: number }>('SELECT value FROM subtotal ORDER BY id');
     assert.ok(
       subtotals.every(({ value }, i) => value === i + 1),
