@@ -22,9 +22,14 @@ export type ApplicationWorkload =
   | 'kysely'
   | 'kysely-lazy'
   | 'parent'
+  | 'bulk'
+  | 'bulk-transaction'
   | 'beside'
   | 'tpcb'
   | 'tpcb-lazy';
+
+/** Enough for a separate log entry. */
+const BULK_ROWS = 50;
 
 /** The label of each workload. */
 export const APPLICATION_WORKLOADS: Readonly<Record<ApplicationWorkload, string>> = {
@@ -36,6 +41,8 @@ export const APPLICATION_WORKLOADS: Readonly<Record<ApplicationWorkload, string>
   kysely: 'Kysely, default transaction',
   'kysely-lazy': 'Kysely, lazy transaction',
   parent: 'parent and children',
+  bulk: `INSERT of ${BULK_ROWS} rows`,
+  'bulk-transaction': `transaction of ${BULK_ROWS} rows`,
   beside: 'one reader during default transactions',
   tpcb: 'TPC-B',
   'tpcb-lazy': 'TPC-B, lazy',
@@ -54,6 +61,7 @@ export interface Application {
 const VALUE = 'sixteen-byte-row';
 const TEXT = 'abcdefghijklmnopqrstuvwxyz';
 const CHILDREN = 3;
+const BULK_INSERT = `INSERT INTO s (v) VALUES ${Array.from({ length: BULK_ROWS }, () => `('${VALUE}')`).join(', ')}`;
 
 function check(id: number, found: number | undefined): void {
   if (found !== id) throw new Error(`asked for row ${id}, and got ${found}`);
@@ -83,7 +91,7 @@ export async function verify(
   const families = `SELECT parent FROM child JOIN parent ON parent.id = child.parent
     GROUP BY parent HAVING count(*) = ${CHILDREN}`;
   const expectations = [
-    ['SELECT count(*) AS n FROM s', total('insert')],
+    ['SELECT count(*) AS n FROM s', total('insert') + BULK_ROWS * total('bulk', 'bulk-transaction')],
     ['SELECT count(*) AS n FROM r', ROWS],
     ['SELECT sum(n) AS n FROM r', total('transaction', 'default', 'lazy', 'kysely', 'kysely-lazy')],
     ['SELECT count(*) AS n FROM parent', total('parent')],
@@ -130,6 +138,8 @@ export async function onDqlite(address: string, root: string): Promise<Applicati
       async insert() {
         await insert.query([VALUE]);
       },
+      bulk: async () => void (await db.exec(BULK_INSERT)),
+      'bulk-transaction': () => db.transaction(async tx => void (await tx.exec(BULK_INSERT))),
       read: pointRead,
       beside: pointRead,
       transaction: id => increment(id, { retries: 10 }),
@@ -198,6 +208,8 @@ export function onPostgres(address: string, password: string | undefined): Appli
       async insert() {
         await pool.query({ name: 'insert', text: 'INSERT INTO s (v) VALUES ($1)', values: [VALUE] });
       },
+      bulk: async () => void (await pool.query({ name: 'bulk', text: BULK_INSERT })),
+      'bulk-transaction': () => transaction(connection => connection.query({ name: 'bulk', text: BULK_INSERT })),
       ...{ read: pointRead, beside: pointRead, transaction: increment, default: increment, lazy: increment },
       ...{ kysely, 'kysely-lazy': kysely, tpcb: transfer, 'tpcb-lazy': transfer },
       parent: () =>

@@ -54,6 +54,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'file upload': path('inline', 'core/engine/database/upload', '#publishFinalTransaction'),
 
   'locked transaction': path('inline', 'core/engine/rows/run-statement', 'inSavepoint'),
+  'transaction with a separate entry': path('separate-entries', 'core/pages/page-store', 'sealAtMark'),
   'lazy transaction': path('lazy', 'core/server/dispatcher', '#beginAndExecute'),
   'early response': path('early-responses', 'core/engine/session/response', 'respondEarly'),
   'read of a lock holder on an uncommitted version': path(

@@ -52,6 +52,13 @@ const NO_TIME: Patch = {
   replace: `if (ms === 1 || ms === ${TRANSACTION_MOVE_FACTOR}) ms = 1e-6; this.#currentLimitMs = ms;`,
 };
 
+/** Most transactions get a separate log entry. */
+const FEW_ROWS: Patch = {
+  file: 'core/engine/options',
+  find: 'SEPARATE_ENTRY_ROWS = 20',
+  replace: 'SEPARATE_ENTRY_ROWS = 2',
+};
+
 /** Transactions move to a runner at every third statement that could be slow, and return at every eighth there. Their records have many batches. */
 const MOVES: readonly Patch[] = [
   {
@@ -166,7 +173,7 @@ function earlyRoute(engine: Engine): Route {
 
 /** Three nodes, and clients that use channels. The final contents come from a follower, which has received page deltas. */
 const clusterRoute: Route = {
-  patches: [{ file: 'client/pool/pool', find: ' && settings.maxConnections > 1', replace: '' }],
+  patches: [{ file: 'client/pool/pool', find: ' && settings.maxConnections > 1', replace: '' }, FEW_ROWS],
   async start(scope, directory) {
     const addresses: string[] = [];
     for (const name of ['leader', 'second', 'third']) {
@@ -281,6 +288,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'one-text-runners': serverRoute(RUNNERS, 'one text'),
   'one-text-handover': serverRoute({ ...HANDOVER, ...PAGED }, 'one text'),
   'early-responses': earlyRoute(INLINE),
+  'separate-entries': { ...earlyRoute({ ...INLINE, ...PAGED }), patches: [FEW_ROWS] },
   'paged-early-responses': earlyRoute({ ...INLINE, ...PAGED }),
   optimistic: serverRoute(INLINE, 'optimistic'),
   'optimistic-read-handover': serverRoute(READ_HANDOVER, 'optimistic'),

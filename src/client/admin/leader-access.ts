@@ -47,6 +47,7 @@ export class LeaderAccess {
   /**
    * Opens a session on the leader. If servers respond but none leads, retries for about 10 s or until `signal` aborts.
    * Rejects with DqliteError; NO_LEADER lists each server's response. The session never times out a cancellation.
+   * It serves an operator's tool, so it asks for a separate log entry for each transaction.
    */
   openSession(database: string, signal?: AbortSignal, epoch?: string): Promise<LeaderSession> {
     const isCancelled = (): boolean => signal?.aborted === true;
@@ -69,7 +70,12 @@ export class LeaderAccess {
     const doubleQuotedStrings = this.#doubleQuotedStrings;
     const options = { host: this.#host, connectTimeoutMs: TIMEOUT_MS, cancelGraceMs: Infinity, doubleQuotedStrings };
     try {
-      return await LeaderSession.open(connection, database, { ...options, epoch, create: this.create });
+      return await LeaderSession.open(connection, database, {
+        ...options,
+        epoch,
+        create: this.create,
+        separateEntries: true,
+      });
     } catch (error) {
       this.#finder.forget(connection);
       throw error;

@@ -64,6 +64,8 @@ export interface SessionConfig extends FencingOptions {
   readonly create?: boolean | undefined;
   /** If true, the server serves reads from its replica, even as a follower, and rejects everything else. */
   readonly readsLocally?: boolean | undefined;
+  /** Whether to ask for a separate log entry for each transaction, so that it can be reverted alone. */
+  readonly separateEntries?: boolean | undefined;
 }
 
 type BeginMode = Exclude<TransactionOptions['mode'], 'lazy' | undefined>;
@@ -133,6 +135,7 @@ export class LeaderSession {
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
         (options.create === false ? feature.mustExist : 0) |
+        (options.separateEntries === true ? feature.separateEntries : 0) |
         (options.readsLocally === true ? feature.localReads : 0);
       const hello = { kind: 'client', id: EXTENSION_ID, features } as const;
       const [welcome, reply] = await Promise.all([connection.call(hello), connection.call(open)]);

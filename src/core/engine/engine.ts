@@ -12,6 +12,7 @@ import type { Clock, Logger, Threads } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { messageOf } from '../../base/lib/errors.ts';
+import type { Finding } from '../../base/lib/finding.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
@@ -201,6 +202,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** The disk space that long reads keep in use, or undefined if it does not exceed `maxOldVersionBytes`. */
   get heldSpace(): RetainedDiskSpace | undefined {
     return this.#maintenance.oldReadLimiter.heldSpace;
+  }
+
+  get blockedWriteFindings(): Finding[] {
+    return this.#maintenance.blockedWrites.findings;
   }
 
   /** The total size of all databases. */

@@ -20,7 +20,7 @@ export * from './failure.ts';
 export { historyLimitOf, isHistoryOpen, type HistoryLimit } from './admin/history-access.ts';
 export type { LiveSubscriber, LiveSubscription } from './live/live-queries.ts';
 export { LongWrite } from './session/long-write.ts';
-export { largeBufferBytes, defaultEngineOptions, type EngineOptions } from './options.ts';
+export { largeBufferBytes, defaultEngineOptions, SEPARATE_ENTRY_ROWS, type EngineOptions } from './options.ts';
 export { main as runnerMain } from './runners/read-program.ts';
 export { main as writerMain } from './runners/write-program.ts';
 export { runFreezeCommand, FREEZE_KINDS, type FreezeChange } from './admin/freeze.ts';

@@ -8,9 +8,10 @@ import type { Epoch } from '../../protocol/lease/index.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { PagePool, PageStore, TableNotice, SpaceDemand } from '../pages/index.ts';
 import type { MemoryBudget, SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
+import type { BatchQueue } from './database/batch-queue.ts';
 import type { ChangeHub } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
-import type { SlowWrites } from './text/statement-cache.ts';
+import type { RecentSql } from './text/statement-cache.ts';
 import type { EngineOptions } from './options.ts';
 import type { LockBarrier } from './database/lock-barrier.ts';
 import type { PageFetcher } from './database/page-fetcher.ts';
@@ -130,7 +131,9 @@ export interface DatabaseSession {
 /** The members of `ReplicatedDatabase` that its write group uses. */
 export interface GroupDatabase {
   readonly recentWrites: RecentWrites;
-  readonly slowWrites: SlowWrites;
+  readonly slowWrites: RecentSql;
+  readonly largeWrites: RecentSql;
+  readonly batches: BatchQueue;
   readonly store: PageStore;
   readonly lock: WriteLock;
   readonly changes: ChangeHub;
@@ -255,6 +258,8 @@ export interface HeapEngine extends EngineBase {
 
 /** A database whose shared connections can be closed while they are unused. */
 export interface ClosableDatabase {
+  readonly name: Uint8Array;
+  readonly batches: BatchQueue;
   readonly store: PageStore;
   readonly lock: WriteLock;
   /** The monotonic time when the last client closed the database. Undefined if it is open or has never been opened. */

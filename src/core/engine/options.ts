@@ -127,6 +127,8 @@ export const RESIDENT_TRANSACTION_BYTES: number = 1024 * MIB;
 export const RESIDENT_VACUUM_BYTES: number = 64 * MIB;
 /** A batch is sealed at this many bytes of pages. Later transactions go into the next one. */
 export const BATCH_BYTES: number = 4 * MIB;
+/** A transaction that changes at least this many rows gets a separate log entry (design rules, "Separate entries"). */
+export const SEPARATE_ENTRY_ROWS = 20;
 /** When a database's sealed batches exceed this size, its writes wait for the log. */
 export const MAX_SEALED_BYTES: number = 32 * MIB;
 /** Once an append reaches this size, the batches of other databases wait for the next append. */

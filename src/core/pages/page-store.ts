@@ -62,6 +62,21 @@ export interface VersionHold {
   release(): void;
 }
 
+/** The pages that consecutive versions have changed in memory, and in the page file. */
+interface ChangedPages {
+  readonly resident: Set<number>;
+  spilled: PageSet | undefined;
+}
+
+const noChangedPages = (): ChangedPages => ({ resident: new Set(), spilled: undefined });
+
+const countOf = ({ resident, spilled }: ChangedPages): number => resident.size + (spilled?.size ?? 0);
+
+function addSpilled(changed: ChangedPages, pages: Int32Array): void {
+  const spilled = (changed.spilled ??= new PageSet());
+  for (const page of pages) spilled.add(page);
+}
+
 /** Generation numbers wrap at this value, so that a generation and a 32-bit schema cookie fit into one safe integer. */
 const MAX_GENERATIONS = 2 ** 21;
 
@@ -76,9 +91,10 @@ export class PageStore implements SqlitePages {
   #lastIssuedVersion: number;
   #committed: VersionPin;
   readonly #inFlight = new Queue<{ readonly batch: PageBatch; readonly pin: VersionPin }>();
-  /** The pages that the open batch has changed in memory, and in the page file. */
-  #changedPages = new Set<number>();
-  #spilledPages: PageSet | undefined = undefined;
+  /** The pages that the open batch has changed, after the mark if it has one. */
+  #changed = noChangedPages();
+  /** The open batch as it was at `markOpenBatch`. */
+  #mark: { readonly pin: VersionPin; readonly changed: ChangedPages } | undefined = undefined;
   /** The pins of each open hold. The first pin in each array is on the held version. */
   readonly #holds = new Set<VersionPin[]>();
   mayShrink = true;
@@ -157,7 +173,7 @@ export class PageStore implements SqlitePages {
 
   /** An upper bound on the number of changed pages in the open batch. */
   get openBatchPages(): number {
-    return this.#changedPages.size + (this.#spilledPages?.size ?? 0);
+    return countOf(this.#changed) + (this.#mark === undefined ? 0 : countOf(this.#mark.changed));
   }
 
   // --- Reading pinned versions ------------------------------------------------------------------------------------
@@ -314,7 +330,7 @@ export class PageStore implements SqlitePages {
     set.fillGaps();
     for (const [page, image] of set.images) {
       this.#images.replace(page, image, version);
-      this.#changedPages.add(page);
+      this.#changed.resident.add(page);
     }
     set.images.clear();
   }
@@ -323,8 +339,7 @@ export class PageStore implements SqlitePages {
     this.#bases.add(version, stored);
     this.#images.retireImages(version, page => page !== 1);
     this.#images.replace(1, this.pool.storeImage(firstPage), version);
-    const spilled = (this.#spilledPages ??= new PageSet());
-    for (const page of pages) spilled.add(page);
+    addSpilled(this.#changed, pages);
   }
 
   skipVersion(): void {
@@ -334,26 +349,53 @@ export class PageStore implements SqlitePages {
   /** Seals the open batch: returns the pages that have changed since the last seal. */
   seal(): PageBatch {
     assert(this.hasOpenBatch, 'nothing to seal');
-    const version = this.#newest;
-    const { size } = this;
-    const spilled = this.#spilledPages;
-    if (spilled !== undefined) for (const page of this.#changedPages) spilled.add(page);
+    assert(this.#mark === undefined, 'a batch is sealed across its mark');
+    const changed = this.#changed;
+    this.#changed = noChangedPages();
+    return this.#sealUpTo(this.#images.pin(this.#newest), changed);
+  }
+
+  /** Keeps the newest version readable, so that the open batch can still end there after further versions are published. */
+  markOpenBatch(): void {
+    assert(this.#mark === undefined, 'a batch has one mark');
+    if (!this.hasOpenBatch) return;
+    this.#mark = { pin: this.#images.pin(this.#newest), changed: this.#changed };
+    this.#changed = noChangedPages();
+  }
+
+  /** Seals the versions up to the mark, if there are any. Later versions stay in the open batch. */
+  sealAtMark(): PageBatch | undefined {
+    const mark = this.#mark;
+    this.#mark = undefined;
+    return mark && this.#sealUpTo(mark.pin, mark.changed);
+  }
+
+  /** Removes the mark, if any, so that the versions before and after it form one batch. */
+  dropMark(): void {
+    if (this.#mark === undefined) return;
+    const { pin, changed } = this.#mark;
+    const { resident, spilled } = this.#changed;
+    for (const page of resident) changed.resident.add(page);
+    if (spilled !== undefined) addSpilled(changed, spilled.toArray());
+    this.#changed = changed;
+    this.#mark = undefined;
+    this.unpin(pin);
+  }
+
+  #sealUpTo(pin: VersionPin, { resident, spilled }: ChangedPages): PageBatch {
+    const { version } = pin;
+    const size = this.sizeAt(version);
+    if (spilled !== undefined) for (const page of resident) spilled.add(page);
     // The lock-byte page reads as zeros, and is never replicated.
     const isReplicated = (page: number): boolean => page <= size && page !== LOCK_BYTE_PAGE;
-    const pages = spilled?.toArray().filter(isReplicated) ?? [...this.#changedPages].filter(isReplicated);
+    const pages = spilled?.toArray().filter(isReplicated) ?? [...resident].filter(isReplicated);
     const sizeBefore = this.sizeAt(this.#sealedVersion);
     assert(size === sizeBefore || pages.length === 0 || pages.includes(1), 'a batch that changes the size has page 1');
     // A size field of 0 deletes the database.
     const isDeletion = pages.length === 1 && pages[0] === 1 && rawPageCount(this.firstPage(version)) === 0;
     const batch = { version, size, shrinks: size < sizeBefore || isDeletion, pages, hasSpilled: spilled !== undefined };
-    this.#inFlight.push({ batch, pin: this.#images.pin(version) });
-    this.#clearOpenBatch();
+    this.#inFlight.push({ batch, pin });
     return batch;
-  }
-
-  #clearOpenBatch(): void {
-    this.#changedPages = new Set();
-    this.#spilledPages = undefined;
   }
 
   /** Seals a runner thread's open batch and returns it for the node's thread to publish. Throws like `PageFile`. */
@@ -424,7 +466,7 @@ export class PageStore implements SqlitePages {
     this.#newest = committed;
     this.#images.undo(committed);
     this.#bases.keepOnly(from => from <= committed);
-    this.#clearOpenBatch();
+    this.#changed = noChangedPages();
   }
 
   // --- Memory -----------------------------------------------------------------------------------------------------

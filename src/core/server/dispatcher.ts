@@ -525,6 +525,7 @@ function negotiate(id: bigint, wanted: number | undefined, node: GatewayNode): N
       isLocal: has(feature.localReads),
       mustExist: has(feature.mustExist),
       prefersOptimistic: has(feature.optimistic),
+      wantsSeparateEntries: has(feature.separateEntries),
     },
     reportsKeptRows: has(feature.keptRows),
     hasScripts: has(feature.scripts),

@@ -89,6 +89,8 @@ export class Gateway implements Responder {
 
   closed(): void {
     this.isDisconnected = true;
+    const { session } = this.#dispatcher;
+    if (session !== undefined) session.client.isDisconnected = true;
     this.#responses.close();
     const source = this.#source;
     this.#source = undefined;

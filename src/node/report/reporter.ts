@@ -157,6 +157,7 @@ function findingsOf(node: ReportedNode): Finding[] {
     ...freezeFindings(node),
     ...quotaFindings(node),
     ...quotaReachedFindings(node),
+    ...node.engine.blockedWriteFindings,
     ...(heldSpace === undefined ? [] : [heldSpaceFinding(heldSpace)]),
   ];
   const isPoolBusy = findings.some(({ kind }) => kind === 'thread-pool-busy');

@@ -127,6 +127,8 @@ export const feature = {
   transactionStatus: 131_072,
   /** If a request's header has the transaction status `open`, the server runs BEGIN IMMEDIATE before its statement. */
   lazyBegin: 262_144,
+  /** No transaction of this client shares a log entry with another transaction. */
+  separateEntries: 524_288,
   /** The server supports EPOCH and LEASE. */
   fencing: 1_048_576,
   /** A FAILURE response reports if the request's first statement never started. */

@@ -39,7 +39,7 @@ async function hold(): Promise<() => Promise<void>> {
   const written = writer.exec('INSERT INTO busy VALUES (1)');
   const database = server.database(name);
   // A held disk write may belong to a new segment. This write is in flight once nothing is left to propose.
-  await until(() => database.hasUncommitted && !database.hasGroup && !database.hasBatch, 'the write on its way');
+  await until(() => database.hasUncommitted && !database.hasGroup && database.batches.isEmpty, 'the write on its way');
   await server.host.files.stuck();
   return async () => {
     server.host.files.release();

@@ -447,7 +447,9 @@ export class EngineWorld implements Replicator {
       this.turn();
       // An append may be waiting for more lock holders.
       if (
-        [...this.engine.databases.values()].some(({ expectsMoreWrites, hasBatch }) => expectsMoreWrites && hasBatch)
+        [...this.engine.databases.values()].some(
+          ({ expectsMoreWrites, batches }) => expectsMoreWrites && !batches.isEmpty,
+        )
       ) {
         this.clock.pass(HOLD_MS);
         this.turn();

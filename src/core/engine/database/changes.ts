@@ -43,13 +43,7 @@ export class ChangeHub {
     this.#listeners.splice(this.#listeners.indexOf(listener), 1);
   }
 
-  /** Makes a change the newest version. The caller owns the write lock. Throws like `PageStore.publish`. */
-  publish(change: WriteSet | StoredChange): void {
-    this.#store.publish(change);
-    this.published();
-  }
-
-  /** Notifies the listeners. Must be called after an SQLite commit has created a version (`core/sqlite/main-file.ts`). */
+  /** Notifies the listeners. Must be called after a version was created, as by an SQLite commit (`core/sqlite/main-file.ts`). */
   published(): void {
     for (const listener of this.#listeners) listener.published?.();
   }

@@ -5,7 +5,6 @@
 
 import { assert } from '../../../base/lib/assert.ts';
 import { DecodeError } from '../../../base/lib/bytes.ts';
-import { Queue } from '../../../base/lib/queue.ts';
 import {
   LOCK_BYTE_PAGE,
   PAGE_SIZE,
@@ -19,7 +18,7 @@ import {
   type WriteSet,
 } from '../../pages/index.ts';
 import type { Sqlite, SqlError } from '../../sqlite/index.ts';
-import { framesSize, receiptsSize, writeFrames, writeReceipts } from '../../disk-format/index.ts';
+import { framesSize, writeFrames, writeReceipts } from '../../disk-format/index.ts';
 import type { FramesCommand, PageImages } from '../../disk-format/index.ts';
 import type {
   DoneCallback,
@@ -29,11 +28,11 @@ import type {
   IncompatibilityKind,
   ClosableDatabase,
 } from '../interfaces.ts';
-import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
-import { SlowWrites, StatementCache, TrialHistory } from '../text/statement-cache.ts';
+import { RecentSql, StatementCache, TrialHistory } from '../text/statement-cache.ts';
 import { ChangeHub } from './changes.ts';
 import { LockBarrier } from './lock-barrier.ts';
-import { orderPagesForParts, isLastSlice, isPartialSlice, incompatibilityOf, type BatchSlice } from './batch-slice.ts';
+import { BatchQueue } from './batch-queue.ts';
+import { isLastSlice, isPartialSlice, incompatibilityOf, type BatchSlice } from './batch-slice.ts';
 import { ReaderPool } from './readers.ts';
 import { PendingReceipts } from './receipts.ts';
 import { SchemaSizeLimiter } from './schema-size.ts';
@@ -67,6 +66,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   readonly changes: ChangeHub;
   readonly sharedReaders: InProcessReaders;
   readonly lock: WriteLock;
+  readonly batches: BatchQueue;
   readonly barrier: LockBarrier;
   /** Repeats reads on the version that `barrier` pins. */
   readonly barrierShadow: ShadowConnection;
@@ -76,19 +76,17 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   readonly trialShadow: ShadowConnection;
   #trialHistories: StatementCache<TrialHistory> | undefined = undefined;
   readonly schemaSize: SchemaSizeLimiter = new SchemaSizeLimiter();
-  readonly slowWrites: SlowWrites = new SlowWrites();
+  /** The writes that were slow last time. They start directly on a runner. */
+  readonly slowWrites: RecentSql = new RecentSql();
+  /** The writes that changed many rows last time. They start a new write group. */
+  readonly largeWrites: RecentSql = new RecentSql();
   readonly sequences: RowidSequences = new RowidSequences(this);
   readonly recentWrites: RecentWrites = new RecentWrites(this);
   readonly receipts: PendingReceipts = new PendingReceipts();
   readonly sessions: Set<DatabaseSession> = new Set();
   readonly #engine: DatabaseEngine<ReplicatedDatabase>;
   /** Sorted by version. */
-  readonly #waitingResponses = new Queue<WaitingResponse>();
-  /** Batches that are full, and wait until the log has room. */
-  readonly #sealedBatches = new Queue<PageBatch>();
-  #sealedBytes = 0;
-  /** The batch that is being proposed in parts. `from` counts its pages that are already proposed. */
-  #splitProgress: { readonly batch: PageBatch; readonly from: number } | undefined = undefined;
+  readonly #waitingResponses: WaitingResponse[] = [];
   /** The newest committed part of the oldest batch in flight. */
   #committedPart: BatchSlice | undefined = undefined;
   /** The applied parts of an incomplete split transaction that this node did not execute. */
@@ -125,6 +123,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     });
     this.sharedReaders = new InProcessReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
+    this.batches = new BatchQueue(this, engine.options);
     this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#proposeWithoutDelay(version));
     this.barrierShadow = new ShadowConnection(this.store, this.barrier);
     this.committedShadow = new ShadowConnection(this.store, 'committed');
@@ -170,22 +169,10 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     return this.store.newest !== this.store.committed || this.hasGroup;
   }
 
-  /** Whether large changes are waiting for the log, so that the newest version may not be committed soon. */
-  get hasBacklog(): boolean {
-    return this.#splitProgress !== undefined || this.#sealedBatches.length > 0;
-  }
-
-  /** The size of the published pages that are not proposed yet. */
-  get unproposedBytes(): number {
-    const split = this.#splitProgress;
-    const splitPages = split === undefined ? 0 : split.batch.pages.length - split.from;
-    return this.#sealedBytes + (splitPages + this.store.openBatchPages) * PAGE_SIZE;
-  }
-
   /** Whether the open batch should wait for the transactions in the lock's queue (design rules, "Shared commits"). */
   get expectsMoreWrites(): boolean {
     const isBusy = this.lastRespondedEarly && this.lock.waiting > APPEND_DELAY_QUEUE_THRESHOLD;
-    return isBusy && this.#awaitedVersion <= this.proposedVersion && !this.hasBacklog;
+    return isBusy && this.#awaitedVersion <= this.proposedVersion && !this.batches.hasBacklog;
   }
 
   /** Proposes a version without waiting for more transactions. */
@@ -203,24 +190,6 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   get hasGroup(): boolean {
     return this.#writeGroup?.isOpen === true;
-  }
-
-  get hasBatch(): boolean {
-    return this.#splitProgress !== undefined || this.#sealedBatches.length > 0 || this.store.hasOpenBatch;
-  }
-
-  /** Whether some parts of a batch were proposed, but not the last one. */
-  get isProposingParts(): boolean {
-    return this.#splitProgress !== undefined;
-  }
-
-  /** Whether the next slice to be proposed is a part of a batch. */
-  get isNextSlicePart(): boolean {
-    if (this.#splitProgress !== undefined) return true;
-    if (!this.hasBatch) return false;
-    const pages = this.#sealedBatches.peek()?.pages.length ?? this.store.openBatchPages;
-    const { maxUnsplitPages } = this.store.limits;
-    return pages > (maxUnsplitPages === Infinity ? this.#engine.options.divideBytes / PAGE_SIZE : maxUnsplitPages);
   }
 
   /** The size of the database in pages, including the applied parts of a split transaction. */
@@ -288,15 +257,16 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /** Schedules a proposal of the newest version. */
   #scheduleProposal(): void {
-    if (this.store.openBatchPages * PAGE_SIZE >= BATCH_BYTES) this.#sealBatch();
+    this.batches.sealIfFull();
     this.#engine.proposer.add(this);
   }
 
-  #sealBatch(): void {
-    const batch = this.store.seal();
-    this.#sealedBatches.push(batch);
-    this.#sealedBytes += batch.pages.length * PAGE_SIZE;
-    if (this.#sealedBytes > MAX_SEALED_BYTES) this.lock.pause('backlog');
+  /** Makes a change the newest version, with a separate entry. The caller owns the write lock. Throws like `PageStore.publish`. */
+  publish(change: WriteSet | StoredChange): void {
+    this.batches.seal();
+    this.store.publish(change);
+    this.batches.seal();
+    this.changes.published();
   }
 
   /**
@@ -305,7 +275,10 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
    */
   whenSendable(version: number, createdVersion: boolean, callback: DoneCallback): void {
     if (version <= this.store.committed) return this.#engine.whenSendable(callback);
-    this.#waitingResponses.push({ version, createdVersion, callback });
+    // A write releases the lock before it responds, so the responses of later writes may already be waiting.
+    const responses = this.#waitingResponses;
+    const position = responses.findLastIndex(other => other.version <= version) + 1;
+    responses.splice(position, 0, { version, createdVersion, callback });
     if (!createdVersion) this.#proposeWithoutDelay(version);
   }
 
@@ -319,28 +292,6 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     if (version <= this.store.committed) return callback(undefined);
     this.whenSendable(version, true, callback);
     this.#proposeWithoutDelay(version);
-  }
-
-  /** Removes and returns the next slice to propose: a whole batch or, if `isNextSlicePart`, up to `partPages` of its pages. */
-  takeNextSlice(partPages: number): BatchSlice {
-    const isPart = this.isNextSlicePart;
-    const split = this.#splitProgress;
-    const taken = split?.batch ?? this.#takeBatch();
-    const batch = isPart && split === undefined ? orderPagesForParts(taken) : taken;
-    const from = split?.from ?? 0;
-    const to = isPart ? Math.min(from + partPages, batch.pages.length) : batch.pages.length;
-    this.#splitProgress = to < batch.pages.length ? { batch, from: to } : undefined;
-    this.proposedVersion = batch.version;
-    const receipts = this.#splitProgress === undefined ? this.receipts.takeUpTo(batch.version) : [];
-    return { batch, from, to, receipts, size: framesSize(this.name, to - from) + receiptsSize(receipts) };
-  }
-
-  #takeBatch(): PageBatch {
-    const sealed = this.#sealedBatches.shift();
-    if (sealed === undefined) return this.store.seal();
-    this.#sealedBytes -= sealed.pages.length * PAGE_SIZE;
-    if (this.#sealedBytes <= MAX_SEALED_BYTES) this.lock.resume('backlog');
-    return sealed;
   }
 
   /** Writes the command of a slice into `target`. Throws if the page file cannot be read. */
@@ -374,12 +325,8 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.acknowledgedVersion = committed;
     const responses = this.#waitingResponses;
     const nowMs = this.#engine.clock.monotonicMs();
-    for (
-      let response = responses.peek();
-      response !== undefined && response.version <= committed;
-      response = responses.peek()
-    ) {
-      responses.shift();
+    while (responses.length > 0 && responses[0]!.version <= committed) {
+      const response = responses.shift()!;
       this.#engine.proposer.responseWaitedForCommit();
       if (response.createdVersion) response.callback(undefined, nowMs);
       else this.#engine.whenSendable(response.callback);
@@ -493,9 +440,8 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /** Publishes a deletion marker (one page whose size field is 0) and returns its version. The caller holds the write lock. */
   deleteContent(): number {
-    this.changes.publish(this.#deletionWriteSet());
     // A later write in the same batch would hide the deletion (design rules, "Access to history").
-    if (this.store.hasOpenBatch) this.#sealBatch();
+    this.publish(this.#deletionWriteSet());
     for (const session of this.sessions) session.databaseDeleted();
     return this.store.newest;
   }
@@ -520,18 +466,16 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     // Empty the queue for the lock before the sessions lose their connections. Otherwise one session would pass the
     // lock to the next, whose write would run.
     const waiters = this.lock.reset();
-    this.lock.resume('backlog');
+    this.batches.clear();
     for (const session of this.sessions) session.connectionLost(proposed());
     this.receipts.drain();
-    this.#sealedBatches.drain();
-    this.#sealedBytes = 0;
     const members = this.#writeGroup?.dispose() ?? [];
     this.#writeGroup = undefined;
     this.#engine.guard(() => this.#closeShadows());
     this.barrier.lower();
     this.#undoVersions(keepsParts ? this.#committedPart : undefined);
     for (const member of members) member.groupLost(executed());
-    for (const { version, callback } of this.#waitingResponses.drain()) {
+    for (const { version, callback } of this.#waitingResponses.splice(0)) {
       callback(version <= this.proposedVersion ? proposed() : executed());
     }
     for (const waiter of waiters) waiter.expired();
@@ -544,7 +488,6 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     const parts =
       committed && store.beginWithPages(committed.batch.pages.slice(0, committed.to), committed.batch.version);
     store.undo();
-    this.#splitProgress = undefined;
     this.#committedPart = undefined;
     this.dropParts();
     if (parts === undefined) return;

@@ -12,7 +12,7 @@ import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
 import { catchSqlError, CONNECTION_INDEPENDENT_FLAGS, SqlError } from '../../sqlite/index.ts';
 import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import type { GroupDatabase } from '../interfaces.ts';
-import type { EngineOptions } from '../options.ts';
+import { SEPARATE_ENTRY_ROWS, type EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { runRequest, needsNoCleanup, type RequestClient } from '../rows/run-statement.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
@@ -26,6 +26,8 @@ export interface GroupOutcome extends ClientCounters {
   readonly error: SqlError | undefined;
   /** Whether the outcome might differ if the member ran alone. */
   readonly mayDifferAlone: boolean;
+  /** Whether the member must not share a log entry with other transactions (design rules, "Separate entries"). */
+  readonly needsSeparateEntry: boolean;
 }
 
 /** Finds `ON CONFLICT FAIL` in tables, `OR FAIL` and `RAISE(FAIL, ...)` in triggers. */
@@ -86,6 +88,11 @@ export class GroupStatements {
       changedRows: this.#database.recentWrites.ofLockOwner(),
     });
     const { lastInsertId, changes } = connection;
+    // Count before the flush, in which a full-text table may merge the segments of earlier writes.
+    const needsSeparateEntry =
+      error === undefined && connection.totalChanges - client.totalChanges >= SEPARATE_ENTRY_ROWS;
+    if (needsSeparateEntry) this.#database.largeWrites.add(request.key);
+    else this.#database.largeWrites.delete(request.key);
     const isFlushed = error !== undefined || !connection.hasFullTextTables || this.#flushFullText();
     const { totalChanges } = connection;
     meter.recordRun(statement, request.key);
@@ -94,7 +101,7 @@ export class GroupStatements {
     if (isLong) this.#database.slowWrites.add(request.key);
     const mayDifferAlone =
       isLong || !isFlushed || (error !== undefined && (!needsNoCleanup(error) || this.#hasFailClause(request)));
-    return { error, lastInsertId, changes, totalChanges, mayDifferAlone };
+    return { error, lastInsertId, changes, totalChanges, mayDifferAlone, needsSeparateEntry };
   }
 
   /** Makes full-text tables write their pending rows, which count as changes of this member, as at its own commit. */

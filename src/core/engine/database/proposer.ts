@@ -1,6 +1,6 @@
 /**
- * Turns executed transactions into log entries. One append runs at a time. It has one FRAMES command for each database
- * with an open batch (design rules, "One append for all databases"). A part of a large transaction gets a separate append.
+ * Turns executed transactions into log entries. One append runs at a time. It has one FRAMES command for each waiting
+ * batch (design rules, "One append for all databases"). A part of a large transaction gets a separate append.
  *
  * Remembers which entries this leader has executed itself: they need no work when they are committed. All others are
  * applied as pages (design rules, "When a leader may execute").
@@ -11,7 +11,7 @@ import { assert } from '../../../base/lib/assert.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
 import type { ProposedCommand, ProposerEngine, Replicator } from '../interfaces.ts';
-import { APPEND_BYTES, SMALL_APPEND_BYTES } from '../options.ts';
+import { APPEND_BYTES, BATCH_BYTES, SMALL_APPEND_BYTES } from '../options.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { isLastSlice, isPartialSlice, type BatchSlice } from './batch-slice.ts';
 
@@ -153,7 +153,7 @@ export class Proposer {
   get uncommittedBytes(): number {
     let bytes = 0;
     for (const { slice } of this.#proposals) bytes += slice.size;
-    for (const { unproposedBytes } of this.#queuedDatabases) bytes += unproposedBytes;
+    for (const { batches } of this.#queuedDatabases) bytes += batches.bytes;
     return bytes;
   }
 
@@ -193,7 +193,7 @@ export class Proposer {
     return false;
   }
 
-  /** Seals the open batches and proposes them, one for each database, up to the size of one append. */
+  /** Proposes the waiting batches, up to the size of one append. */
   #propose(): void {
     const replicator = this.replicator!;
     const { isLeading } = this.#engine;
@@ -210,28 +210,25 @@ export class Proposer {
     const part = this.#databaseWithDuePart();
     for (const database of part === undefined ? this.#queuedDatabases : [part]) {
       if (bytes >= APPEND_BYTES) break;
-      if (part === undefined && database.isNextSlicePart) continue;
+      if (part === undefined && database.batches.isNextSlicePart) continue;
       this.#queuedDatabases.delete(database);
-      if (!database.hasBatch) {
-        if (database.hasGroup) requeued.push(database);
-        continue;
+      for (const slice of this.#takeSlices(database)) {
+        const data = this.#engine.entryBuffers.allocate(slice.size);
+        try {
+          database.encode(slice, data);
+        } catch (error) {
+          // The transaction was executed but cannot be replicated, and later ones may depend on it.
+          this.#isAppending = true;
+          return replicator.fail(error);
+        }
+        commands.push({ data, shrinks: isLastSlice(slice) && slice.batch.shrinks });
+        slices.push({ database, slice });
+        bytes += slice.size;
       }
-      const slice = database.takeNextSlice(this.#partSizer.pages);
-      const data = this.#engine.entryBuffers.allocate(slice.size);
-      try {
-        database.encode(slice, data);
-      } catch (error) {
-        // The transaction was executed but cannot be replicated, and later ones may depend on it.
-        this.#isAppending = true;
-        return replicator.fail(error);
-      }
-      commands.push({ data, shrinks: isLastSlice(slice) && slice.batch.shrinks });
-      slices.push({ database, slice });
-      bytes += slice.size;
-      if (database.hasBatch || database.hasGroup) requeued.push(database);
+      if (!database.batches.isEmpty || database.hasGroup) requeued.push(database);
     }
-    // Requeue at the back, because each append takes only one batch per database. A write group that opened while the
-    // previous one was closing also waits: it holds new requests from clients that were just answered.
+    // Requeue at the back, so that other databases get their turn. A write group that opened while the previous one was
+    // closing also waits: it holds new requests from clients that were just answered.
     for (const database of requeued) this.#queuedDatabases.add(database);
     if (commands.length === 0) {
       if (requeued.length > 0) this.#proposeSoon();
@@ -253,6 +250,20 @@ export class Proposer {
     }
   }
 
+  /** Takes a database's share of an append: one part, one large batch, or small batches of up to `BATCH_BYTES` in total. */
+  #takeSlices({ batches }: ReplicatedDatabase): BatchSlice[] {
+    const slices: BatchSlice[] = [];
+    let remainingBytes = BATCH_BYTES;
+    let hasNext = !batches.isEmpty;
+    while (hasNext) {
+      const slice = batches.takeNextSlice(this.#partSizer.pages);
+      slices.push(slice);
+      remainingBytes -= slice.size;
+      hasNext = !isPartialSlice(slice) && batches.hasBatchWithin(remainingBytes);
+    }
+    return slices;
+  }
+
   /**
    * Returns the database whose next part should be proposed now, if any. Only one part is in flight at a time. Other entries
    * are proposed between parts, so they wait for at most one part. After a part, they get as much time as the part took to
@@ -263,8 +274,9 @@ export class Proposer {
     let next: ReplicatedDatabase | undefined;
     let isOtherWaiting = false;
     for (const database of this.#queuedDatabases) {
-      if (!database.isNextSlicePart) isOtherWaiting ||= database.hasBatch;
-      else if (next === undefined || database.isProposingParts) next = database;
+      const { batches } = database;
+      if (!batches.isNextSlicePart) isOtherWaiting ||= !batches.isEmpty;
+      else if (next === undefined || batches.isProposingParts) next = database;
     }
     if (next === undefined || this.#lastWasPart) return isOtherWaiting ? undefined : next;
     const { clock } = this.#engine;

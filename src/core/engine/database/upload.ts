@@ -361,10 +361,10 @@ export class Upload implements LockOwner {
   /** Publishes the final transaction, which makes the file the content of the database. */
   #publishFinalTransaction(done: DoneCallback): void {
     this.#publishUnderLock(this.#receivedPages, done, database => {
-      const { store, changes } = database;
+      const { store } = database;
       // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
       setSchemaCookie(this.#stagedPages!.firstPage!, store.schemaCookieAt(store.newest) + 1);
-      changes.publish(this.#stagedPages!);
+      database.publish(this.#stagedPages!);
       this.#isComplete = true;
     });
   }
@@ -376,7 +376,7 @@ export class Upload implements LockOwner {
       set.keepInMemory();
       this.#writeAsFreePages(set, store, chunk);
       set.truncate(this.#receivedPages);
-      database.changes.publish(set);
+      database.publish(set);
     });
   }
 

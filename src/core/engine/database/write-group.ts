@@ -5,6 +5,7 @@
  *
  * Any of the following rolls back the group before any response is sent, and its members then rerun one by one:
  * - a member whose outcome might differ if it ran alone (`group-statements.ts`);
+ * - a member that needs a separate log entry. If it is the first, the group commits with this one member instead;
  * - an error that ends the whole transaction (OR ROLLBACK, out of space);
  * - a deferred foreign key violation, which would have failed the statement's own commit;
  * - a COMMIT that fails.
@@ -89,7 +90,8 @@ export class WriteGroup implements LockOwner {
       this.#results.length >= MAX_GROUP_SIZE ||
       (writeSet !== undefined && writeSet.pageCount * PAGE_SIZE >= BATCH_BYTES);
     if (outcome.mayDifferAlone || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
-    else if (isFull) this.close();
+    else if (outcome.needsSeparateEntry && this.#results.length > 1) this.#rollBack();
+    else if (outcome.needsSeparateEntry || isFull) this.close();
     return true;
   }
 
@@ -97,6 +99,9 @@ export class WriteGroup implements LockOwner {
   close(): void {
     if (!this.isOpen) return;
     const { file } = this.#connection;
+    const { batches } = this.#database;
+    const isSeparate = this.#results[0]?.outcome.needsSeparateEntry === true;
+    if (isSeparate) batches.seal();
     file.published = 0;
     // Reset the time limit, because a read that ran after the last member may have exceeded it.
     const code = this.#sqlite.withTimeLimits(this.#options, () => this.#commitStatement.step());
@@ -105,6 +110,7 @@ export class WriteGroup implements LockOwner {
       this.#rollBack();
       return;
     }
+    if (isSeparate) batches.seal();
     const isCreator = file.published > 0;
     const version = isCreator ? file.published : this.#baseVersion;
     const results = this.#end();

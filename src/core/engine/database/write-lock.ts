@@ -20,6 +20,8 @@ export interface LockOwner {
   readonly isShortLived: boolean;
   /** Whether the owner may stay idle indefinitely, as long as no other writer wants the lock. */
   readonly keepsIdleLock?: boolean;
+  /** The address of the owner's client, if it is known. */
+  readonly peer?: string | undefined;
   /** Makes the owner release the lock. An owner that is about to release it anyway may ignore the call. */
   abort(cause: SqlError): void;
   /** Describes the owner's activity, in a phrase that can be followed by "for 5 s". */
@@ -47,9 +49,11 @@ export class WriteLock {
   readonly #queue = new Queue<LockWaiter>();
   #owner: LockOwner | undefined = undefined;
   /** When the owner got the lock, on the monotonic clock. */
-  #acquiredAtMs = 0;
+  acquiredAtMs = 0;
   /** How many times the lock was granted to a waiter. */
   grantCount = 0;
+  /** How many writes have timed out or given up in the queue since `acquiredAtMs`. */
+  failedWaits = 0;
   #isGranting = false;
   /** Whether granting the lock is postponed until the pause after a long step is over. */
   #isGrantPostponed = false;
@@ -78,7 +82,7 @@ export class WriteLock {
     const seconds = (sinceMs: number): string => `for ${Math.round((nowMs - sinceMs) / 1000)} s`;
     const { idleSince } = owner;
     const idleText = idleSince === undefined ? '' : `, and idle ${seconds(idleSince)}`;
-    return `${owner.describe()} ${seconds(this.#acquiredAtMs)}${idleText}`;
+    return `${owner.describe()} ${seconds(this.acquiredAtMs)}${idleText}`;
   }
 
   /**
@@ -88,7 +92,7 @@ export class WriteLock {
   describeWait(sinceMs: number, grants: number): string | undefined {
     const nowMs = this.#clock.monotonicMs();
     const waitedMs = nowMs - sinceMs;
-    const isOneHolder = this.#owner !== undefined && nowMs - this.#acquiredAtMs >= waitedMs / 2;
+    const isOneHolder = this.#owner !== undefined && nowMs - this.acquiredAtMs >= waitedMs / 2;
     if (isOneHolder || this.grantCount === grants) return this.describeOwner();
     const wait = waitedMs < 1000 ? `${Math.round(waitedMs)} ms` : `${Math.round(waitedMs / 1000)} s`;
     return FAILURES.writeQueue.text(wait, this.grantCount - grants + 1, this.#queue.length);
@@ -96,7 +100,8 @@ export class WriteLock {
 
   #setOwner(owner: LockOwner): void {
     this.#owner = owner;
-    this.#acquiredAtMs = this.#clock.monotonicMs();
+    this.acquiredAtMs = this.#clock.monotonicMs();
+    this.failedWaits = 0;
   }
 
   get waiting(): number {

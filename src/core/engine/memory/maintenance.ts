@@ -1,11 +1,12 @@
 /**
  * Runs once a second. Rolls back write transactions that clients leave idle, cancels old reads if old versions use too
  * much memory (design rules, "Old page versions"), reclaims memory after a burst of work, and recycles the pages of
- * versions that have no readers.
+ * versions that have no readers. It also looks for blocked writes.
  */
 
 import type { Logger, Timer } from '../../../base/host/types.ts';
 import type { PageStore } from '../../pages/index.ts';
+import { BlockedWrites } from '../database/blocked-writes.ts';
 import type { MaintenanceEngine, ClosableDatabase } from '../interfaces.ts';
 import { OldReadLimiter } from './old-reads.ts';
 
@@ -22,6 +23,7 @@ const DEFAULT_MAX_OPEN_DATABASES = 256;
 export class EngineMaintenance {
   readonly #engine: MaintenanceEngine;
   readonly oldReadLimiter: OldReadLimiter;
+  readonly blockedWrites: BlockedWrites;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
   /** The page stores that have pages to recycle, served round-robin. */
@@ -35,6 +37,7 @@ export class EngineMaintenance {
   constructor(engine: MaintenanceEngine, logger: Logger) {
     this.#engine = engine;
     this.oldReadLimiter = new OldReadLimiter(engine, logger);
+    this.blockedWrites = new BlockedWrites(engine.clock, logger);
   }
 
   start(): void {
@@ -42,6 +45,7 @@ export class EngineMaintenance {
     this.#timer?.cancel();
     this.#timer = this.#engine.clock.setTimer(INTERVAL_MS, () => {
       this.#endIdleTransactions();
+      this.blockedWrites.check(this.#engine.databases.values());
       this.oldReadLimiter.tick();
       this.#reclaimMemory();
       for (const { store } of this.#engine.databases.values()) this.recycle(store);

@@ -28,6 +28,7 @@ import type { ReplicatedDatabase } from '../database/database.ts';
 import type { RequestTag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import type { ConnectionHolder, DoneCallback, DropTableGuard, SessionEngine } from '../interfaces.ts';
+import { SEPARATE_ENTRY_ROWS } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { mayActWhenCompiled, NO_KEY, statementName, type SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
@@ -92,6 +93,8 @@ export class ClientState implements ClientCounters {
   lastInsertId = 0n;
   changes = 0;
   totalChanges = 0;
+  /** The value of `totalChanges` when the latest transaction, explicit or not, began on the dedicated connection. */
+  totalChangesAtBegin = 0;
   /** The database's `proposedVersion` when the latest request started. */
   #proposedBeforeRequest = 0;
   /** Set from a transaction's first response under the write lock until the client gives up the lock. */
@@ -109,6 +112,8 @@ export class ClientState implements ClientCounters {
   keepsIdleLock = false;
   /** Whether the client has asked for `feature.optimistic`. */
   prefersOptimistic = false;
+  /** Whether the client has asked for `feature.separateEntries`. */
+  wantsSeparateEntries = false;
   dropTableGuard: DropTableGuard | undefined = undefined;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
@@ -179,7 +184,8 @@ export class ClientState implements ClientCounters {
 
   /** If the client holds the lock, raises the lock barrier and confirms leadership while the response is in transit. */
   requestEnded(): void {
-    if (!this.#transactionHoldsLock) return;
+    // A client that has left never learns that it holds the lock, and its request may not have waited for a backlog.
+    if (!this.#transactionHoldsLock || this.isDisconnected) return;
     this.database.barrier.raise();
     if (this.#lockConfirmation === undefined) this.#confirmation().start();
   }
@@ -356,6 +362,11 @@ export class ClientState implements ClientCounters {
   finish(key: string, compiled: CompiledSql): void {
     this.meter?.recordRun(compiled.statement, key);
     compiled.statement.finish(this.#cache.hasEntry(key, compiled));
+  }
+
+  /** Whether the client's transaction needs a separate log entry, if it ends with these counters. */
+  needsSeparateEntry({ totalChanges }: ClientCounters): boolean {
+    return this.wantsSeparateEntries || totalChanges - this.totalChangesAtBegin >= SEPARATE_ENTRY_ROWS;
   }
 
   /** Copies the counters of a connection that has run a statement of the client. */

@@ -157,8 +157,11 @@ export class DedicatedStatements implements LockContinuation {
     const isConcurrent =
       kind === 'begin' && client.level >= PERMISSION_LEVEL.write && parseBeginConcurrent(sql, offset) !== undefined;
     const waitsForBarrier = response.mustWaitForBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
-    // Wait for the barrier: an optimistic transaction's first statement pins a version, which must be committed.
-    if (waitsForBarrier && client.optimistic !== undefined && connection.file.pin === undefined) {
+    // An optimistic transaction's first statement pins a version, which must be committed.
+    const pinsCommitted = client.optimistic !== undefined && connection.file.pin === undefined;
+    // On the newest version, an autocommit read would also wait for the large changes behind the barrier.
+    const avoidsBacklog = !inTransaction && mode !== 'script' && client.database.batches.hasBacklog;
+    if (waitsForBarrier && (pinsCommitted || avoidsBacklog)) {
       response.retryAfterBarrier(() => response.guard(() => this.run()));
       return 'stop';
     }
@@ -176,6 +179,7 @@ export class DedicatedStatements implements LockContinuation {
       response.succeed(offset === 0);
       return 'stop';
     }
+    if (mode === 'prepare' && !onNewest) response.dependOnCommitted();
     return mode === 'prepare' ? this.#respondPrepared(compiled, kind) : this.#runCompiled(compiled, kind, onNewest);
   }
 
@@ -188,7 +192,11 @@ export class DedicatedStatements implements LockContinuation {
       compiled = this.#client.compile(this.#request, this.#position.offset, this.#request.mode !== 'prepare');
     } catch (error) {
       if (error instanceof SqlError) this.#optimistic.recordCompileError(kind, error);
-      if (!(error instanceof SqlError) || onNewest || !this.#response.mayRetry) throw error;
+      if (!(error instanceof SqlError) || onNewest) throw error;
+      if (!this.#response.mayRetry) {
+        this.#response.dependOnCommitted();
+        throw error;
+      }
       this.#response.retryWhenCommitted(this.#restart);
       return 'retry';
     } finally {

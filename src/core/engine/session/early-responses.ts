@@ -51,7 +51,7 @@ export class EarlyResponses {
   isEligible({ sqlFlags, isReadOnly, columnCount }: SqlStatement, kind: StatementKind): boolean {
     const { database } = this.#client;
     const isPlain = (sqlFlags & ~ELIGIBLE_FLAGS) === 0 && (isReadOnly ? columnCount > 0 : kind === 'change');
-    return isPlain && !database.hasBacklog && database.hasCommittedSchema(database.store.newest);
+    return isPlain && !database.batches.hasBacklog && database.hasCommittedSchema(database.store.newest);
   }
 
   /** Returns whether the rows of a read may be sent now. */

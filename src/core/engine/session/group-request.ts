@@ -6,6 +6,7 @@ import type { GroupedRequest } from '../database/write-group.ts';
 import { noDatabaseError } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { PERMISSION_LEVEL } from '../settings/permissions.ts';
+import { NO_KEY } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import type { PendingResponse } from './response.ts';
 
@@ -24,9 +25,14 @@ export abstract class GroupRequest implements GroupedRequest {
 
   abstract groupCommitted(outcome: GroupOutcome, version: number, isCreator: boolean): void;
 
-  /** Runs the request in the open group, or begins one. Returns false if it must run alone. Throws SqlError. */
-  protected joinGroup(): boolean {
-    const { database, engine } = this.client;
+  /**
+   * Runs the request in the open group, or begins one. Returns false if it must run alone. `isLarge` is true if the request
+   * probably needs a separate entry, for which the open group would be rolled back. Throws SqlError.
+   */
+  protected joinGroup(isLarge: boolean): boolean {
+    const { database, engine, wantsSeparateEntries } = this.client;
+    if (wantsSeparateEntries) return false;
+    if (isLarge) database.commitGroup();
     // Enter this state first: if the request ends the group, `run` calls this member back before it returns.
     this.response.transitionTo('inGroup');
     const hasJoined = database.writeGroup(engine.sqlite).run(this);
@@ -57,10 +63,11 @@ export class GroupWrite extends GroupRequest {
 
   /** Runs the statement in the open group, or begins one. Returns false if it must run alone. Throws SqlError. */
   join(): boolean {
-    const { engine, level } = this.client;
+    const { database, engine, level } = this.client;
     // Run a statement alone if it will be rejected, because only that code path reports the reason.
     if (level < PERMISSION_LEVEL.write || engine.writeRejection() !== undefined || this.#isKnownSlow) return false;
-    return this.joinGroup();
+    const { key } = this.#request;
+    return this.joinGroup(key === NO_KEY || database.largeWrites.has(key));
   }
 
   /** Whether the statement is known to be slow, so that it should skip the group and start on a runner. */

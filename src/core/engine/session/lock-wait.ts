@@ -115,6 +115,7 @@ export class LockWait implements LockWaiter {
 
   #discardWrite(): void {
     this.#timer?.cancel();
+    if (this.#pendingWrite !== undefined) this.#client.database.lock.failedWaits++;
     const compiled = this.#pendingWrite?.compiled;
     this.#pendingWrite = undefined;
     if (compiled !== undefined && !compiled.statement.connection.closed)

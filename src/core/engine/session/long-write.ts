@@ -75,6 +75,10 @@ export class LongWrite implements RunnerWrite, LockOwner {
     });
   }
 
+  get peer(): string | undefined {
+    return this.#client.holder.peer;
+  }
+
   describe(): string {
     const { sql, offset } = this.#job;
     return `${statementName(sql, offset)} has been running`;

@@ -161,7 +161,9 @@ class OptimisticCommit extends GroupRequest {
 
   /** Replays the transaction in the open group, or begins a group. Returns false if it needs the write lock for itself. */
   join(): boolean {
-    return this.#transaction.mayJoinGroup && commitRejection(this.client) === undefined && this.joinGroup();
+    const { client } = this;
+    if (!this.#transaction.mayJoinGroup || commitRejection(client) !== undefined) return false;
+    return this.joinGroup(client.needsSeparateEntry(client));
   }
 
   run(statements: GroupStatements): GroupOutcome | undefined {

@@ -58,6 +58,7 @@ interface OptimisticClient extends ClientCounters, StatementCompiler {
   readonly prefersOptimistic: boolean;
   usesSequences(request: SqlSource): boolean;
   copyCounters(counters: ClientCounters): void;
+  needsSeparateEntry(counters: ClientCounters): boolean;
 }
 
 export interface RequestStatement {
@@ -297,7 +298,8 @@ export class OptimisticTransaction {
     if (connection.autocommit) return outcomeOf(counters, this.#conflictError(), true);
     if (!isSame) connection.savepoint('rollBack');
     connection.savepoint('release');
-    return isSame ? outcomeOf(counters, undefined, false) : outcomeOf(this.#client, this.#conflictError(), false);
+    if (!isSame) return outcomeOf(this.#client, this.#conflictError(), false);
+    return outcomeOf(counters, undefined, false, this.#client.needsSeparateEntry(counters));
   }
 
   #beginReplay(connection: SqlConnection): void {
@@ -427,4 +429,5 @@ const outcomeOf = (
   { lastInsertId, changes, totalChanges }: ClientCounters,
   error: SqlError | undefined,
   mayDifferAlone: boolean,
-): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, mayDifferAlone });
+  needsSeparateEntry = false,
+): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, mayDifferAlone, needsSeparateEntry });

@@ -99,9 +99,9 @@ export class RequestRouter {
         if (this.#client.isLocal) throw compiled.error;
         // The SQL may refer to a table that another client has just created. Try again once it is committed.
         database.commitGroup();
-        if (!response.mayRetry) throw compiled.error;
-        response.retryWhenCommitted(() => this.start());
-        return;
+        if (response.mayRetry) return response.retryWhenCommitted(() => this.start());
+        response.dependOnCommitted();
+        throw compiled.error;
     }
   }
 

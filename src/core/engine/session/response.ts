@@ -367,7 +367,10 @@ export class PendingResponse implements StreamResponse {
 
   /** Whether a failed compilation may succeed once everything is committed: the SQL may refer to a new table. */
   get mayRetry(): boolean {
-    return !this.#hasRetried && !this.#client.isLocal && this.#client.database.hasUncommitted;
+    const { database, isLocal } = this.#client;
+    if (this.#hasRetried || isLocal || !database.hasUncommitted) return false;
+    // Do not wait in vain for a large commit, because other reads may be pipelined behind this request.
+    return !database.batches.hasBacklog || !database.hasCommittedSchema(database.store.newest);
   }
 
   /** Restarts the request once everything executed so far is committed. */

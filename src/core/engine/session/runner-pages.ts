@@ -74,7 +74,7 @@ export class RunnerPages {
   publish(changed: RunnerChanges, rows: Uint8Array | undefined): SqlError | undefined {
     const rejection = this.#publishRejection(changed, rows);
     if (rejection === undefined)
-      this.#client.database.changes.publish('stored' in changed ? changed : this.#toWriteSet(changed));
+      this.#client.database.publish('stored' in changed ? changed : this.#toWriteSet(changed));
     return rejection;
   }
 

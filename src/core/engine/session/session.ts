@@ -33,6 +33,8 @@ export interface HandshakeOptions {
   readonly mustExist?: boolean;
   /** Whether the client has asked for `feature.optimistic`. */
   readonly prefersOptimistic?: boolean;
+  /** Whether each of the client's transactions gets a separate log entry. */
+  readonly wantsSeparateEntries?: boolean;
   /** The epoch of the supervised application that the client belongs to. */
   readonly epoch?: Epoch | undefined;
 }
@@ -76,6 +78,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
       isReader = false,
       mustExist = false,
       prefersOptimistic = false,
+      wantsSeparateEntries = false,
       epoch,
     }: HandshakeOptions,
     user: string,
@@ -91,6 +94,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.user = user;
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#permissionLevel);
     this.client.prefersOptimistic = prefersOptimistic;
+    this.client.wantsSeparateEntries = wantsSeparateEntries;
     database.addSession(this);
   }
 

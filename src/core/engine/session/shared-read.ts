@@ -31,13 +31,13 @@ export function streamRead(
   const { maxRowBytes, maxStepMs } = engine.options;
   const { reader, statement } = read;
   reader.busy = true;
+  response.dependOnCommitted();
   try {
     bindParameters(statement, request);
   } catch (error) {
     finishRead(read, response, true);
     throw error;
   }
-  response.dependOnCommitted();
   const encoder = expectsRows(request) ? read.encoder : readWriter(statement, maxRowBytes, request);
   const cursor = new RowCursor(statement, encoder, maxStepMs, storedValues);
   const { movesInARow } = read;

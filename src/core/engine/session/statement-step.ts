@@ -40,9 +40,11 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   if (client.inTransaction && (!isReadOnly || needsLock)) client.transaction.mayHaveWritten = true;
   const isAnalyze = kind === 'other' && statementName(request.sql, position.offset) === 'ANALYZE';
   if (isAnalyze || isOptimize(statement)) connection.statistics.invalidate();
-  const { store, recentWrites } = client.database;
+  const { store, recentWrites, batches } = client.database;
   const base = store.newest;
-  const outcome = tryRunOnMainThread(running, statement, kind, slowPath !== 'none');
+  if (!wasInTransaction) client.totalChangesAtBegin = client.totalChanges;
+  const run = (): EncodedRowsOutcome | 'long' => tryRunOnMainThread(running, statement, kind, slowPath !== 'none');
+  const outcome = client.ownsWriteLock ? batches.collect(run, () => client.needsSeparateEntry(connection)) : run();
   if (!client.transaction.hasMoved && !client.hasShippedPages) recentWrites.versionRecorded(base);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
@@ -60,7 +62,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   // confirm that transaction's reads.
   const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
   // Wait if there is a backlog: the response raises the lock barrier, which would make other reads wait for a large transaction.
-  const atOnce = position.offset === 0 && revealsNothing && !(client.database.hasBacklog && client.ownsWriteLock);
+  const atOnce = position.offset === 0 && revealsNothing && !(batches.hasBacklog && client.ownsWriteLock);
   if (outcome.result === undefined || request.mode !== 'query') response.succeed(atOnce);
   else response.deliverRows(outcome.result, atOnce);
   return 'stop';

@@ -54,10 +54,10 @@ export class StatementCache<T> {
   }
 }
 
-const MAX_SLOW_WRITES = 200;
+const MAX_RECENT_SQL = 200;
 
-/** The SQL strings of writes that were slow last time. They start directly on a runner. */
-export class SlowWrites {
+/** A set of SQL strings that drops the oldest one when it is full. */
+export class RecentSql {
   readonly #keys = new Set<string>();
 
   has(key: string): boolean {
@@ -65,8 +65,8 @@ export class SlowWrites {
   }
 
   add(key: string): void {
-    if (key === NO_KEY) return;
-    if (this.#keys.size >= MAX_SLOW_WRITES) for (const oldest of [...this.#keys].slice(0, 1)) this.#keys.delete(oldest);
+    if (key === NO_KEY || this.#keys.has(key)) return;
+    if (this.#keys.size >= MAX_RECENT_SQL) for (const oldest of [...this.#keys].slice(0, 1)) this.#keys.delete(oldest);
     this.#keys.add(key);
   }
 

@@ -40,7 +40,8 @@ export async function streamRows(
       '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
     throw invalidRequest(message);
   }
-  const options = { isReader: !allowsWrites(fields) };
+  // The console writes through this route, and each of an operator's writes must be revertible alone.
+  const options = { isReader: !allowsWrites(fields), wantsSeparateEntries: true };
   const request = { sql: stringField(fields, 'sql'), mode: 'query', style: JSON_LINES_STYLE } as const;
   const parameters = parametersOf(fields, json);
   const session = openSession(databaseKey(database), options, user, peerOf(exchange.request, exchange.isForwarded));

@@ -1,0 +1,79 @@
+/** Reports the databases whose writes keep failing because one holder keeps the write lock. */
+
+import type { Clock, Logger } from '../../../base/host/types.ts';
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import type { Finding } from '../../../base/lib/finding.ts';
+import type { BatchQueue } from './batch-queue.ts';
+import type { WriteLock } from './write-lock.ts';
+
+/** A client with a short timeout can fail behind any transaction, so shorter holds are not reported. */
+const MIN_HOLD_MS = 5000;
+const MIN_FAILED_WRITES = 2;
+const MAX_FINDINGS = 3;
+
+interface LockedDatabase {
+  readonly name: Uint8Array;
+  readonly lock: WriteLock;
+  readonly batches: BatchQueue;
+}
+
+export class BlockedWrites {
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  /** The blocked databases, each with the time at which its reported holder got the lock. */
+  #blocked = new Map<LockedDatabase, number>();
+
+  constructor(clock: Clock, logger: Logger) {
+    this.#clock = clock;
+    this.#logger = logger;
+  }
+
+  /** Finds the blocked databases, and logs each holder once. */
+  check(databases: Iterable<LockedDatabase>): void {
+    const reported = this.#blocked;
+    this.#blocked = new Map();
+    for (const database of databases) {
+      if (!this.#isBlocked(database)) continue;
+      const { acquiredAtMs } = database.lock;
+      this.#blocked.set(database, acquiredAtMs);
+      if (reported.get(database) !== acquiredAtMs)
+        this.#logger.warn(describe(database), 'writes are failing because the write lock is held');
+    }
+  }
+
+  get findings(): Finding[] {
+    const blocked = [...this.#blocked.keys()].filter(database => this.#isBlocked(database));
+    return blocked.slice(0, MAX_FINDINGS).map(one => {
+      const { database, failedWrites, holder, remedy } = describe(one);
+      const message = `${failedWrites} writes to ${JSON.stringify(database)} did not get the lock, because ${holder}: ${remedy}`;
+      return { kind: 'writes-blocked', severity: 'warning', message };
+    });
+  }
+
+  #isBlocked({ lock, batches }: LockedDatabase): boolean {
+    if (lock.failedWaits < MIN_FAILED_WRITES || (lock.owner === undefined && !batches.hasBacklog)) return false;
+    return this.#clock.monotonicMs() - lock.acquiredAtMs >= MIN_HOLD_MS;
+  }
+}
+
+interface Blockage {
+  readonly database: string;
+  readonly failedWrites: number;
+  readonly holder: string;
+  readonly remedy: string;
+}
+
+function describe({ name, lock, batches }: LockedDatabase): Blockage {
+  const effect = { database: decodeUtf8(name), failedWrites: lock.failedWaits };
+  // The next holder only waits for that commit, so stopping it would not help.
+  if (batches.hasBacklog)
+    return {
+      ...effect,
+      holder: 'a large transaction is being replicated',
+      remedy: 'wait, since it cannot be canceled',
+    };
+  const peer = lock.owner?.peer;
+  const client = peer === undefined ? 'its client' : `the client at ${peer}`;
+  const remedy = `to roll it back, stop ${client}, or terminate it on the console's Activity page`;
+  return { ...effect, holder: lock.describeOwner()!, remedy };
+}
