@@ -5,6 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { SQLITE_IOERR_LEADERSHIP_LOST } from '../../../src/base/lib/sqlite-codes.ts';
 import { ConcurrentHistory, type Counts } from '../../support/engine/concurrent-history.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
@@ -46,4 +47,30 @@ test('row keys are collected only while a transaction may reserve rowids, and co
   assert.ok(bytesOfUpdate() < 100_000);
   world.database('x').recentWrites.transactionBegan({});
   assert.ok(bytesOfUpdate() > 400_000);
+});
+
+for (const rest of ['', 'COMMIT', 'INSERT INTO t SELECT n + 1 FROM t']) {
+  test(`a script's write is not acknowledged before its commit when followed by: BEGIN CONCURRENT; ${rest}`, async t => {
+    const world = await EngineWorld.create();
+    t.after(() => world.close());
+    const client = world.connect('x');
+    world.exec(client, 'CREATE TABLE t (n)');
+    client.exec(`INSERT INTO t VALUES (1); BEGIN CONCURRENT; ${rest}`);
+    world.turn();
+    world.loseLeadership();
+    assert.deepEqual(client.take(), {
+      kind: 'failure',
+      code: SQLITE_IOERR_LEADERSHIP_LOST,
+      message: 'leadership lost',
+    });
+  });
+}
+
+test('an optimistic transaction sees the earlier writes of its script', async t => {
+  const world = await EngineWorld.create();
+  t.after(() => world.close());
+  const client = world.connect('x');
+  const double = 'BEGIN CONCURRENT; INSERT INTO t SELECT n FROM t; COMMIT';
+  assert.equal(world.exec(client, `CREATE TABLE t AS SELECT 1 AS n; ${double}; ${double}`).kind, 'result');
+  assert.deepEqual(world.query(client, 'SELECT count(*) FROM t'), [[4]]);
 });

@@ -51,6 +51,8 @@ export class DedicatedStatements implements LockContinuation {
   readonly #running: RunningRequest;
   /** Created only if the client is in an optimistic transaction. */
   #optimisticStatements: OptimisticStatements | undefined = undefined;
+  /** The statements of a script before this offset have waited for their commit. */
+  #committedOffset = 0;
 
   constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, restart: () => void) {
     this.#client = client;
@@ -156,6 +158,12 @@ export class DedicatedStatements implements LockContinuation {
     // A read-only client gets a deferred transaction instead of an optimistic one.
     const isConcurrent =
       kind === 'begin' && client.level >= PERMISSION_LEVEL.write && parseBeginConcurrent(sql, offset) !== undefined;
+    if (isConcurrent && !inTransaction && offset > this.#committedOffset && client.database.hasUncommitted) {
+      // An optimistic transaction neither sees nor waits for uncommitted versions, so the script's earlier writes commit first.
+      this.#committedOffset = offset;
+      response.retryWhenCommitted(() => response.guard(() => this.run()));
+      return 'stop';
+    }
     const waitsForBarrier = response.mustWaitForBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
     // An optimistic transaction's first statement pins a version, which must be committed.
     const pinsCommitted = client.optimistic !== undefined && connection.file.pin === undefined;
