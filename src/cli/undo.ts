@@ -156,6 +156,7 @@ async function revert(
     if (differences.length > 0) printLine('No rows can be reverted; nothing was changed.');
     return 0;
   }
+  for (const warning of preview.warnings) printLine(`warning: ${warning}`);
   if (!(await confirmUndo(command))) return 1;
   showNotes(await commit.revert(options), shown);
   printLine(`Reverted entry ${commit.entry}${shown.size > 0 ? ', except as noted' : ''}.`);

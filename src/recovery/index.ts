@@ -43,7 +43,7 @@ export type { TableDifference } from './undo/differences.ts';
 export type { UndoOptions } from './undo/scope.ts';
 export type { UndoTarget } from './undo/live-pages.ts';
 export type { RevertOptions } from './undo/revert-plan.ts';
-export { previewRevert, previewUndo, revert, undo, type UndoPreview } from './undo/undo.ts';
+export { previewRevert, previewUndo, revert, undo, type RevertPreview, type UndoPreview } from './undo/undo.ts';
 export {
   surveyDirectory,
   type EntryReport,

@@ -25,6 +25,8 @@ async function play(setup: string, entry: string, ...later: string[]): Promise<U
 const entryOf = (token: string): number => Number(token.split(/[-_]/)[1]);
 const series = (count: number): string =>
   `(WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n)`;
+const SHARED_ENTRY =
+  'this reverts every transaction in the entry. Transactions of fewer than 20 rows can share an entry, as could any before version 0.15.0';
 const SHOP = `CREATE TABLE customer (id INTEGER PRIMARY KEY, name, city); CREATE TABLE invoice (id INTEGER PRIMARY KEY, customer REFERENCES customer ON DELETE CASCADE);
   INSERT INTO customer VALUES (1, 'Ada', 'London'), (2, 'Grace', 'Paris'); INSERT INTO invoice VALUES (7, 2)`;
 
@@ -104,7 +106,7 @@ test('a large transaction can be reverted, even over HTTP, and undo accepts a re
     return JSON.parse(text.trim().split('\n').at(-1)!);
   };
   assert.deepEqual(await post({ do: 'compare', entry }), {
-    result: { entry, tables: [{ ...difference, conflicts: 0 }] },
+    result: { entry, tables: [{ ...difference, conflicts: 0 }], warnings: [SHARED_ENTRY] },
   });
   assert.deepEqual(await post({ do: 'undo', entry }), { result: { entry, notes: [] } });
   assert.deepEqual(await db.query('SELECT min(a) AS a FROM t'), [{ a: 1 }]);
@@ -411,4 +413,43 @@ test('revert fails with a relevant hint if a partial index rejects a row', async
   const setup = 'CREATE TABLE t (id INTEGER PRIMARY KEY, a); CREATE UNIQUE INDEX one ON t (a) WHERE a > 0';
   const scene = await play(`${setup}; INSERT INTO t VALUES (1, 1)`, 'DELETE FROM t', 'INSERT INTO t VALUES (2, 1)');
   await assert.rejects(scene.revert(), { committed: false, hint: /^change or delete the newer rows/ });
+});
+
+test('the preview warns that an entry can be shared, and names the rows that a revert would delete', async () => {
+  const scene = await play(SHOP, "BEGIN; UPDATE customer SET city = 'Rome'; INSERT INTO invoice VALUES (8, 1); COMMIT");
+  const { warnings, notes } = await scene.previewRevert();
+  assert.deepEqual([warnings.length, notes], [2, []]);
+  assert.equal(warnings[0], SHARED_ENTRY);
+  assert.match(warnings[1]!, /^invoice: these rows will be deleted, .*: id 8$/);
+  assert.equal((await scene.previewRevert({ tables: ['customer'] })).warnings.length, 1);
+});
+
+test('one-row writes of the shell, the console and undo share no entry with a busy application', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const { servers } = cluster;
+  const db = await cluster.client('busy');
+  await db.exec('CREATE TABLE setting (value); CREATE TABLE visit (n); INSERT INTO setting VALUES (0)');
+  const token = await db.token();
+  const watching = (async () => {
+    const found = [];
+    for await (const { changes } of db.changes({ after: token, signal: AbortSignal.timeout(60_000) })) {
+      const tables = changes.map(({ table }) => table);
+      if (tables.includes('setting') && found.push(tables) === 3) break;
+    }
+    return found;
+  })();
+  const state = { isDone: false };
+  const writers = Array.from({ length: 8 }, async () => {
+    while (!state.isDone) await db.transaction(tx => tx.exec('INSERT INTO visit VALUES (1)'));
+  });
+  try {
+    await dqliteNode('sql', '-s', servers[0]!, 'busy', 'INSERT INTO setting VALUES (1)');
+    const body = JSON.stringify({ sql: 'INSERT INTO setting VALUES (2)', changes: true });
+    await ask(cluster.members[0]!.node.httpAddress!, '/busy/rows', { method: 'POST', body });
+    await dqliteNode('undo', '-s', servers[0]!, 'busy', '--entry', `${entryOf(token)}`, '--yes');
+  } finally {
+    state.isDone = true;
+    await Promise.all(writers);
+  }
+  assert.deepEqual(await watching, [['setting'], ['setting'], ['setting']]);
 });

@@ -12,7 +12,7 @@ import {
   type HistoryFilter,
   type OpenedCommit,
   type RevertOptions,
-  type UndoPreview,
+  type RevertPreview,
   type UndoTarget,
 } from '../index.ts';
 import type { SpoolOptions } from '../archive/index.ts';
@@ -94,7 +94,7 @@ export class PastEntry implements AsyncDisposable {
   }
 
   /** Reports what `revert` would change, which rows are conflicts, and whether it would fail. Takes no write lock. */
-  async preview(options: RevertOptions = {}): Promise<UndoPreview> {
+  async preview(options: RevertOptions = {}): Promise<RevertPreview> {
     return previewRevert(this.#opened.step, this.#target(), options);
   }
 

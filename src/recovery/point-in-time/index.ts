@@ -14,6 +14,7 @@ export type {
   HistoryEntry,
   HistoryFilter,
   RevertOptions,
+  RevertPreview,
   TableCounts,
   SavedDatabase,
   TableDifference,

@@ -117,8 +117,8 @@ async function withEntry(
 async function runRevertTask(opened: PastEntry, task: RevertTask): Promise<string> {
   const { entry } = opened;
   if (!task.isPreview) return JSON.stringify({ entry, notes: await opened.revert(task) });
-  const { differences, notes, refusal } = await opened.preview(task);
-  return JSON.stringify({ entry, tables: differences, ...(notes.length > 0 && { notes }), refusal });
+  const { differences, notes, warnings, refusal } = await opened.preview(task);
+  return JSON.stringify({ entry, tables: differences, ...(notes.length > 0 && { notes }), warnings, refusal });
 }
 
 async function latestChanges(options: PastOptions, database: string, guard: HistoryGuard): Promise<object[]> {

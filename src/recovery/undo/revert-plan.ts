@@ -5,6 +5,7 @@ import { crc32 } from '../../base/lib/crc32.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { HELPER_TABLES, LOCK_TABLE, MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
 import { foldCase } from '../../base/sql/quote.ts';
+import { SEPARATE_ENTRY_ROWS } from '../../core/engine/index.ts';
 import { tableFilter } from '../history/history.ts';
 import { CommitDiffer, tableOf } from '../history/commit-differ.ts';
 import { affectedIds, keyValues, owningTableName } from './changed-rows.ts';
@@ -17,7 +18,7 @@ import { selectStrings } from './reader.ts';
 import { TableReversal, type ReversalOptions } from './reversal.ts';
 import { RevertConstraints, type UnrestoredData } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
-import { toRowId } from './rows.ts';
+import { describeRows, toRowId } from './rows.ts';
 import { storesRows, isSameDefinition } from './schema.ts';
 import type { UndoSchema, UndoSchemaObject, DatabaseVersion } from './schema.ts';
 import { isSameSql } from '../../base/sql/definitions.ts';
@@ -138,6 +139,20 @@ export async function planRevert(
     ...{ missingRows: await MissingRows.find(comparison, [], {}), sequences: new Map(), pragmas: new Map() },
     allReversals: all,
   };
+}
+
+/** An entry does not record how many transactions it holds, so every revert that changes rows gets these warnings. */
+export async function sharedEntryWarnings({ reverted }: UndoPlan): Promise<string[]> {
+  if (reverted.length === 0) return [];
+  const warnings = [
+    `this reverts every transaction in the entry. Transactions of fewer than ${SEPARATE_ENTRY_ROWS} rows can share an entry, as could any before version 0.15.0`,
+  ];
+  for (const { table, inserted, afterReader } of reverted) {
+    if (inserted.length === 0) continue;
+    const names = await describeRows(afterReader, table, inserted);
+    warnings.push(`${table.name}: these rows will be deleted, so check that no other client inserted them: ${names}`);
+  }
+  return warnings;
 }
 
 function reversalOf(name: string, entry: RevertedEntry, options: ReversalOptions): Promise<TableReversal> {

@@ -15,7 +15,7 @@ import type { UndoTarget } from './live-pages.ts';
 import { planUndo, type UndoPlan } from './plan.ts';
 import { UndoPlanner, type MakePlan } from './planner.ts';
 import { sourceReader } from './reader.ts';
-import { planRevert, readRevertedEntry, type RevertOptions } from './revert-plan.ts';
+import { planRevert, readRevertedEntry, sharedEntryWarnings, type RevertOptions } from './revert-plan.ts';
 import { readSchema, type UndoSchemaObject } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
@@ -28,6 +28,11 @@ export interface UndoPreview {
   readonly refusal: { readonly message: string; readonly hint: string | undefined } | undefined;
 }
 
+export interface RevertPreview extends UndoPreview {
+  /** What to check first, because the entry may also hold other clients' transactions. Names the rows that would be deleted. */
+  readonly warnings: readonly string[];
+}
+
 type UndoOperation<Result> = (planner: UndoPlanner, options: UndoOptions) => Promise<Result>;
 
 /** Takes no write lock. Rejects with DqliteError. */
@@ -37,7 +42,13 @@ export async function previewUndo(
   options: UndoOptions,
 ): Promise<UndoPreview> {
   checkUndoOptions(options);
-  const found = await withPlanner(source, target, options, comparison => planUndo(comparison, options), preview);
+  const found = await withPlanner(
+    source,
+    target,
+    options,
+    comparison => planUndo(comparison, options),
+    async planner => previewOf(await planner.plan(), options),
+  );
   // No warnings apply to a whole database: it is replaced page by page, which restores even the indexes that SQL cannot.
   return options.tables === undefined ? { ...found, notes: [], refusal: undefined } : found;
 }
@@ -50,8 +61,15 @@ export async function undo(source: SourceDatabase, target: UndoTarget, options: 
 }
 
 /** Like `previewUndo`, for one entry. `target.laterLog` must begin with that entry. */
-export function previewRevert(step: CommitVersions, target: UndoTarget, options: RevertOptions): Promise<UndoPreview> {
-  return withRevertPlanner(step, target, options, preview);
+export function previewRevert(
+  step: CommitVersions,
+  target: UndoTarget,
+  options: RevertOptions,
+): Promise<RevertPreview> {
+  return withRevertPlanner(step, target, options, async planner => {
+    const plan = await planner.plan();
+    return { ...(await previewOf(plan, options)), warnings: await sharedEntryWarnings(plan) };
+  });
 }
 
 /** Like `undo`, for one entry. */
@@ -115,8 +133,7 @@ async function withPlanner<Result>(
   }
 }
 
-async function preview(planner: UndoPlanner, options: UndoOptions): Promise<UndoPreview> {
-  const plan = await planner.plan();
+async function previewOf(plan: UndoPlan, options: UndoOptions): Promise<UndoPreview> {
   const rejection = rejectionOf(plan, options);
   return {
     differences: await differencesOf(plan),

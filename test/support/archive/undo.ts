@@ -14,6 +14,7 @@ import {
   undo,
   type RevertOptions,
   type UndoOptions,
+  type RevertPreview,
   type UndoPreview,
   type UndoTarget,
 } from '../../../src/recovery/index.ts';
@@ -70,7 +71,7 @@ export class UndoScene {
     after.close();
   }
 
-  previewRevert(options: RevertOptions = {}): Promise<UndoPreview> {
+  previewRevert(options: RevertOptions = {}): Promise<RevertPreview> {
     return previewRevert(this.#step!, this.target, options);
   }
 

@@ -34,7 +34,8 @@ export function confirmRevert(database, { entry, at, tables }, only, done) {
     if (conflicts > 0) merge.hidden = false;
     if (JSON.stringify(answer).includes('trustKeys')) trust.hidden = false;
     const [effects, ...notes] = previewContent({ ...answer, tables: affected }, false, 'inserted row');
-    render(preview, effects, conflicts > 0 ? conflictBox(conflicts, notes) : notes);
+    const warnings = (answer.warnings ?? []).map(text => h('p', {}, h('strong', {}, 'Warning: '), `${text}.`));
+    render(preview, effects, conflicts > 0 ? conflictBox(conflicts, notes) : notes, warnings);
     button.disabled = answer.refusal !== undefined || affected.length === 0;
   };
   confirm({
@@ -54,11 +55,7 @@ export function confirmRevert(database, { entry, at, tables }, only, done) {
         ),
       preview,
       h('div.effects', { onchange: update }, merge, trust),
-      h(
-        'p.quiet',
-        {},
-        'One entry can hold several transactions. The revert is a new entry, which you can also revert.',
-      ),
+      h('p.quiet', {}, 'The revert is a new entry, which you can also revert.'),
     ],
     action: 'Revert',
     isDanger: true,
