@@ -3,9 +3,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FileError } from '../../src/base/host/index.ts';
+import { clusterStatus } from '../../src/client/cluster/index.ts';
 import { surveyCluster } from '../../src/client/cluster/survey.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
 import type { MemberFlag, PeerProgress } from '../../src/core/raft/index.ts';
+import { clientOf, feedWorld } from './feed-simulation.ts';
 import { WitnessWorld, type Machine } from './witness/world.ts';
 
 /** Runs a script on two voters that have a witness. */
@@ -134,3 +136,29 @@ for (const [change, location, reason] of [
       assert.match(await findingsOf(world, leader), new RegExp(`^warning witness-option-ignored: .*${reason}`));
     }));
 }
+
+test('reports and logs a transaction behind which writes keep failing', async () => {
+  const lines: string[] = [];
+  const world = feedWorld({}, line => lines.push(line));
+  const statusNow = () => clusterStatus(world.clientHost, world.servers);
+  const script = async (): Promise<void> => {
+    await world.found();
+    const [operator, application] = [clientOf(world), clientOf(world)];
+    await operator.exec('CREATE TABLE t (a)');
+    await operator.transaction(async tx => {
+      let failures = 0;
+      while (failures < 30) {
+        await tx.exec('INSERT INTO t VALUES (1)');
+        void application.exec('INSERT INTO t VALUES (2)').catch(() => failures++);
+        await world.sleep(250);
+      }
+      const { isHealthy, findings } = await statusNow();
+      assert.deepEqual([isHealthy, findings.map(({ kind }) => kind)], [true, ['writes-blocked']]);
+      assert.match(findings[0]!.message, /writes to "app" .* in a write transaction .* stop the client at /);
+    });
+    assert.deepEqual((await statusNow()).findings, []);
+    assert.equal(lines.filter(line => line.includes('because the write lock is held')).length, 1);
+    await Promise.all([operator.close(), application.close()]);
+  };
+  await world.scheduler.run(Promise.race([script(), world.violation]));
+});
