@@ -158,18 +158,9 @@ export class DedicatedStatements implements LockContinuation {
     // A read-only client gets a deferred transaction instead of an optimistic one.
     const isConcurrent =
       kind === 'begin' && client.level >= PERMISSION_LEVEL.write && parseBeginConcurrent(sql, offset) !== undefined;
-    if (isConcurrent && !inTransaction && offset > this.#committedOffset && client.database.hasUncommitted) {
-      // An optimistic transaction neither sees nor waits for uncommitted versions, so the script's earlier writes commit first.
-      this.#committedOffset = offset;
-      response.retryWhenCommitted(() => response.guard(() => this.run()));
-      return 'stop';
-    }
+    if (isConcurrent && this.#waitForEarlierStatements()) return 'stop';
     const waitsForBarrier = response.mustWaitForBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
-    // An optimistic transaction's first statement pins a version, which must be committed.
-    const pinsCommitted = client.optimistic !== undefined && connection.file.pin === undefined;
-    // On the newest version, an autocommit read would also wait for the large changes behind the barrier.
-    const avoidsBacklog = !inTransaction && mode !== 'script' && client.database.batches.hasBacklog;
-    if (waitsForBarrier && (pinsCommitted || avoidsBacklog)) {
+    if (waitsForBarrier && this.#needsCommittedVersion(connection)) {
       response.retryAfterBarrier(() => response.guard(() => this.run()));
       return 'stop';
     }
@@ -189,6 +180,28 @@ export class DedicatedStatements implements LockContinuation {
     }
     if (mode === 'prepare' && !onNewest) response.dependOnCommitted();
     return mode === 'prepare' ? this.#respondPrepared(compiled, kind) : this.#runCompiled(compiled, kind, onNewest);
+  }
+
+  /**
+   * Suspends a script before BEGIN CONCURRENT until its earlier statements are committed, because an optimistic transaction
+   * neither sees nor waits for uncommitted versions. Returns whether it did.
+   */
+  #waitForEarlierStatements(): boolean {
+    const { inTransaction, database } = this.#client;
+    const { offset } = this.#position;
+    if (inTransaction || offset === this.#committedOffset || !database.hasUncommitted) return false;
+    this.#committedOffset = offset;
+    this.#response.retryWhenCommitted(() => this.#response.guard(() => this.run()));
+    return true;
+  }
+
+  /** Whether a statement at the lock barrier waits for it, instead of running on the newest version. */
+  #needsCommittedVersion({ file }: SqlConnection): boolean {
+    const { optimistic, inTransaction, database } = this.#client;
+    // An optimistic transaction's first statement pins a version, which must be committed.
+    if (optimistic !== undefined) return file.pin === undefined;
+    // On the newest version, an autocommit read would also wait for the large changes behind the barrier.
+    return !inTransaction && this.#request.mode !== 'script' && database.batches.hasBacklog;
   }
 
   /** Returns undefined if no statements remain, and `retry` if the request will restart. Throws SqlError. */
