@@ -8,7 +8,6 @@ import type { Epoch } from '../../protocol/lease/index.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { PagePool, PageStore, TableNotice, SpaceDemand } from '../pages/index.ts';
 import type { MemoryBudget, SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
-import type { BatchQueue } from './database/batch-queue.ts';
 import type { ChangeHub } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
 import type { RecentSql } from './text/statement-cache.ts';
@@ -133,7 +132,7 @@ export interface GroupDatabase {
   readonly recentWrites: RecentWrites;
   readonly slowWrites: RecentSql;
   readonly largeWrites: RecentSql;
-  readonly batches: BatchQueue;
+  readonly batches: { seal(): void };
   readonly store: PageStore;
   readonly lock: WriteLock;
   readonly changes: ChangeHub;
@@ -259,7 +258,7 @@ export interface HeapEngine extends EngineBase {
 /** A database whose shared connections can be closed while they are unused. */
 export interface ClosableDatabase {
   readonly name: Uint8Array;
-  readonly batches: BatchQueue;
+  readonly batches: { readonly hasBacklog: boolean };
   readonly store: PageStore;
   readonly lock: WriteLock;
   /** The monotonic time when the last client closed the database. Undefined if it is open or has never been opened. */

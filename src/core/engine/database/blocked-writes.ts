@@ -3,19 +3,14 @@
 import type { Clock, Logger } from '../../../base/host/types.ts';
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
-import type { BatchQueue } from './batch-queue.ts';
-import type { WriteLock } from './write-lock.ts';
+import type { ClosableDatabase } from '../interfaces.ts';
 
 /** A client with a short timeout can fail behind any transaction, so shorter holds are not reported. */
 const MIN_HOLD_MS = 5000;
 const MIN_FAILED_WRITES = 2;
 const MAX_FINDINGS = 3;
 
-interface LockedDatabase {
-  readonly name: Uint8Array;
-  readonly lock: WriteLock;
-  readonly batches: BatchQueue;
-}
+type LockedDatabase = Pick<ClosableDatabase, 'name' | 'lock' | 'batches'>;
 
 export class BlockedWrites {
   readonly #clock: Clock;
