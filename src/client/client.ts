@@ -370,7 +370,7 @@ export class Client extends Executor implements AsyncDisposable {
     const { clock } = this.#host;
     const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
-      const session = this.#pool.takeIdle('other') ?? (await this.#pool.acquire('other', cancellation));
+      const session = this.#pool.takeIdle('reserve') ?? (await this.#pool.acquire('reserve', cancellation));
       session.hasAlteredState = false;
       session.isReserved = true;
       return new Reserved(this.#transactionContext, session, () => this.#releaseReserved(session));

@@ -15,9 +15,15 @@ export type ClientSettings = {
 } & Pick<ConnectOptions, OptionWithoutDefault> & {
     /** Whether the application has set `maxConnections`. */
     readonly isLimitExplicit: boolean;
+    readonly isAcquireTimeoutExplicit: boolean;
+    /** `busyTimeoutMs` if the application has raised it, and otherwise 0. The pool and the server then wait that long for writers. */
+    readonly minLockWaitMs: number;
   };
 
-const DEFAULTS: Omit<ClientSettings, 'servers' | 'database' | 'isLimitExplicit'> = {
+const DEFAULTS: Omit<
+  ClientSettings,
+  'servers' | 'database' | 'isLimitExplicit' | 'isAcquireTimeoutExplicit' | 'minLockWaitMs'
+> = {
   create: true,
   minConnections: 0,
   maxConnections: 16,
@@ -99,7 +105,7 @@ export function resolveSettings(options: ConnectOptions, isDirect = false): Clie
     if (choices?.includes(value) === false)
       throwUsageError(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
   }
-  const { servers, database, dial, epoch, onFenced } = options;
+  const { servers, database, dial, epoch, onFenced, busyTimeoutMs = 0 } = options;
   if (epoch !== undefined && (typeof epoch !== 'string' || parseEpoch(epoch) === undefined))
     throwUsageError(`invalid epoch "${epoch}"`, 'pass the value of DQLITE_EPOCH, which "dqlite-node run" sets');
   if (onFenced !== undefined && typeof onFenced !== 'function')
@@ -114,6 +120,8 @@ export function resolveSettings(options: ConnectOptions, isDirect = false): Clie
     ...explicit,
     servers: addresses,
     isLimitExplicit: 'maxConnections' in explicit,
+    isAcquireTimeoutExplicit: 'acquireTimeoutMs' in explicit,
+    minLockWaitMs: busyTimeoutMs > DEFAULTS.busyTimeoutMs ? busyTimeoutMs : 0,
   } as ClientSettings;
   if (settings.minConnections > settings.maxConnections)
     throwUsageError('minConnections must not be greater than maxConnections');

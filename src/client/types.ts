@@ -106,7 +106,7 @@ export interface QueryResult<R = Row> extends ExecResult {
 export interface PoolOptions {
   /** The number of connections kept open while idle. Default 0. */
   readonly minConnections?: number | undefined;
-  /** The maximum number of connections. Calls wait if all are busy. Default 16, and one more for reads while writes occupy those. */
+  /** The maximum number of connections. Writes leave one of them free for reads. Default 16, and one more for reads while writes occupy those. */
   readonly maxConnections?: number | undefined;
   /** Whether the connections share one socket, if the leader supports that. Default true. */
   readonly multiplex?: boolean | undefined;
@@ -143,7 +143,8 @@ export interface ConnectOptions extends PoolOptions, Protection {
   readonly timeoutMs?: number | undefined;
   /**
    * How long the client retries a write, with backoff, while the database is locked. Default 5 s. This includes the
-   * time that the server spends waiting for the lock (`serve --busy-timeout-ms`, default 5 s).
+   * time that the server spends waiting for the lock (`serve --busy-timeout-ms`, default 5 s). A larger value also extends
+   * that wait, unless `lockTimeoutMs` is set, and the wait for a connection behind other writes, unless `acquireTimeoutMs` is set.
    */
   readonly busyTimeoutMs?: number | undefined;
   /** How long the server lets a write wait for the lock (0: no wait). Defaults to the server's setting. Old and C servers ignore it. */

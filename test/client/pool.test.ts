@@ -110,7 +110,7 @@ test('connect() and close() time out on a server that accepts connections but ne
     100 + PROMPT_MS,
   );
   a.react = () => 'default';
-  const db = await servers.run(servers.connect({ ...options, maxConnections: 2, cancelGraceMs: 20 }));
+  const db = await servers.run(servers.connect({ ...options, maxConnections: 3, cancelGraceMs: 20 }));
   a.react = () => 'silence';
   // The first call takes the idle connection, the second one waits for another.
   const late = (): Promise<unknown> => rejects(db.exec('DELETE FROM t', [], { timeoutMs: 20 }), { code: 'TIMEOUT' });

@@ -2,6 +2,7 @@
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { pragmaOf } from '../../base/sql/pragma.ts';
 import { isTransactionControl, scanSql, type StatementKind, type StatementInfo } from '../../base/sql/statements.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { CallTrace } from '../tracing/trace.ts';
@@ -35,6 +36,8 @@ export class ParsedSql {
   /** Whether a statement may insert, update or delete rows. */
   readonly changesRows: boolean;
   readonly insertsRows: boolean;
+  /** Whether the SQL may ask for the write lock. Every script counts as a write. */
+  readonly mayTakeLock: boolean;
   /** The kind of the last transaction control statement, such as BEGIN or COMMIT, if any. */
   readonly lastTransactionControl: StatementKind | undefined;
   /** Set if the SQL looks like a read but cannot run on the local replica. */
@@ -60,6 +63,7 @@ export class ParsedSql {
     this.insertsRows = statements.some(({ verb }) => verb === 'INSERT' || verb === 'REPLACE');
     this.lastTransactionControl = statements.findLast(isTransactionControl)?.kind;
     if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL string contains no statement', { sql });
+    this.mayTakeLock = statements.length > 1 || mayTakeLock(sql, this.firstStatement);
     this.#numbered = statements.length === 1 ? NumberedParameters.of(sql, this.firstStatement) : undefined;
   }
 
@@ -121,6 +125,22 @@ export class ParsedSql {
       sql: this.sql,
     });
   }
+}
+
+const WRITING_PRAGMAS: ReadonlySet<string> = new Set(['incremental_vacuum', 'optimize']);
+/** The PRAGMAs that write if they have a value. */
+const HEADER_PRAGMAS: ReadonlySet<string> = new Set([
+  'application_id',
+  'auto_vacuum',
+  'schema_version',
+  'user_version',
+]);
+
+function mayTakeLock(sql: string, statement: StatementInfo): boolean {
+  if (statement.kind === 'begin') return /\b(?:immediate|exclusive)\b/i.test(sql);
+  if (statement.kind !== 'pragma') return !statement.isRead && !isTransactionControl(statement);
+  const { name = '', value } = pragmaOf(sql) ?? {};
+  return WRITING_PRAGMAS.has(name) || (value !== undefined && HEADER_PRAGMAS.has(name));
 }
 
 function altersConnection(statement: StatementInfo): boolean {

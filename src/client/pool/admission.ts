@@ -1,26 +1,33 @@
-/** Decides which call gets a pool's next connection, so that reads do not wait behind calls that queue for the write lock. */
+/** Decides which call gets a pool's next connection, so that reads never wait for the write lock (design rules, "Pool admission"). */
 
 import { Queue } from '../../base/lib/queue.ts';
+import type { PooledSession } from './pooled-session.ts';
 
-/** A `lock` call takes the write lock before it does anything else, so a second one gains little from having a connection. */
-export type ConnectionUse = 'read' | 'lock' | 'other';
+/** `write` is any statement or transaction that may wait for the write lock, and `reserve` is `Client.reserve`. */
+export type ConnectionUse = 'read' | 'write' | 'reserve';
 
 interface Waiting {
   readonly sequence: number;
   readonly use: ConnectionUse;
 }
 
-const USES: readonly ConnectionUse[] = ['lock', 'other', 'read'];
+/** A connection that is lent to a call other than a read. */
+interface Loan {
+  /** Whether the borrower may be waiting for another call of this pool, which must then get the last connection. */
+  mayAwaitPool: boolean;
+  /** The bytes that the connection had received at the last `findStalled`. */
+  receivedBytes: number;
+}
+
+const USES: readonly ConnectionUse[] = ['write', 'reserve', 'read'];
 
 export class Admission<Waiter extends Waiting> {
   readonly #maxConnections: number;
   readonly #isLimitExplicit: boolean;
-  readonly #waiters = { read: new Queue<Waiter>(), lock: new Queue<Waiter>(), other: new Queue<Waiter>() };
-  /** The connections that are lent to calls other than reads, and those of `lock` calls among them. */
-  readonly #writers = new Set<object>();
-  readonly #lockers = new Set<object>();
+  readonly #waiters = { read: new Queue<Waiter>(), write: new Queue<Waiter>(), reserve: new Queue<Waiter>() };
+  readonly #loans = new Map<PooledSession, Loan>();
 
-  /** `lock` calls leave the last connection of an explicit limit free. Reads may exceed the default limit by one connection. */
+  /** Writes leave the last connection of an explicit limit free. Reads may exceed the default limit by one connection. */
   constructor(maxConnections: number, isLimitExplicit: boolean) {
     this.#maxConnections = maxConnections;
     this.#isLimitExplicit = isLimitExplicit;
@@ -28,7 +35,7 @@ export class Admission<Waiter extends Waiting> {
 
   /** The number of connections that the pool may have now. */
   get capacity(): number {
-    return this.#maxConnections + (!this.#isLimitExplicit && this.#roomFor('other') === 0 ? 1 : 0);
+    return this.#maxConnections + (!this.#isLimitExplicit && this.#roomFor('reserve') === 0 ? 1 : 0);
   }
 
   admits(use: ConnectionUse): boolean {
@@ -37,18 +44,49 @@ export class Admission<Waiter extends Waiting> {
 
   #roomFor(use: ConnectionUse): number {
     if (use === 'read') return Infinity;
-    const room = Math.max(0, this.#maxConnections - this.#writers.size);
-    if (use === 'other' || !this.#isLimitExplicit || room === 0) return room;
-    return Math.max(room - 1, this.#lockers.size === 0 ? 1 : 0);
+    const room = Math.max(0, this.#maxConnections - this.#loans.size);
+    if (use === 'reserve' || !this.#isLimitExplicit || room === 0) return room;
+    if (room > 1) return room - 1;
+    return this.#hasLoan((session, { mayAwaitPool }) => !mayAwaitPool || session.mayUseLock) ? 0 : 1;
   }
 
-  lent(connection: object, use: ConnectionUse): void {
-    if (use !== 'read') this.#writers.add(connection);
-    if (use === 'lock') this.#lockers.add(connection);
+  #hasLoan(matches: (session: PooledSession, loan: Loan) => boolean): boolean {
+    for (const [session, loan] of this.#loans) if (matches(session, loan)) return true;
+    return false;
   }
 
-  returned(connection: object): void {
-    if (this.#writers.delete(connection)) this.#lockers.delete(connection);
+  /** Whether a call has to wait for connections of which at least one holds the write lock or waits for it. */
+  isBehindWriters(use: ConnectionUse): boolean {
+    const isFull = use === 'read' ? this.#loans.size >= this.capacity : !this.admits(use);
+    return isFull && this.#hasLoan(session => session.mayUseLock);
+  }
+
+  /** Whether a write is waiting for the server. */
+  get hasPendingWrite(): boolean {
+    return this.#hasLoan(session => session.isWriting);
+  }
+
+  /** Whether a write waits although a connection may be left, which is kept for reads. */
+  get holdsBackWrites(): boolean {
+    if (!this.#isLimitExplicit || this.#maxConnections === 1) return false;
+    return this.#waiters.write.length > 0 && this.#roomFor('reserve') === 1;
+  }
+
+  /** Marks the transactions without the lock that have made no progress since the last call. */
+  findStalled(): void {
+    for (const [{ connection, mayUseLock }, loan] of this.#loans) {
+      loan.mayAwaitPool ||=
+        !mayUseLock && !connection.awaitsResponse && connection.receivedBytes === loan.receivedBytes;
+      loan.receivedBytes = connection.receivedBytes;
+    }
+  }
+
+  lent(session: PooledSession, use: ConnectionUse): void {
+    if (use !== 'read') this.#loans.set(session, { mayAwaitPool: use === 'reserve', receivedBytes: -1 });
+  }
+
+  returned(session: PooledSession): void {
+    this.#loans.delete(session);
   }
 
   add(waiter: Waiter): void {
@@ -79,13 +117,15 @@ export class Admission<Waiter extends Waiting> {
   }
 
   get waitingCount(): number {
-    const { read, lock, other } = this.#waiters;
-    return read.length + lock.length + other.length;
+    const { read, write, reserve } = this.#waiters;
+    return read.length + write.length + reserve.length;
   }
 
   /** The number of waiting calls that may take a connection now. */
   get admittedCount(): number {
-    const { read, lock, other } = this.#waiters;
-    return read.length + Math.min(this.#roomFor('other'), other.length + Math.min(this.#roomFor('lock'), lock.length));
+    const { read, write, reserve } = this.#waiters;
+    return (
+      read.length + Math.min(this.#roomFor('reserve'), reserve.length + Math.min(this.#roomFor('write'), write.length))
+    );
   }
 }

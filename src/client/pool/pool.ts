@@ -20,6 +20,7 @@ import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
 import { SharedSocket, type Connector } from './shared-socket.ts';
 import { ReadSharing } from './sharing.ts';
+import { WaitBudget } from './wait-budget.ts';
 
 type PoolSettings = ClientSettings &
   PooledSessionOptions & {
@@ -57,6 +58,8 @@ interface Waiter {
 const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 /** Connections opened within this interval share one request for the member list. */
 const MEMBER_LIST_MAX_AGE_MS = 100;
+/** A transaction that is idle for one to two such intervals may be awaiting a write that the pool holds back. */
+const STALL_CHECK_MS = 200;
 
 export class Pool implements LimitedPool {
   #settings: PoolSettings;
@@ -79,6 +82,7 @@ export class Pool implements LimitedPool {
   #closing: Promise<void> | undefined = undefined;
   #onDrained: (() => void) | undefined = undefined;
   #healthCheckTimer: Timer | undefined = undefined;
+  #hasStallTimer = false;
   /** Unresponsive servers for which the pool is looking for a replacement leader. */
   readonly #unresponsiveServers = new Set<string>();
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
@@ -88,7 +92,9 @@ export class Pool implements LimitedPool {
     this.#settings = settings;
     this.#readSharing = new ReadSharing(settings.host.clock);
     this.#finder = finder;
-    this.#admission = new Admission(settings.maxConnections, settings.isLimitExplicit);
+    const { maxConnections, isLimitExplicit, limit } = settings;
+    const isTotalLimit = limit !== undefined && limit.max <= maxConnections;
+    this.#admission = isTotalLimit ? new Admission(limit.max, true) : new Admission(maxConnections, isLimitExplicit);
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
     this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
     this.tracer = new CallTracer(settings.database, () => finder.leader, !settings.doubleQuotedStrings);
@@ -133,6 +139,11 @@ export class Pool implements LimitedPool {
     return session;
   }
 
+  createWaitBudget(): WaitBudget {
+    const { host, acquireTimeoutMs, isAcquireTimeoutExplicit, minLockWaitMs } = this.#settings;
+    return new WaitBudget(host.clock, acquireTimeoutMs, isAcquireTimeoutExplicit ? 0 : minLockWaitMs);
+  }
+
   /**
    * Waits for a connection. Call this inside `run`, after `takeIdle` returns undefined. Rejects with DqliteError
    * CLOSED, ABORTED or TIMEOUT, or with the error of the last attempt to open a connection, such as NO_LEADER or SQLITE.
@@ -140,15 +151,20 @@ export class Pool implements LimitedPool {
   acquire(
     use: ConnectionUse,
     cancellation?: Cancellation,
-    limitMs: number = this.#settings.acquireTimeoutMs,
+    budget: WaitBudget = this.createWaitBudget(),
     canShare = false,
   ): Promise<PooledSession> {
     return new Promise((resolve, reject) => {
       if (this.#phase === 'closed') throw closedError();
       if (cancellation?.error !== undefined) throw withOutcome(cancellation.error, { committed: false });
-      const timer = this.#settings.host.clock.setTimer(Math.max(limitMs, 0), () => expire(), true);
+      const admission = this.#admission;
+      const { leftMs } = budget;
+      const unwatch = budget.watch(
+        () => admission.isBehindWriters(use),
+        () => expire(),
+      );
       const end = (): void => {
-        timer.cancel();
+        unwatch();
         if (cancellation !== undefined) cancellation.handler = undefined;
       };
       const waiter: Waiter = {
@@ -165,22 +181,34 @@ export class Pool implements LimitedPool {
         },
       };
       const leave = (error: DqliteError): void => {
-        if (this.#admission.remove(waiter)) waiter.reject(error);
+        if (admission.remove(waiter)) waiter.reject(error);
       };
       const expire = (): void => {
-        if (this.#admission.admits(use) || !this.#admission.admits('other')) return leave(this.#timeoutError());
-        // Take the connection that was kept for reads, instead of failing beside it.
-        this.#admission.remove(waiter);
+        if (admission.hasPendingWrite && admission.isBehindWriters(use)) return leave(this.#writeQueueError(budget));
+        if (admission.admits(use) || !admission.admits('reserve')) return leave(this.#timeoutError(budget));
+        // The open transactions may be awaiting this call, so take the connection that was kept for reads.
+        admission.remove(waiter);
         end();
-        resolve(this.acquire('other', cancellation, Math.min(limitMs, this.#settings.connectTimeoutMs)));
+        const { host, connectTimeoutMs } = this.#settings;
+        resolve(this.acquire('reserve', cancellation, new WaitBudget(host.clock, Math.min(leftMs, connectTimeoutMs))));
       };
       if (cancellation !== undefined) cancellation.handler = error => leave(withOutcome(error, { committed: false }));
-      this.#admission.add(waiter);
+      admission.add(waiter);
       this.grow();
     });
   }
 
-  #timeoutError(): DqliteError {
+  #writeQueueError({ refundedMs }: WaitBudget): DqliteError {
+    const { acquireTimeoutMs, isAcquireTimeoutExplicit } = this.#settings;
+    const options = isAcquireTimeoutExplicit ? 'acquireTimeoutMs and busyTimeoutMs' : 'busyTimeoutMs';
+    const message = `no connection became available within ${Math.round(acquireTimeoutMs + refundedMs)} ms: ${this.state.busy} are in use`;
+    return new DqliteError('TIMEOUT', message, {
+      hint: `earlier writes are still running or waiting for the write lock: raise ${options} to outlast a long write`,
+      committed: false,
+    });
+  }
+
+  #timeoutError({ refundedMs }: WaitBudget): DqliteError {
     const { acquireTimeoutMs, maxConnections, limit } = this.#settings;
     if (this.#openingCount > 0) {
       if (this.#lastOpenError instanceof DqliteError) return this.#lastOpenError;
@@ -193,7 +221,7 @@ export class Pool implements LimitedPool {
     const option = isTotalLimit ? `maxTotalConnections (${limit.max})` : `maxConnections (${maxConnections})`;
     return new DqliteError(
       'TIMEOUT',
-      `no connection became available within ${acquireTimeoutMs} ms: ${isTotalLimit ? limit.max : this.#sessions.size} are in use`,
+      `no connection became available within ${Math.round(acquireTimeoutMs + refundedMs)} ms: ${isTotalLimit ? limit.max : this.#sessions.size} are in use`,
       {
         hint: `check whether an open stream or transaction holds a connection while it awaits this call, or raise ${option}`,
         committed: false,
@@ -276,6 +304,7 @@ export class Pool implements LimitedPool {
       else this.#idleSessions.push(session);
       limit?.markIdle(this);
     }
+    this.#watchForStall();
   }
 
   #lendToNext(session: PooledSession): void {
@@ -353,6 +382,17 @@ export class Pool implements LimitedPool {
     while (this.#idleSessions.length > 0 && this.#admission.next !== undefined)
       this.#lendToNext(this.#idleSessions.pop()!);
     while (this.needsConnection && this.#settings.limit?.tryReserve(this) !== false) void this.#openWithRetries();
+    this.#watchForStall();
+  }
+
+  #watchForStall(): void {
+    if (this.#hasStallTimer || !this.#admission.holdsBackWrites) return;
+    this.#hasStallTimer = true;
+    this.#settings.host.clock.setTimer(STALL_CHECK_MS, () => {
+      this.#hasStallTimer = false;
+      this.#admission.findStalled();
+      this.grow();
+    });
   }
 
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */

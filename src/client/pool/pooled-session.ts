@@ -3,7 +3,7 @@
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { DirectReads } from '../local/direct-reads.ts';
 import type { ConnectionStateUse } from '../parsing/connection-state.ts';
-import type { BoundSql, ParsedSql } from '../parsing/parsed-sql.ts';
+import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
@@ -44,6 +44,8 @@ export class PooledSession extends LeaderSession {
   socketBytesAtLastCheck = 0;
   /** When the pool first noticed that the server was silent, or Infinity if it is not. */
   silentSinceMs: number = Infinity;
+  /** Whether the latest transaction, or the latest statement outside of one, may have asked for the write lock. */
+  #hasWritten = false;
 
   constructor(connection: WireConnection, options: PooledSessionOptions, features: number) {
     super(connection, options, features);
@@ -52,6 +54,16 @@ export class PooledSession extends LeaderSession {
 
   protected override get isShared(): boolean {
     return this.sharedCallCount > 0;
+  }
+
+  /** Whether a write is waiting for the server. */
+  get isWriting(): boolean {
+    return this.#hasWritten && this.oldestCall !== undefined;
+  }
+
+  /** Whether the session may hold the write lock or wait for it. An optimistic transaction needs it only to commit. */
+  get mayUseLock(): boolean {
+    return this.isWriting || (this.#hasWritten && !this.isIdle && this.provisionalIds === undefined);
   }
 
   override execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<CollectingCall> {
@@ -66,7 +78,7 @@ export class PooledSession extends LeaderSession {
 
   override stream(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     const send = (sent: BoundSql): Promise<RowStream> => {
-      this.#recordEffects(sent.plan);
+      this.#recordEffects(sent);
       return super.stream(sent, format, cancellation);
     };
     if (this.#options.temporaryObjects?.needsTracking(this, bound.plan) !== true) return send(bound);
@@ -97,7 +109,7 @@ export class PooledSession extends LeaderSession {
   }
 
   #execute(bound: BoundSql, format: RowFormat, cancellation: Cancellation | undefined): Promise<CollectingCall> {
-    this.#recordEffects(bound.plan);
+    this.#recordEffects(bound);
     if (this.#options.directReads === undefined) return super.execute(bound, format, cancellation);
     return this.#readInThread(bound, format, cancellation);
   }
@@ -117,7 +129,9 @@ export class PooledSession extends LeaderSession {
     throw this.errorOf(bound.plan, end, cancellation);
   }
 
-  #recordEffects(plan: ParsedSql): void {
+  #recordEffects({ plan, beginsTransaction = false }: BoundSql): void {
+    const continuesWrite = this.#hasWritten && (!this.isIdle || this.isWriting);
+    this.#hasWritten = continuesWrite || plan.mayTakeLock || beginsTransaction;
     this.#options.singleCaller?.recordStatement(this, plan);
     if (!plan.altersConnection) return;
     this.hasAlteredState = true;

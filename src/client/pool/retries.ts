@@ -1,7 +1,6 @@
 /** Retries calls that had no effect: the server was not the leader, the connection broke, or the database was locked. */
 
 import { sleep } from '../../base/host/index.ts';
-import type { Clock } from '../../base/host/types.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
@@ -11,10 +10,11 @@ import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { isBusy, canRetryOnAnotherServer, notSentError, RetryElsewhere } from '../transport/failure.ts';
-import { BEGIN_IMMEDIATE } from '../transport/session.ts';
+import { BEGIN } from '../transport/session.ts';
 import type { ConnectionUse } from './admission.ts';
 import type { Pool } from './pool.ts';
 import type { PooledSession } from './pooled-session.ts';
+import type { WaitBudget } from './wait-budget.ts';
 
 /** The backoff between retries. `backOff` adds jitter. */
 const BACKOFF = { firstMs: 2, maxMs: 200 };
@@ -23,38 +23,11 @@ const SLOW_REJECTION_MS = 250;
 /** Stop retrying after this many servers have failed while running the statement, because the statement may be the cause. */
 const MAX_SERVER_FAILURES = 2;
 
-/** The time that a call may still spend waiting for a connection to the leader, across all its attempts. */
-export class WaitBudget {
-  readonly #clock: Clock;
-  #leftMs: number;
-  #waitStartMs: number | undefined = undefined;
-
-  constructor(clock: Clock, limitMs: number) {
-    this.#clock = clock;
-    this.#leftMs = limitMs;
-  }
-
-  get leftMs(): number {
-    return this.#leftMs - (this.#waitStartMs === undefined ? 0 : this.#clock.monotonicMs() - this.#waitStartMs);
-  }
-
-  /** Starts the clock, unless it is already running. */
-  start(): void {
-    this.#waitStartMs ??= this.#clock.monotonicMs();
-  }
-
-  /** Stops the clock, because the call has a connection. */
-  stop(): void {
-    this.#leftMs = this.leftMs;
-    this.#waitStartMs = undefined;
-  }
-}
-
 type SessionWork<T> = (session: PooledSession, pool: Pool) => Promise<T>;
 
 function useOf(plan: ParsedSql): ConnectionUse {
-  if (plan.isRead) return 'read';
-  return plan === BEGIN_IMMEDIATE.plan ? 'lock' : 'other';
+  // A transaction that begins without the lock can ask for it later.
+  return plan.mayTakeLock || plan === BEGIN.plan ? 'write' : 'read';
 }
 
 export class RetryRunner {
@@ -73,7 +46,7 @@ export class RetryRunner {
 
   /** Returns the time budget for one call, which may use `run` several times. */
   createWaitBudget(): WaitBudget {
-    return new WaitBudget(this.#host.clock, this.#settings.acquireTimeoutMs);
+    return this.#pool.createWaitBudget();
   }
 
   /**
@@ -150,9 +123,8 @@ export class RetryRunner {
     canShare: boolean,
     after: string | undefined,
   ): Promise<PooledSession | undefined> {
-    budget.start();
     try {
-      return await this.#pool.acquire(useOf(plan), cancellation, budget.leftMs, canShare);
+      return await this.#pool.acquire(useOf(plan), cancellation, budget, canShare);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;

@@ -15,7 +15,7 @@ import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { expectKind } from '../transport/connection.ts';
 import { RetryElsewhere, withOutcome } from '../transport/failure.ts';
-import { BEGIN, type LeaderSession } from '../transport/session.ts';
+import { plainSql, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { transactionLeftOpenError } from '../parsing/connection-state.ts';
@@ -35,6 +35,9 @@ interface DispatcherDependencies {
   readonly replica: LocalReplica | undefined;
   readonly format: (options: QueryOptions) => RowFormat;
 }
+
+/** Stands for a request without SQL, which needs the leader but not the write lock. */
+const LEADER_REQUEST = plainSql('BEGIN').plan;
 
 export class StatementDispatcher {
   readonly #deps: DispatcherDependencies;
@@ -158,7 +161,7 @@ export class StatementDispatcher {
   async askLeader<T>(request: (session: PooledSession) => Promise<T>, options: CallOptions): Promise<T> {
     const cancellation = this.#createCancellation(options);
     try {
-      return await this.#deps.retries.run(BEGIN.plan, cancellation, async session => {
+      return await this.#deps.retries.run(LEADER_REQUEST, cancellation, async session => {
         const stop = (error: DqliteError): void => session.connection.close(withOutcome(error, { committed: false }));
         if (cancellation !== undefined) cancellation.handler = stop;
         const reply = await request(session);

@@ -5,7 +5,8 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
-import type { WaitBudget, RetryRunner } from '../pool/retries.ts';
+import type { RetryRunner } from '../pool/retries.ts';
+import type { WaitBudget } from '../pool/wait-budget.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { canRetryOnAnotherServer } from '../transport/failure.ts';
 import { BEGIN } from '../transport/session.ts';

@@ -60,6 +60,8 @@ export interface SessionConfig extends FencingOptions {
   readonly dateParameters?: DateParameters;
   /** How long the server lets a write wait for the lock. See `ConnectOptions`. */
   readonly lockTimeoutMs?: number | undefined;
+  /** Without `lockTimeoutMs`, the server lets a write wait for at least this long. */
+  readonly minLockWaitMs?: number;
   /** Whether the first write may create the database. See `ConnectOptions`. */
   readonly create?: boolean | undefined;
   /** If true, the server serves reads from its replica, even as a follower, and rejects everything else. */
@@ -113,7 +115,7 @@ export class LeaderSession {
   ): Promise<Session> {
     let granted = 0;
     const { lockTimeoutMs } = options;
-    const flags = BigInt(lockTimeoutMs ?? 0);
+    const flags = BigInt(lockTimeoutMs ?? options.minLockWaitMs ?? 0);
     const open = { kind: 'open', name: encodeUtf8(database), flags, vfs: encodeUtf8('volatile') } as const;
     const message = `${connection.address} did not open the database in time`;
     const timer = connection.closeAfter(options.host.clock, options.connectTimeoutMs, message);

@@ -306,7 +306,9 @@ export class Dispatcher implements ResponseSink {
       user,
       peer,
     );
-    if (this.#negotiated.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIMER_MS);
+    const waitMs = Math.min(Number(flags), MAX_TIMER_MS);
+    const extendsWait = this.#negotiated.hasScripts && waitMs > this.#node.engine.options.busyTimeoutMs;
+    if (this.#negotiated.hasLockTimeout || extendsWait) this.session.client.lockTimeoutMs = waitMs;
     return this.#respond({ kind: 'db', database: 0 });
   }
 

@@ -131,7 +131,10 @@ export const feature = {
   separateEntries: 524_288,
   /** The server supports EPOCH and LEASE. */
   fencing: 1_048_576,
-  /** A FAILURE response reports if the request's first statement never started. */
+  /**
+   * Support for scripts, which are unsafe to resend. A FAILURE response reports if the first statement never started. Without
+   * `lockTimeout`, the `flags` field of OPEN holds the minimum time in milliseconds that writes wait for the lock.
+   */
   scripts: 2_097_152,
   /** OPEN fails if the database does not exist, and deleting the database ends the session. */
   mustExist: 16_777_216,

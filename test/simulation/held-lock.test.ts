@@ -1,0 +1,140 @@
+/** A client's pool while another client holds the write lock for a long time, in simulated time. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Client } from '../../src/client/client.ts';
+import type { ConnectOptions, DqliteError } from '../../src/client/index.ts';
+import { ClusterWorld } from './cluster-world.ts';
+
+const INSERT = 'INSERT INTO t VALUES (1)';
+const PROMPT_MS = 50;
+const PATIENT = { busyTimeoutMs: 60_000 };
+/** Longer than the default `acquireTimeoutMs`. */
+const MIGRATION_MS = 12_000;
+
+/** Each inserts one row. */
+const WRITES: Record<string, (db: Client) => PromiseLike<unknown>> = {
+  statement: db => db.exec(INSERT),
+  script: db => db.exec(`${INSERT}; DELETE FROM t WHERE 0`),
+  batch: db => db.batch([{ sql: 'INSERT INTO t VALUES (?)', parameters: [1] }]),
+  returning: db => db.query(`${INSERT} RETURNING x`),
+  pragma: db => db.exec('PRAGMA user_version = 1').then(() => db.exec(INSERT)),
+  immediate: db => db.transaction(tx => tx.exec(INSERT)),
+  lazy: db => db.transaction(tx => tx.exec(INSERT), { mode: 'lazy' }),
+  deferred: db => db.transaction(tx => tx.exec(INSERT), { mode: 'deferred' }),
+  concurrent: db => db.transaction(tx => tx.exec(INSERT), { mode: 'concurrent' }),
+};
+
+class LockWorld extends ClusterWorld {
+  static async run(scenario: (world: LockWorld, operator: Client) => Promise<void>): Promise<void> {
+    const storage = { snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20, fileLatencyMs: () => 2 };
+    const world = new LockWorld(
+      { seed: 1, nodes: 1, hasDefaultTimes: true, latencyMs: () => 0.5, ...storage },
+      () => {},
+    );
+    async function live(): Promise<void> {
+      await world.found();
+      await using operator = await world.client({});
+      await operator.exec('CREATE TABLE t (x)');
+      await scenario(world, operator);
+    }
+    await world.scheduler.run(Promise.race([live(), world.violation]));
+  }
+
+  client(options: Partial<ConnectOptions>): Promise<Client> {
+    return Client.connect({ servers: this.addresses, database: 'x.db', ...options }, this.clientHost);
+  }
+
+  /** Starts calls under the lock of `holder`, and returns their errors. Meanwhile `reader` must get prompt responses. */
+  async behindLock(
+    holder: Client,
+    ms: number,
+    start: () => PromiseLike<unknown>[],
+    reader?: Client,
+  ): Promise<DqliteError[]> {
+    await using connection = await holder.reserve();
+    await connection.exec('BEGIN IMMEDIATE');
+    const outcomes = Promise.allSettled(start());
+    for (const endMs = this.scheduler.nowMs + ms; this.scheduler.nowMs < endMs;) {
+      await this.sleep(300);
+      await connection.query('SELECT 1');
+      for (const sql of ['SELECT x FROM t', 'PRAGMA table_info(t)'])
+        await reader?.query(sql, [], { timeoutMs: PROMPT_MS });
+      await reader?.token({ timeoutMs: PROMPT_MS });
+    }
+    await connection.exec('COMMIT');
+    return (await outcomes).flatMap(outcome => (outcome.status === 'rejected' ? [outcome.reason as DqliteError] : []));
+  }
+}
+
+const times = <T>(length: number, call: () => T): T[] => Array.from({ length }, call);
+
+for (const [name, write] of Object.entries(WRITES)) {
+  test(`reads continue while writes wait for the lock (${name})`, () =>
+    LockWorld.run(async (world, operator) => {
+      for (const maxConnections of [2, 3]) {
+        await using db = await world.client({ maxConnections, lockTimeoutMs: 5000 });
+        for (const holder of [operator, db])
+          assert.deepEqual(await world.behindLock(holder, 800, () => times(4, () => write(db)), db), []);
+      }
+    }));
+}
+
+test('a larger busyTimeoutMs lets every kind of write outlast a long lock', () =>
+  LockWorld.run(async (world, operator) => {
+    for (const maxConnections of [undefined, 1, 2]) {
+      await using db = await world.client({ ...PATIENT, maxConnections });
+      async function reserved(): Promise<void> {
+        await using connection = await db.reserve();
+        await connection.exec(INSERT);
+      }
+      const writes = [...Object.values(WRITES), ...(maxConnections === 2 ? [] : [reserved])];
+      const start = () => times(3, () => writes.map(write => write(db))).flat();
+      assert.deepEqual(
+        await world.behindLock(operator, MIGRATION_MS, start, maxConnections === 1 ? undefined : db),
+        [],
+      );
+      assert.equal((await db.exec('DELETE FROM t')).rowsAffected, 3 * writes.length);
+    }
+  }));
+
+for (const [name, options, limitMs, advice] of [
+  ['the default', {}, 10_000, 'busyTimeoutMs'],
+  ['an extended', { busyTimeoutMs: 6000 }, 16_000, 'busyTimeoutMs'],
+  ['an explicit', { ...PATIENT, acquireTimeoutMs: 1000 }, 1000, 'acquireTimeoutMs'],
+] as const) {
+  test(`a write behind writers fails after ${name} timeout, blames the lock, and leaves reads alone`, () =>
+    LockWorld.run(async (world, operator) => {
+      await using db = await world.client({ ...options, maxConnections: 2, lockTimeoutMs: 60_000 });
+      const [error] = await world.behindLock(operator, limitMs + 500, () => times(2, () => db.exec(INSERT)), db);
+      assert.deepEqual([error?.code, error?.committed], ['TIMEOUT', false]);
+      assert.match(error!.message, new RegExp(`within ${limitMs} ms`));
+      assert.match(error!.hint!, new RegExp(`write lock: raise ${advice}`));
+    }));
+}
+
+test('a script is not resent after SQLITE_BUSY', () =>
+  LockWorld.run(async (world, operator) => {
+    await using db = await world.client({ ...PATIENT, lockTimeoutMs: 10 });
+    const [error] = await world.behindLock(operator, 300, () => [WRITES['script']!(db)]);
+    assert.equal(error?.sqliteName, 'SQLITE_BUSY');
+  }));
+
+test('reserve() can take the whole pool, and busyTimeoutMs does not extend a wait without writers', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ ...PATIENT, maxConnections: 2 });
+    await using _first = await db.reserve();
+    await db.exec(INSERT, [], { timeoutMs: PROMPT_MS });
+    await using _second = await db.reserve({ timeoutMs: PROMPT_MS });
+    await assert.rejects(db.exec(INSERT), { message: /within 10000 ms/, hint: /open stream/ });
+  }));
+
+test('a transaction without the lock can await writes on the last connection', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2 });
+    async function writeOutside(): Promise<void> {
+      for (let i = 0; i < 5; i++) await db.exec(INSERT);
+    }
+    for (const mode of ['deferred', 'concurrent', 'lazy'] as const)
+      await db.transaction(writeOutside, { mode, timeoutMs: 500 });
+  }));
