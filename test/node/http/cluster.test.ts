@@ -172,3 +172,41 @@ test('a request with an idempotency key that a handover aborts is retried on the
   await cluster.admin.transfer(next.id);
   await until(isRetried, 'the next leader has the request');
 });
+
+test('a stream outlives its session unless its settings can change a result', async t => {
+  const cluster = await TestCluster.start(t, 1, options);
+  const member = await cluster.leader();
+  const kept = [
+    'PRAGMA foreign_keys = ON',
+    'CREATE TABLE t (a); INSERT INTO t VALUES (1); PRAGMA recursive_triggers = 0; PRAGMA query_only = false',
+    'PRAGMA foreign_keys = OFF; PRAGMA foreign_keys = ON',
+    'PRAGMA cache_size = -2000; PRAGMA mmap_size = 1000; PRAGMA temp_store = MEMORY',
+  ];
+  const lost = [
+    ...['foreign_keys', 'automatic_index'].map(name => `PRAGMA ${name} = OFF`),
+    ...[
+      'query_only',
+      'recursive_triggers',
+      'legacy_alter_table',
+      'ignore_check_constraints',
+      'reverse_unordered_selects',
+      'dqlite_writable_schema',
+      'case_sensitive_like',
+    ].map(name => `PRAGMA ${name} = ON; PRAGMA foreign_keys = ON`),
+    'CREATE TEMP TABLE mine (a); PRAGMA foreign_keys = ON',
+    'PRAGMA foreign_keys = ON; BEGIN',
+  ];
+  const batons = new Map<string, unknown>();
+  for (const sql of [...kept, ...lost]) {
+    const response = await pipeline(member.node.httpAddress!, [{ type: 'sequence', sql }]);
+    assert.equal(response.results[0]?.type, 'ok', sql);
+    batons.set(sql, response.baton);
+  }
+  await member.stop();
+  await member.start();
+  for (const [sql, baton] of batons) {
+    const body = JSON.stringify({ baton, requests: [execute('SELECT 1')] });
+    const { text } = await ask(member.node.httpAddress!, '/app/v3/pipeline', { body });
+    assert.match(text, kept.includes(sql) ? /"type":"ok"/ : /STREAM_EXPIRED/, sql);
+  }
+});

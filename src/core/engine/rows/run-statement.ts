@@ -128,7 +128,10 @@ export function runRequest(
   const hasColumns = statement.columnCount > 0;
   const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
-  const step = hasRows ? (): ByteWriter => bufferRows(statement, request, client, rules, unread) : stepWithoutRows;
+  // Some settings return their new value. Other clients get C dqlite's error, and so do checks, whose rows are their findings.
+  const discardsRows = kind === 'pragma' && mode === 'script' && client.storedValues && !isRead(statement, kind);
+  const step = (): ByteWriter | undefined =>
+    hasRows ? bufferRows(statement, request, client, rules, unread) : stepWithoutRows(statement, discardsRows);
   // A write with RETURNING needs a savepoint: it makes all its changes before its first row, so resetting it after its rows
   // are rejected would commit the changes. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
@@ -158,13 +161,13 @@ function withChosenRowids(original: SqlStatement, { chooseRowid, maxStepMs }: Re
   return catchSqlError(() => sqlite.withTimeLimits({ maxStepMs, timeoutScope: 'nothing' }, choose));
 }
 
-function stepWithoutRows(statement: SqlStatement): undefined {
+function stepWithoutRows(statement: SqlStatement, discardsRows: boolean): undefined {
   for (;;) {
     const code = statement.step();
     if (code === SQLITE_DONE) return undefined;
     if (code !== SQLITE_ROW) throw statement.connection.error(code);
     // `PRAGMA incremental_vacuum` returns SQLITE_ROW, although it has no columns.
-    if (statement.columnCount > 0) throw rowsFromExecError();
+    if (statement.columnCount > 0 && !discardsRows) throw rowsFromExecError();
   }
 }
 

@@ -83,6 +83,11 @@ export class ClientState implements ClientCounters {
   #schemaChanged = false;
   /** Whether the connection has client state, such as settings or temporary tables, that reopening it would lose. */
   #hasConnectionState = false;
+  /** Whether any of that state is not a portable setting. */
+  #hasOtherState = false;
+  /** The flags of a new connection, and whether the latest portable setting has left other flags. */
+  #defaultFlags = 0;
+  #hasCustomFlags = false;
   /** Whether the connection has a setting that is not known to be portable to a runner. */
   #hasUnusualSetting = false;
   /** Whether the connection may have temporary objects or attached databases. Never cleared during a transaction. */
@@ -298,6 +303,11 @@ export class ClientState implements ClientCounters {
     return this.#hasConnectionState;
   }
 
+  /** Whether statements could have other results on a new connection. Default values and tuning, such as `cache_size`, do not count. */
+  get dependsOnConnection(): boolean {
+    return this.#hasOtherState || this.#hasCustomFlags;
+  }
+
   /** Whether the client's statements can run only on its dedicated connection, and never on a runner. */
   get isThreadBound(): boolean {
     return this.#hasUnusualSetting || this.#hasTemporaryObjects;
@@ -330,6 +340,7 @@ export class ClientState implements ClientCounters {
   connection(): SqlConnection {
     if (this.#connection === undefined) {
       this.#connection = this.engine.connections.open(this.holder, this.database.store);
+      this.#defaultFlags = this.#connection.flags;
       this.#connection.setAutoVacuumMode(this.autoVacuumMode);
     }
     return this.#connection;
@@ -347,6 +358,8 @@ export class ClientState implements ClientCounters {
     if (statement === undefined) return undefined;
     if ((statement.sqlFlags & STMT_LEAVES_STATE) !== 0) {
       this.#hasConnectionState = true;
+      if ((statement.sqlFlags & STMT_SETTING) === 0) this.#hasOtherState = true;
+      else this.#hasCustomFlags = connection.flags !== this.#defaultFlags;
       if (mayActWhenCompiled(text.sql, offset)) this.#hasUnusualSetting ||= (statement.sqlFlags & STMT_SETTING) === 0;
       else this.#hasTemporaryObjects ||= willRun && statementName(text.sql, offset) !== 'DETACH';
     }

@@ -122,8 +122,8 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** The most important client state that would be lost if this session ended. */
   get heldState(): 'settings' | 'transaction' | 'none' {
-    if (this.client.hasConnectionState) return 'settings';
-    return this.client.needsDedicatedConnection ? 'transaction' : 'none';
+    if (this.client.dependsOnConnection) return 'settings';
+    return this.isAutocommit ? 'none' : 'transaction';
   }
 
   get counters(): ClientCounters {
