@@ -7,8 +7,10 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, test } from 'node:test';
+import { connect } from '../../src/client/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { serve } from '../support/cluster/serve.ts';
+import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const commandLine = new CommandLine({ after });
@@ -117,4 +119,30 @@ test('.import warns when it stores text in a numeric column', async () => {
     ['€ 3.50', 40, '(12)', ''],
   );
   assert.equal((await load('1,2.5,x\n', '', schema)).stderr, '');
+});
+
+test('imports while another client commits', async t => {
+  writeFileSync(file, SAMPLE);
+  const { address } = await node;
+  const db = await connect({ servers: [address], database: 'busy.db' });
+  t.after(() => db.close());
+  const writer = await SteadyWriter.start(db);
+  const input = `.import --header ${file} t\n`.repeat(20);
+  const { code, stderr } = await commandLine.run(['sql', '-s', address, 'busy.db'], { input });
+  await writer.stop();
+  assert.equal(code, 0, stderr);
+  assert.equal((await db.query('SELECT id FROM t')).length, 20 * RIGHT.length);
+});
+
+test('imports into a temporary table while another client holds the write lock', async t => {
+  writeFileSync(file, SAMPLE);
+  const { address } = await node;
+  const db = await connect({ servers: [address], database: 'locked.db' });
+  t.after(() => db.close());
+  await db.exec('CREATE TABLE other (n)');
+  const input = `CREATE TEMP TABLE t (id, name, paid);\n.import --header ${file} t\nSELECT count(*) FROM t;\n`;
+  const { stdout, stderr } = await db.transaction(() =>
+    commandLine.run(['sql', '-s', address, 'locked.db'], { input }),
+  );
+  assert.equal(stdout, '2\n', stderr);
 });

@@ -34,7 +34,9 @@ export async function importRecords(
   options: CsvImportOptions,
 ): Promise<number> {
   const importer = new CsvImporter(session, table, options);
-  const ownsTransaction = await session.begin();
+  // The import reads the table's columns first. Without the lock, any other commit would then make its first write fail.
+  const takesLock = !(await isTemporary(session, table));
+  const ownsTransaction = await session.begin({ takesLock });
   try {
     for await (const record of csvRecords(text, options)) {
       options.checkInterrupt();
@@ -43,7 +45,7 @@ export async function importRecords(
         await importer.flush();
         await session.commit();
         importer.committed = importer.count;
-        await session.begin();
+        await session.begin({ takesLock });
       }
     }
     await importer.end();
@@ -62,6 +64,11 @@ export async function importRecords(
         })
       : error;
   }
+}
+
+async function isTemporary(session: SqlSession, table: string): Promise<boolean> {
+  const columnsSql = `SELECT name FROM pragma_table_info(${quoteText(table)}, 'temp')`;
+  return (await queryStrings(sql => session.query(sql), columnsSql)).length > 0;
 }
 
 class CsvImporter {

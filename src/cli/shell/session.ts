@@ -179,9 +179,9 @@ export class SqlSession {
   }
 
   /** Begins a transaction. Returns false if one is already open. */
-  async begin(): Promise<boolean> {
+  async begin({ takesLock = false }: { readonly takesLock?: boolean } = {}): Promise<boolean> {
     if ((await this.#session.transactionStatus()) === 'open') return false;
-    await this.exec('BEGIN');
+    await this.exec(takesLock ? BEGIN_WRITE : 'BEGIN');
     this.#setInTransaction(true);
     return true;
   }
