@@ -28,6 +28,7 @@ const PLAYED = [
     'guides/multiple-instances',
     'guides/live-queries',
     'operations/import-and-export',
+    'operations/maintenance',
     'guides/orms',
     'guides/postgresql',
     'guides/search',

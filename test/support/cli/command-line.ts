@@ -18,6 +18,10 @@ export interface CommandRequest {
   readonly env: Readonly<Record<string, string>>;
 }
 
+interface RunOptions extends Partial<Omit<CommandRequest, 'args'>> {
+  readonly deadlineMs?: number;
+}
+
 const PROGRAM = path.join(ROOT, 'dist/test/support/cli/command-line-process.js');
 
 export class CommandLine {
@@ -33,12 +37,12 @@ export class CommandLine {
 
   async run(
     args: readonly string[],
-    { cwd = ROOT, input = '', env = {} }: Partial<Omit<CommandRequest, 'args'>> = {},
+    { cwd = ROOT, input = '', env = {}, deadlineMs }: RunOptions = {},
   ): Promise<Finished> {
     const request: CommandRequest = { args: [...args], cwd, input, env };
     this.#child.process.stdin.write(`${JSON.stringify(request)}\n`);
     const prefix = `answer ${this.#count++} `;
-    const line = await this.#child.line(new RegExp(`^${prefix}`));
+    const line = await this.#child.line(new RegExp(`^${prefix}`), deadlineMs);
     return JSON.parse(line.slice(prefix.length)) as Finished;
   }
 }

@@ -14,12 +14,15 @@ interface Message {
   readonly error?: Result['error'];
 }
 
+export class SocketClosed extends Error {}
+
 export class HranaClient {
   readonly socket: WebSocket;
   readonly closed: Promise<number>;
   readonly #messages: Message[] = [];
   #wake: () => void = () => {};
   #last = 0;
+  #closeCode: number | undefined = undefined;
 
   constructor(t: Scope, address: string, protocols: string[] = ['hrana2', 'hrana3'], database = 'app') {
     const agent = new http.Agent();
@@ -30,19 +33,31 @@ export class HranaClient {
       this.#wake();
     });
     this.socket.on('error', () => {});
+    this.socket.on('close', code => {
+      this.#closeCode = code;
+      this.#wake();
+    });
     this.closed = new Promise(resolve => this.socket.on('close', resolve));
     t.after(() => this.socket.terminate());
   }
 
+  get isOpen(): boolean {
+    return this.socket.readyState === this.socket.OPEN;
+  }
+
   /** Sends messages in a single write, as soon as the connection is open. */
   async send(...messages: object[]): Promise<void> {
-    if (this.socket.readyState === 0) await new Promise<void>(resolve => this.socket.on('open', resolve));
+    if (this.socket.readyState === 0) {
+      await Promise.race([new Promise<void>(resolve => this.socket.on('open', resolve)), this.closed]);
+    }
     for (const message of messages) this.socket.send(JSON.stringify(message), { binary: false });
   }
 
-  async next(): Promise<Message> {
+  /** Rejects if the socket closes first. */
+  async next(deadlineMs?: number): Promise<Message> {
     while (this.#messages.length === 0) {
-      await within(new Promise<void>(resolve => (this.#wake = resolve)), 'a message');
+      if (this.#closeCode !== undefined) throw new SocketClosed(`the socket closed with code ${this.#closeCode}`);
+      await within(new Promise<void>(resolve => (this.#wake = resolve)), 'a message', deadlineMs);
     }
     return this.#messages.shift()!;
   }
