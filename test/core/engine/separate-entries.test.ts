@@ -105,6 +105,11 @@ for (const [what, sql] of [
   test(`${what} gets a separate entry`, async t => assert.deepEqual(await play(t, sql), SEPARATE));
 }
 
+test('DROP in an optimistic transaction gets a separate entry', async t => {
+  const earlier = ['CREATE TABLE u (x)', 'BEGIN CONCURRENT', 'DROP TABLE u'];
+  assert.deepEqual(await play(t, 'COMMIT', { earlier }), SEPARATE);
+});
+
 test('a write that was large last time gets a separate entry', async t => {
   assert.deepEqual(await play(t, LARGE, { earlier: [LARGE, 'UPDATE t SET n = 0'] }), SEPARATE);
 });

@@ -81,26 +81,28 @@ export class WriteGroup implements LockOwner {
   run(member: GroupedRequest): boolean {
     if (!this.isOpen && !this.#open()) return false;
     const connection = this.#connection;
+    const bytesBefore = this.#writtenBytes;
     const outcome = member.run(this.#statements);
     if (outcome === undefined) return false;
     this.#results.push({ member, outcome });
     if (this.#results.length === 1) this.#database.groupBegan();
-    const { writeSet } = connection.file;
-    const isFull =
-      this.#results.length >= MAX_GROUP_SIZE ||
-      (writeSet !== undefined && writeSet.pageCount * PAGE_SIZE >= BATCH_BYTES);
+    const isFull = this.#results.length >= MAX_GROUP_SIZE || this.#writtenBytes >= BATCH_BYTES;
+    const isSeparate = outcome.needsSeparateEntry || this.#writtenBytes - bytesBefore >= BATCH_BYTES;
     if (outcome.mayDifferAlone || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
-    else if (outcome.needsSeparateEntry && this.#results.length > 1) this.#rollBack();
-    else if (outcome.needsSeparateEntry || isFull) this.close();
+    else if (isSeparate && this.#results.length > 1) this.#rollBack();
+    else if (isSeparate || isFull) this.close(isSeparate);
     return true;
   }
 
-  /** Commits the transaction and delivers the members' outcomes. Creates one version if anything changed. */
-  close(): void {
+  get #writtenBytes(): number {
+    return (this.#connection.file.writeSet?.pageCount ?? 0) * PAGE_SIZE;
+  }
+
+  /** Commits the transaction and delivers the members' outcomes. Creates one version if anything changed, with a separate entry if `isSeparate`. */
+  close(isSeparate = false): void {
     if (!this.isOpen) return;
     const { file } = this.#connection;
     const { batches } = this.#database;
-    const isSeparate = this.#results[0]?.outcome.needsSeparateEntry === true;
     if (isSeparate) batches.seal();
     file.published = 0;
     // Reset the time limit, because a read that ran after the last member may have exceeded it.

@@ -115,6 +115,8 @@ export class OptimisticTransaction {
   #executionMs = 0;
   /** Whether a statement uses connection state, such as `changes()` or a savepoint. */
   #usesConnectionState = false;
+  /** Whether the record has a write other than a row change, such as DROP. */
+  #mayChangeSchema = false;
   /**
    * Set if an interrupted statement has damaged or rolled back the private pages: the version that the transaction read. The
    * transaction can then continue only through a replay.
@@ -171,6 +173,7 @@ export class OptimisticTransaction {
       return undefined;
     }
     this.hasWritten ||= !isReadOnly;
+    this.#mayChangeSchema ||= !isReadOnly && part.kind === 'other';
     const reservation = this.#reservations[reservedBefore];
     if (this.#client.prefersOptimistic) {
       const unreserved = statement.insertedTables.slice(reservation === undefined ? 0 : 1);
@@ -277,11 +280,12 @@ export class OptimisticTransaction {
 
   /**
    * Whether the record can be replayed in a write group. Group members must be fast, and the group's connection has
-   * neither the client's settings nor its temporary triggers.
+   * neither the client's settings nor its temporary triggers. A group also assumes that the schema stays the same.
    */
   get mayJoinGroup(): boolean {
     const { engine, hasConnectionState } = this.#client;
     if (hasConnectionState || this.#usesConnectionState || this.#unrecordedRead !== undefined) return false;
+    if (this.#mayChangeSchema) return false;
     return this.#replayPosition === undefined && this.#executionMs < engine.options.maxFastWriteMs;
   }
 
