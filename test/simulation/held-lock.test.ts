@@ -138,3 +138,29 @@ test('a transaction without the lock can await writes on the last connection', (
     for (const mode of ['deferred', 'concurrent', 'lazy'] as const)
       await db.transaction(writeOutside, { mode, timeoutMs: 500 });
   }));
+
+test('a write does not wait for the end of a transaction that keeps reading', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2 });
+    const reading = db.transaction(
+      async tx => {
+        for (let i = 0; i < 30; i++) await Promise.all([tx.query('SELECT x FROM t'), world.sleep(50)]);
+      },
+      { mode: 'deferred' },
+    );
+    await db.exec(INSERT, [], { timeoutMs: 500 });
+    await db.exec(INSERT, [], { timeoutMs: PROMPT_MS });
+    await reading;
+  }));
+
+test('an open stream does not use up the connection that writes leave for reads', () =>
+  LockWorld.run(async (world, operator) => {
+    const long = 'WITH c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c LIMIT 100000) SELECT zeroblob(1000) FROM c';
+    for (const maxConnections of [undefined, 3]) {
+      await using db = await world.client({ maxConnections });
+      const rows = db.query(long)[Symbol.asyncIterator]();
+      await rows.next();
+      assert.deepEqual(await world.behindLock(operator, 800, () => times(20, () => db.exec(INSERT)), db), []);
+      await rows.return!();
+    }
+  }));

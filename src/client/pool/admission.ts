@@ -11,12 +11,12 @@ interface Waiting {
   readonly use: ConnectionUse;
 }
 
-/** A connection that is lent to a call other than a read. */
+/** A connection that is lent to a stream, or to a call other than a read. */
 interface Loan {
-  /** Whether the borrower may be waiting for another call of this pool, which must then get the last connection. */
-  mayAwaitPool: boolean;
-  /** The bytes that the connection had received at the last `findStalled`. */
-  receivedBytes: number;
+  /** Whether the borrower may keep the connection for long without the lock, or await another call of this pool. */
+  isLongLived: boolean;
+  /** Whether `reviewLoans` has seen this loan. */
+  isReviewed: boolean;
 }
 
 const USES: readonly ConnectionUse[] = ['write', 'reserve', 'read'];
@@ -47,7 +47,7 @@ export class Admission<Waiter extends Waiting> {
     const room = Math.max(0, this.#maxConnections - this.#loans.size);
     if (use === 'reserve' || !this.#isLimitExplicit || room === 0) return room;
     if (room > 1) return room - 1;
-    return this.#hasLoan((session, { mayAwaitPool }) => !mayAwaitPool || session.mayUseLock) ? 0 : 1;
+    return this.#hasLoan((session, { isLongLived }) => !isLongLived || session.mayUseLock) ? 0 : 1;
   }
 
   #hasLoan(matches: (session: PooledSession, loan: Loan) => boolean): boolean {
@@ -72,17 +72,16 @@ export class Admission<Waiter extends Waiting> {
     return this.#waiters.write.length > 0 && this.#roomFor('reserve') === 1;
   }
 
-  /** Marks the transactions without the lock that have made no progress since the last call. */
-  findStalled(): void {
-    for (const [{ connection, mayUseLock }, loan] of this.#loans) {
-      loan.mayAwaitPool ||=
-        !mayUseLock && !connection.awaitsResponse && connection.receivedBytes === loan.receivedBytes;
-      loan.receivedBytes = connection.receivedBytes;
+  /** Marks the transactions that were already open at the last call, and do not use the lock. */
+  reviewLoans(): void {
+    for (const [{ mayUseLock }, loan] of this.#loans) {
+      loan.isLongLived ||= loan.isReviewed && !mayUseLock;
+      loan.isReviewed = true;
     }
   }
 
   lent(session: PooledSession, use: ConnectionUse): void {
-    if (use !== 'read') this.#loans.set(session, { mayAwaitPool: use === 'reserve', receivedBytes: -1 });
+    if (use !== 'read') this.#loans.set(session, { isLongLived: use === 'reserve', isReviewed: false });
   }
 
   returned(session: PooledSession): void {

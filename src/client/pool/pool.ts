@@ -58,7 +58,7 @@ interface Waiter {
 const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 /** Connections opened within this interval share one request for the member list. */
 const MEMBER_LIST_MAX_AGE_MS = 100;
-/** A transaction that is idle for one to two such intervals may be awaiting a write that the pool holds back. */
+/** The pool holds back a write for one to two such intervals, before it stops waiting for transactions without the lock. */
 const STALL_CHECK_MS = 200;
 
 export class Pool implements LimitedPool {
@@ -137,6 +137,13 @@ export class Pool implements LimitedPool {
     const session = this.#idleSessions.pop()!;
     this.#readSharing.startSharing(session);
     return session;
+  }
+
+  /** Counts a borrowed connection like a reserved one, because its stream lasts as long as the application wants. */
+  streamOpened(session: PooledSession): void {
+    if (session.sharedCallCount > 0) return;
+    this.#admission.lent(session, 'reserve');
+    this.grow();
   }
 
   createWaitBudget(): WaitBudget {
@@ -390,7 +397,7 @@ export class Pool implements LimitedPool {
     this.#hasStallTimer = true;
     this.#settings.host.clock.setTimer(STALL_CHECK_MS, () => {
       this.#hasStallTimer = false;
-      this.#admission.findStalled();
+      this.#admission.reviewLoans();
       this.grow();
     });
   }

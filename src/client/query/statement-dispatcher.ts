@@ -141,6 +141,7 @@ export class StatementDispatcher {
       this.#retryOnParkedConnection(error);
       throw error;
     }
+    if (stream.end === undefined) pool.streamOpened(session);
     const finish = async (): Promise<void> => {
       // If the caller stopped iterating, close the connection unless the server stops the statement soon.
       const timer = stream.isStopped ? session.closeAfterGrace() : undefined;
