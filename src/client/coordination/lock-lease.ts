@@ -6,6 +6,7 @@ import { SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { claimAfterMs, LEASE_FRACTIONS, type LockRow } from './lock-table.ts';
 
 const RETRY_MS = 20;
+const RELEASE_RETRY_MS = 500;
 
 const LEASE_BY_SIGNAL = new WeakMap<AbortSignal, LockLease>();
 
@@ -61,7 +62,13 @@ export class LockLease {
 
   release(): Promise<void> {
     this.#stop();
-    return this.#row.release(this.#owner);
+    return this.#releaseRow();
+  }
+
+  /** Behind a long write, retries in the background. Otherwise the next owner would wait for the whole lease. */
+  async #releaseRow(): Promise<void> {
+    if ((await this.#row.release(this.#owner)) === 'busy')
+      this.#clock.setTimer(RELEASE_RETRY_MS, () => void this.#releaseRow());
   }
 
   #stop(): void {

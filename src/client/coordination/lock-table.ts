@@ -6,7 +6,9 @@
  * stored in a second row, whose name is a BLOB and so cannot collide with a lock name.
  */
 
+import { DqliteError } from '../../base/lib/errors.ts';
 import { LOCK_TABLE as TABLE } from '../../base/lib/helper-tables.ts';
+import { isBusy } from '../transport/failure.ts';
 import type { CallOptions } from '../types.ts';
 import type { StatementExecutor } from './database.ts';
 import { withHelperTable } from './helper-table.ts';
@@ -98,9 +100,10 @@ export class LockRow {
     await this.#tryWrite(RECORD_SILENCE_SQL, [owner, renewals, silentMs], options);
   }
 
-  /** Never rejects: if the release fails, the lease expires. */
-  async release(owner: string): Promise<void> {
-    await this.#tryWrite(RELEASE_SQL, [owner], {}).catch(() => {});
+  /** Resolves with `busy` if another write has blocked the release. Never rejects: if the release fails, the lease expires. */
+  async release(owner: string): Promise<'ended' | 'busy'> {
+    const outcome = await this.#tryWrite(RELEASE_SQL, [owner], {}).catch((error: unknown) => error);
+    return outcome instanceof DqliteError && isBusy(outcome) ? 'busy' : 'ended';
   }
 
   async #tryWrite(sql: string, values: readonly (string | number)[], options: CallOptions): Promise<boolean> {

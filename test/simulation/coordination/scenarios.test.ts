@@ -133,3 +133,15 @@ scenario(
     assert.equal(await other.db.once('key', async () => 'free'), 'free');
   },
 );
+
+scenario('a lock whose release fails behind a long write is free soon after that write', async (world, one, other) => {
+  let writing: Promise<void> | undefined;
+  await one.db.lock('job', async () => {
+    writing = writeLong(other, world, 12_000);
+    await world.sleep(100);
+  });
+  await writing;
+  const startMs = world.scheduler.nowMs;
+  const waitedMs = await other.db.lock('job', async () => world.scheduler.nowMs - startMs);
+  assert.ok(waitedMs < 2000, `${waitedMs} ms`);
+});
