@@ -14,8 +14,8 @@ const MIB = 2 ** 20;
 const grow = (mebibytes: number): string =>
   `WITH c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c LIMIT ${mebibytes}) INSERT INTO large SELECT zeroblob(${MIB}) FROM c`;
 
-async function start(t: TestContext): Promise<{ world: EngineWorld; operator: EngineClient }> {
-  const world = await EngineWorld.create({ transactionIdleTimeoutMs: 0 });
+async function start(t: TestContext, busyTimeoutMs = 5000): Promise<{ world: EngineWorld; operator: EngineClient }> {
+  const world = await EngineWorld.create({ transactionIdleTimeoutMs: 0, busyTimeoutMs });
   t.after(() => world.close());
   const operator = world.connect(NAME);
   world.exec(operator, 'CREATE TABLE t (n); INSERT INTO t VALUES (0); CREATE TABLE large (x)');
@@ -27,6 +27,10 @@ function readersOf(world: EngineWorld): () => void {
   const [shared, dedicated] = [world.connect(NAME), world.connect(NAME)];
   world.exec(dedicated, 'PRAGMA recursive_triggers = ON');
   return () => {
+    dedicated.exec('PRAGMA foreign_keys = ON');
+    assert.equal(dedicated.take().kind, 'result');
+    shared.query('SELECT 1; SELECT 2');
+    assert.equal(shared.take().kind, 'failure');
     for (const reader of [shared, dedicated]) {
       reader.query(READ);
       assert.deepEqual(reader.take(), { kind: 'rows', columns: ['n'], rows: [[0]] });
@@ -73,6 +77,16 @@ for (const mebibytes of [5, 9, MAX_SEALED_BYTES / MIB + 1]) {
   }
 }
 
+test('a large write in a group is not replicated with the writes before it', async t => {
+  const { world, operator } = await start(t);
+  const writer = world.connect(NAME);
+  writer.exec(WRITE);
+  operator.exec(grow(9));
+  world.turn();
+  world.commit();
+  assert.deepEqual([writer.answers.length, operator.answers.length], [1, 0]);
+});
+
 for (const setup of ['', 'PRAGMA recursive_triggers = ON']) {
   test(`a read at the lock barrier does not wait for the holder's large commit ${setup}`, async t => {
     const { world, operator } = await start(t);
@@ -114,6 +128,16 @@ test('a holder is reported while writes keep failing, until it releases the lock
   world.exec(operator, 'BEGIN IMMEDIATE');
   world.clock.pass(60_000);
   assert.deepEqual(findingsOf(world), []);
+});
+
+test('a holder is reported while writes with a long timeout wait for it', async t => {
+  const { world, operator } = await start(t, 60_000);
+  world.exec(operator, 'BEGIN IMMEDIATE');
+  for (const writer of world.connectMany(NAME, 3)) writer.exec(WRITE);
+  world.clock.pass(4000);
+  assert.deepEqual(findingsOf(world), []);
+  world.clock.pass(2000);
+  assert.match(findingsOf(world).join(), /^3 writes to "x" /);
 });
 
 test('a holder that only waits for a large commit is not blamed', async t => {

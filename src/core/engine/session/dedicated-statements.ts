@@ -9,7 +9,14 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { isTransactionControl, type StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
-import { catchSqlError, STMT_DELETE_DATABASE, STMT_JOURNAL_MODE, LOCK_SHARED, SqlError } from '../../sqlite/index.ts';
+import {
+  catchSqlError,
+  STMT_DELETE_DATABASE,
+  STMT_JOURNAL_MODE,
+  STMT_SETTING,
+  LOCK_SHARED,
+  SqlError,
+} from '../../sqlite/index.ts';
 import type { SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled, statementTailError } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
@@ -271,7 +278,9 @@ export class DedicatedStatements implements LockContinuation {
     if (progress === 'needs lock') return this.#takeLockForReplay(kind);
     if (progress !== 'as usual') return progress;
     if (statement.needsLock) return this.#runWithLock(compiled, kind);
-    if (!onNewest) this.#response.dependOnCommitted();
+    // A setting reveals no data. New connections send one before their first read, which must not wait for a large commit.
+    const isLoneSetting = (statement.sqlFlags & STMT_SETTING) !== 0 && !this.hasBegun && !hasStatement(sql, tail);
+    if (!onNewest || (isLoneSetting && !client.inTransaction)) this.#response.dependOnCommitted();
     // Read the schema before the transaction begins. Reading it inside the transaction would pin the current database
     // version, so a write that had to wait for the lock would fail.
     if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();

@@ -111,8 +111,9 @@ export class RequestRouter {
     const response = this.response;
     if (hasStatement(request.sql, read.tail) && !request.mayHaveTail) {
       read.reader.abandon(read);
-      if (mode !== 'script') throw statementTailError();
-      this.#runDedicated();
+      if (mode === 'script') return this.#runDedicated();
+      response.dependOnCommitted();
+      throw statementTailError();
     } else if (mode === 'prepare') {
       const { parameterCount } = read.statement;
       read.reader.abandon(read);
