@@ -16,7 +16,7 @@ export async function checkForkTarget(target: DatabaseAddress): Promise<void> {
   try {
     if ((await server.rows("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1")).length === 0) return;
     throw new DqliteError('CONFIGURATION', `${target.database}: the database is not empty`, {
-      hint: 'choose a new name for the copy',
+      hint: 'choose a new name for the copy, or remove the old one with "dqlite-node delete"',
     });
   } finally {
     server.close();
