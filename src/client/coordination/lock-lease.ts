@@ -6,7 +6,8 @@ import { SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { claimAfterMs, LEASE_FRACTIONS, type LockRow } from './lock-table.ts';
 
 const RETRY_MS = 20;
-const RELEASE_RETRY_MS = 500;
+/** The pause between retries of a release, and their timeout. A longer attempt would delay `close()` and the process's exit. */
+const RELEASE_RETRY_MS = 300;
 
 const LEASE_BY_SIGNAL = new WeakMap<AbortSignal, LockLease>();
 
@@ -66,9 +67,9 @@ export class LockLease {
   }
 
   /** Behind a long write, retries in the background. Otherwise the next owner would wait for the whole lease. */
-  async #releaseRow(): Promise<void> {
-    if ((await this.#row.release(this.#owner)) === 'busy')
-      this.#clock.setTimer(RELEASE_RETRY_MS, () => void this.#releaseRow());
+  async #releaseRow(timeoutMs?: number): Promise<void> {
+    if ((await this.#row.release(this.#owner, { timeoutMs })) === 'busy')
+      this.#clock.setTimer(RELEASE_RETRY_MS, () => void this.#releaseRow(RELEASE_RETRY_MS));
   }
 
   #stop(): void {

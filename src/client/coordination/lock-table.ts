@@ -100,10 +100,10 @@ export class LockRow {
     await this.#tryWrite(RECORD_SILENCE_SQL, [owner, renewals, silentMs], options);
   }
 
-  /** Resolves with `busy` if another write has blocked the release. Never rejects: if the release fails, the lease expires. */
-  async release(owner: string): Promise<'ended' | 'busy'> {
-    const outcome = await this.#tryWrite(RELEASE_SQL, [owner], {}).catch((error: unknown) => error);
-    return outcome instanceof DqliteError && isBusy(outcome) ? 'busy' : 'ended';
+  /** Resolves with `busy` if another write may have blocked the release. Never rejects: if the release fails, the lease expires. */
+  async release(owner: string, options: CallOptions = {}): Promise<'ended' | 'busy'> {
+    const outcome = await this.#tryWrite(RELEASE_SQL, [owner], options).catch((error: unknown) => error);
+    return outcome instanceof DqliteError && (isBusy(outcome) || outcome.code === 'TIMEOUT') ? 'busy' : 'ended';
   }
 
   async #tryWrite(sql: string, values: readonly (string | number)[], options: CallOptions): Promise<boolean> {

@@ -145,3 +145,16 @@ scenario('a lock whose release fails behind a long write is free soon after that
   const waitedMs = await other.db.lock('job', async () => world.scheduler.nowMs - startMs);
   assert.ok(waitedMs < 2000, `${waitedMs} ms`);
 });
+
+scenario('the retries of a release do not delay close()', async (world, one, other) => {
+  let writing: Promise<void> | undefined;
+  await one.db.lock('job', async () => {
+    writing = writeLong(other, world, 15_000);
+    await world.sleep(100);
+  });
+  await world.sleep(1000);
+  const startMs = world.scheduler.nowMs;
+  await one.db.close();
+  assert.ok(world.scheduler.nowMs - startMs < 500);
+  await writing;
+});
