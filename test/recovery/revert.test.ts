@@ -26,7 +26,7 @@ const entryOf = (token: string): number => Number(token.split(/[-_]/)[1]);
 const series = (count: number): string =>
   `(WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n)`;
 const SHARED_ENTRY =
-  "other clients' transactions in this entry would be reverted too. There are none if yours ran on version 0.15.0 or later, and changed at least 20 rows or came from the shell or the console";
+  'any other transactions in this entry are reverted too. From version 0.15.0, a transaction has its own entry if it changes 20 or more rows, or comes from the shell or the console';
 const SHOP = `CREATE TABLE customer (id INTEGER PRIMARY KEY, name, city); CREATE TABLE invoice (id INTEGER PRIMARY KEY, customer REFERENCES customer ON DELETE CASCADE);
   INSERT INTO customer VALUES (1, 'Ada', 'London'), (2, 'Grace', 'Paris'); INSERT INTO invoice VALUES (7, 2)`;
 

@@ -145,7 +145,7 @@ export async function planRevert(
 export async function sharedEntryWarnings({ reverted }: UndoPlan): Promise<string[]> {
   if (reverted.length === 0) return [];
   const warnings = [
-    `other clients' transactions in this entry would be reverted too. There are none if yours ran on version 0.15.0 or later, and changed at least ${SEPARATE_ENTRY_ROWS} rows or came from the shell or the console`,
+    `any other transactions in this entry are reverted too. From version 0.15.0, a transaction has its own entry if it changes ${SEPARATE_ENTRY_ROWS} or more rows, or comes from the shell or the console`,
   ];
   for (const { table, inserted, afterReader } of reverted) {
     if (inserted.length === 0) continue;
