@@ -106,7 +106,7 @@ export interface QueryResult<R = Row> extends ExecResult {
 export interface PoolOptions {
   /** The number of connections kept open while idle. Default 0. */
   readonly minConnections?: number | undefined;
-  /** The maximum number of connections. Writes leave one of them free for reads. Default 16, and one more for reads while writes occupy those. */
+  /** The maximum number of connections. Writes leave one of them free for reads. Default 16. Beside writes, reads then get one more, and one per open stream, up to 32. */
   readonly maxConnections?: number | undefined;
   /** Whether the connections share one socket, if the leader supports that. Default true. */
   readonly multiplex?: boolean | undefined;

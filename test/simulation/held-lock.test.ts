@@ -153,13 +153,40 @@ test('a write does not wait for the end of a transaction that keeps reading', ()
     await reading;
   }));
 
+async function openStream(db: Client): Promise<AsyncIterator<unknown>> {
+  const long = 'WITH c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c LIMIT 100000) SELECT zeroblob(1000) FROM c';
+  const rows = db.query(long)[Symbol.asyncIterator]();
+  await rows.next();
+  return rows;
+}
+
+test('in the default pool, reads continue beside a stream that opens after the writes have queued', () =>
+  LockWorld.run(async (world, operator) => {
+    await using db = await world.client({});
+    const streaming = world.sleep(50).then(() => openStream(db));
+    assert.deepEqual(await world.behindLock(operator, 800, () => times(20, () => db.exec(INSERT)), db), []);
+    await (
+      await streaming
+    ).return!();
+  }));
+
+test('a write gets its turn in a pool that is full of streams', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({});
+    const streams = await Promise.all(times(16, () => openStream(db)));
+    const write = db.exec(INSERT, [], { timeoutMs: 2000 });
+    const later = openStream(db);
+    await world.sleep(100);
+    await streams.pop()!.return!();
+    await write;
+    for (const rows of [...streams, await later]) await rows.return!();
+  }));
+
 test('an open stream does not use up the connection that writes leave for reads', () =>
   LockWorld.run(async (world, operator) => {
-    const long = 'WITH c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c LIMIT 100000) SELECT zeroblob(1000) FROM c';
     for (const maxConnections of [undefined, 3]) {
       await using db = await world.client({ maxConnections });
-      const rows = db.query(long)[Symbol.asyncIterator]();
-      await rows.next();
+      const rows = await openStream(db);
       assert.deepEqual(await world.behindLock(operator, 800, () => times(20, () => db.exec(INSERT)), db), []);
       await rows.return!();
     }

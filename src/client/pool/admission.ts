@@ -11,7 +11,7 @@ interface Waiting {
   readonly use: ConnectionUse;
 }
 
-/** A connection that is lent to a stream, or to a call other than a read. */
+/** A connection that is lent to a call other than a read. */
 interface Loan {
   /** Whether the borrower may keep the connection for long without the lock, or await another call of this pool. */
   isLongLived: boolean;
@@ -26,8 +26,10 @@ export class Admission<Waiter extends Waiting> {
   readonly #isLimitExplicit: boolean;
   readonly #waiters = { read: new Queue<Waiter>(), write: new Queue<Waiter>(), reserve: new Queue<Waiter>() };
   readonly #loans = new Map<PooledSession, Loan>();
+  /** The connections of open read streams, which last as long as the application wants. */
+  readonly #streams = new Set<PooledSession>();
 
-  /** Writes leave the last connection of an explicit limit free. Reads may exceed the default limit by one connection. */
+  /** Writes leave the last connection of an explicit limit free. Beside writes, reads may exceed the default limit. */
   constructor(maxConnections: number, isLimitExplicit: boolean) {
     this.#maxConnections = maxConnections;
     this.#isLimitExplicit = isLimitExplicit;
@@ -35,7 +37,9 @@ export class Admission<Waiter extends Waiting> {
 
   /** The number of connections that the pool may have now. */
   get capacity(): number {
-    return this.#maxConnections + (!this.#isLimitExplicit && this.#roomFor('reserve') === 0 ? 1 : 0);
+    const max = this.#maxConnections;
+    if (this.#isLimitExplicit || this.#loans.size === 0) return max;
+    return Math.min(2 * max, Math.max(max, this.#loans.size + this.#streams.size + 1));
   }
 
   admits(use: ConnectionUse): boolean {
@@ -44,7 +48,8 @@ export class Admission<Waiter extends Waiting> {
 
   #roomFor(use: ConnectionUse): number {
     if (use === 'read') return Infinity;
-    const room = Math.max(0, this.#maxConnections - this.#loans.size);
+    const used = this.#loans.size + (this.#isLimitExplicit ? this.#streams.size : 0);
+    const room = Math.max(0, this.#maxConnections - used);
     if (use === 'reserve' || !this.#isLimitExplicit || room === 0) return room;
     if (room > 1) return room - 1;
     return this.#hasLoan((session, { isLongLived }) => !isLongLived || session.mayUseLock) ? 0 : 1;
@@ -57,7 +62,7 @@ export class Admission<Waiter extends Waiting> {
 
   /** Whether a call has to wait for connections of which at least one holds the write lock or waits for it. */
   isBehindWriters(use: ConnectionUse): boolean {
-    const isFull = use === 'read' ? this.#loans.size >= this.capacity : !this.admits(use);
+    const isFull = use === 'read' ? this.#loans.size + this.#streams.size >= this.capacity : !this.admits(use);
     return isFull && this.#hasLoan(session => session.mayUseLock);
   }
 
@@ -84,7 +89,12 @@ export class Admission<Waiter extends Waiting> {
     if (use !== 'read') this.#loans.set(session, { isLongLived: use === 'reserve', isReviewed: false });
   }
 
+  streamOpened(session: PooledSession): void {
+    if (!this.#loans.has(session)) this.#streams.add(session);
+  }
+
   returned(session: PooledSession): void {
+    this.#streams.delete(session);
     this.#loans.delete(session);
   }
 

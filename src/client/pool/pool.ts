@@ -139,10 +139,10 @@ export class Pool implements LimitedPool {
     return session;
   }
 
-  /** Counts a borrowed connection like a reserved one, because its stream lasts as long as the application wants. */
+  /** Records that a borrowed connection serves a stream, so that other reads cannot count on it. */
   streamOpened(session: PooledSession): void {
     if (session.sharedCallCount > 0) return;
-    this.#admission.lent(session, 'reserve');
+    this.#admission.streamOpened(session);
     this.grow();
   }
 
