@@ -1,4 +1,4 @@
-/** Decides which call gets a pool's next connection, so that reads never wait for the write lock (design rules, "Pool admission"). */
+/** Decides which call gets a pool's next connection, and keeps one for reads while writes wait (design rules, "Pool admission"). */
 
 import { Queue } from '../../base/lib/queue.ts';
 import type { PooledSession } from './pooled-session.ts';

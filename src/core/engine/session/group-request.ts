@@ -67,6 +67,7 @@ export class GroupWrite extends GroupRequest {
     // Run a statement alone if it will be rejected, because only that code path reports the reason.
     if (level < PERMISSION_LEVEL.write || engine.writeRejection() !== undefined || this.#isKnownSlow) return false;
     const { key } = this.#request;
+    // SQL that is too long for a cache key has no history, and usually inserts many rows.
     return this.joinGroup(key === NO_KEY || database.largeWrites.has(key));
   }
 
