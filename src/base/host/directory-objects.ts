@@ -2,14 +2,13 @@
 
 import { link, opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
-import { RESERVED_FRACTION, reservedBytes, type DiskCapacity } from './disk-space.ts';
+import { reservedBytes, reservedInodes, type DiskCapacity } from './disk-space.ts';
 import { fileError, errorCodeOf } from './system-text.ts';
 import { realClock } from './real-clock.ts';
 import { ignoreMissingFile } from './types.ts';
 import type { ByteRange, Files, ListedObject, ListOptions, ObjectStore, Random, WriteOptions } from './types.ts';
 import { removeIfExists, writeAndClose } from './file-operations.ts';
 
-const MIN_RESERVED_INODES = 1000;
 const TEMPORARY_MARKER = '.part-';
 /** A temporary file older than this is assumed to be left over from a crash. */
 const ABANDONED_AGE_MS = 86_400_000;
@@ -146,14 +145,14 @@ export class DirectoryObjectStore implements ObjectStore {
         'LIMIT',
         `${this.name}: only ${Math.floor(freeBytes / 1024 ** 2)} MiB of disk space is free`,
         {
-          hint: `the archive leaves 10% of the disk free (${Math.ceil(bytes / 1024 ** 2)} MiB): free some space, or use another disk`,
+          hint: `the archive leaves ${Math.ceil(bytes / 1024 ** 2)} MiB of the disk free: free some space, or use another disk`,
         },
       );
     }
-    const inodes = Math.max(MIN_RESERVED_INODES, Math.ceil(RESERVED_FRACTION * totalInodes));
+    const inodes = reservedInodes(totalInodes);
     if (totalInodes > 0 && freeInodes <= share * inodes) {
       throw new DqliteError('LIMIT', `${this.name}: only ${freeInodes} inodes are free`, {
-        hint: `the archive leaves 10% of the inodes free (${inodes}): delete files, or use another disk`,
+        hint: `the archive leaves ${inodes} inodes free: delete files, or use another disk`,
       });
     }
   }

@@ -55,6 +55,8 @@ test('a file system that reports no size does not count as full', async t => {
   t.mock.method(fs.promises, 'statfs', async () => statfs);
   const { files } = nodejsHost();
   assert.equal(await files.freeBytes!(tmpdir()), Infinity);
+  t.mock.method(fs, 'statfsSync', () => statfs);
+  assert.equal(diskSpaceSync(tmpdir()).freeBytes, Infinity);
   statfs.blocks = 1;
   assert.equal(await files.freeBytes!(tmpdir()), 0);
 });

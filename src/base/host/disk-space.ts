@@ -4,6 +4,7 @@ import { execFileSync } from 'node:child_process';
 import fs from 'node:fs';
 
 export interface DiskCapacity {
+  /** Infinity if the file system reports no size, as ramfs and some FUSE file systems do. */
   readonly freeBytes: number;
   readonly totalBytes: number;
   readonly freeInodes: number;
@@ -23,11 +24,20 @@ const STAT_TIMEOUT_MS = 1000;
 const blockSizes = new Map<string, number>();
 
 /** The share of a disk that temporary files and archives leave free, because the log may need it. */
-export const RESERVED_FRACTION = 0.1;
+const RESERVED_FRACTION = 0.1;
 const MIN_RESERVED_BYTES = 1024 ** 3;
+const MAX_RESERVED_BYTES = 4 * 1024 ** 3;
+const MIN_RESERVED_INODES = 1000;
+const MAX_RESERVED_INODES = 100_000;
+
+const reserveOf = (total: number, min: number, max: number): number =>
+  Math.min(max, Math.max(min, Math.ceil(RESERVED_FRACTION * total)));
 
 export const reservedBytes = (totalBytes: number): number =>
-  Math.max(MIN_RESERVED_BYTES, RESERVED_FRACTION * totalBytes);
+  reserveOf(totalBytes, MIN_RESERVED_BYTES, MAX_RESERVED_BYTES);
+
+export const reservedInodes = (totalInodes: number): number =>
+  reserveOf(totalInodes, MIN_RESERVED_INODES, MAX_RESERVED_INODES);
 
 export const diskSpaceSync = (path: string): DiskCapacity => capacityFromStatfs(path, fs.statfsSync(path));
 
@@ -37,7 +47,8 @@ export const diskSpace = async (path: string): Promise<DiskCapacity> =>
 function capacityFromStatfs(path: string, statfs: Statfs): DiskCapacity {
   const { bavail, blocks, ffree, files } = statfs;
   const unit = blockSize(path, statfs);
-  return { freeBytes: bavail * unit, totalBytes: blocks * unit, freeInodes: ffree, totalInodes: files };
+  const freeBytes = blocks === 0 ? Infinity : bavail * unit;
+  return { freeBytes, totalBytes: blocks * unit, freeInodes: ffree, totalInodes: files };
 }
 
 /**

@@ -296,9 +296,7 @@ export class NodejsFiles implements Files {
 
   async freeBytes(directory: string): Promise<number> {
     try {
-      const { freeBytes, totalBytes } = await diskSpace(directory);
-      // ramfs and some FUSE file systems report 0 for both.
-      return totalBytes === 0 ? Infinity : freeBytes;
+      return (await diskSpace(directory)).freeBytes;
     } catch (error) {
       throw fileError(error as Error, directory);
     }

@@ -52,11 +52,12 @@ test('the directory backend keeps a reserve of free bytes and inodes, and writes
   const folder = temporaryDirectory(t);
   const write = (space: Partial<typeof ROOMY>, mayUseReserve = false): Promise<void> =>
     storeIn(folder, space).write('a/b.x', Buffer.from('x'), { mayUseReserve });
-  await assert.rejects(write({ freeBytes: 9 * GIB }), /only 9216 MiB of disk space is free/);
+  await assert.rejects(write({ freeBytes: 3 * GIB }), /only 3072 MiB of disk space is free/);
   await assert.rejects(write({ freeInodes: 99_000 }), /only 99000 inodes are free/);
   await assert.rejects(write({ freeInodes: 900, totalInodes: 2000 }), /only 900 inodes are free/);
   await assert.rejects(write({ freeInodes: 49_000 }, true), /only 49000 inodes are free/);
-  await write({ freeBytes: 9 * GIB, freeInodes: 99_000 }, true);
+  await write({ freeBytes: 3 * GIB, freeInodes: 99_000 }, true);
+  await write({ freeBytes: 5 * GIB, totalBytes: 500 * GIB, freeInodes: 200_000, totalInodes: 30_000_000 });
   // Btrfs reports no inodes at all.
   await write({ freeInodes: 0, totalInodes: 0 });
 });

@@ -10,8 +10,6 @@ import { reservedBytes, diskSpaceSync } from './disk-space.ts';
 import { fileError } from './system-text.ts';
 import { FileError, type TemporaryFile } from './types.ts';
 
-/** Caps the disk reserve. Temporary files are short-lived, so they may use more of a large disk than an archive may. */
-const MAX_RESERVED_BYTES = 4096 * MIB;
 /** Free space is checked whenever a file has grown by this much. */
 const SPACE_CHECK_INTERVAL_BYTES = 4 * MIB;
 
@@ -55,7 +53,7 @@ export class NodejsTemporaryFile extends NodejsBlockingFile implements Temporary
   #checkSpace(): void {
     const directory = this.handle.path;
     const { freeBytes, totalBytes } = this.withFileErrors(() => diskSpaceSync(directory));
-    const reserved = Math.min(reservedBytes(totalBytes), MAX_RESERVED_BYTES);
+    const reserved = reservedBytes(totalBytes);
     if (freeBytes >= reserved) return;
     const reason = `the last ${Math.ceil(reserved / MIB)} MiB of the disk are reserved for the log and snapshots`;
     throw new FileError('ENOSPC', directory, `${directory}: ${reason}`);
