@@ -2,11 +2,15 @@
 
 import assert from 'node:assert/strict';
 import dns from 'node:dns';
+import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
+import { hostname } from 'node:os';
 import { test, type TestContext } from 'node:test';
 import { freePort } from '../../../test/support/ports.ts';
 import { until } from '../../../test/support/wait.ts';
 import { accepts } from './acceptance.ts';
 import { lookUpHost, lookUpService } from './name-lookup.ts';
+import { realClock } from './real-clock.ts';
 
 const PATIENT = { timeoutMs: 30_000 };
 const failure = (code: string) => Object.assign(new Error(code), { code });
@@ -60,4 +64,45 @@ test('SRV records fall back to the last good answer, for the 1000 most recent na
   mock.mockImplementation(() => Promise.reject(failure('ETIMEOUT')));
   assert.deepEqual(await lookUpService('_db._tcp.1.test', PATIENT), records);
   await assert.rejects(lookUpService('_db._tcp.0.test', PATIENT), { code: 'ETIMEOUT' });
+});
+
+test('an SRV query outwaits a slow name server before it retries', async t => {
+  t.mock.method(dns.promises.Resolver.prototype, 'resolveSrv', async () => []);
+  const { mock } = t.mock.method(dns.promises, 'Resolver');
+  await lookUpService('_db._tcp.slow.test', PATIENT);
+  assert.ok((mock.calls[0]!.arguments as [dns.ResolverOptions])[0].timeout! >= 3000);
+});
+
+test('probes a name unless another source may resolve it first', { skip: process.platform !== 'linux' }, async t => {
+  const files: Record<string, string> = { '/etc/resolv.conf': 'nameserver 127.0.0.1', '/etc/hosts': '' };
+  const read = t.mock.method(fs, 'readFileSync', (file: string) => files[file]);
+  syncBuiltinESMExports();
+  t.after(() => {
+    read.mock.restore();
+    syncBuiltinESMExports();
+  });
+  let nowMs = realClock.monotonicMs();
+  t.mock.method(realClock, 'monotonicMs', () => (nowMs += 60_000));
+  const probe = t.mock.method(dns.promises.Resolver.prototype, 'resolve4', async () => ['127.0.0.1']);
+  t.mock.method(dns, 'lookup', (_name: string, _options: object, done: (error: Error) => void) =>
+    done(failure('EAI_AGAIN')),
+  );
+  for (const [sources, name, expected] of [
+    ['files dns myhostname', 'a.test', 'answered'],
+    ['files myhostname dns', 'b.test', 'probed'],
+    ['files mdns4_minimal [NOTFOUND=return] dns', 'c.test', 'probed'],
+    ['mymachines resolve [!UNAVAIL=return] files', 'd.test', 'probed'],
+    ['files mdns4_minimal [NOTFOUND=return] dns', 'e.local', 'skipped'],
+    ['files myhostname dns', hostname(), 'skipped'],
+    ['files ldap dns', 'f.test', 'skipped'],
+    ['files', 'g.test', 'skipped'],
+  ] as const) {
+    files['/etc/nsswitch.conf'] = `hosts:\t${sources}\n`;
+    probe.mock.resetCalls();
+    const outcome = await addressOf(name).then(
+      () => 'answered',
+      () => (probe.mock.callCount() > 0 ? 'probed' : 'skipped'),
+    );
+    assert.equal(outcome, expected, `${name} with ${sources}`);
+  }
 });

@@ -6,15 +6,16 @@
 import dns, { type LookupAddress, type SrvRecord } from 'node:dns';
 import { readFileSync } from 'node:fs';
 import type { LookupFunction } from 'node:net';
+import { hostname } from 'node:os';
 import { realClock } from './real-clock.ts';
 import { errorCodeOf } from './system-text.ts';
 import type { Timer } from './types.ts';
 
 /** Callers get the last good answer once a lookup has taken this long. */
 const OVERDUE_MS = 250;
-const RESOLVER_OPTIONS = { timeout: 600, tries: 4 };
-const PROBE_TIMEOUT_MS = 2000;
-const SRV_TIMEOUT_MS = 5000;
+const PROBE_TIMING: QueryTiming = { retryMs: 600, timeoutMs: 2000 };
+/** A retry discards the answer to the previous attempt, and the system's resolver is no fallback for SRV records. */
+const SRV_TIMING: QueryTiming = { retryMs: 3000, timeoutMs: 10_000 };
 /** The pause after an unanswered probe. */
 const SILENT_PAUSE_MS = 1000;
 /** The system's resolver gets a silent name again this long after it has failed on that name. */
@@ -23,6 +24,11 @@ const SETTINGS_MAX_AGE_MS = 5000;
 const MAX_NAMES = 1000;
 /** The name server has answered that the name has no such record. */
 const NOT_FOUND_CODES = ['ENOTFOUND', 'ENODATA'];
+
+interface QueryTiming {
+  readonly retryMs: number;
+  readonly timeoutMs: number;
+}
 
 export interface LookupLimits {
   readonly timeoutMs: number;
@@ -117,7 +123,7 @@ class ServiceName extends CachedName<SrvRecord[]> {
   protected async refresh(): Promise<void> {
     if (this.#isPending) return;
     this.#isPending = true;
-    const query = withResolver(SRV_TIMEOUT_MS, resolver => {
+    const query = withResolver(SRV_TIMING, resolver => {
       // The application may have called `dns.setServers`.
       const servers = dns.promises.getServers();
       if (servers.join() !== resolver.getServers().join()) resolver.setServers(servers);
@@ -202,8 +208,11 @@ export function socketLookup(limits: LookupLimits): LookupFunction {
 
 // --- Direct queries, which need no thread ---------------------------------------------------------------------------
 
-async function withResolver<T>(timeoutMs: number, query: (resolver: dns.promises.Resolver) => Promise<T>): Promise<T> {
-  const resolver = new dns.promises.Resolver(RESOLVER_OPTIONS);
+async function withResolver<T>(
+  { retryMs, timeoutMs }: QueryTiming,
+  query: (resolver: dns.promises.Resolver) => Promise<T>,
+): Promise<T> {
+  const resolver = new dns.promises.Resolver({ timeout: retryMs, tries: 4 });
   const timer = realClock.setTimer(timeoutMs, () => resolver.cancel());
   try {
     return await query(resolver);
@@ -216,10 +225,12 @@ async function withResolver<T>(timeoutMs: number, query: (resolver: dns.promises
 async function probeNameServer(name: string): Promise<string[] | 'silent'> {
   const queries = queriesFor(name.toLowerCase());
   if (queries.length === 0) return [];
-  return withResolver(PROBE_TIMEOUT_MS, async resolver => {
+  return withResolver(PROBE_TIMING, async resolver => {
     for (const query of queries) {
       try {
-        return await resolver.resolve4(query);
+        const addresses = await resolver.resolve4(query);
+        // Any other source may override the name server, so the answer then only shows that it is not silent.
+        return hostSources().slice(0, 2).join(' ') === 'files dns' ? addresses : [];
       } catch (error) {
         if (errorCodeOf(error) !== 'ENOTFOUND') throw error;
       }
@@ -234,13 +245,32 @@ function queriesFor(name: string): string[] {
   if (name === 'localhost' || process.platform !== 'linux' || isOtherRuntime) return [];
   if (['LOCALDOMAIN', 'RES_OPTIONS', 'HOSTALIASES'].some(variable => variable in process.env)) return [];
   const settings = readSettings('/etc/resolv.conf');
-  const hasOtherSource = /^hosts:(?! ?files dns\b)/m.test(readSettings('/etc/nsswitch.conf'));
-  if (settings === '' || hasOtherSource || readSettings('/etc/hosts').includes(` ${name} `)) return [];
+  if (settings === '' || !reachesNameServer(name.replace(/\.$/, ''))) return [];
   if (name.endsWith('.')) return [name];
   const domains = [...settings.matchAll(/^(?:search|domain) (.*)/gm)].at(-1)?.[1]!.match(/\w\S*/g) ?? [];
   const searched = domains.map(domain => `${name}.${domain}`);
   const minDots = Number([...settings.matchAll(/ ndots:(\d+)/g)].at(-1)?.[1] ?? 1);
   return name.split('.').length > minDots ? [name, ...searched] : [...searched, name];
+}
+
+/** Returns the sources of host names in nsswitch.conf(5), without their actions. */
+function hostSources(): string[] {
+  const line = /^hosts:(.*)/m.exec(readSettings('/etc/nsswitch.conf'))?.[1] ?? 'files dns';
+  return line.replaceAll(/\[.*?\]/g, ' ').match(/\S+/g) ?? [];
+}
+
+/** Whether the system needs DNS for a name. A silent name server must not delay a name that an earlier source resolves. */
+function reachesNameServer(name: string): boolean {
+  if (readSettings('/etc/hosts').includes(` ${name} `)) return false;
+  const isOwn = name === hostname().toLowerCase() || name.endsWith('.localhost');
+  const isMulticast = name.endsWith('.local');
+  const mayResolve = (source: string): boolean => {
+    if (source === 'myhostname') return isOwn;
+    if (source === 'mymachines') return !name.includes('.');
+    return /^mdns[46]?_minimal$/.test(source) ? isMulticast : source !== 'files';
+  };
+  const source = hostSources().find(mayResolve);
+  return source === 'dns' || (source === 'resolve' && !isOwn && !isMulticast);
 }
 
 const settingsFiles = new Map<string, { readonly text: string; readonly readMs: number }>();
