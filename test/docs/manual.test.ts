@@ -42,3 +42,9 @@ test('the pages that messages, comments and deployment files name exist', () => 
     }
   }
 });
+
+test('commands have no comments, which an interactive zsh passes as arguments', () => {
+  for (const page of [...PAGES, '../README.md'])
+    for (const [block] of read('docs', page).matchAll(/```(?:console|sh|bash)\n.*?```/gs))
+      assert.doesNotMatch(block, /\s#\s/, page);
+});

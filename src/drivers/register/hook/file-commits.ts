@@ -71,16 +71,16 @@ interface FinishingStream {
   readonly autoClose: boolean;
 }
 
-const { O_WRONLY, O_RDWR, O_CREAT, O_TRUNC, O_DSYNC } = fs.constants;
+const { O_WRONLY, O_RDWR, O_CREAT, O_TRUNC, O_SYNC, O_DSYNC } = fs.constants;
 
 const hasWriteFlags = (flags: unknown): boolean =>
   typeof flags === 'number'
     ? (flags & (O_WRONLY | O_RDWR | O_CREAT | O_TRUNC)) !== 0
     : typeof flags === 'string' && /[wa+]/.test(flags);
 
-/** Whether each write must be durable. O_SYNC includes O_DSYNC. */
+/** Whether each write must be durable. On macOS, O_SYNC does not include O_DSYNC. */
 const hasSyncFlags = (flags: unknown): boolean =>
-  typeof flags === 'number' ? (flags & O_DSYNC) !== 0 : typeof flags === 'string' && flags.includes('s');
+  typeof flags === 'number' ? (flags & (O_SYNC | O_DSYNC)) !== 0 : typeof flags === 'string' && flags.includes('s');
 
 function descriptorOf(value: unknown): number | undefined {
   const descriptor = typeof value === 'object' && value !== null && 'fd' in value ? value.fd : value;
