@@ -1,7 +1,7 @@
 /** Invalid command lines and requests for help: `usage.txt`. */
 
 import assert from 'node:assert/strict';
-import { readdirSync } from 'node:fs';
+import { accessSync, constants, readdirSync } from 'node:fs';
 import { test } from 'node:test';
 import { run } from '../support/child.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
@@ -35,3 +35,5 @@ test('the CLI reports that the Node.js version is too old', async t => {
   assert.deepEqual({ code, stdout }, { code: 1, stdout: '' });
   assert.match(stderr, /^dqlite-node: Node 20\.19 or newer is required, but this is Node 18\.20\.8/);
 });
+
+test('main.js is executable', () => accessSync(MAIN, constants.X_OK));
