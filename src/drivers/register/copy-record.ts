@@ -52,7 +52,7 @@ export function syncDirectory(directory: string): void {
   }
 }
 
-const hashedPath = (directory: string, key: string): string =>
+export const hashedPath = (directory: string, key: string): string =>
   path.join(directory, createHash('sha256').update(key).digest('hex').slice(0, 32));
 
 /** If `file` was a database's configured path before that path changed, returns the database name. `file` must be canonical. */
@@ -61,9 +61,10 @@ export function formerDatabaseAt(nodeDirectory: string, file: string): string | 
   return fs.existsSync(marker) ? fs.readFileSync(marker, 'utf8') : undefined;
 }
 
-function readRecord(file: string): PublishRecord | undefined {
+/** Returns undefined if the record is missing or incomplete. */
+export function readRecord<Content = PublishRecord>(file: string): Content | undefined {
   try {
-    return JSON.parse(fs.readFileSync(file, 'utf8')) as PublishRecord;
+    return JSON.parse(fs.readFileSync(file, 'utf8')) as Content;
   } catch (error) {
     if (error instanceof SyntaxError || (error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
     throw error;

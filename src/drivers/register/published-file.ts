@@ -16,6 +16,7 @@ import { isMarkedCopy, markCopy } from './copy-mark.ts';
 import { CopyRecord, statSignature, syncDirectory, TEMP_PREFIX, WRITE_VERSION_OFFSET } from './copy-record.ts';
 import type { CopyIdentity } from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';
+import { ImportedOriginals, signatureWithWal } from './imported-originals.ts';
 import { assertUnwrittenCopy, headerHashOf } from './invariants.ts';
 import { transferTargetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
@@ -103,6 +104,7 @@ export class PublishedFile {
     if (hasContent(`${this.#file}-wal`) && !fs.existsSync(this.#file)) await this.#resumeSetAside(catalog);
     if (record.state !== 'unknown') return;
     const stat = statSignature(this.#file);
+    const signature = signatureWithWal(this.#file);
     const fingerprint = await fingerprintOf(this.#file).catch((error: unknown) => {
       if (error instanceof DqliteError) return undefined;
       throw error;
@@ -128,7 +130,7 @@ export class PublishedFile {
       if (!isKnown || !isStable) throw this.#fileChangedError(suggestsImport);
       if (isTouched)
         record.write({ ...published, copies: [{ stat: stat!, fingerprint, header: headerHashOf(this.#file) }] });
-      else this.#setAside(fingerprint);
+      else this.#setAside(fingerprint, signature);
       return false;
     });
     if (mustRetry) await this.verify(catalog, attemptsLeft - 1);
@@ -145,16 +147,19 @@ export class PublishedFile {
     }
   }
 
-  #setAside(fingerprint: string): void {
+  #setAside(fingerprint: string, signature: string): void {
     const file = this.#file;
     const target = importedPathOf(file, fingerprint);
+    new ImportedOriginals(this.#options.node.directory).add({ file: target, fingerprint, signature });
     this.record.setAppWritten(false);
     this.record.setMode(fs.statSync(file).mode);
     // Deleting the journal is safe: a file with a hot journal would have had no fingerprint.
     for (const suffix of ['-shm', '-journal']) fs.rmSync(file + suffix, { force: true });
     fs.renameSync(file, target);
     if (fs.existsSync(`${file}-wal`)) fs.renameSync(`${file}-wal`, `${target}-wal`);
-    this.#options.report(`dqlite-node moved ${file} to ${target}. The cluster has its data, so you can delete it`);
+    this.#options.report(
+      `dqlite-node moved ${file} to ${target}. The cluster has its data. Keep the file until every process that had it open has stopped, also in other containers: dqlite-node reports later writes to it`,
+    );
   }
 
   /** Finishes an interrupted `#setAside`: a crash between its two renames leaves the write-ahead log at the old path. */

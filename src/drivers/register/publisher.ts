@@ -6,6 +6,7 @@ import { CommitWatch } from './commit-watch.ts';
 import { CopyRecord } from './copy-record.ts';
 import { headerOf } from './fingerprint.ts';
 import { importOrVerify, isTransient, requireClosed } from './first-start.ts';
+import { changedOriginalsMessage, ImportedOriginals } from './imported-originals.ts';
 import { HOOK_ADVICE } from './replication-check.ts';
 import type { FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
@@ -62,6 +63,9 @@ export class FilePublisher {
     foreign: [],
     backups: [],
   };
+  /** The originals of imported files that were written after the import. */
+  changedOriginals: readonly string[] = [];
+  readonly #originals: ImportedOriginals;
   readonly #options: PublishOptions;
   readonly #catalog: FileCatalog;
   readonly #entries = new Map<string, PublishedDatabase>();
@@ -80,6 +84,7 @@ export class FilePublisher {
   private constructor(options: PublishOptions, catalog: FileCatalog) {
     this.#options = options;
     this.#catalog = catalog;
+    this.#originals = new ImportedOriginals(options.node.directory);
   }
 
   start(): void {
@@ -88,6 +93,7 @@ export class FilePublisher {
     this.#repeat(roundMs, roundMs, () => this.#publishRound());
     this.#repeat(SEARCH_INTERVAL_MS, SEARCH_INTERVAL_MS, () => this.#findNewFiles());
     this.#repeat(CHECK_INTERVAL_MS, CHECK_INTERVAL_MS, () => this.#checkFiles());
+    this.#repeat(0, CHECK_INTERVAL_MS, () => this.#checkOriginals());
   }
 
   #repeat(delayMs: number, periodMs: number, work: () => Promise<void>): void {
@@ -132,6 +138,13 @@ export class FilePublisher {
       if (wasSuspect && entry.isSuspect)
         await this.#ignoreErrorIfDeleted(database, () => entry.file.verify(this.#catalog));
     }
+  }
+
+  async #checkOriginals(): Promise<void> {
+    const reported = new Set(this.changedOriginals);
+    this.changedOriginals = await this.#originals.findChanged();
+    for (const file of this.changedOriginals)
+      if (!reported.has(file)) this.#options.report(`dqlite-node: ${changedOriginalsMessage([file])}`);
   }
 
   /** Forgets the databases that any process has deleted, and removes their copies. */

@@ -10,6 +10,7 @@ import type { Concern } from '../../protocol/lease/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { FileCatalog } from './catalog.ts';
 import { importFiles, isTransient, signatureOfFiles, type ImportFilesOptions } from './first-start.ts';
+import { changedOriginalsMessage } from './imported-originals.ts';
 import { formatList } from './replication-check.ts';
 import { MachineTable, type MachineRow } from './machines.ts';
 import { ReplicatedFiles } from './patterns.ts';
@@ -70,10 +71,16 @@ export class SupervisedFiles {
       return files.length === 0 ? [] : [{ severity, message }];
     };
     return [
+      ...this.#originalConcerns,
       ...concernOf(this.#mayHaveWritten ? 'problem' : 'warning', foreign),
       ...concernOf('warning', backups),
       ...this.#sharedDbConcerns,
     ];
+  }
+
+  get #originalConcerns(): Concern[] {
+    const files = this.publisher!.changedOriginals;
+    return files.length === 0 ? [] : [{ severity: 'problem', message: changedOriginalsMessage(files) }];
   }
 
   get #blockingConcern(): Concern | undefined {

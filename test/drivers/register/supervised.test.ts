@@ -90,6 +90,26 @@ test('a suspended application stays suspended after a supervisor restart, and ot
   assert.deepEqual(valuesIn(cluster.fileOf(0)), ['imported']);
 });
 
+test('a write to the original of an imported file is a problem, also after a restart, until the file is removed', async t => {
+  await using cluster = await start(t);
+  await importFiles(cluster.optionsOf(0));
+  const directory = path.dirname(cluster.fileOf(0));
+  const original = path.join(
+    directory,
+    fs.readdirSync(directory).find(name => name.includes('.imported-'))!,
+  );
+  const first = cluster.supervise(0);
+  await reports(first, /^$/);
+  fs.writeFileSync(original, fileWith('imported', 'late'));
+  const problem = /^problem: \S+imported-\w{8} changed after the import.* Do not delete/;
+  await reports(first, problem);
+  await first.close();
+  const restarted = cluster.supervise(0);
+  await reports(restarted, problem);
+  fs.rmSync(original);
+  await reports(restarted, /^$/);
+});
+
 test('a changed file suspends the application even if the disk is too full to compare it', async t => {
   await using cluster = await start(t);
   const active = cluster.supervise(0);
