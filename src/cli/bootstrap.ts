@@ -32,10 +32,11 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = clusterTargetOf(values);
   const startMs = performance.now();
   let printed = '';
-  const onWait = ({ message, sqliteName }: DqliteError): void => {
+  const onWait = ({ message, hint, sqliteName }: DqliteError): void => {
     if (message === printed || performance.now() - startMs < WAIT_NOTICE_DELAY_MS) return;
     printed = message;
     printErrorText(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${STARTUP_WAIT_MS / 1000}s`}: ${message}`);
+    if (hint !== undefined) printErrorText(`  hint: ${hint}`);
   };
   const { cluster } = new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: STARTUP_WAIT_MS });
   const isNew = await cluster.bootstrap({ timeoutMs: RESPONSE_TIMEOUT_MS, onWait }).catch((error: unknown) => {

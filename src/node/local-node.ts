@@ -1,6 +1,6 @@
 /** A dqlite node that runs in the current thread. It wires together storage, replication and the client services. */
 
-import { nodejsHost, silentLogger, waitAtMost } from '../base/host/index.ts';
+import { nodejsHost, silentLogger, waitAtMost, warnOfLoopbackName } from '../base/host/index.ts';
 import type { MonitoredTask, ByteStream, Logger, PeerKind, Protection, Timer } from '../base/host/index.ts';
 import { bytesToKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
 import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
@@ -93,9 +93,12 @@ export class LocalNode implements RunningNode {
         await Promise.race([replica.witness.stalenessChecked, startRefused]);
         await Promise.race([new Promise<void>(resolve => engine.whenReady(resolve)), startRefused]);
       }
-      const boundAddress = await acceptor.listen(options.bind ?? options.address);
+      const listenAddress = options.bind ?? options.address;
+      const boundAddress = await acceptor.listen(listenAddress);
+      warnOfLoopbackName(logger, listenAddress, boundAddress, '--bind (the bind option)');
       if (options.dial === undefined) await acceptor.listen(options.address, parts.encryption.channels);
       const httpAddress = await http.listen(options.insecure === true);
+      if (httpAddress !== undefined) warnOfLoopbackName(logger, options.http!.address, httpAddress, '--http');
       await Promise.race([startRefused, Promise.resolve()]);
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
       if (joiner !== undefined) node.#join(joiner, failed);

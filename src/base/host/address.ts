@@ -60,6 +60,12 @@ export function isLoopback(address: string): boolean {
 
 const LOOPBACK = /^(?:localhost|127(?:\.\d+){3}|\[::1\]|\[::ffff:7f[\da-f]{2}:[\da-f]+\])$/;
 
+/** Returns whether the host is a name for other machines to use: neither an IP address nor `localhost`. Never throws. */
+export function hasMachineName(address: string): boolean {
+  const host = hostOf(address);
+  return /^[\w.-]+$/.test(host) && !/^[\d.]+$|(?:^|\.)localhost$/i.test(host);
+}
+
 /** Returns whether the address stands for all interfaces. It can be listened on, but not connected to. */
 export function isWildcard(address: string): boolean {
   const parsed = parseAddress(address);

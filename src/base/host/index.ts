@@ -1,5 +1,6 @@
 export * from './types.ts';
 export {
+  hasMachineName,
   hostOf,
   isLoopback,
   isSrvName,
@@ -10,6 +11,7 @@ export {
 } from './address.ts';
 export { parseRestorePoint, parseTime, formatLocalTime } from './time-text.ts';
 export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
+export { warnOfLoopbackName } from './loopback-name.ts';
 export { systemErrorText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
 export { repeatEvery, sleep, waitAtMost } from './timers.ts';

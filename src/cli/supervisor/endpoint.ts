@@ -2,6 +2,7 @@
 
 import net from 'node:net';
 import { socketLookup } from '../../base/host/index.ts';
+import { boundAddress } from '../../base/host/socket-address.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 
 export interface Endpoint {
@@ -56,8 +57,8 @@ export async function checkPortFree(to: Endpoint): Promise<void> {
   if (await probeEndpoint(to)) throw new Error(`another process listens on ${addressText(to)}`);
 }
 
-/** Starts listening. `option` names the flag in the error message. Rejects with DqliteError CONFIGURATION. */
-export function listenOn(server: net.Server, endpoint: Endpoint, option: string): Promise<void> {
+/** Resolves with the bound address. `option` names the flag in the error message. Rejects with DqliteError CONFIGURATION. */
+export function listenOn(server: net.Server, endpoint: Endpoint, option: string): Promise<string> {
   return new Promise((resolve, reject) => {
     // Keep the handler installed, so that a failed accept later on does not crash the process.
     server.on('error', (cause: NodeJS.ErrnoException) => {
@@ -65,6 +66,6 @@ export function listenOn(server: net.Server, endpoint: Endpoint, option: string)
       const hint = 'choose a free port on an address of this machine';
       reject(new DqliteError('CONFIGURATION', message, { cause, hint }));
     });
-    server.listen({ ...endpoint }, resolve);
+    server.listen({ ...endpoint }, () => resolve(boundAddress(server)));
   });
 }

@@ -39,8 +39,8 @@ export class Forwarder {
     this.#server.maxConnections = MAX_CONNECTIONS;
   }
 
-  /** Starts accepting connections. Rejects with DqliteError CONFIGURATION. */
-  listen(endpoint: Endpoint): Promise<void> {
+  /** Starts accepting connections, and resolves with the bound address. Rejects with DqliteError CONFIGURATION. */
+  listen(endpoint: Endpoint): Promise<string> {
     return listenOn(this.#server, endpoint, '--listen');
   }
 

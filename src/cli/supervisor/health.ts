@@ -1,8 +1,9 @@
 /** The HTTP server of `--health`, which a load balancer polls to find the machine that runs the application. */
 
 import http from 'node:http';
+import { warnOfLoopbackName, type Logger } from '../../base/host/index.ts';
 import type { MachineState } from '../../protocol/lease/index.ts';
-import { listenOn, type Endpoint } from './endpoint.ts';
+import { addressText, listenOn, type Endpoint } from './endpoint.ts';
 
 export interface Health {
   /** `waiting`: the supervisor is waiting for its cluster, or for the first import. */
@@ -15,7 +16,7 @@ export interface Health {
 const MAX_CONNECTIONS = 1000;
 
 /** Serves `/active` and `/live`, and returns a function that stops serving. Rejects with DqliteError CONFIGURATION. */
-export async function serveHealth(endpoint: Endpoint, read: () => Health): Promise<() => void> {
+export async function serveHealth(endpoint: Endpoint, read: () => Health, logger: Logger): Promise<() => void> {
   const server = http.createServer(({ url = '' }, response) => {
     const health = read();
     const path = url.split('?', 1)[0];
@@ -25,6 +26,7 @@ export async function serveHealth(endpoint: Endpoint, read: () => Health): Promi
     response.end(`${JSON.stringify(isKnown ? health : { error: 'not found: use /active or /live' })}\n`);
   });
   server.maxConnections = MAX_CONNECTIONS;
-  await listenOn(server, endpoint, '--health');
+  const boundAddress = await listenOn(server, endpoint, '--health');
+  warnOfLoopbackName(logger, addressText(endpoint), boundAddress, '--health');
   return () => server.close().closeAllConnections();
 }

@@ -1,6 +1,6 @@
 /** Runs a supervisor on the real operating system: spawns the application, opens the ports and handles signals. */
 
-import { waitAtMost, type Host, type Logger } from '../../base/host/index.ts';
+import { waitAtMost, warnOfLoopbackName, type Host, type Logger } from '../../base/host/index.ts';
 import type { Concern, MachineStatus } from '../../protocol/lease/index.ts';
 import { ApplicationProcess, type ProcessOptions } from './application-process.ts';
 import { checkStandbyPort, watchCommand } from './command-check.ts';
@@ -76,16 +76,19 @@ export class Machine {
 
   /** Opens the ports and begins to handle signals. Rejects with DqliteError CONFIGURATION. */
   async open(): Promise<void> {
-    const { listen, health } = this.#options;
+    const { listen, health, logger } = this.#options;
     for (const signal of STOP_SIGNALS) this.#handleSignal(signal, () => this.#onStopSignal(signal));
     for (const signal of FORWARDED_SIGNALS) this.#handleSignal(signal, () => this.#process?.signal(signal));
-    if (listen !== undefined) await this.#forwarder.listen(listen.endpoint);
+    if (listen !== undefined) {
+      const boundAddress = await this.#forwarder.listen(listen.endpoint);
+      warnOfLoopbackName(logger, addressText(listen.endpoint), boundAddress, '--listen');
+    }
     if (health === undefined) return;
     const read = (): Health => {
       const { state = 'waiting', lease } = this.#supervisor ?? {};
       return { state: this.#options.isWaiting() ? 'waiting' : state, active: lease?.active, epoch: lease?.epoch };
     };
-    this.#cleanUps.push(await serveHealth(health, read));
+    this.#cleanUps.push(await serveHealth(health, read, logger));
   }
 
   #handleSignal(signal: NodeJS.Signals, handler: () => void): void {

@@ -1,6 +1,6 @@
 /** Inspects and changes cluster membership (wire spec sections 3.1, 3.9 to 3.16). Each call opens a new connection. */
 
-import { sleep } from '../../base/host/index.ts';
+import { hasMachineName, sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { withBigintToJson } from '../../base/lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
@@ -125,8 +125,8 @@ export class Cluster {
         }
         // Extend the deadline during a restore. If the caller gave up and restarted its process, the restore would start over.
         if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
-        else if (clock.monotonicMs() >= endMs) throw error;
-        options?.onWait?.(error);
+        else if (clock.monotonicMs() >= endMs) throw withBindHint(error);
+        options?.onWait?.(withBindHint(error));
         await sleep(clock, BOOTSTRAP_RETRY_MS + (random.uint32() % BOOTSTRAP_RETRY_MS), true);
       }
     }
@@ -534,4 +534,15 @@ export async function checkDatabaseExists(cluster: Cluster, database: string): P
         ? 'no database has been created yet'
         : `its databases are ${names.slice(0, MAX_LISTED_NAMES).join(', ')}${more}`,
   });
+}
+
+/** Explains a refused connection to a host name. It parses the message, because a node relays its own refusals as text. */
+function withBindHint(error: DqliteError): DqliteError {
+  const { code, message, sqliteCode, committed, cause } = error;
+  const address = /cannot connect to (\S+): .*ECONNREFUSED/.exec(message)?.[1];
+  if (error.hint !== undefined || address === undefined || !hasMachineName(address)) return error;
+  const hint =
+    `if ${address} is running, its own machine may resolve that name to a loopback address, as Debian and Ubuntu do: ` +
+    'start that node with --bind IP:PORT (the bind option), or correct its /etc/hosts';
+  return new DqliteError(code, message, { sqliteCode, committed, cause, hint });
 }
