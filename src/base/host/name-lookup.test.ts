@@ -10,6 +10,7 @@ import { freePort } from '../../../test/support/ports.ts';
 import { until } from '../../../test/support/wait.ts';
 import { accepts } from './acceptance.ts';
 import { lookUpHost, lookUpService } from './name-lookup.ts';
+import { serversAt } from './nodejs-net.ts';
 import { realClock } from './real-clock.ts';
 
 const PATIENT = { timeoutMs: 30_000 };
@@ -66,10 +67,13 @@ test('SRV records fall back to the last good answer, for the 1000 most recent na
   await assert.rejects(lookUpService('_db._tcp.0.test', PATIENT), { code: 'ETIMEOUT' });
 });
 
-test('an SRV query outwaits a slow name server before it retries', async t => {
-  t.mock.method(dns.promises.Resolver.prototype, 'resolveSrv', async () => []);
+test('an SRV query outwaits a slow name server before it retries or gives up', async t => {
+  t.mock.method(dns.promises.Resolver.prototype, 'resolveSrv', async () => [{ name: 'a.test', port: 1 }]);
   const { mock } = t.mock.method(dns.promises, 'Resolver');
-  await lookUpService('_db._tcp.slow.test', PATIENT);
+  const timers = t.mock.method(realClock, 'setTimer');
+  const servers = serversAt('_db._tcp.slow.test');
+  for (const [delayMs, expire] of timers.mock.calls.map(call => call.arguments)) if (delayMs < 3000) expire();
+  assert.deepEqual(await servers, ['a.test:1']);
   assert.ok((mock.calls[0]!.arguments as [dns.ResolverOptions])[0].timeout! >= 3000);
 });
 

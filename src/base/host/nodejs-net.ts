@@ -19,7 +19,7 @@ import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
  */
 const BACKLOG = 4096;
 const DISCOVERY_TIMEOUT_MS = 2000;
-const CURRENT_DISCOVERY_TIMEOUT_MS = 30_000;
+const LONG_DISCOVERY_TIMEOUT_MS = 30_000;
 /** Idle time before the first keep-alive probe. */
 export const KEEP_ALIVE_MS = 60_000;
 const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
@@ -98,7 +98,9 @@ export class NodejsNet implements Net {
 export function serversAt(address: string, mustBeCurrent = false): Promise<readonly string[]> | undefined {
   const parsed = parseAddress(address);
   if (parsed.kind !== 'tcp' || net.isIP(parsed.host) !== 0 || parsed.host === 'localhost') return undefined;
-  const limits = { timeoutMs: mustBeCurrent ? CURRENT_DISCOVERY_TIMEOUT_MS : DISCOVERY_TIMEOUT_MS, mustBeCurrent };
+  // A host name can be dialed without this answer, but an SRV name cannot.
+  const needsAnswer = mustBeCurrent || isSrvName(address);
+  const limits = { timeoutMs: needsAnswer ? LONG_DISCOVERY_TIMEOUT_MS : DISCOVERY_TIMEOUT_MS, mustBeCurrent };
   const found = isSrvName(address) ? resolveSrvTargets(address, limits) : resolveHostName(address, parsed, limits);
   // If DNS fails, return the address as is. Connecting to it then reports what is wrong with the name.
   return found.catch(() => [address]);
