@@ -173,6 +173,7 @@ export function warnOfSecondCluster({ id, join }: NodeOptions, { servers }: Conf
   if (!mayBootstrap || servers.length < 2) return;
   logger.warn(
     { join: servers.map(({ address }) => address).join(',') },
-    'start this node with --join and these addresses: without, it founds a second cluster if it ever loses its directory',
+    'start this node with --join and these addresses, or it bootstraps a second cluster if it loses its directory. ' +
+      'If an application such as LXD manages the members, omit --join, and never restart this node with an empty directory',
   );
 }
