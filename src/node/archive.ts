@@ -27,7 +27,7 @@ export async function startArchiver(
   });
   replica.whenApplied(index => archiver.onApplied(index));
   replica.firstIndexForArchive = () => archiver.firstNeededIndex;
-  replica.eraser.isArchived = index => archiver.pollEntry(index);
+  replica.pollArchive = index => archiver.pollEntry(index);
   replica.identity.mayCreateId = () => archiver.hasQueriedMembers;
   encryption.onRenewed = () => archiver.secretsChanged();
   archiver.start();

@@ -36,7 +36,7 @@ const MUTANTS = [
   },
   {
     what: 'the archive is not awaited',
-    patch: { file: ERASER, find: '!this.isArchived(index)', replace: 'false' },
+    patch: { file: ERASER, find: '!this.#loop.pollArchive(index)', replace: 'false' },
     failure: /compacted before they were archived/,
   },
   {

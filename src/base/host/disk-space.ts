@@ -2,6 +2,7 @@
 
 import { execFileSync } from 'node:child_process';
 import fs from 'node:fs';
+import { HEADROOM_BYTES, HEADROOM_FRACTION, HEADROOM_INODES } from '../lib/disk-limits.ts';
 
 export interface DiskCapacity {
   /** Infinity if the file system reports no size, as ramfs and some FUSE file systems do. */
@@ -23,21 +24,12 @@ const STAT_TIMEOUT_MS = 1000;
 /** Cached block sizes from the `stat` command, by device and transfer size. */
 const blockSizes = new Map<string, number>();
 
-/** The share of a disk that temporary files and archives leave free, because the log may need it. */
-const RESERVED_FRACTION = 0.1;
-const MIN_RESERVED_BYTES = 1024 ** 3;
-const MAX_RESERVED_BYTES = 4 * 1024 ** 3;
-const MIN_RESERVED_INODES = 1000;
-const MAX_RESERVED_INODES = 100_000;
+const reserveOf = (total: number, { min, max }: { readonly min: number; readonly max: number }): number =>
+  Math.min(max, Math.max(min, Math.ceil(HEADROOM_FRACTION * total)));
 
-const reserveOf = (total: number, min: number, max: number): number =>
-  Math.min(max, Math.max(min, Math.ceil(RESERVED_FRACTION * total)));
+export const reservedBytes = (totalBytes: number): number => reserveOf(totalBytes, HEADROOM_BYTES);
 
-export const reservedBytes = (totalBytes: number): number =>
-  reserveOf(totalBytes, MIN_RESERVED_BYTES, MAX_RESERVED_BYTES);
-
-export const reservedInodes = (totalInodes: number): number =>
-  reserveOf(totalInodes, MIN_RESERVED_INODES, MAX_RESERVED_INODES);
+export const reservedInodes = (totalInodes: number): number => reserveOf(totalInodes, HEADROOM_INODES);
 
 export const diskSpaceSync = (path: string): DiskCapacity => capacityFromStatfs(path, fs.statfsSync(path));
 

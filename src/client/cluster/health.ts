@@ -1,6 +1,7 @@
 /** Decides whether a cluster is healthy, for `status`, the metrics, the alerts and the console (design rules, "Health"). */
 
 import { formatBytes } from '../../base/lib/bytes-text.ts';
+import { MIN_FREE_BYTES } from '../../base/lib/disk-limits.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { ApplicationStatus } from '../../protocol/lease/index.ts';
 import { REPLACE_AFTER_MS, type ArchiveReport, type NodeReport } from '../../protocol/report.ts';
@@ -169,22 +170,41 @@ function timingIssues({ id, address }: MemberStatus, { replies, leaderReply }: H
 }
 
 /** Reports a member that could not catch up after falling behind. It must keep its old data until a snapshot is complete. */
-function snapshotSpaceIssues(
-  { id, address }: MemberStatus,
-  { members, replies, leaderReply }: HealthInputs,
-): HealthIssue[] {
-  const sender = leaderReply?.report?.metrics;
-  const receiver = reportOf(replies, { id })?.metrics;
-  // A node that cannot measure its free space reports 0, and early versions report nothing.
-  if (members.length < 2 || !sender?.diskBytes || !receiver?.diskFreeBytes) return [];
+function snapshotSpaceIssues(member: MemberStatus, inputs: HealthInputs): HealthIssue[] {
+  const { address } = member;
+  const sender = inputs.leaderReply?.report?.metrics;
+  const receiver = reportOf(inputs.replies, member)?.metrics;
+  if (inputs.members.length < 2 || sender === undefined || receiver === undefined) return [];
   // Forks share pages, so a snapshot can be much smaller than the databases.
-  const neededBytes = Math.ceil(SNAPSHOT_SPACE_RATIO * Math.min(sender.databaseBytes, sender.diskBytes));
+  const neededBytes = Math.ceil(SNAPSHOT_SPACE_RATIO * Math.min(sender.databaseBytes, sender.diskBytes || Infinity));
   const freeBytes = receiver.diskFreeBytes + Math.max(0, receiver.pageFileBytes - receiver.databaseBytes);
-  if (freeBytes >= neededBytes) return [];
+  if (isOutOfSpace(member, inputs, freeBytes < neededBytes)) {
+    const volumeBytes = neededBytes + MIN_FREE_BYTES;
+    const disk = receiver.diskFreeBytes + receiver.diskBytes >= volumeBytes ? '' : ' of a larger disk';
+    const message =
+      `${address}: it cannot catch up, because its disk has no room for a snapshot beside its obsolete data: enlarge the disk, ` +
+      `or replace the member by restarting it with --join on an empty directory${disk}, which needs ${formatBytes(volumeBytes)}`;
+    return [{ kind: 'member-out-of-space', severity: 'problem', message, address }];
+  }
+  // A node that cannot measure its free space reports 0, and early versions report nothing.
+  if (!sender.diskBytes || !receiver.diskFreeBytes || freeBytes >= neededBytes) return [];
   const message =
     `${address}: it has ${formatBytes(freeBytes)} free, and a snapshot needs about ${formatBytes(neededBytes)}, ` +
     'so it may not catch up after downtime: free some space, or enlarge the disk';
   return [{ kind: 'snapshot-space-low', severity: 'warning', message, address }];
+}
+
+/** Whether a member is stuck for lack of space. Replacing it deletes its data, so a majority of other voters must be up to date. */
+function isOutOfSpace(member: MemberStatus, { members, replies }: HealthInputs, isSnapshotTooLarge: boolean): boolean {
+  const has = (wanted: string): boolean =>
+    reportOf(replies, member)?.findings?.some(({ kind, severity }) => kind === wanted && severity !== 'warning') ===
+    true;
+  const isLagging = member.state === 'gone' || member.state === 'behind';
+  const isStuck = (isLagging && has('disk-full')) || (isSnapshotTooLarge && has('snapshot-not-stored'));
+  const others = members.map(other =>
+    other === member || !other.hasAnswered ? { ...other, state: 'gone' as const } : other,
+  );
+  return isStuck && countVoters(others).surplus >= 0;
 }
 
 /** Reports restrictions that the followers store, but that the leader is too old to enforce or to report. */

@@ -526,7 +526,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     // Administrators must be able to revoke, freeze and erase, and applications to fail over, while the disks are full.
     const isSystem = isSystemDatabase(key);
     database.store.spaceRejection = demand =>
-      this.#replicator?.spaceRejection?.(isSystem ? { ...demand, mayUseReserve: true } : demand);
+      this.#replicator?.spaceRejection?.(isSystem ? { ...demand, isAdministrative: true } : demand);
     if (this.#isHandingOver) database.lock.pause('handover');
     database.changes.listen({
       committed: ({ batch }) => {

@@ -15,7 +15,7 @@ export {
 } from './file-names.ts';
 export { runScan } from './segment-reader.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
-export { RESERVE_BYTES, RESERVE_FILE } from './reserve-file.ts';
+export { RESERVE_FILE } from './reserve-file.ts';
 export type { LogRetention } from './retention.ts';
 export { SegmentLayout } from './segment-layout.ts';
 export { SegmentReader } from './segment-reader.ts';

@@ -39,6 +39,8 @@ export class PageStorage {
   isDamaged = false;
   /** Whether the disk is nearly full, but still has room for a flush (design rules, "Full disks"). */
   savesSpace = false;
+  /** How many free slots the file should return to such a disk, because the log needs the space. */
+  excessSlots = 0;
   /** Whether a sweep is requested, because the slots that it frees might make room for a snapshot or for moved pages. */
   isSweepWanted = false;
   /** Whether the file has changed since `checkFileEnd`, possibly because another process truncated or overwrote it. */

@@ -5,11 +5,10 @@
 
 import { FileError, removeIfExists } from '../../base/host/index.ts';
 import type { Files } from '../../base/host/types.ts';
-import { MIB } from '../../base/lib/bytes.ts';
+import { RESERVE_BYTES } from '../../base/lib/disk-limits.ts';
 import { formatFileName } from '../disk-format/index.ts';
 
 export const RESERVE_FILE: string = formatFileName({ kind: 'temporary', of: 'reserve' });
-export const RESERVE_BYTES: number = 4 * MIB;
 
 export class ReserveFile {
   /** The space that the file occupies. */

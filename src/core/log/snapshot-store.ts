@@ -17,6 +17,7 @@ import {
 import { FileError, readSmallFile, removeIfExists, writeAndClose } from '../../base/host/index.ts';
 import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
+import { MIN_FREE_BYTES } from '../../base/lib/disk-limits.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { DamagedSlotError, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
 import { damageError } from './damage.ts';
@@ -36,8 +37,6 @@ export const KEPT_SNAPSHOTS = 2;
 const SYNC_INTERVAL_BYTES = 8 * 1024 * 1024;
 /** The disk space needed to convert a full snapshot, as a multiple of its size. The extra is for page tables and new log entries. */
 const CONVERSION_SPACE_RATIO = 1.05;
-/** On a nearly full disk, a full snapshot must leave its own size free, but at most this. */
-const COPY_HEADROOM_BYTES = 16 * 1024 * 1024;
 
 export interface Snapshot extends SnapshotFileName, SnapshotMeta {}
 
@@ -324,7 +323,7 @@ export class SnapshotStore {
     if (this.pages?.savesSpace !== true) return false;
     // Only a flush releases the slots of deleted pages, so a full snapshot would leave the page file at its size.
     if (this.roots.names.length > 0) return true;
-    return this.pages.file.file.freeBytes() < size + Math.min(COPY_HEADROOM_BYTES, size);
+    return this.pages.file.file.freeBytes() < size + Math.min(MIN_FREE_BYTES, size);
   }
 
   async #writeFullSnapshot(snapshot: Snapshot, size: number, pieces: Iterable<Uint8Array>): Promise<void> {

@@ -31,6 +31,8 @@ export interface SpaceDemand {
   /** Whether the database file becomes larger. */
   readonly grows: boolean;
   readonly mayUseReserve: boolean;
+  /** Whether it may also use the part of the reserve that deletes leave. */
+  readonly isAdministrative?: boolean;
 }
 
 export function spaceUsage(size: number, firstPage: Uint8Array, onlyDeletes = false): SpaceUsage {

@@ -6,6 +6,7 @@
  * they are written again.
  */
 
+import { LOCALITY_FREE_BYTES } from '../../base/lib/disk-limits.ts';
 import { localityOf, MIN_HOME_PAGES, type SlotPlacement } from './free-slots.ts';
 import type { PageFile } from './page-file.ts';
 import { PageSet } from './page-set.ts';
@@ -22,11 +23,6 @@ import {
 
 /** Changed tables are written out when there are more than this many (16 MiB, for 8 GiB of pages). */
 const MAX_CHANGED_TABLES = 4096;
-/**
- * With less free disk space than this, the file does not grow while it has a free slot. Temporary files and a directory archive
- * need at least 1 GiB.
- */
-const MIN_FREE_DISK_BYTES = 2 * 2 ** 30;
 const SLOTS_PER_DISK_CHECK = 1024;
 
 /** The page table for whose pages a writer is choosing slots. */
@@ -200,7 +196,7 @@ export class VersionWriter {
 /** Whether the disk is too full to spend space on locality. An error does not mean that it is. */
 export function isDiskLow({ file }: PageFile, plannedBytes = 0): boolean {
   try {
-    return file.freeBytes() - plannedBytes < MIN_FREE_DISK_BYTES;
+    return file.freeBytes() - plannedBytes < LOCALITY_FREE_BYTES;
   } catch {
     return false;
   }

@@ -8,6 +8,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
+import { LOW_SPACE_BYTES } from '../../base/lib/disk-limits.ts';
 import { NO_PAGES, type PagePool, type PageMapping } from './page-pool.ts';
 import { PageSet } from './page-set.ts';
 import { PAGE_SIZE } from './slabs.ts';
@@ -102,6 +103,24 @@ export class WriteSet {
     this.images.set(page, this.#pool.storeImage(source, at));
     this.#spilledPages?.delete(page);
     if (page > this.size) this.size = page;
+  }
+
+  /**
+   * Like `write`, for a transaction that can still be rejected. It spills only while the disk also has room for its log entries
+   * and for other writes. Otherwise its pages stay in memory.
+   */
+  writeTentative(page: number, source: Uint8Array, at = 0): void {
+    if (this.images.size >= this.#spillThreshold && !this.#hasRoomToSpill()) {
+      this.spillFailure = new Error('the disk has no room. Free some space, or change fewer rows at once');
+      this.#spillThreshold = this.images.size + this.#pool.limits.spillPages;
+    }
+    this.write(page, source, at);
+  }
+
+  #hasRoomToSpill(): boolean {
+    const basePages = this.hasSpilled ? 0 : this.#base().images.size;
+    const filePages = Math.max(0, basePages + this.images.size - (this.#pool.file?.slots.freeCount ?? 0));
+    return this.#pool.freeDiskBytes() >= (filePages + this.pageCount) * PAGE_SIZE + LOW_SPACE_BYTES;
   }
 
   /** Sets a page that was not written yet to its content in `source`, by sharing the slot. Returns false if the disk fails. */

@@ -7,6 +7,7 @@
  * leader, and after it starts ("Leases").
  * - Bits 0-5, 9, 12-13 and 15: the flags in `FLAGS`.
  * - Bits 6-8 and 10-11: the low and high bits of the member's level of spare disk space ("Full disks").
+ * - Bit 14: the spare space is at least 1 GiB, and bits 51-55 hold its level instead of the top of the election timeout.
  * - Bits 16-17: the state of the member's disk. Bits 18-31: its latency in milliseconds, or 0 if unknown ("Slow disks").
  */
 
@@ -54,6 +55,8 @@ const DISK_LATENCY_SHIFT = 18n;
 const DISK_LATENCY_MASK = 0x3fffn;
 /** The states by their code, from best to worst. */
 const DISK_STATES: readonly DiskState[] = ['healthy', 'impaired', 'unwritable'];
+/** The code of an unwritable disk that is exhausted. Versions before 0.16.0 read it as unwritable. */
+const EXHAUSTED_CODE = 3n;
 
 /** The spare space that each level guarantees, in steps of about 26%. Level 0 stands for an unknown or larger amount. */
 const SPARE_LEVELS: readonly number[] = [
@@ -61,9 +64,19 @@ const SPARE_LEVELS: readonly number[] = [
   0,
   ...Array.from({ length: 30 }, (_, step) => MIB * 2 ** (step / 3)),
 ];
-export const MAX_REPORTED_SPARE_BYTES: number = 1024 * MIB;
 const SPARE_LEVEL_BITS = [6n, 7n, 8n, 10n, 11n];
 const SPARE_LEVEL_MASK = SPARE_LEVEL_BITS.reduce((mask, bit) => mask | (1n << bit), 0n);
+/**
+ * The larger scale continues those steps to 256 GiB, and then doubles. It leaves the small scale at level 0, or versions before
+ * 0.16.0 would reject transactions that fit. They see another election timeout instead, which only costs them a lease.
+ */
+const LARGE_SPARE_LEVELS: readonly number[] = Array.from(
+  { length: 32 },
+  (_, step) => 1024 * MIB * 2 ** Math.max(step / 3, step - 16),
+);
+const HAS_LARGE_LEVEL = 1n << 14n;
+const LARGE_LEVEL_SHIFT = 51n;
+const LARGE_LEVEL_MASK = 0x1fn << LARGE_LEVEL_SHIFT;
 
 /** What is assumed of a member that reports nothing. */
 export const UNMEASURED_DISK: DiskReport = { state: 'healthy', latencyMs: undefined };
@@ -83,7 +96,9 @@ export function isDqliteNode(features: bigint | undefined): features is bigint {
 
 /** Returns the election timeout of a dqlite-node member in milliseconds; undefined for a C member. */
 export function electionTimeoutOf(features: bigint | undefined): number | undefined {
-  return isDqliteNode(features) ? Number((features >> TIMEOUT_SHIFT) & TIMEOUT_MASK) : undefined;
+  if (!isDqliteNode(features)) return undefined;
+  const word = (features & HAS_LARGE_LEVEL) === 0n ? features : features & ~LARGE_LEVEL_MASK;
+  return Number((word >> TIMEOUT_SHIFT) & TIMEOUT_MASK);
 }
 
 /** Returns the flags of a word as a small integer, which `hasFlag` tests without allocating. A C member has none. */
@@ -103,32 +118,41 @@ export function acceptsDeltas(features: bigint | undefined): boolean {
   return hasFlag(flagsOf(features), 'acceptsDeltas');
 }
 
-export function withDiskReport(features: bigint, { state, latencyMs = 0, spareBytes }: DiskReport): bigint {
+export function withDiskReport(features: bigint, disk: DiskReport): bigint {
+  const { state, latencyMs = 0, spareBytes = Infinity, isExhausted = false } = disk;
   const latency = BigInt(Math.min(latencyMs, Number(DISK_LATENCY_MASK)));
+  const code = isExhausted && state === 'unwritable' ? EXHAUSTED_CODE : BigInt(DISK_STATES.indexOf(state));
   return (
-    features |
-    encodeSpareBytes(spareBytes) |
-    (BigInt(DISK_STATES.indexOf(state)) << DISK_STATE_SHIFT) |
-    (latency << DISK_LATENCY_SHIFT)
+    features | encodeSpareBytes(spareBytes, features) | (code << DISK_STATE_SHIFT) | (latency << DISK_LATENCY_SHIFT)
   );
 }
 
 export function diskReportOf(features: bigint | undefined): DiskReport {
   if (!isDqliteNode(features)) return UNMEASURED_DISK;
+  const code = (features >> DISK_STATE_SHIFT) & DISK_STATE_MASK;
   return {
-    state: DISK_STATES[Number((features >> DISK_STATE_SHIFT) & DISK_STATE_MASK)] ?? 'unwritable',
+    state: DISK_STATES[Number(code)] ?? 'unwritable',
     latencyMs: Number((features >> DISK_LATENCY_SHIFT) & DISK_LATENCY_MASK) || undefined,
     spareBytes: decodeSpareBytes(features),
+    isExhausted: code === EXHAUSTED_CODE,
   };
 }
 
-function encodeSpareBytes(spareBytes: number | undefined): bigint {
-  if (spareBytes === undefined) return 0n;
+function encodeSpareBytes(spareBytes: number, features: bigint): bigint {
+  if (spareBytes === Infinity) return 0n;
+  const largeLevel = LARGE_SPARE_LEVELS.findLastIndex(bytes => bytes <= spareBytes);
+  if (largeLevel !== -1) {
+    // Only leases with an election timeout of over 8 minutes occupy these bits.
+    const areBitsFree = (features & LARGE_LEVEL_MASK) === 0n;
+    return areBitsFree ? HAS_LARGE_LEVEL | (BigInt(largeLevel) << LARGE_LEVEL_SHIFT) : 0n;
+  }
   const level = SPARE_LEVELS.findLastIndex(bytes => bytes <= spareBytes);
   return SPARE_LEVEL_BITS.reduce((word, bit, position) => word | (BigInt((level >> position) & 1) << bit), 0n);
 }
 
 function decodeSpareBytes(features: bigint): number | undefined {
+  if ((features & HAS_LARGE_LEVEL) !== 0n)
+    return LARGE_SPARE_LEVELS[Number((features & LARGE_LEVEL_MASK) >> LARGE_LEVEL_SHIFT)];
   if ((features & SPARE_LEVEL_MASK) === 0n) return undefined;
   const level = SPARE_LEVEL_BITS.reduce((sum, bit, position) => sum | (Number((features >> bit) & 1n) << position), 0);
   return SPARE_LEVELS[level];

@@ -51,8 +51,10 @@ export interface DiskReport {
   readonly state: DiskState;
   /** The duration of a recent durable write, at least 1; undefined if it is unknown. */
   readonly latencyMs: number | undefined;
-  /** The space for new entries (design rules, "Full disks"); undefined if it is unknown or plentiful. */
+  /** The space for new entries (design rules, "Full disks"); undefined or infinite if it is unknown. */
   readonly spareBytes?: number | undefined;
+  /** Whether the member is short of space, and has nothing left to free. */
+  readonly isExhausted?: boolean;
 }
 
 export type RaftRole = 'follower' | 'candidate' | 'leader';

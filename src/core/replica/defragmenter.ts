@@ -5,6 +5,7 @@
  * old slots are free. The list is only a hint: a move is an ordinary flush of the database's current content.
  */
 
+import { DEFRAGMENTATION_FREE_FRACTION } from '../../base/lib/disk-limits.ts';
 import type { PageStorage } from '../log/index.ts';
 import {
   isDiskLow,
@@ -21,11 +22,6 @@ import type { RaftLoop } from './raft-loop.ts';
 const PASS_AFTER_FRACTION = 1 / 4;
 /** A round moves this fraction of the file, or `flushBytes` if that is more. */
 const ROUND_FRACTION = 1 / 32;
-/**
- * This fraction of the file's size stays free on the disk. The file keeps the space that a pass adds, and temporary files and a
- * directory archive can fail in the last tenth of a disk.
- */
-const SPARE_DISK_FRACTION = 1 / 4;
 /** A step moves about this many pages (8 MiB). */
 const STEP_PAGES = 4 * PAGES_PER_TABLE;
 /** The pause after a step, as a multiple of its duration. */
@@ -76,7 +72,7 @@ export class Defragmenter {
     const startMs = clock.monotonicMs();
     if (startMs < this.#pausedUntilMs || (this.#pass === undefined && !this.#isPassDue)) return;
     if (log.storedDatabases === undefined || isDetached || isSweepWanted || file.slots.isShrinking) return;
-    if (isDiskLow(file, (this.#maxRoundPages + SPARE_DISK_FRACTION * file.slots.count) * PAGE_SIZE)) return;
+    if (isDiskLow(file, (this.#maxRoundPages + DEFRAGMENTATION_FREE_FRACTION * file.slots.count) * PAGE_SIZE)) return;
     await (this.#pass === undefined ? this.#beginPass() : this.#continuePass(this.#pass));
     const endMs = clock.monotonicMs();
     this.#pausedUntilMs = endMs + PAUSE_RATIO * (endMs - startMs);

@@ -5,11 +5,12 @@
 
 import { FileError, type BackgroundTasks, type ThreadPoolState } from '../../base/host/index.ts';
 import { formatBytes } from '../../base/lib/bytes-text.ts';
+import { MIN_FREE_BYTES } from '../../base/lib/disk-limits.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { PendingOperation } from '../log/index.ts';
-import { MAX_REPORTED_SPARE_BYTES, type DiskState, type LogIndex } from '../raft/index.ts';
+import type { DiskState, LogIndex } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
-import { MIN_FREE_BYTES, type SpaceBudget } from './space-budget.ts';
+import type { SpaceBudget } from './space-budget.ts';
 
 const PROBE_INTERVAL_MS = 10_000;
 /** The shorter interval while the disk is slow or faulty. */
@@ -208,9 +209,11 @@ export class DiskMonitor {
   /** Passes the current state and spare space to the core. */
   report(): void {
     const reported = this.#loop.raft.disk;
-    const spareBytes = this.#space.spareBytes < MAX_REPORTED_SPARE_BYTES ? this.#space.spareBytes : undefined;
-    const disk = { state: this.#state, latencyMs: this.#latencyMs, spareBytes };
-    if (disk.state !== reported.state || disk.latencyMs !== reported.latencyMs || spareBytes !== reported.spareBytes)
+    const { spareBytes, isExhausted } = this.#space;
+    const disk = { state: this.#state, latencyMs: this.#latencyMs, spareBytes, isExhausted };
+    const isSpaceSame =
+      spareBytes === (reported.spareBytes ?? Infinity) && isExhausted === (reported.isExhausted ?? false);
+    if (disk.state !== reported.state || disk.latencyMs !== reported.latencyMs || !isSpaceSame)
       this.#loop.step({ kind: 'diskChanged', disk });
   }
 

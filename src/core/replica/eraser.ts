@@ -55,8 +55,6 @@ export interface EraserParts {
 type Obstacle = () => string | undefined;
 
 export class Eraser {
-  /** Returns whether the archive has the log up to an index. */
-  isArchived: (index: LogIndex) => boolean = () => true;
   readonly #loop: RaftLoop;
   readonly #parts: EraserParts;
   /** The index of the last complete round. Undefined until the stored one is checked. */
@@ -206,7 +204,7 @@ export class Eraser {
   }
 
   #archiveObstacle(index: LogIndex): string | undefined {
-    const isNeeded = index >= this.#loop.log.firstIndex && !this.isArchived(index);
+    const isNeeded = index >= this.#loop.log.firstIndex && !this.#loop.pollArchive(index);
     return isNeeded ? 'the archive does not have the latest log entries yet' : undefined;
   }
 

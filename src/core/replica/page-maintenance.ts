@@ -261,9 +261,10 @@ export class PageMaintenance {
   /** Returns the size above which the file is shrunk, and the size that it is shrunk to. */
   #sizeLimits(needed: number, flushPages: number): { readonly maxSlots: number; readonly targetSlots: number } {
     const tightSlack = this.#pages.savesSpace ? TIGHT_SLACK_FRACTION * needed + TIGHT_SLACK_PAGES : Infinity;
+    const affordable = this.#pages.file.slots.count - this.#pages.excessSlots;
     return {
-      maxSlots: Math.min(SHRINK_ABOVE_RATIO * needed + SPARE_FLUSHES * flushPages, needed + 2 * tightSlack),
-      targetSlots: Math.min(SHRINK_TARGET_RATIO * needed + flushPages, needed + tightSlack),
+      maxSlots: Math.min(SHRINK_ABOVE_RATIO * needed + SPARE_FLUSHES * flushPages, needed + 2 * tightSlack, affordable),
+      targetSlots: Math.min(SHRINK_TARGET_RATIO * needed + flushPages, needed + tightSlack, affordable),
     };
   }
 

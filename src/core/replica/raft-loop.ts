@@ -17,6 +17,8 @@ export interface RaftLoop {
   readonly isStopped: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
   firstIndexForArchive(): LogIndex | undefined;
+  /** Returns whether the archive has the log up to an index. Until it has, this node checks more often. */
+  pollArchive(index: LogIndex): boolean;
   /** Passes an input to the core, and carries out the core's outputs. */
   step(input: RaftInput): void;
   /** Like `step`, but an error stops the node instead of being thrown. */

@@ -55,6 +55,7 @@ import { LeaderMonitor } from './leader-monitor.ts';
 import { LogWriter } from './log-writer.ts';
 import { PageMaintenance } from './page-maintenance.ts';
 import { SnapshotManager, type SnapshotOptions } from './snapshots.ts';
+import { SpaceAdmission } from './space-admission.ts';
 import { SpaceBudget } from './space-budget.ts';
 import { StarvationDetector } from './starvation.ts';
 import { StepDownPolicy } from './step-down.ts';
@@ -114,6 +115,7 @@ export class Replica implements Replicator, RaftLoop {
   readonly tasks: BackgroundTasks;
   readonly witness: WitnessDriver;
   readonly disk: DiskMonitor;
+  readonly admission: SpaceAdmission;
   readonly eraser: Eraser;
   readonly erasureRequests: ErasureRequests;
   readonly #options: ReplicaOptions;
@@ -145,6 +147,7 @@ export class Replica implements Replicator, RaftLoop {
   #isNew: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
   firstIndexForArchive: () => LogIndex | undefined = () => undefined;
+  pollArchive: (index: LogIndex) => boolean = () => true;
   readonly #appliedListeners = new Set<(index: LogIndex) => void>();
 
   constructor(raft: Raft, log: Log, engine: Engine, options: ReplicaOptions) {
@@ -194,6 +197,7 @@ export class Replica implements Replicator, RaftLoop {
     this.#pageMaintenance =
       log.pages && new PageMaintenance(this, log.pages, { requestSnapshots: () => this.#snapshots.replaceAll() });
     this.#space = new SpaceBudget(this, this.#snapshots, options.electionTimeoutMs);
+    this.admission = new SpaceAdmission(this, this.#space, options.electionTimeoutMs);
     this.disk = new DiskMonitor(this, options, this.#space, {
       log: () => this.#writeRecovery.error,
       snapshots: () => this.#snapshots.persistentError,
@@ -258,7 +262,7 @@ export class Replica implements Replicator, RaftLoop {
 
   /** The current problems with the data directory, for health reports. */
   get storageFindings(): Finding[] {
-    return [this.disk, this.#space, this.#fileMonitor, this.#incomingSnapshots, this.eraser].flatMap(
+    return [this.disk, this.admission, this.#fileMonitor, this.#incomingSnapshots, this.eraser].flatMap(
       ({ findings }) => findings,
     );
   }
@@ -318,7 +322,7 @@ export class Replica implements Replicator, RaftLoop {
   }
 
   spaceRejection(demand: SpaceDemand): string | undefined {
-    return this.#space.rejection(demand);
+    return this.admission.rejection(demand);
   }
 
   hasLease(): boolean {
@@ -462,6 +466,7 @@ export class Replica implements Replicator, RaftLoop {
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
       if (this.#snapshots.hasPendingWork) this.#snapshots.takeIfDue();
       this.#space.tick();
+      this.admission.tick();
       this.#pageMaintenance?.tick();
       this.#fileMonitor.tick();
       this.#leaderMonitor.tick();

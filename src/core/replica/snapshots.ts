@@ -5,7 +5,7 @@ import { assert } from '../../base/lib/assert.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { findLastIncompatibleEntry, KEPT_SNAPSHOTS, type ReceivedSnapshot, type LogRetention } from '../log/index.ts';
-import type { RaftEntry, LogIndex } from '../raft/index.ts';
+import type { RaftEntry, LogIndex, PeerProgress } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { LogWriter } from './log-writer.ts';
@@ -88,6 +88,8 @@ export class SnapshotManager {
   #nextArchivedRemovalMs = 0;
   /** The snapshot and the first needed entry at the last `dropRetainedFiles`. */
   #lastDropped = '';
+  /** Returns whether the disk can spare the entries that a member is missing. */
+  keepsLogFor: (member: PeerProgress) => boolean = () => true;
 
   constructor(loop: RaftLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
     this.#loop = loop;
@@ -256,11 +258,18 @@ export class SnapshotManager {
     const { engine, log, raft } = this.#loop;
     const needed = [raft.oldestNeededIndex, this.#loop.firstIndexForArchive()].filter(index => index !== undefined);
     // Retain the entries that lagging members need: for large databases, even a long log is cheaper to send than a snapshot.
-    for (const { resumeIndex: first } of this.#needsRootFile ? (raft.progress?.values() ?? []) : []) {
-      const isReachable = first >= log.firstIndex;
-      if (isReachable && log.bytesAfter(first - 1) <= RETAINED_LOG_RATIO * engine.databaseBytes) needed.push(first);
+    for (const first of this.#needsRootFile ? this.#resumeIndexes : []) {
+      if (log.bytesAfter(first - 1) <= RETAINED_LOG_RATIO * engine.databaseBytes) needed.push(first);
     }
     return needed.length === 0 ? undefined : Math.min(...needed);
+  }
+
+  /** The first missing entry of each member that is to catch up from the log. */
+  get #resumeIndexes(): LogIndex[] {
+    const { log, raft } = this.#loop;
+    return [...(raft.progress?.values() ?? [])]
+      .filter(member => member.resumeIndex >= log.firstIndex && this.keepsLogFor(member))
+      .map(({ resumeIndex }) => resumeIndex);
   }
 
   /** Whether a snapshot failed recently. Without this pause, every write would trigger and log another attempt. */
@@ -318,12 +327,9 @@ export class SnapshotManager {
 
   /** On a nearly full disk, retains only the entries that a member is missing, because it may have no room for a snapshot. */
   #retentionAt(snapshotIndex: LogIndex): LogRetention {
-    const { log, raft } = this.#loop;
     const usual = this.#retention;
-    if (!log.isSpaceLow) return usual;
-    const missing = [...(raft.progress?.values() ?? [])]
-      .filter(({ resumeIndex }) => resumeIndex >= log.firstIndex)
-      .map(({ resumeIndex }) => snapshotIndex + 1 - resumeIndex);
+    if (!this.#loop.log.isSpaceLow) return usual;
+    const missing = this.#resumeIndexes.map(first => snapshotIndex + 1 - first);
     return { ...usual, entries: Math.min(usual.entries, Math.max(0, ...missing)), dropsOlderSnapshot: true };
   }
 
@@ -339,10 +345,15 @@ export class SnapshotManager {
     return this.#loop.log.firstIndex <= this.#incompatibleEntryIndex;
   }
 
+  /** Whether such an entry follows the last snapshot. */
+  get hasNewIncompatibleEntry(): boolean {
+    return this.#lastSnapshotIndex < this.#incompatibleEntryIndex;
+  }
+
   /** Whether it is time to take a snapshot in order to remove the incompatible entry. */
   get #isIncompatibleRemovalDue(): boolean {
     if (!this.hasIncompatibleEntry || this.#loop.clock.monotonicMs() < this.#cleanupPausedUntilMs) return false;
-    return this.#lastSnapshotIndex < this.#incompatibleEntryIndex || !this.#isIncompatibleEntryNeeded;
+    return this.hasNewIncompatibleEntry || !this.#isIncompatibleEntryNeeded;
   }
 
   #pauseCleanup(startMs: number): void {

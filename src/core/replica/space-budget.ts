@@ -1,59 +1,42 @@
 /**
- * Keeps the log writable while the disk fills up (design rules, "Full disks"). Every member measures its spare space, and compacts
- * its log early when that is low. The leader rejects the transactions that the voters have no space for.
+ * Keeps the log writable while the disk fills up (design rules, "Full disks"). Every member measures its spare space, and makes
+ * room when that is low. `SpaceAdmission` uses the results on the leader.
  */
 
 import { FileError } from '../../base/host/index.ts';
 import { MIB } from '../../base/lib/bytes.ts';
-import type { Finding } from '../../base/lib/finding.ts';
-import { RESERVE_BYTES } from '../log/index.ts';
-import { PAGE_SIZE, PAGES_PER_TABLE, type SpaceDemand } from '../pages/index.ts';
 import {
-  majorityOf,
-  MAX_REPORTED_SPARE_BYTES,
-  voters,
-  type DiskReport,
-  type LogIndex,
-  type RaftEntry,
-} from '../raft/index.ts';
-import { responsiveVoters } from './followers.ts';
+  AMPLE_FREE_BYTES,
+  DELETE_FLOOR_BYTES,
+  ELECTION_BYTES,
+  EXHAUSTED_BYTES,
+  LOW_SPACE_BYTES,
+  MAX_WORKING_BYTES,
+  MIN_FREE_BYTES,
+  RESERVE_BYTES,
+  SNAPSHOT_OVERHEAD_BYTES,
+} from '../../base/lib/disk-limits.ts';
+import type { Log } from '../log/index.ts';
+import { PAGE_SIZE, PAGES_PER_TABLE } from '../pages/index.ts';
+import type { LogIndex, PeerProgress, RaftEntry } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { SnapshotManager } from './snapshots.ts';
 
-/** A healthy node has space for its current log segment and the next one. */
-export const MIN_FREE_BYTES: number = 16 * MIB;
-/** The part of the reserve that even deletes leave, for barriers, configurations and new segments. */
-const ELECTION_BYTES = MIB;
-/** What a snapshot needs besides its pages: a new segment, a root file and a `.meta` file. */
-const SNAPSHOT_OVERHEAD_BYTES = 0.75 * MIB;
-/** Growth leaves half the size of the databases for the log of other writes, but at most this. */
-const MAX_WORKING_BYTES = 8 * MIB;
-/** With less spare space, a member gives up the files that it can do without. */
-const LOW_SPARE_BYTES = 64 * MIB;
-/** A snapshot is not worth taking for less log than this. */
+/** Neither a snapshot nor moving pages is worth it for less space than this. */
 const MIN_COMPACTION_BYTES = MIB / 2;
 /** Between ticks, the space is measured again after this much was written. */
-const MEASURE_INTERVAL_BYTES = MIB / 2;
+export const MEASURE_INTERVAL_BYTES: number = MIB / 2;
 /** A changed page is written to the log, and later to a snapshot. */
 const COPIES = 2;
-/** How long `status` reports a rejected write. */
-const REJECTION_REPORT_MS = 30_000;
 
 interface BudgetedNode extends RaftLoop {
   readonly appliedIndex: LogIndex;
   readonly disk: { report(): void };
 }
 
-interface VoterSpace {
-  readonly address: string;
-  /** The spare space that the voter would have beyond what it must keep. Negative if the transaction does not fit. */
-  readonly surplusBytes: number;
-  readonly isHealthy: boolean;
-}
-
-function voterSpace(address: string, { state, spareBytes = Infinity }: DiskReport, neededBytes: number): VoterSpace {
-  const isHealthy = state !== 'unwritable' && spareBytes >= MIN_FREE_BYTES;
-  return { address, surplusBytes: spareBytes - neededBytes, isHealthy };
+/** Returns whether a member has space for the entries of the leader's log that it is missing. */
+export function canStoreBacklog({ disk, resumeIndex }: PeerProgress, log: Log): boolean {
+  return log.bytesAfter(resumeIndex - 1) < (disk.spareBytes ?? Infinity);
 }
 
 export class SpaceBudget {
@@ -69,9 +52,6 @@ export class SpaceBudget {
   #hasSnapshotFit = false;
   /** The entry data that was stored since the last measurement. */
   #unmeasuredBytes = 0;
-  /** How much the leader may admit before it checks again. */
-  #creditBytes = 0;
-  #lastRejection: { readonly addresses: string; readonly atMs: number } | undefined = undefined;
   /** The background work of the last tick, while it runs. Never rejects. */
   #maintaining: Promise<void> | undefined = undefined;
 
@@ -80,39 +60,43 @@ export class SpaceBudget {
     this.#snapshots = snapshots;
     this.#electionTimeoutMs = electionTimeoutMs;
     this.#lastIndexAtStart = loop.log.lastIndex;
+    snapshots.keepsLogFor = member => this.#keepsLogFor(member);
   }
 
   /** The space that new entries and their pages can use, including the reserve. */
   get spareBytes(): number {
     if (this.#isCompactionDue) return this.#afterSnapshotBytes;
     if (!this.#hasSnapshotFit) return this.#availableBytes;
-    // Waiting would free nothing, so deletes get the reserve even at the expense of the next snapshot.
-    return Math.max(this.#afterSnapshotBytes, Math.min(this.#availableBytes, RESERVE_BYTES));
+    // If no delete could ever leave room for a snapshot, there is none to protect.
+    const isRoomLost = this.#recoverableBytes < DELETE_FLOOR_BYTES + COPIES * MIN_COMPACTION_BYTES;
+    return isRoomLost ? Math.min(this.#availableBytes, RESERVE_BYTES) : Math.max(0, this.#afterSnapshotBytes);
+  }
+
+  /** Whether this member will stay short of space, however long writes pause. */
+  get isExhausted(): boolean {
+    return this.spareBytes < EXHAUSTED_BYTES && this.#recoverableBytes < EXHAUSTED_BYTES;
+  }
+
+  /** The free slots of the page file that the next snapshot does not need. */
+  get spareSlotBytes(): number {
+    return this.#loop.log.isSpaceLow ? Math.max(0, -this.#unflushedBalance) : 0;
   }
 
   /** How much space the operator must free before the databases can grow; 0 if they can, or a compaction may be enough. */
   get missingBytes(): number {
     if (this.#isCompactionDue || this.#snapshots.pendingWrite !== undefined) return 0;
     const spareBytes = this.#hasSnapshotFit ? this.#afterSnapshotBytes : this.#availableBytes;
-    return Math.max(0, RESERVE_BYTES + this.#workingBytes - spareBytes);
+    return Math.max(0, RESERVE_BYTES + this.workingBytes - spareBytes);
   }
 
-  /** A large write can be rejected while every member still has enough space to count as healthy. */
-  get findings(): Finding[] {
-    const { addresses, atMs = -Infinity } = this.#lastRejection ?? {};
-    if (this.#loop.clock.monotonicMs() - atMs > REJECTION_REPORT_MS) return [];
-    const message = `a write was rejected for lack of disk space on ${addresses}: free some space, or delete data`;
-    return [{ kind: 'disk-full', severity: 'warning', message }];
-  }
-
-  get #workingBytes(): number {
+  /** The space that growth leaves for the log and the pages of other writes. */
+  get workingBytes(): number {
     return Math.min(MAX_WORKING_BYTES, this.#loop.engine.databaseBytes / 2);
   }
 
   // --- Measuring ------------------------------------------------------------------------------------------------
 
   tick(): void {
-    this.#creditBytes = 0;
     this.#maintaining ??= this.#maintain()
       // The disk monitor reports a disk that keeps failing.
       .catch((error: unknown) => (error instanceof FileError ? undefined : this.#loop.fail(error)))
@@ -122,7 +106,7 @@ export class SpaceBudget {
   entriesStored(entries: readonly RaftEntry[]): void {
     for (const { data } of entries) this.#unmeasuredBytes += data.length;
     if (this.#unmeasuredBytes < MEASURE_INTERVAL_BYTES && !this.#loop.log.isSpaceLow) return;
-    this.#measureNow();
+    this.measureNow();
     this.#loop.disk.report();
     if (this.#snapshotShortfall <= 0) this.#compact();
   }
@@ -135,17 +119,17 @@ export class SpaceBudget {
    * The file system call blocks this thread, indefinitely if a network disk hangs. So while much more than `wantedBytes` is
    * free, or the file system does not report its space, this only estimates until the next tick.
    */
-  #measureNow(wantedBytes = 0): void {
+  measureNow(wantedBytes = 0): void {
     const { engine, log } = this.#loop;
     const estimatedBytes = this.#availableBytes - log.reserve.bytes - COPIES * this.#unmeasuredBytes;
-    const isPlenty = estimatedBytes - COPIES * wantedBytes > MAX_REPORTED_SPARE_BYTES;
+    const isPlenty = estimatedBytes - COPIES * wantedBytes > AMPLE_FREE_BYTES;
     this.#record(isPlenty ? estimatedBytes : engine.pool.freeDiskBytes());
   }
 
   #record(freeBytes: number): void {
     const { log, raft } = this.#loop;
     const availableBytes = (this.#availableBytes = Math.max(0, freeBytes) + log.reserve.bytes);
-    const neededBytes = availableBytes > 2 * MAX_REPORTED_SPARE_BYTES ? 0 : Math.max(0, this.#unflushedBalance);
+    const neededBytes = Math.max(0, this.#unflushedBalance);
     // A running snapshot has already taken an unknown part of what it needs, so continue from the previous result.
     const isWriting = this.#snapshots.pendingWrite !== undefined;
     const projectedBytes = isWriting ? this.#afterSnapshotBytes - COPIES * this.#unmeasuredBytes : -Infinity;
@@ -153,22 +137,32 @@ export class SpaceBudget {
     this.#unmeasuredBytes = 0;
     const isReplayed = this.#loop.appliedIndex >= Math.min(this.#lastIndexAtStart, raft.log.lastIndex);
     this.#hasSnapshotFit ||= isReplayed && this.#doesSnapshotFit;
-    log.isSpaceLow = this.#afterSnapshotBytes < LOW_SPARE_BYTES;
-    if (log.pages !== undefined) log.pages.savesSpace = log.isSpaceLow && this.#doesSnapshotFit;
+    log.isSpaceLow = this.#afterSnapshotBytes < LOW_SPACE_BYTES;
+    if (log.pages === undefined) return;
+    log.pages.savesSpace = log.isSpaceLow && this.#doesSnapshotFit;
+    log.pages.excessSlots = log.pages.savesSpace ? this.#excessSlots : 0;
   }
 
   /** How much the page file would grow in a flush. If negative, that much of it would still be free. */
   get #unflushedBalance(): number {
-    const { engine, log } = this.#loop;
-    const { pool, catalog, databaseBytes } = engine;
+    const { appliedIndex, engine, log } = this.#loop;
+    const { pool, databaseBytes, splitTransactions } = engine;
+    const imageBytes = Math.min(
+      pool.slabs.usedImages * PAGE_SIZE,
+      splitTransactions.size > 0 ? Infinity : databaseBytes,
+    );
     // A follower has not applied its newest entries yet.
-    const residentBytes = Math.min(pool.slabs.usedImages * PAGE_SIZE, databaseBytes) + this.#unmeasuredBytes;
+    const residentBytes = imageBytes + (engine.isLeading ? 0 : log.bytesAfter(appliedIndex));
     // Memory also holds old versions and open transactions. The log is a tighter bound, except after a full snapshot or a fork.
     const hasFullSnapshot = log.snapshot !== undefined && log.storedDatabases === undefined;
-    const isAllLogged = !hasFullSnapshot && !this.#snapshots.hasIncompatibleEntry;
+    const isAllLogged = !hasFullSnapshot && !this.#snapshots.hasNewIncompatibleEntry;
     const pageBytes = Math.min(residentBytes, isAllLogged ? log.bytesAfter(log.snapshot?.index ?? 0) : Infinity);
-    const tableBytes = Math.min(pageBytes, databaseBytes / PAGES_PER_TABLE + catalog.count * PAGE_SIZE);
-    return pageBytes + tableBytes - (pool.file?.slots.freeCount ?? 0) * PAGE_SIZE;
+    return pageBytes + Math.min(pageBytes, this.#tableBytes) - (pool.file?.slots.freeCount ?? 0) * PAGE_SIZE;
+  }
+
+  get #tableBytes(): number {
+    const { catalog, databaseBytes } = this.#loop.engine;
+    return databaseBytes / PAGES_PER_TABLE + catalog.count * PAGE_SIZE;
   }
 
   // --- Making room ----------------------------------------------------------------------------------------------
@@ -185,7 +179,7 @@ export class SpaceBudget {
   /** The less space remains, the earlier a snapshot starts, so that it ends before writes are rejected. */
   get #isCompactionDue(): boolean {
     if (!this.#loop.log.isSpaceLow || !this.#doesSnapshotFit) return false;
-    const usableBytes = this.#afterSnapshotBytes - RESERVE_BYTES - this.#workingBytes;
+    const usableBytes = this.#afterSnapshotBytes - RESERVE_BYTES - this.workingBytes;
     return this.#compactableBytes >= Math.max(MIN_COMPACTION_BYTES, usableBytes / 2);
   }
 
@@ -194,8 +188,43 @@ export class SpaceBudget {
     const { appliedIndex, log } = this.#loop;
     const index = log.snapshot?.index ?? 0;
     const oldestEnd = log.firstIndex <= index ? log.segmentEndOf(log.firstIndex) : 0;
-    const { logBytes } = this.#snapshots;
-    return logBytes > 0 && index < oldestEnd && oldestEnd <= appliedIndex ? log.bytesAfter(0) : logBytes;
+    if (index < oldestEnd && oldestEnd <= appliedIndex) return log.bytesAfter(0);
+    // `logBytes` omits the entries that were stored, but not applied, when the last snapshot began.
+    return Math.max(this.#snapshots.logBytes, log.bytesAfter(index) - log.bytesAfter(appliedIndex));
+  }
+
+  /** The log that the last snapshot covers, but that is kept for a member or for the archive. */
+  get #retainedBytes(): number {
+    const { log } = this.#loop;
+    return log.bytesAfter(0) - log.bytesAfter(log.snapshot?.index ?? 0);
+  }
+
+  /** The spare space after compacting the log and shrinking the page file, neither of which works unless a snapshot fits. */
+  get #recoverableBytes(): number {
+    const { engine, log } = this.#loop;
+    if (!log.isSpaceLow) return this.#afterSnapshotBytes;
+    const willSnapshotFit = this.#afterSnapshotBytes + this.#retainedBytes >= SNAPSHOT_OVERHEAD_BYTES;
+    if (!willSnapshotFit && this.#snapshots.pendingWrite === undefined) return 0;
+    const flushedFileBytes =
+      (engine.pool.file?.slots.count ?? 0) * PAGE_SIZE + this.#availableBytes - this.#afterSnapshotBytes;
+    const unusedBytes = flushedFileBytes - engine.databaseBytes - this.#tableBytes;
+    // Forks share slots, so only the free ones are certain.
+    return this.#afterSnapshotBytes + log.bytesAfter(0) + Math.max(unusedBytes, this.spareSlotBytes);
+  }
+
+  /** The free slots to return to the file system. A write needs as much space in the log, which cannot use them. */
+  get #excessSlots(): number {
+    const logSpaceBytes = this.#afterSnapshotBytes + this.#loop.log.bytesAfter(0) - RESERVE_BYTES;
+    const excessBytes = (this.spareSlotBytes - Math.max(0, logSpaceBytes)) / 2;
+    const isDue = logSpaceBytes < this.workingBytes && excessBytes >= MIN_COMPACTION_BYTES / 2;
+    return isDue ? Math.floor(excessBytes / PAGE_SIZE) : 0;
+  }
+
+  /** The log for a member that is silent or full may take only space that writes do not need. */
+  #keepsLogFor(member: PeerProgress): boolean {
+    const { clock, log } = this.#loop;
+    if (this.#afterSnapshotBytes >= Math.min(MIN_FREE_BYTES, RESERVE_BYTES + this.#retainedBytes)) return true;
+    return clock.monotonicMs() - member.lastReplyMs < this.#electionTimeoutMs && canStoreBacklog(member, log);
   }
 
   async #maintain(): Promise<void> {
@@ -214,64 +243,10 @@ export class SpaceBudget {
 
   #compact(): void {
     if (!this.#loop.log.isSpaceLow || this.#loop.isStopped) return;
+    this.#loop.pollArchive(this.#loop.log.snapshot?.index ?? 0);
     this.#snapshots.dropRetainedFiles();
     // A segment with unapplied entries outlives the snapshot, which would then use up the reserve and free nothing.
     if (this.#afterSnapshotBytes < RESERVE_BYTES && this.#loop.appliedIndex < this.#loop.raft.log.lastIndex) return;
     if (this.#isCompactionDue && this.#snapshots.pendingWrite === undefined) this.#snapshots.takeAnother();
-  }
-
-  // --- On the leader --------------------------------------------------------------------------------------------
-
-  /** Returns the error message if a transaction does not fit. It runs inside SQLite's commit, so it starts no other work. */
-  rejection(demand: SpaceDemand): string | undefined {
-    const wantedBytes = Math.max(demand.pages, demand.unspilledPages) * PAGE_SIZE;
-    this.#creditBytes -= wantedBytes;
-    if (this.#creditBytes >= 0) return undefined;
-    this.#measureNow(wantedBytes);
-    const spaces = this.#voterSpaces(demand);
-    const hasPlenty = this.#canCommit(spaces, LOW_SPARE_BYTES, false);
-    this.#creditBytes = hasPlenty ? MEASURE_INTERVAL_BYTES : 0;
-    if (hasPlenty || this.#canCommit(spaces, 0, demand.mayUseReserve)) return undefined;
-    const addresses = spaces
-      .filter(({ surplusBytes }) => surplusBytes < 0)
-      .map(({ address }) => address)
-      .join(', ');
-    this.#lastRejection = { addresses, atMs: this.#loop.clock.monotonicMs() };
-    const remedy = demand.mayUseReserve ? 'delete less at once' : 'delete data';
-    return `database or disk is full: no space for this write on ${addresses}. Free some space, or ${remedy}`;
-  }
-
-  /** Returns this node, and then the other voters that respond. */
-  #voterSpaces({ pages, unspilledPages, grows, mayUseReserve }: SpaceDemand): VoterSpace[] {
-    const { clock, engine, log, raft } = this.#loop;
-    const keptBytes = mayUseReserve ? ELECTION_BYTES : RESERVE_BYTES;
-    const workingBytes = grows && !mayUseReserve ? this.#workingBytes : 0;
-    const { uncommittedBytes } = engine.proposer;
-    // Followers do not report their free slots. They store the same data, so assume that they have as many.
-    const slotBytes = log.isSpaceLow ? Math.max(0, -this.#unflushedBalance) : 0;
-    const neededBytes = (flushedPages: number): number => {
-      const fileBytes = Math.max(0, uncommittedBytes + flushedPages * PAGE_SIZE + workingBytes - slotBytes);
-      return keptBytes + uncommittedBytes + pages * PAGE_SIZE + fileBytes;
-    };
-    const followers = responsiveVoters(raft, clock.monotonicMs() - this.#electionTimeoutMs).map(({ peer, disk }) =>
-      voterSpace(peer.address, disk, neededBytes(Math.max(pages, unspilledPages))),
-    );
-    const localDisk = { ...raft.disk, spareBytes: this.spareBytes };
-    return [voterSpace(raft.address, localDisk, neededBytes(unspilledPages)), ...followers];
-  }
-
-  /** Returns whether all voters have a surplus of `minBytes`, or the cluster can continue without those that do not. */
-  #canCommit(spaces: readonly VoterSpace[], minBytes: number, mayUseReserve: boolean): boolean {
-    const { address, configuration, witness } = this.#loop.raft;
-    const count = voters(configuration).length;
-    const majority = majorityOf(count);
-    const fitting = spaces.filter(({ surplusBytes }) => surplusBytes >= minBytes);
-    if (fitting.length === spaces.length || (mayUseReserve && fitting.length >= majority)) return true;
-    // Voters that are about to fill up too do not justify using up another voter's reserve.
-    const healthy = fitting.filter(({ isHealthy }) => isHealthy);
-    if (healthy.length >= (witness.isBound && witness.isArmed ? 1 : majority)) return true;
-    // Healthy followers may reach the silent voters. Only a commit that stalls makes this node give way to them.
-    const healthyFollowers = healthy.filter(voter => voter.address !== address).length;
-    return healthyFollowers > 0 && healthyFollowers + count - spaces.length >= majority;
   }
 }

@@ -20,6 +20,7 @@ function resigns(backlogBytes: number): boolean {
   const node = {
     clock: { monotonicMs: () => nowMs },
     disk: { isHung: false, hangMs: 3000 },
+    admission: {},
     log: { bytesAfter: () => backlogBytes },
     logger: { warn: () => {} },
     raft: {

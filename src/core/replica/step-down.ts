@@ -4,12 +4,14 @@
  */
 
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
+import { LOW_SPACE_BYTES, RESERVE_BYTES } from '../../base/lib/disk-limits.ts';
 import { leadershipRank, majorityOf, voters } from '../raft/index.ts';
 import type { LogIndex, PeerProgress, ServerId } from '../raft/index.ts';
 import { SLOW_PERIOD_MS, SLOW_WRITE_MS, type DiskMonitor } from './disk-monitor.ts';
 import { responsiveVoters, type FollowerMonitor } from './followers.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { FinishCallback } from './raft-requests.ts';
+import type { SpaceAdmission } from './space-admission.ts';
 
 /** A slow leader hands over to a voter whose disk is this many times as fast. */
 const SLOW_FACTOR = 10;
@@ -22,6 +24,7 @@ const HANDOVER_BACKOFF = { firstMs: 10_000, maxMs: 600_000 };
 
 interface LeadingNode extends RaftLoop {
   readonly disk: DiskMonitor;
+  readonly admission: Pick<SpaceAdmission, 'lastRejection'>;
   /** A description of the damage to the page file, if any. */
   readonly pageDamage: string | undefined;
   transferLeadership(target: ServerId, finished: FinishCallback): void;
@@ -174,6 +177,8 @@ export class StepDownPolicy {
     const fault = disk.fault?.message ?? pageDamage;
     const better = candidates.find(follower => leadershipRank(follower) < leadershipRank(raft));
     if (fault !== undefined && better !== undefined) return this.#handOver(better, fault, nowMs);
+    const roomier = this.#findVoterWithSpace(candidates, nowMs);
+    if (roomier !== undefined) return this.#handOver(roomier, 'it rejects writes for lack of disk space', nowMs);
 
     // The latency samples can all fall between the stalls of a disk. A stall counts if a follower does not share it.
     const isFollowerAhead = candidates.some(({ match }) => match > raft.storedIndex);
@@ -189,6 +194,24 @@ export class StepDownPolicy {
       // A long write loads only the leader's disk, and would load the next leader's just as much.
       this.#slowerForMs += intervalMs;
     }
+  }
+
+  /** While this node rejects writes for lack of space, returns a voter that might accept them as the leader. */
+  #findVoterWithSpace(candidates: readonly PeerProgress[], nowMs: number): PeerProgress | undefined {
+    const { admission, raft } = this.#node;
+    const sinceMs = nowMs - this.#electionTimeoutMs;
+    if ((admission.lastRejection?.atMs ?? -Infinity) < sinceMs) return undefined;
+    // A healthy follower may reach the silent voters, and then would not need the full ones.
+    if (this.#quorumProblem(nowMs, isWritable) === 'unwritable') return candidates[0];
+    if (raft.disk.isExhausted !== true) return undefined;
+    // A voter that is unwritable although it has much space has another fault.
+    return responsiveVoters(raft, sinceMs).find(
+      ({ match, disk: { isExhausted, spareBytes = Infinity } }) =>
+        match === raft.log.lastIndex &&
+        isExhausted !== true &&
+        spareBytes > RESERVE_BYTES &&
+        spareBytes < LOW_SPACE_BYTES,
+    );
   }
 
   #handOver({ peer }: PeerProgress, reason: string, nowMs: number): void {

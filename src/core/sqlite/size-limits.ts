@@ -1,5 +1,6 @@
 /** Limits on the size of transactions and databases, and errors of the page file (design rules, "Transaction size limits"). */
 
+import { LOW_SPACE_BYTES } from '../../base/lib/disk-limits.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_FULL, SQLITE_IOERR_READ } from '../../base/lib/sqlite-codes.ts';
 import {
@@ -19,8 +20,6 @@ import { isFileError } from './temp-file.ts';
 const UNSPILLED_RATIO = 4;
 /** A large transaction checks the free disk space each time it has grown by this many pages. */
 const PAGES_PER_SPACE_CHECK = 1024;
-/** The disk space that a large transaction leaves for other writes. */
-const RESERVED_DISK_BYTES = 64 * 2 ** 20;
 
 export const LEGACY_MEMBER_TEXT = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
 
@@ -65,7 +64,7 @@ export function transactionSizeError(
     return tooLarge(`, and they cannot be written to disk: ${spillFailure.message}`);
   }
   // Check the free disk space periodically, because all changed pages must also fit in the log.
-  if (pageCount % PAGES_PER_SPACE_CHECK !== 0 || set.freeDiskBytes() >= bytes + RESERVED_DISK_BYTES) return undefined;
+  if (pageCount % PAGES_PER_SPACE_CHECK !== 0 || set.freeDiskBytes() >= bytes + LOW_SPACE_BYTES) return undefined;
   return tooLarge(', and the disk has no room for them in the log: free some space, or change fewer rows at once');
 }
 

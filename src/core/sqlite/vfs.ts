@@ -352,7 +352,7 @@ export class Vfs {
         file.growthRejection(page) ??
         (writeSet.has(page) ? undefined : transactionSizeError(writeSet, store.limits, this.maxTransactionPages));
       if (rejection !== undefined) return this.#rejectWrite(file, rejection, SQLITE_FULL);
-      writeSet.write(page, heap, source);
+      writeSet.writeTentative(page, heap, source);
       if (page === 1) toStoredForm(writeSet.firstPage!, 0);
       return SQLITE_OK;
     } catch (error) {

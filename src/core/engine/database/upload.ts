@@ -280,7 +280,7 @@ export class Upload implements LockOwner {
     for (const [page, content] of [...this.#heldBackPages, ...this.#pagesOf(chunk)]) {
       const rejection = transactionSizeError(set, pool.limits, Infinity);
       if (rejection !== undefined) throw new SqlError(SQLITE_FULL, rejection);
-      set.write(page, content);
+      set.writeTentative(page, content);
     }
     this.#receivedPages += chunk.length / PAGE_SIZE;
   }

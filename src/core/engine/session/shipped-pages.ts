@@ -80,7 +80,7 @@ function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: 
       (page === 1 ? file.usageRejection(content) : file.growthRejection(page)) ??
       (set.has(page) ? undefined : transactionSizeError(set, file.store.limits, maxPages));
     if (sizeError !== undefined) throw new SqlError(SQLITE_FULL, sizeError);
-    set.write(page, content);
+    set.writeTentative(page, content);
     if (page === 1) toStoredForm(set.firstPage!, 0);
   }
 }

@@ -1,5 +1,6 @@
 /** Decides when a base snapshot is due, and uploads the node's local snapshot as one, without the engine and in little memory. */
 
+import { ARCHIVE_RESERVE_BYTES } from '../../../base/lib/disk-limits.ts';
 import { freeBuffers, findLargeBuffers } from '../../../base/host/index.ts';
 import type { Timer } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
@@ -17,7 +18,6 @@ import type { SnapshotAndLog } from '../read/archived-log.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
 import type { InvariantViolations } from '../violations.ts';
-import { DISK_RESERVE_BYTES } from '../write/queue.ts';
 
 const PART_BYTES = SLOTS_PER_PART * PAGE_SIZE;
 /** Level 3 takes three times the CPU time, and saves less than a tenth of the size. */
@@ -96,7 +96,7 @@ export class SnapshotWriter {
     const check = async (): Promise<void> => {
       const free = (await freeBytes?.().catch(() => undefined)) ?? Infinity;
       if (this.#pausedUpload?.timer !== timer) return;
-      if (free < DISK_RESERVE_BYTES || clock.monotonicMs() - progress.lastWriteMs! >= MAX_UPLOAD_STALL_MS)
+      if (free < ARCHIVE_RESERVE_BYTES || clock.monotonicMs() - progress.lastWriteMs! >= MAX_UPLOAD_STALL_MS)
         await this.close();
       else this.#pause(progress);
     };

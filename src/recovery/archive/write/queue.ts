@@ -1,6 +1,7 @@
 /** Limits how much unarchived log is kept. The limit shrinks before the disk fills, because commits matter more than restore points. */
 
 import { MIB } from '../../../base/lib/bytes.ts';
+import { ARCHIVE_RESERVE_BYTES } from '../../../base/lib/disk-limits.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import type { ArchivedNode, ArchiverOptions } from '../archived-node.ts';
@@ -8,8 +9,6 @@ import type { ArchivedNode, ArchiverOptions } from '../archived-node.ts';
 const MAX_BACKLOG_BYTES = 1024 * MIB;
 /** The log retains about this much even without an archive, so a lower limit would lose restore points and free nothing. */
 const MIN_BACKLOG_BYTES = 80 * MIB;
-/** Disk space kept free for the next snapshot and the entries until then, because only a snapshot lets the log shrink. */
-export const DISK_RESERVE_BYTES: number = 256 * MIB;
 const MEASURE_INTERVAL_MS = 1000;
 
 type BacklogOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
@@ -67,6 +66,6 @@ export class ArchiveBacklog {
   }
 
   get #limitBytes(): number {
-    return Math.max(MIN_BACKLOG_BYTES, Math.min(MAX_BACKLOG_BYTES, this.#logCapacityBytes - DISK_RESERVE_BYTES));
+    return Math.max(MIN_BACKLOG_BYTES, Math.min(MAX_BACKLOG_BYTES, this.#logCapacityBytes - ARCHIVE_RESERVE_BYTES));
   }
 }
