@@ -27,6 +27,7 @@ import { FaultyStore } from './store.ts';
 await Promise.all([import('../../../src/client/cluster/index.ts'), import('../../../src/node/local-node.ts')]);
 
 export const LOCATION = '/witness';
+const ARCHIVE = '/archive';
 const DATABASE = 'pair.db';
 /** Longer than the longest pause before a promotion. */
 const SETTLE_MS = 420_000;
@@ -41,6 +42,7 @@ export interface WitnessWorldOptions {
   readonly snapshotThreshold?: number | undefined;
   /** Whether the nodes have the `witness` option. Default true. */
   readonly hasOption?: boolean;
+  readonly hasArchive?: boolean;
 }
 
 /** The machine of each process that is starting, by its clock. */
@@ -89,7 +91,10 @@ export class Machine {
     this.isRunning = true;
     const [world, { host, isOldVersion }] = [this.#world, this];
     const { leases, snapshotThreshold, engine, size = 2 } = world.options;
-    host.objectsAt = async location => world.store.open(location as string, this.name, host.clock);
+    host.objectsAt = async location =>
+      location === ARCHIVE
+        ? world.store.at(ARCHIVE).openAs(ARCHIVE, host.clock)
+        : world.store.open(location as string, this.name, host.clock);
     starting.set(host.clock, replica => {
       this.replica = replica;
       if (isOldVersion) replica.witness.answer = () => Promise.resolve('unsupported');
@@ -103,6 +108,7 @@ export class Machine {
       roles: size > 3 ? { voters: size } : undefined,
       join: this.joins ? world.members.map(({ address }) => address) : undefined,
       witness: this.hasOption && !isOldVersion ? LOCATION : undefined,
+      archive: world.options.hasArchive === true ? { to: ARCHIVE } : undefined,
       logger: world.logger(this.name, fields => world.noted(this.name, fields)),
       onFailure: error => {
         if (world.isExpectedFailure(this, error) || this.#isExclusion(error))

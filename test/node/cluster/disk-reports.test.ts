@@ -1,0 +1,53 @@
+/** Members of this version and of 0.14.1 read each other's disk reports. */
+
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { MIB } from '../../../src/base/lib/bytes.ts';
+import * as current from '../../../src/core/raft/features.ts';
+import type { DiskReport } from '../../../src/core/raft/index.ts';
+import { releaseFolder, releaseOf } from '../../support/builds/earlier-versions.ts';
+
+const file = path.join(releaseFolder(releaseOf('0.14.1')), 'dist/src/core/raft/features.js');
+const old = (await import(pathToFileURL(file).href)) as typeof current;
+
+const SMALL = [0, 1, 4, 12, 100, 1023].map(mib => mib * MIB);
+const LARGE = [1024, 1060, 4000, 200_000].map(mib => mib * MIB);
+
+const wordOf = (version: typeof current, disk: Partial<DiskReport>, timeoutMs = 3000): bigint =>
+  version.withDiskReport(version.encodeFeatures(timeoutMs), { state: 'healthy', latencyMs: 7, ...disk });
+
+test('both versions encode and decode unknown space, and space under 1 GiB, alike', () => {
+  for (const spareBytes of [undefined, ...SMALL]) {
+    const word = wordOf(old, { spareBytes });
+    assert.equal(wordOf(current, { spareBytes }), word);
+    assert.deepEqual(current.diskReportOf(word), { ...old.diskReportOf(word), isExhausted: false });
+  }
+});
+
+test('space above 1 GiB is rounded down, and stays unknown to 0.14.1', () => {
+  for (const spareBytes of LARGE) {
+    const word = wordOf(current, { spareBytes });
+    const ratio = current.diskReportOf(word).spareBytes! / spareBytes;
+    assert.ok(ratio > 0.79 && ratio <= 1, `${spareBytes}: ${ratio}`);
+    assert.equal(current.electionTimeoutOf(word), 3000);
+    assert.deepEqual(old.diskReportOf(word), old.diskReportOf(wordOf(old, {})));
+    assert.equal(old.flagsOf(word), old.flagsOf(wordOf(old, {})));
+  }
+  assert.equal(current.diskReportOf(wordOf(current, { spareBytes: 2 ** 50 })).spareBytes, 2 ** 45);
+});
+
+test('a very long election timeout is not mistaken for space', () => {
+  for (const word of [wordOf(old, {}, 600_000), wordOf(current, { spareBytes: 4000 * MIB }, 600_000)]) {
+    assert.equal(current.electionTimeoutOf(word), 600_000);
+    assert.equal(current.diskReportOf(word).spareBytes, undefined);
+  }
+});
+
+test('0.14.1 reads an exhausted disk as unwritable', () => {
+  const disk = { state: 'unwritable', latencyMs: 7, spareBytes: 2 * MIB } as const;
+  const word = wordOf(current, { ...disk, isExhausted: true });
+  assert.deepEqual(current.diskReportOf(word), { ...disk, isExhausted: true });
+  assert.deepEqual(old.diskReportOf(word), disk);
+});

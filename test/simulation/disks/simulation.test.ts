@@ -1,0 +1,78 @@
+/** A few runs of the full-disk simulation, and cases that it rarely reaches. `npm run sim -- --kind disks` runs more. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { MIB } from '../../../src/base/lib/bytes.ts';
+import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
+import { fullTest, repetitions } from '../../support/gate.ts';
+import { seeds } from '../../support/seeds.ts';
+import { simulateDisks } from './simulation.ts';
+import { DiskWorld, keepingCapacity, ROWS_PER_MIB } from './world.ts';
+
+test('SQL never costs the cluster its leader, and the runbook restores writes', async () => {
+  for (const seed of seeds(repetitions(12, { gate: 3 }))) {
+    const { failure } = await simulateDisks({ seed });
+    assert.equal(failure, undefined, `npm run sim -- --kind disks --seed ${seed}: ${failure?.stack}`);
+  }
+});
+
+test('deletes wait for a voter whose snapshots are late, but not for the 30 s between its checks of the archive', () => {
+  const world = new DiskWorld({ seed: 1, size: 3, hasArchive: true });
+  return world.runOn([32, 32, 32], async () => {
+    await world.fillUp();
+    world.othersThan(world.leader!)[0]!.host.files.delay({ kinds: ['create'], file: /snapshot-/, ms: 1000 });
+    for (let first = 1; first <= world.lastId; first += ROWS_PER_MIB / 2) {
+      await world.require('DELETE', () => world.delete({ first, last: first + ROWS_PER_MIB / 2 }, 2), 8000);
+    }
+    assert.equal((await world.findLagging(5000)).length, 0, world.usage);
+  });
+});
+
+test('followers with more than 1 GiB limit the size of a transaction', () => {
+  const world = new DiskWorld({ seed: 1, size: 3 });
+  return world.runOn([1060, 1060, 1060], async () => {
+    const { host, replica } = world.leader!;
+    host.files.disk.capacity = 4000 * MIB;
+    const rejection = (mib: number): string | undefined =>
+      replica!.spaceRejection({ pages: (mib * MIB) / PAGE_SIZE, unspilledPages: 0, grows: true, mayUseReserve: false });
+    assert.match(rejection(600)!, /no space for this write on n\d.example:9001, n\d.example:9001\./);
+    assert.equal(rejection(500), undefined);
+  });
+});
+
+fullTest('a transaction of 600 MiB is rejected while the followers have 1,060 MiB', () => {
+  const world = new DiskWorld({ seed: 1, size: 3 });
+  return world.runOn([1060, 1060, 1060], async () => {
+    world.leader!.host.files.disk.capacity = 4000 * MIB;
+    assert.equal(await world.insert(600 * ROWS_PER_MIB), false);
+    assert.equal(await world.insert(1), true);
+    await world.checkRows();
+  });
+});
+
+test('a statement does not spill to a nearly full disk', () => {
+  const world = new DiskWorld({ seed: 1, size: 1, engine: { spillBytes: 4 * MIB } });
+  return world.runOn([24], async () => {
+    const { slots } = world.leader!.replica!.log.pages!.file;
+    assert.equal(await world.insert(30 * ROWS_PER_MIB), false);
+    assert.equal(slots.count, 1);
+    assert.equal(await world.insert(6 * ROWS_PER_MIB), true);
+  });
+});
+
+test('status advises replacing the member with the smallest disk, but only beside an up-to-date majority', () => {
+  const world = new DiskWorld({ seed: 1, size: 3 });
+  return world.runOn([90, 90, 24], async () => {
+    const smallest = world.members[2]!;
+    const findAdvice = async () =>
+      (await world.leader!.node!.status()).findings.filter(({ kind }) => kind === 'member-out-of-space');
+    for (let mib = 0; mib < 30; mib++) await world.require('INSERT', () => world.insert(ROWS_PER_MIB));
+    await world.findLagging(30_000);
+    const [advice, ...others] = await findAdvice();
+    assert.deepEqual([advice?.address, others], [smallest.address, []]);
+    assert.match(advice!.message, /replace the member .* empty directory of a larger disk/);
+    const follower = world.othersThan(world.leader!)[0]!;
+    keepingCapacity(follower, () => follower.end('kill'));
+    assert.deepEqual(await findAdvice(), []);
+  });
+});

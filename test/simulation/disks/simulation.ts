@@ -1,0 +1,173 @@
+/**
+ * A seeded test of the guarantee for full disks (design rules, "Full disks"): SQL never costs the cluster its leader, and the
+ * runbook restores writes. The disks are unequal, and one member may be late or stopped.
+ */
+
+import { createHash } from 'node:crypto';
+import { MIB } from '../../../src/base/lib/bytes.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { randomStreamFor } from '../../../src/base/simulation/index.ts';
+import { majorityOf } from '../../../src/core/raft/index.ts';
+import { Violation } from '../history.ts';
+import type { SimulationOptions, SimulationReport } from '../simulation.ts';
+import type { Machine } from '../witness/world.ts';
+import { DiskWorld, keepingCapacity, ROWS_PER_MIB, type IdRange } from './world.ts';
+
+export const DEFAULT_DISK_WORKLOADS = 4;
+/** With these limits, a few megabytes use the page file, spill, and need several log entries. */
+const SMALL_LIMITS = { flushBytes: 4 * MIB, spillBytes: 4 * MIB, maxEntryBytes: 2 * MIB };
+/** The runbook's deletes must succeed in steps of this size. */
+const SMALL_STEP_ROWS = ROWS_PER_MIB / 2;
+const CATCH_UP_MS = 40_000;
+
+export async function simulateDisks(options: SimulationOptions): Promise<SimulationReport> {
+  const simulation = new DiskSimulation(options);
+  const failure = await simulation.run(options.steps ?? DEFAULT_DISK_WORKLOADS).then(
+    () => undefined,
+    (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
+  );
+  return { seed: options.seed, failure, hash: simulation.hash, counts: simulation.counts };
+}
+
+class DiskSimulation {
+  readonly counts: Record<string, number> = {};
+  readonly #hash = createHash('sha256');
+  readonly #world: DiskWorld;
+  readonly #random: SeededRandom;
+
+  constructor({ seed, onTrace }: SimulationOptions) {
+    const random = (this.#random = randomStreamFor(seed, 'disks'));
+    const options = {
+      seed,
+      size: random.pick([1, 2, 3, 3, 3, 3, 5]),
+      engine: random.chance(0.6) ? SMALL_LIMITS : undefined,
+      hasArchive: random.chance(0.3),
+    };
+    this.#world = new DiskWorld(options, what => {
+      const line = `${this.#world.scheduler.nowMs.toFixed(3)} ${what}`;
+      this.#hash.update(line);
+      onTrace?.(line);
+    });
+  }
+
+  get hash(): string {
+    return this.#hash.copy().update(String(this.#world.scheduler.eventCount)).digest('hex');
+  }
+
+  run(workloads: number): Promise<void> {
+    const [world, random] = [this.#world, this.#random];
+    return world.runOn(this.#diskSizes(), async () => {
+      const faultStep = random.below(workloads);
+      for (let step = 0; step < workloads; step++) {
+        if (step === faultStep) await this.#injectFault();
+        await this.#runWorkload();
+        await world.checkRows();
+      }
+      await world.fillUp();
+      await this.#followRunbook();
+      await this.#restoreMembers();
+      await world.checkRows();
+    });
+  }
+
+  /** Only a minority may have gigabytes, so that the cluster can be filled. A pair's witness makes each member a majority. */
+  #diskSizes(): number[] {
+    const { size } = this.#world.options;
+    const random = this.#random;
+    const smallest = 24 + random.below(12);
+    const spread = random.pick([0, 2, 12, 30]);
+    const sizes = Array.from({ length: size }, () => smallest + random.float() * spread);
+    for (let large = 0; large < size - majorityOf(size); large++) {
+      if (random.chance(0.4)) sizes[random.below(size)] = random.pick([150, 1060, 4000]);
+    }
+    this.#count(`clusters of ${size}`);
+    return sizes;
+  }
+
+  async #injectFault(): Promise<void> {
+    const [world, random] = [this.#world, this.#random];
+    const fault = random.pick(['late snapshots', 'late snapshots', 'late entries', 'stopped member']);
+    const machine = random.pick(world.members);
+    if (fault === 'late snapshots') {
+      machine.host.files.delay({ kinds: ['create'], file: /snapshot-/, ms: random.pick([300, 1500]) });
+    } else if (fault === 'late entries') {
+      world.linkDelaysMs.set(machine.name, random.pick([30, 200]));
+    } else {
+      // The others must still be a majority with room for a snapshot.
+      const hasRoom = ({ replica }: Machine): boolean => (replica!.raft.disk.spareBytes ?? Infinity) > 8 * MIB;
+      if (world.members.length < 3 || (await world.findLagging(5000)).length > 0 || !world.members.every(hasRoom))
+        return;
+      keepingCapacity(machine, () => machine.end(random.pick(['kill', 'crash'])));
+    }
+    world.trace(`${machine.name}: ${fault}`);
+    this.#count(fault);
+  }
+
+  async #runWorkload(): Promise<void> {
+    const [world, random] = [this.#world, this.#random];
+    const stepRows = random.pick([1, 1, 4]) * SMALL_STEP_ROWS;
+    const largeRange = { first: 1, last: random.below(2 * world.lastId + 1) };
+    const workloads: Record<string, () => Promise<unknown>> = {
+      'inserts until full': () => world.fillUp(),
+      'large insert': () => world.insert((4 + random.below(random.pick([12, 30]))) * ROWS_PER_MIB),
+      'large update': () => world.update(largeRange),
+      'large delete': () => world.delete(largeRange, 3),
+      'loop of updates': () => this.#inSteps(stepRows, range => world.retry(() => world.update(range), 1000)),
+      'loop of deletes': () => this.#inSteps(stepRows, range => world.retry(() => world.delete(range, 5), 1000)),
+    };
+    const name = random.pick(Object.keys(workloads).slice(0, world.lastId === 0 ? 2 : undefined));
+    world.trace(`${name}: ${world.usage}`);
+    this.#count((await workloads[name]!()) === false ? `${name}, rejected` : name);
+  }
+
+  async #inSteps(rows: number, step: (range: IdRange) => Promise<unknown>): Promise<void> {
+    for (let id = 1; id <= this.#world.lastId; id += rows) await step({ first: id, last: id + rows - 1 });
+  }
+
+  /** "All disks full" in `docs/operations/disaster-recovery.md`. */
+  async #followRunbook(): Promise<void> {
+    const world = this.#world;
+    world.trace(`the runbook: ${world.usage}`);
+    if (this.#random.chance(0.7)) {
+      for (const every of [2, 1]) {
+        await this.#inSteps(SMALL_STEP_ROWS, range => world.require('DELETE', () => world.delete(range, every)));
+      }
+      await this.#requireInserts();
+    }
+    await Promise.all(world.members.map(machine => machine.start()));
+    await world.findLagging(5000);
+    await world.require(
+      'deleting the database',
+      () => world.write('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'),
+      0,
+    );
+    await world.createTable();
+    await this.#requireInserts();
+  }
+
+  async #requireInserts(): Promise<void> {
+    const world = this.#world;
+    for (let step = 0; step < 8; step++) await world.require('INSERT', () => world.insert(ROWS_PER_MIB / 4));
+    await world.checkRows();
+  }
+
+  /** Every member must catch up, or `status` must advise replacing it. */
+  async #restoreMembers(): Promise<void> {
+    const world = this.#world;
+    for (const machine of await world.findLagging(CATCH_UP_MS)) {
+      const { findings } = await world.leader!.node!.status();
+      if (!findings.some(({ kind, address }) => kind === 'member-out-of-space' && address === machine.address))
+        continue;
+      this.#count('replaced members');
+      keepingCapacity(machine, () => machine.replaceDisk(undefined));
+      await world.answered(machine.start(), 'the replaced member joins');
+    }
+    if ((await world.findLagging(10 * CATCH_UP_MS)).length === 0) return;
+    const { problems } = await world.leader!.node!.status();
+    throw new Violation(`a member does not catch up: ${problems.join('; ')}; ${world.usage}`);
+  }
+
+  #count(what: string): void {
+    this.counts[what] = (this.counts[what] ?? 0) + 1;
+  }
+}
