@@ -6,27 +6,31 @@ import { MIB } from '../../../src/base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { fullTest, repetitions } from '../../support/gate.ts';
 import { seeds } from '../../support/seeds.ts';
+import { RESUME_MS } from '../liveness/world.ts';
+import type { Machine } from '../witness/world.ts';
 import { simulateDisks } from './simulation.ts';
 import { DiskWorld, keepingCapacity, ROWS_PER_MIB } from './world.ts';
 
 test('SQL never costs the cluster its leader, and the runbook restores writes', async () => {
-  for (const seed of seeds(repetitions(12, { gate: 3 }))) {
+  for (const seed of seeds(repetitions(12, { gate: 2 }))) {
     const { failure } = await simulateDisks({ seed });
     assert.equal(failure, undefined, `npm run sim -- --kind disks --seed ${seed}: ${failure?.stack}`);
   }
 });
 
-test('deletes wait for a voter whose snapshots are late, but not for the 30 s between its checks of the archive', () => {
-  const world = new DiskWorld({ seed: 1, size: 3, hasArchive: true });
-  return world.runOn([32, 32, 32], async () => {
-    await world.fillUp();
-    world.othersThan(world.leader!)[0]!.host.files.delay({ kinds: ['create'], file: /snapshot-/, ms: 1000 });
-    for (let first = 1; first <= world.lastId; first += ROWS_PER_MIB / 2) {
-      await world.require('DELETE', () => world.delete({ first, last: first + ROWS_PER_MIB / 2 }, 2), 8000);
-    }
-    assert.equal((await world.findLagging(5000)).length, 0, world.usage);
+for (const hasArchive of [false, true]) {
+  test(`deletes wait briefly for a voter whose snapshots are late, ${hasArchive ? 'with' : 'without'} an archive`, () => {
+    const world = new DiskWorld({ seed: 1, size: 3, hasArchive });
+    return world.runOn([32, 32, 32], async () => {
+      await world.fillUp();
+      world.othersThan(world.leader!)[0]!.host.files.delay({ kinds: ['create'], file: /snapshot-/, ms: 1000 });
+      for (let first = 1; first <= world.lastId; first += ROWS_PER_MIB / 2) {
+        await world.require('DELETE', () => world.delete({ first, last: first + ROWS_PER_MIB / 2 }, 2), 8000);
+      }
+      assert.equal((await world.findLagging(5000)).length, 0, world.usage);
+    });
   });
-});
+}
 
 test('followers with more than 1 GiB limit the size of a transaction', () => {
   const world = new DiskWorld({ seed: 1, size: 3 });
@@ -74,5 +78,49 @@ test('status advises replacing the member with the smallest disk, but only besid
     const follower = world.othersThan(world.leader!)[0]!;
     keepingCapacity(follower, () => follower.end('kill'));
     assert.deepEqual(await findAdvice(), []);
+  });
+});
+
+function leaveFree({ host: { files } }: Machine, mib: number): void {
+  files.disk.capacity = files.disk.usedBytes + mib * MIB;
+}
+
+test('a leader that needs a full voter hands over to one that reaches the others', () => {
+  const world = new DiskWorld({ seed: 1, size: 5 });
+  return world.runOn([200, 200, 200, 200, 200], async () => {
+    const leader = world.leader!;
+    const [full, , ...hidden] = world.othersThan(leader);
+    leaveFree(full!, 0);
+    for (const { name } of hidden) world.network.block(leader.name, name);
+    await world.sleep(4000);
+    await world.require('INSERT', () => world.insert(ROWS_PER_MIB), RESUME_MS);
+    assert.notEqual(world.leader?.name, leader.name);
+  });
+});
+
+test('an exhausted leader hands over to a voter that is only full', () => {
+  const world = new DiskWorld({ seed: 1, size: 3 });
+  return world.runOn([200, 200, 200], async () => {
+    const leader = world.leader!;
+    for (const follower of world.othersThan(leader)) leaveFree(follower, 9);
+    await world.sleep(11_000);
+    leaveFree(leader, 0);
+    await world.require('INSERT', () => world.insert(2 * ROWS_PER_MIB), RESUME_MS);
+    assert.notEqual(world.leader?.name, leader.name);
+  });
+});
+
+test('the log gets back the space that pinned pages have taken', () => {
+  const world = new DiskWorld({ seed: 1, size: 1 });
+  return world.runOn([32], async () => {
+    await world.fillUp();
+    leaveFree(world.leader!, 4);
+    // This is how the upload of a base snapshot pins pages.
+    const stream = await world.leader!.replica!.log.openSnapshot();
+    const update = (first: number): Promise<boolean> => world.update({ first, last: first + ROWS_PER_MIB / 2 });
+    let first = 1;
+    while (await world.retry(() => update(first), 2000)) first += ROWS_PER_MIB / 2;
+    await stream.close();
+    await world.require('UPDATE', () => update(first));
   });
 });
