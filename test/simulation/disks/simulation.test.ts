@@ -121,6 +121,6 @@ test('the log gets back the space that pinned pages have taken', () => {
     let first = 1;
     while (await world.retry(() => update(first), 2000)) first += ROWS_PER_MIB / 2;
     await stream.close();
-    await world.require('UPDATE', () => update(first));
+    await world.require('UPDATE', () => world.update({ first: 1, last: 1.25 * ROWS_PER_MIB }));
   });
 });
