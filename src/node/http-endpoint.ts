@@ -1,6 +1,6 @@
 /** A node's entry point for HTTP. It loads the HTTP code only if `http` is set or a member forwards a request. */
 
-import { lazyImport, type Connection } from '../base/host/index.ts';
+import { lazyImport, warnOfLoopbackName, type Connection } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { HttpListener, HttpNode, HttpService } from './http/index.ts';
 import type { HttpOptions } from './http/options.ts';
@@ -32,7 +32,9 @@ export class HttpEndpoint {
     } catch (error) {
       throw certificateError(error);
     }
-    return this.#listener.listen(this.#options.address);
+    const address = await this.#listener.listen(this.#options.address);
+    warnOfLoopbackName(this.#node.logger, address, this.#listener.ipAddress, '--http');
+    return address;
   }
 
   /** Takes over a connection on which another member forwards HTTP requests. */

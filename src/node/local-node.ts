@@ -98,7 +98,6 @@ export class LocalNode implements RunningNode {
       warnOfLoopbackName(logger, listenAddress, boundAddress, '--bind (the bind option)');
       if (options.dial === undefined) await acceptor.listen(options.address, parts.encryption.channels);
       const httpAddress = await http.listen(options.insecure === true);
-      if (httpAddress !== undefined) warnOfLoopbackName(logger, options.http!.address, httpAddress, '--http');
       await Promise.race([startRefused, Promise.resolve()]);
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
       if (joiner !== undefined) node.#join(joiner, failed);

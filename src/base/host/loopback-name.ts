@@ -10,7 +10,7 @@ export function warnOfLoopbackName(logger: Logger, address: string, boundAddress
     {
       address,
       boundAddress,
-      hint: `set ${option} to an IP address and port that they can reach, or correct /etc/hosts`,
+      hint: `correct /etc/hosts, or set ${option} to 0.0.0.0:PORT to listen on all interfaces`,
     },
     'this host name resolves to a loopback address, so other machines cannot connect',
   );

@@ -179,11 +179,11 @@ function snapshotSpaceIssues(member: MemberStatus, inputs: HealthInputs): Health
   const neededBytes = Math.ceil(SNAPSHOT_SPACE_RATIO * Math.min(sender.databaseBytes, sender.diskBytes || Infinity));
   const freeBytes = receiver.diskFreeBytes + Math.max(0, receiver.pageFileBytes - receiver.databaseBytes);
   if (isOutOfSpace(member, inputs, freeBytes < neededBytes)) {
-    const volumeBytes = neededBytes + MIN_FREE_BYTES;
-    const disk = receiver.diskFreeBytes + receiver.diskBytes >= volumeBytes ? '' : ' of a larger disk';
+    const wantedBytes = neededBytes + MIN_FREE_BYTES;
+    const disk = receiver.diskFreeBytes + receiver.diskBytes >= wantedBytes ? '' : ' of a larger disk';
     const message =
-      `${address}: it cannot catch up, because its disk has no room for a snapshot beside its obsolete data: enlarge the disk, ` +
-      `or replace the member by restarting it with --join on an empty directory${disk}, which needs ${formatBytes(volumeBytes)}`;
+      `${address}: it cannot catch up, because it needs ${formatBytes(wantedBytes)} free for a snapshot, beside its obsolete data: ` +
+      `add that much space, or replace the member by restarting it with --join on an empty directory${disk}`;
     return [{ kind: 'member-out-of-space', severity: 'problem', message, address }];
   }
   // A node that cannot measure its free space reports 0, and early versions report nothing.

@@ -73,6 +73,8 @@ export class PeerProgress {
   /** How many snapshots in a row the member has not installed, and when the next one may be sent. */
   failedSnapshots = 0;
   nextSnapshotMs: number = -Infinity;
+  /** The most spare space that the member has reported since just before its snapshots began to fail. */
+  #peakSpareBytes = 0;
   /** The election timeout that a dqlite-node member announced; undefined for a C member and before the first reply. */
   electionTimeoutMs: number | undefined = undefined;
   /**
@@ -174,7 +176,15 @@ export class PeerProgress {
     this.electionTimeoutMs = electionTimeoutOf(features);
     if (!this.isDamaged) this.failedRepairs = 0;
     this.disk = diskReportOf(features);
+    this.#retrySnapshotIfDiskGrew();
     return true;
+  }
+
+  #retrySnapshotIfDiskGrew(): void {
+    const { spareBytes = 0 } = this.disk;
+    if (this.failedSnapshots > 0 && spareBytes <= this.#peakSpareBytes) return;
+    this.#peakSpareBytes = spareBytes;
+    if (this.failedSnapshots > 0) this.nextSnapshotMs = -Infinity;
   }
 
   enterProbeState(next: LogIndex): void {

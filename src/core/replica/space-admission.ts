@@ -100,7 +100,9 @@ export class SpaceAdmission {
     if (blocking.length === 0) return undefined;
     const addresses = blocking.map(({ address }) => address).join(', ');
     this.lastRejection = { addresses, atMs: clock.monotonicMs() };
-    const remedy = demand.mayUseReserve ? 'delete less at once' : 'delete data';
+    const remedy = demand.mayUseReserve
+      ? 'delete less at once (VACUUM needs room for two more copies of the data)'
+      : 'delete data';
     return `database or disk is full: no space for this write on ${addresses}. Free some space, or ${remedy}`;
   }
 

@@ -182,7 +182,7 @@ export class PublishedFile {
     return new FileChanged(
       file,
       `${file} differs from the database ${this.#database}. ${cause}.\n` +
-        'To keep the database, move the file and its -wal or -journal file elsewhere. Without "dqlite-node run", restart the application then.\n' +
+        'Stop any process that writes to it. To keep the database, move the file and its -wal or -journal file elsewhere, and copy the rows that you need from it. Without "dqlite-node run", restart the application then.\n' +
         'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database.' +
         (suggestsImport
           ? `\nImporting the file instead DISCARDS every commit that it is missing, and a copy can be minutes old. To do that, run this command, and then move the file elsewhere: ${importCommandOf(this.#options.node, this.#database, file)} --replace`

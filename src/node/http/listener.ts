@@ -160,6 +160,12 @@ export class HttpListener {
     return listenOn(this.#server, address);
   }
 
+  /** The address that the name in `listen` has resolved to. */
+  get ipAddress(): string {
+    const { address, port } = this.#server.address() as net.AddressInfo;
+    return `${net.isIPv6(address) ? `[${address}]` : address}:${port}`;
+  }
+
   /** Replaces the tokens and the certificate. Throws OpenSSL's error if the certificate cannot be used. */
   renew(options: HttpOptions): void {
     const { cert, key, clientCa } = options;

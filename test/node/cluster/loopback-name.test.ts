@@ -34,11 +34,17 @@ for (const [name, isExplained] of [
       directory: temporaryDirectory(t),
       join,
       insecure: true,
+      http: { address: `${name}:0` },
       logger,
       host,
     });
     assert.equal(node.boundAddress, `127.0.0.1:${port}`);
-    assert.equal(/loopback/.test(warnings.join()), isExplained);
+    for (const option of ['--bind', '--http'])
+      assert.equal(
+        warnings.some(line => line.includes(option) && line.includes('loopback')),
+        isExplained,
+        option,
+      );
     // The node reports the first refusal, and the client itself gets the second.
     for (const server of join) {
       const { cluster } = new LeaderAccess(host, [server], false, undefined, { acquireTimeoutMs: 1 });

@@ -81,6 +81,16 @@ test('status advises replacing the member with the smallest disk, but only besid
   });
 });
 
+test('a member gets its snapshot soon after its disk is enlarged', () => {
+  const world = new DiskWorld({ seed: 1, size: 3 });
+  return world.runOn([50, 50, 20], async () => {
+    await world.fillUp();
+    assert.equal((await world.findLagging(150_000)).length, 1);
+    leaveFree(world.members[2]!, 60);
+    assert.equal((await world.findLagging(10_000)).length, 0);
+  });
+});
+
 function leaveFree({ host: { files } }: Machine, mib: number): void {
   files.disk.capacity = files.disk.usedBytes + mib * MIB;
 }

@@ -91,8 +91,8 @@ class DiskSimulation {
     if (fault === 'late snapshots') {
       machine.host.files.delay({ kinds: ['create'], file: /snapshot-/, ms: random.pick([300, 1500]) });
     } else if (fault === 'late entries') {
-      // A round trip of 400 ms would make a leader look dead (design rules, "Dead leaders").
-      world.linkDelaysMs.set(machine.name, random.pick([30, 150]));
+      // On a much slower link, one large entry outlasts the election timeout, whatever the state of the disks.
+      world.linkDelaysMs.set(machine.name, random.pick([10, 30]));
     } else {
       // The others must still be a majority with room for a snapshot.
       const hasRoom = ({ replica }: Machine): boolean => (replica!.raft.disk.spareBytes ?? Infinity) > 8 * MIB;
