@@ -41,6 +41,8 @@ export class PageStorage {
   savesSpace = false;
   /** How many free slots the file should return to such a disk, because the log needs the space. */
   excessSlots = 0;
+  /** How many free slots shrinking may fill at once. On such a disk, the next snapshot counts on the others. */
+  movableSlots: number = Infinity;
   /** Whether a sweep is requested, because the slots that it frees might make room for a snapshot or for moved pages. */
   isSweepWanted = false;
   /** Whether the file has changed since `checkFileEnd`, possibly because another process truncated or overwrote it. */

@@ -270,7 +270,11 @@ export class PageMaintenance {
 
   async #relocate(limit: number): Promise<void> {
     this.#mayRelocate = false;
-    const maxPages = Math.min(MAX_RELOCATED_PAGES, this.#pages.file.slots.countFreeBelow(limit));
+    const maxPages = Math.min(
+      MAX_RELOCATED_PAGES,
+      this.#pages.movableSlots,
+      this.#pages.file.slots.countFreeBelow(limit),
+    );
     if (maxPages === 0 || (await this.#loop.engine.flusher.relocate(limit, maxPages)) === 0) return;
     this.#mayRelocate = true;
     this.#events.requestSnapshots();

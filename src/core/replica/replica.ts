@@ -197,6 +197,7 @@ export class Replica implements Replicator, RaftLoop {
     this.#pageMaintenance =
       log.pages && new PageMaintenance(this, log.pages, { requestSnapshots: () => this.#snapshots.replaceAll() });
     this.#space = new SpaceBudget(this, this.#snapshots, options.electionTimeoutMs);
+    this.#snapshots.space = this.#space;
     this.admission = new SpaceAdmission(this, this.#space, options.electionTimeoutMs);
     this.disk = new DiskMonitor(this, options, this.#space, {
       log: () => this.#writeRecovery.error,

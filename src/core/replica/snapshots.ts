@@ -57,6 +57,14 @@ export interface SnapshotOptions {
   readonly snapshotTrailing: number;
 }
 
+/** What a nearly full disk decides (design rules, "Full disks"). */
+export interface SnapshotSpace {
+  /** Returns whether the disk can spare the entries that a member is missing. */
+  keepsLogFor(member: PeerProgress): boolean;
+  /** Frees the part of the reserve that a snapshot needs. */
+  prepareSnapshot(isRetry: boolean): Promise<void>;
+}
+
 export class SnapshotManager {
   readonly #loop: RaftLoop;
   readonly #applier: Applier;
@@ -88,8 +96,7 @@ export class SnapshotManager {
   #nextArchivedRemovalMs = 0;
   /** The snapshot and the first needed entry at the last `dropRetainedFiles`. */
   #lastDropped = '';
-  /** Returns whether the disk can spare the entries that a member is missing. */
-  keepsLogFor: (member: PeerProgress) => boolean = () => true;
+  space: SnapshotSpace | undefined = undefined;
 
   constructor(loop: RaftLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
     this.#loop = loop;
@@ -268,7 +275,7 @@ export class SnapshotManager {
   get #resumeIndexes(): LogIndex[] {
     const { log, raft } = this.#loop;
     return [...(raft.progress?.values() ?? [])]
-      .filter(member => member.resumeIndex >= log.firstIndex && this.keepsLogFor(member))
+      .filter(member => member.resumeIndex >= log.firstIndex && this.space?.keepsLogFor(member) !== false)
       .map(({ resumeIndex }) => resumeIndex);
   }
 
@@ -295,6 +302,7 @@ export class SnapshotManager {
     try {
       const snapshot = { index, term, configuration, configurationIndex };
       const needed = this.#loop.firstIndexForArchive() ?? 0;
+      if (log.isSpaceLow) await this.space?.prepareSnapshot(this.#failure !== undefined);
       await log.writeSnapshot(snapshot, content, this.#retentionAt(index));
       this.#lastArchiveIndex = needed;
       this.#lastSnapshotIndex = index;
@@ -385,7 +393,8 @@ export class SnapshotManager {
    */
   get #isIncompatibleEntryNeeded(): boolean {
     if ((this.#loop.firstIndexForArchive() ?? Infinity) <= this.#incompatibleEntryIndex) return true;
-    const members = [...(this.#loop.raft.progress?.values() ?? [])];
+    // The replacement of an exhausted member would otherwise replay the data that filled its disk.
+    const members = [...(this.#loop.raft.progress?.values() ?? [])].filter(({ disk }) => disk.isExhausted !== true);
     return !this.#loop.isStopped && members.some(({ match }) => match < this.#incompatibleEntryIndex);
   }
 

@@ -16,6 +16,8 @@ import { canStoreBacklog, MEASURE_INTERVAL_BYTES, type SpaceBudget } from './spa
 
 /** How long `status` reports a rejected write. */
 const REJECTION_REPORT_MS = 30_000;
+const DELETE_REMEDY =
+  'delete less at once. VACUUM needs room for two more copies of the data, and deleting rows that a fork shares takes space: delete the fork first';
 
 export interface VoterSpace {
   readonly address: string;
@@ -100,9 +102,7 @@ export class SpaceAdmission {
     if (blocking.length === 0) return undefined;
     const addresses = blocking.map(({ address }) => address).join(', ');
     this.lastRejection = { addresses, atMs: clock.monotonicMs() };
-    const remedy = demand.mayUseReserve
-      ? 'delete less at once (VACUUM needs room for two more copies of the data)'
-      : 'delete data';
+    const remedy = demand.mayUseReserve ? DELETE_REMEDY : 'delete data';
     return `database or disk is full: no space for this write on ${addresses}. Free some space, or ${remedy}`;
   }
 

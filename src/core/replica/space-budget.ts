@@ -20,7 +20,7 @@ import type { Log } from '../log/index.ts';
 import { PAGE_SIZE, PAGES_PER_TABLE } from '../pages/index.ts';
 import type { LogIndex, PeerProgress, RaftEntry } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
-import type { SnapshotManager } from './snapshots.ts';
+import type { SnapshotManager, SnapshotSpace } from './snapshots.ts';
 
 /** Neither a snapshot nor moving pages is worth it for less space than this. */
 const MIN_COMPACTION_BYTES = MIB / 2;
@@ -39,7 +39,7 @@ export function canStoreBacklog({ disk, resumeIndex }: PeerProgress, log: Log): 
   return log.bytesAfter(resumeIndex - 1) < (disk.spareBytes ?? Infinity);
 }
 
-export class SpaceBudget {
+export class SpaceBudget implements SnapshotSpace {
   readonly #loop: BudgetedNode;
   readonly #snapshots: SnapshotManager;
   readonly #electionTimeoutMs: number;
@@ -60,7 +60,6 @@ export class SpaceBudget {
     this.#snapshots = snapshots;
     this.#electionTimeoutMs = electionTimeoutMs;
     this.#lastIndexAtStart = loop.log.lastIndex;
-    snapshots.keepsLogFor = member => this.#keepsLogFor(member);
   }
 
   /** The space that new entries and their pages can use, including the reserve. */
@@ -108,7 +107,7 @@ export class SpaceBudget {
     if (this.#unmeasuredBytes < MEASURE_INTERVAL_BYTES && !this.#loop.log.isSpaceLow) return;
     this.measureNow();
     this.#loop.disk.report();
-    if (this.#snapshotShortfall <= 0) this.#compact();
+    this.#compact();
   }
 
   async stop(): Promise<void> {
@@ -138,9 +137,19 @@ export class SpaceBudget {
     const isReplayed = this.#loop.appliedIndex >= Math.min(this.#lastIndexAtStart, raft.log.lastIndex);
     this.#hasSnapshotFit ||= isReplayed && this.#doesSnapshotFit;
     log.isSpaceLow = this.#afterSnapshotBytes < LOW_SPACE_BYTES;
-    if (log.pages === undefined) return;
-    log.pages.savesSpace = log.isSpaceLow && this.#doesSnapshotFit;
-    log.pages.excessSlots = log.pages.savesSpace ? this.#excessSlots : 0;
+    this.#steerPageFile(isWriting);
+  }
+
+  /** Another flush beside a snapshot would write the same pages a second time, which the budget does not cover. */
+  #steerPageFile(isWriting: boolean): void {
+    const { engine, log } = this.#loop;
+    const { pages, isSpaceLow } = log;
+    if (pages === undefined) return;
+    pages.savesSpace = isSpaceLow && this.#doesSnapshotFit;
+    pages.excessSlots = pages.savesSpace ? this.#excessSlots : 0;
+    engine.flusher.waitsForSnapshot = isSpaceLow && isWriting;
+    if (isSpaceLow) pages.movableSlots = isWriting ? 0 : Math.floor(this.spareSlotBytes / PAGE_SIZE / 2);
+    else pages.movableSlots = Infinity;
   }
 
   /** How much the page file would grow in a flush. If negative, that much of it would still be free. */
@@ -171,9 +180,15 @@ export class SpaceBudget {
     return this.#afterSnapshotBytes >= SNAPSHOT_OVERHEAD_BYTES;
   }
 
-  /** How much of the reserve the next snapshot would need. */
-  get #snapshotShortfall(): number {
-    return this.#loop.log.reserve.bytes + SNAPSHOT_OVERHEAD_BYTES - this.#afterSnapshotBytes;
+  async prepareSnapshot(isRetry: boolean): Promise<void> {
+    const { reserve } = this.#loop.log;
+    this.measureNow();
+    this.#steerPageFile(true);
+    const spareBytes = this.#afterSnapshotBytes;
+    const isTight = isRetry || spareBytes < reserve.bytes + SNAPSHOT_OVERHEAD_BYTES;
+    // Entries that arrive meanwhile take some of the freed space, so keep at most the part for elections.
+    const keptBytes = spareBytes >= DELETE_FLOOR_BYTES ? ELECTION_BYTES : 0;
+    if (isTight && spareBytes > 0) await reserve.release(reserve.bytes - keptBytes);
   }
 
   /** The less space remains, the earlier a snapshot starts, so that it ends before writes are rejected. */
@@ -221,7 +236,7 @@ export class SpaceBudget {
   }
 
   /** The log for a member that is silent or full may take only space that writes do not need. */
-  #keepsLogFor(member: PeerProgress): boolean {
+  keepsLogFor(member: PeerProgress): boolean {
     const { clock, log } = this.#loop;
     if (this.#afterSnapshotBytes >= Math.min(MIN_FREE_BYTES, RESERVE_BYTES + this.#retainedBytes)) return true;
     return clock.monotonicMs() - member.lastReplyMs < this.#electionTimeoutMs && canStoreBacklog(member, log);
@@ -234,9 +249,8 @@ export class SpaceBudget {
     this.#record(freeBytes);
     this.#loop.disk.report();
     if (freeBytes === Infinity) return;
-    const isSnapshotDue = this.#isCompactionDue || (this.#doesSnapshotFit && this.#snapshots.hasPendingWork);
-    if (isSnapshotDue) await log.reserve.release(this.#snapshotShortfall);
     this.#compact();
+    if (log.isSpaceLow && this.#snapshots.pendingWrite !== undefined) return;
     const unusedBytes = this.#doesSnapshotFit ? this.#afterSnapshotBytes : this.#availableBytes;
     await log.reserve.grow(unusedBytes - log.reserve.bytes - ELECTION_BYTES);
   }

@@ -9,13 +9,18 @@ import { seeds } from '../../support/seeds.ts';
 import { RESUME_MS } from '../liveness/world.ts';
 import type { Machine } from '../witness/world.ts';
 import { simulateDisks } from './simulation.ts';
-import { DiskWorld, keepingCapacity, ROWS_PER_MIB } from './world.ts';
+import { DiskWorld, FORK, keepingCapacity, ROWS_PER_MIB } from './world.ts';
 
 test('SQL never costs the cluster its leader, and the runbook restores writes', async () => {
   for (const seed of seeds(repetitions(12, { gate: 2 }))) {
     const { failure } = await simulateDisks({ seed });
     assert.equal(failure, undefined, `npm run sim -- --kind disks --seed ${seed}: ${failure?.stack}`);
   }
+});
+
+fullTest('no flush takes the room of a running snapshot', async () => {
+  const { failure, counts } = await simulateDisks({ seed: 64 });
+  assert.deepEqual([failure, counts['replaced members']], [undefined, undefined]);
 });
 
 for (const hasArchive of [false, true]) {
@@ -88,6 +93,26 @@ test('a member gets its snapshot soon after its disk is enlarged', () => {
     assert.equal((await world.findLagging(150_000)).length, 1);
     leaveFree(world.members[2]!, 60);
     assert.equal((await world.findLagging(10_000)).length, 0);
+  });
+});
+
+test('every member recovers after deletes of shared rows have spent the reserve', () => {
+  const world = new DiskWorld({ seed: 1, size: 3, engine: { flushBytes: 4 * MIB } });
+  return world.runOn([44, 44, 44], async () => {
+    for (let mib = 0; mib < 24; mib++) await world.require('INSERT', () => world.insert(ROWS_PER_MIB));
+    await world.require('a fork', () => world.fork());
+    const failures: string[] = [];
+    world.onLog = (name, _fields, message) => void (message.includes('could not be written') && failures.push(name));
+    let first = 1;
+    for (const rows of [ROWS_PER_MIB, 16]) {
+      while (await world.retry(() => world.delete({ first, last: first + rows }, 2), 2000)) {
+        first += rows;
+        assert.ok(first < world.lastId, 'the disks fill up');
+      }
+    }
+    await world.deleteDatabase(FORK);
+    await world.require('INSERT', () => world.insert(ROWS_PER_MIB));
+    assert.deepEqual([failures, (await world.findLagging(5000)).length], [[], 0], world.usage);
   });
 });
 

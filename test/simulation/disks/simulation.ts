@@ -11,7 +11,7 @@ import { majorityOf } from '../../../src/core/raft/index.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import type { Machine } from '../witness/world.ts';
-import { DiskWorld, keepingCapacity, ROWS_PER_MIB, type IdRange } from './world.ts';
+import { DiskWorld, FORK, keepingCapacity, ROWS_PER_MIB, type IdRange } from './world.ts';
 
 export const DEFAULT_DISK_WORKLOADS = 4;
 /** With these limits, a few megabytes use the page file, spill, and need several log entries. */
@@ -62,6 +62,8 @@ class DiskSimulation {
         if (step === faultStep) await this.#injectFault();
         await this.#runWorkload();
         await world.checkRows();
+        if (world.lastId > 0 && world.random.chance(0.15) && !world.hasFork && (await world.fork()))
+          this.#count('forks');
       }
       await world.fillUp();
       await this.#followRunbook();
@@ -129,19 +131,14 @@ class DiskSimulation {
   async #followRunbook(): Promise<void> {
     const world = this.#world;
     world.trace(`the runbook: ${world.usage}`);
+    if (world.hasFork) await world.deleteDatabase(FORK);
     if (this.#random.chance(0.7)) {
       for (const every of [2, 1]) {
         await this.#inSteps(SMALL_STEP_ROWS, range => world.require('DELETE', () => world.delete(range, every)));
       }
       await this.#requireInserts();
     }
-    await Promise.all(world.members.map(machine => machine.start()));
-    await world.findLagging(5000);
-    await world.require(
-      'deleting the database',
-      () => world.write('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'),
-      0,
-    );
+    await world.deleteDatabase();
     await world.createTable();
     await this.#requireInserts();
   }

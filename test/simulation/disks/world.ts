@@ -4,12 +4,15 @@ import assert from 'node:assert/strict';
 import { MIB } from '../../../src/base/lib/bytes.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { SQLITE_FULL } from '../../../src/base/lib/sqlite-codes.ts';
+import { requestFork } from '../../../src/client/admin/requests.ts';
+import { LeaderFinder } from '../../../src/client/transport/leader.ts';
 import { Violation } from '../history.ts';
 import { LivenessWorld, RESUME_MS } from '../liveness/world.ts';
 import type { SimulatedClient } from '../simulated-client.ts';
 import type { Machine } from '../witness/world.ts';
 
 const DATABASE = 'bulk';
+export const FORK = 'fork';
 /** Two rows fill a page, so deleting every second row changes many pages and frees none. */
 export const ROWS_PER_MIB = 512;
 const ROW_BYTES = 2000;
@@ -25,6 +28,7 @@ export class DiskWorld extends LivenessWorld {
   readonly ids: Set<number> = new Set();
   /** The highest ID that a row can have. */
   lastId = 0;
+  hasFork = false;
 
   /** Runs `script` on disks of these sizes in MiB. */
   runOn(sizes: readonly number[], script: () => Promise<void>): Promise<void> {
@@ -42,6 +46,30 @@ export class DiskWorld extends LivenessWorld {
     return false;
   }
 
+  async fork(): Promise<boolean> {
+    const connection = await new LeaderFinder(this.clientHost, [this.leader!.address], 1000).connect();
+    try {
+      await requestFork(connection, DATABASE, FORK);
+      this.hasFork = true;
+    } catch (error) {
+      // A fork also needs all members.
+      if (!(error instanceof DqliteError) || error.committed === 'unknown') throw error;
+    }
+    connection.close();
+    return this.hasFork;
+  }
+
+  /** This must work at once, however full the disks are. */
+  async deleteDatabase(name: string = DATABASE): Promise<void> {
+    await Promise.all(this.members.map(machine => machine.start()));
+    await this.findLagging(5000);
+    await this.#onLeader(
+      `deleting ${name}`,
+      client => client.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'),
+      name,
+    );
+  }
+
   async createTable(): Promise<void> {
     await this.require('CREATE TABLE', () => this.write('CREATE TABLE t (id INTEGER PRIMARY KEY, n, body)'));
     this.ids.clear();
@@ -49,12 +77,16 @@ export class DiskWorld extends LivenessWorld {
   }
 
   /** Retries after a leadership transfer, which commits all executed writes first. */
-  async #onLeader<Result>(what: string, call: (client: SimulatedClient) => Promise<Result>): Promise<Result> {
+  async #onLeader<Result>(
+    what: string,
+    call: (client: SimulatedClient) => Promise<Result>,
+    database = DATABASE,
+  ): Promise<Result> {
     for (;;) {
       if (!(await this.reaches(() => this.leader !== undefined, RESUME_MS)))
         throw new Violation(`no leader; ${this.usage}`);
       try {
-        const client = await this.connect(DATABASE);
+        const client = await this.connect(database);
         return await this.answered(call(client), what).finally(() => client.close());
       } catch (error) {
         if (!(error instanceof DqliteError) || error.code !== 'NOT_LEADER') throw error;

@@ -39,6 +39,8 @@ export class Flusher {
   readonly #engine: FlusherEngine;
   /** Makes the page file durable. */
   sync: () => Promise<void> = () => Promise.resolve();
+  /** Set while a snapshot is being written to a nearly full disk. The flusher then does not start on its own. */
+  waitsForSnapshot = false;
   /** Flushes run one at a time. */
   #queue: Promise<unknown> = Promise.resolve();
   #isFlushingAll = false;
@@ -80,7 +82,7 @@ export class Flusher {
     if (Math.min(usedImages - this.#minUsedImages, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
     if (pool.databasePages * PAGE_SIZE <= Math.min(MIN_EARLY_FLUSH_BYTES, MEMORY_SLACK_FACTOR * options.flushBytes))
       return;
-    if (!this.#isFlushingAll && pool.file !== undefined) void this.#flushAll();
+    if (!this.#isFlushingAll && !this.waitsForSnapshot && pool.file !== undefined) void this.#flushAll();
   }
 
   async #flushAll(): Promise<void> {
