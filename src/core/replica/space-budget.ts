@@ -246,7 +246,9 @@ export class SpaceBudget implements SnapshotSpace {
     const { log } = this.#loop;
     const freeBytes = await log.freeBytes();
     if (this.#loop.isStopped) return;
-    this.#record(freeBytes);
+    // Entries may have been stored since that call, which matters on a nearly full disk.
+    if (log.isSpaceLow) this.measureNow();
+    else this.#record(freeBytes);
     this.#loop.disk.report();
     if (freeBytes === Infinity) return;
     this.#compact();
