@@ -24,6 +24,7 @@ export const RELEASES = [
   { version: '0.13.0', commit: '389b8619' },
   { version: '0.14.0', commit: '5f4b17cd' },
   { version: '0.14.1', commit: 'bcfcd91d' },
+  { version: '0.15.0', commit: 'bf9c87ad' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
