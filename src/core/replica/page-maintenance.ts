@@ -239,7 +239,7 @@ export class PageMaintenance {
     // Do not shrink a damaged file, because damaged pages cannot be moved.
     const isSparse = this.damage === undefined && slots.count > maxSlots;
     slots.isShrinking = isSparse;
-    if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(targetSlots));
+    if (isSparse && this.#mayRelocate && this.#pages.movableSlots > 0) return this.#relocate(Math.ceil(targetSlots));
     const sizes = `${slots.count} ${needed}`;
     if (isSparse && sizes !== this.#sizesAtLastRequest) {
       this.#sizesAtLastRequest = sizes;
