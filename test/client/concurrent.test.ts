@@ -1,10 +1,11 @@
 /** Optimistic client transactions, which hold no lock while the callback runs. */
 
 import assert from 'node:assert/strict';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import path from 'node:path';
 import { inspect } from 'node:util';
 import { after, before, test } from 'node:test';
-import type { Client, ExecResult, Transaction } from '../../src/client/index.ts';
+import { connect, type Client, type ExecResult, type Transaction } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -211,7 +212,7 @@ test('aborting interrupts the first statement, which is pipelined after BEGIN', 
 });
 
 for (const [limit, options, connections] of [
-  ['the default limit', {}, 17],
+  ['the default limit', {}, 21],
   ['an explicit limit', { maxConnections: 3 }, 3],
 ] as const) {
   test(`a read does not wait behind transactions that queue for the lock, with ${limit}`, async () => {
@@ -224,6 +225,33 @@ for (const [limit, options, connections] of [
       assert.equal(busy + idle + opening, connections);
     });
     await queued;
+  });
+}
+
+for (const multiplex of [true, false]) {
+  test(`reads wait for the open connections if the node refuses more, with multiplex: ${multiplex}`, async t => {
+    const address = `127.0.0.1:${await freePort()}`;
+    await using _limited = await Node.start({ address, directory: temporaryDirectory(t), maxConnections: 18 });
+    await using client = await connect({
+      servers: [address],
+      database: 'limited.db',
+      multiplex,
+      busyTimeoutMs: 60_000,
+    });
+    const attempts = { opened: 0, refused: 0 };
+    const count = (event: unknown): number => attempts['error' in (event as object) ? 'refused' : 'opened']++;
+    let queued!: Promise<unknown>;
+    await client.transaction(async () => {
+      queued = Promise.all(Array.from({ length: 20 }, () => client.transaction(async () => {})));
+      await until(() => client.pool.busy === 16, 'the transactions have their connections');
+      subscribe('dqlite-node:client:connect', count);
+      t.after(() => unsubscribe('dqlite-node:client:connect', count));
+      // A statement that the client has not seen needs a connection of its own.
+      await Promise.all(Array.from({ length: 400 }, (_, i) => client.query(`SELECT ${i}`)));
+    });
+    await queued;
+    // Two connections fit. On a busy machine, a reply that takes 250 ms also makes the client reopen them.
+    assert.ok(attempts.refused > 0 && attempts.opened < 16, JSON.stringify(attempts));
   });
 }
 

@@ -29,7 +29,7 @@ export class Admission<Waiter extends Waiting> {
   /** The connections of open read streams, which last as long as the application wants. */
   readonly #streams = new Set<PooledSession>();
 
-  /** Writes leave the last connection of an explicit limit free. Beside writes, reads may exceed the default limit. */
+  /** Writes leave the last connection of an explicit limit free. The default limit applies to reads and to writes separately. */
   constructor(maxConnections: number, isLimitExplicit: boolean) {
     this.#maxConnections = maxConnections;
     this.#isLimitExplicit = isLimitExplicit;
@@ -39,7 +39,7 @@ export class Admission<Waiter extends Waiting> {
   get capacity(): number {
     const max = this.#maxConnections;
     if (this.#isLimitExplicit || this.#loans.size === 0) return max;
-    return Math.min(2 * max, Math.max(max, this.#loans.size + this.#streams.size + 1));
+    return Math.min(2 * max, this.#loans.size + Math.max(max, this.#streams.size + 1));
   }
 
   admits(use: ConnectionUse): boolean {

@@ -377,10 +377,16 @@ export class Pool implements LimitedPool {
     return this.#sessions.size + this.#openingCount;
   }
 
+  /** While the node refuses the extra connections for reads, only one of them is retried. */
+  get #wantedOpenings(): number {
+    const isRefused = this.#lastOpenError !== undefined && this.#sessions.size >= this.#settings.maxConnections;
+    return Math.min(this.#admission.admittedCount, isRefused ? 1 : Infinity);
+  }
+
   get needsConnection(): boolean {
     const { minConnections } = this.#settings;
     const isWanted =
-      this.#openingCount < this.#admission.admittedCount || (this.#phase === 'open' && this.size < minConnections);
+      this.#openingCount < this.#wantedOpenings || (this.#phase === 'open' && this.size < minConnections);
     return isWanted && this.size < this.#admission.capacity;
   }
 
@@ -430,10 +436,10 @@ export class Pool implements LimitedPool {
           if (next !== undefined && this.#admission.remove(next)) next.reject(error);
         }
       }
-      if (this.#admission.admittedCount < this.#openingCount) break;
+      if (this.#wantedOpenings < this.#openingCount) break;
       // Add jitter, so that clients do not all retry at once.
       await sleep(host.clock, backoffDelayMs(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33), true);
-      if (this.#admission.admittedCount < this.#openingCount) break;
+      if (this.#wantedOpenings < this.#openingCount) break;
     }
     this.#openingCount--;
     this.#settings.limit?.release(this);

@@ -10,7 +10,7 @@ import { isSameAddress } from '../../base/lib/address-text.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { SQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_BUSY, SQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import type { Server, ServerRole } from '../../protocol/report.ts';
 import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
@@ -87,6 +87,10 @@ class ForeignCluster extends Error {
     this.clusterId = clusterId;
   }
 }
+
+/** A server at its connection limit may still lead. Forgetting it would make the pool close its working connections. */
+const failureKindOf = (error: unknown): 'atLimit' | 'failed' =>
+  error instanceof DqliteError && error.sqliteCode === SQLITE_BUSY ? 'atLimit' : 'failed';
 
 export class LeaderFinder implements ServerFinder {
   /** The configured addresses. */
@@ -168,14 +172,14 @@ export class LeaderFinder implements ServerFinder {
     if (leader !== undefined) {
       const request = this.#askForLeader(leader.address);
       // Ignore errors: the search that follows asks this server again and reports its response.
-      const reply = await waitAtMost(this.#host.clock, LAST_LEADER_HEAD_START_MS, request, false).catch(() => null);
+      const reply = await waitAtMost(this.#host.clock, LAST_LEADER_HEAD_START_MS, request, false).catch(failureKindOf);
       if (reply === undefined) pending = request;
-      else if (reply?.connection !== undefined) {
+      else if (typeof reply === 'object' && reply.connection !== undefined) {
         // Adopt the cluster id if none is known yet: a C dqlite cluster gets one only when all its servers are upgraded.
         this.clusterId ??= reply.connection.clusterId;
         return reply.connection;
       }
-      this.forget(leader);
+      if (reply !== 'atLimit') this.forget(leader);
     }
     if (this.#runningSearch !== undefined) {
       // Wait for the running search. Its connection belongs to the caller that started it, so open another one here. If
@@ -183,9 +187,9 @@ export class LeaderFinder implements ServerFinder {
       discardResponse(pending);
       pending = undefined;
       const searched = await this.#runningSearch;
-      const reply = await this.#askForLeader(searched.address).catch(() => undefined);
-      if (reply?.connection !== undefined) return reply.connection;
-      this.forget(searched);
+      const reply = await this.#askForLeader(searched.address).catch(failureKindOf);
+      if (typeof reply === 'object' && reply.connection !== undefined) return reply.connection;
+      if (reply !== 'atLimit') this.forget(searched);
     }
     try {
       return await this.search(address => {
