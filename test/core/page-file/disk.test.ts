@@ -144,6 +144,26 @@ test('a read moves to a runner thread if it waits for a slow disk', () =>
     assert.ok(waitedMs <= 20, `the main thread has waited for ${waitedMs} ms`);
   }));
 
+test('one runner stays started while reads use the disk', () =>
+  PagedWorld.run(1, async (world, node) => {
+    await world.fill('a', ROWS);
+    await world.replaceSnapshots();
+    await node.stop();
+    await node.start({ engine: { cacheBytes: 4096, sqlite: { cacheKib: 16 } } });
+    const readFor = async (seconds: number): Promise<void> => {
+      for (let read = 0; read < 4 * seconds; read++) {
+        await world.query('a', `SELECT length(body) FROM t WHERE id = ${1 + ((read * 37) % ROWS)}`);
+        await world.sleep(250);
+      }
+    };
+    await readFor(150);
+    assert.equal(node.host.threads.startedCount, 1);
+    // It stops once the reads end, so later reads start another.
+    await world.sleep(130_000);
+    await readFor(40);
+    assert.equal(node.host.threads.startedCount, 2);
+  }));
+
 test('one stalled page read starts no thread', () =>
   PagedWorld.run(1, async (world, node) => {
     await world.fill('a', ROWS);

@@ -24,6 +24,8 @@ const DISPLACE_AFTER_MS = 1000;
 const PROTECTED_MS = 2000;
 /** A displaced read takes another database's only thread once the read there has run this many times as long. */
 const MUCH_LONGER_FACTOR = 8;
+/** With this many reads from the disk per idle timeout, one runner stays started. */
+const STANDBY_DISK_READS = 100;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ReadScheduler {
   readonly unread: UnreadResponses;
@@ -37,6 +39,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   #targetSize = 0;
   /** The read that gets the thread of a displaced one. */
   #successor: ScheduledRead | undefined = undefined;
+  #diskReads = 0;
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(threads, clock, options, logger);
@@ -253,6 +256,19 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   }
 
   // --- Threads --------------------------------------------------------------------------------------------------
+
+  diskReadFinished(): void {
+    if (++this.#diskReads < STANDBY_DISK_READS || this.runners.size > 0 || !this.isAvailable || this.isClosed) return;
+    this.#diskReads = 0;
+    this.#ensureIdleRunners(1);
+    this.#dispatch();
+  }
+
+  protected override chooseKeptRunner(): ReadRunner | undefined {
+    const isWanted = this.#diskReads >= STANDBY_DISK_READS;
+    this.#diskReads = 0;
+    return isWanted ? [...this.runners].find(({ memoryBytes }) => memoryBytes <= LARGE_MEMORY_BYTES) : undefined;
+  }
 
   get #busyRunners(): ReadRunner[] {
     return [...this.runners].filter(({ running }) => running !== undefined);

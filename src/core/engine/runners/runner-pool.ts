@@ -44,8 +44,18 @@ export class RunnerPool<Runner extends { stop(): void }> {
   stopIdleThreads(): void {
     if (this.#idleTimer === undefined) return;
     this.#cancelIdleTimer();
-    for (const runner of this.runners) runner.stop();
-    this.runners.clear();
+    const kept = this.chooseKeptRunner();
+    for (const runner of this.runners) {
+      if (runner === kept) continue;
+      runner.stop();
+      this.runners.delete(runner);
+    }
+    this.updateIdleTimer(() => true);
+  }
+
+  /** Returns the idle runner that stays for another timeout, if any. */
+  protected chooseKeptRunner(): Runner | undefined {
+    return undefined;
   }
 
   #cancelIdleTimer(): void {

@@ -33,6 +33,8 @@ export interface LongReadExecutor {
   readonly isAvailable: boolean;
   /** Runs a read at a version, which is released when the read is over. */
   start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RunnerRead;
+  /** Must be called after a read on the main thread has used the disk. A stall can move the next one to a runner. */
+  diskReadFinished?(): void;
   /** Closes the connections that the runners keep for a database's next reads. */
   closeIdleConnections(databaseKey: string): void;
 }

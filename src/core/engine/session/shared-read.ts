@@ -54,6 +54,7 @@ export function streamRead(
       }
     : undefined;
   response.stream(cursor, error => finishRead(read, response, error !== undefined), move);
+  if (engine.sqlite.vfs.hasWaitedForDisk) engine.readRunners?.diskReadFinished?.();
 }
 
 /**
