@@ -119,7 +119,7 @@ export interface NodeOptions extends Protection {
   readonly thread?: boolean | undefined;
   /**
    * Whether no other code runs in the node's thread. Defaults to the value of `thread`; `dqlite-node serve` enables it.
-   * If all clients and members are waiting for the same write, the node then syncs with a blocking call, which is faster.
+   * The node may then sync with a blocking call, which is faster. On the main thread, only a sole voter without readers does.
    */
   readonly dedicatedThread?: boolean | undefined;
 

@@ -1,6 +1,6 @@
 /** Creates and connects the services that handle clients and other members. */
 
-import { BackgroundTasks } from '../base/host/index.ts';
+import { BackgroundTasks, isMainThread } from '../base/host/index.ts';
 import { MIB } from '../base/lib/bytes.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
 import { REPLACE_AFTER_MS } from '../protocol/report.ts';
@@ -209,7 +209,7 @@ function createReplica(
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
     readMembers: address => fetchMembers(host, address),
     probeShrinking: address => probeShrinking(host, address),
-    dedicatedThread: options.dedicatedThread ?? false,
+    threadUse: options.dedicatedThread !== true ? 'shared' : isMainThread ? 'process' : 'worker',
     isNew: parts.isNew,
     samplePool: () => host.threads.samplePool?.() ?? 'free',
     flush: () => host.net.flush(),

@@ -39,6 +39,7 @@ export { createTemporaryDirectory, temporaryDirectory } from './temporary-file.t
 export { Rpc, type RpcMessage } from './rpc.ts';
 export { lazyImport } from './installation.ts';
 export { runThread } from './run-thread.ts';
+export { isMainThread } from 'node:worker_threads';
 export { NodejsThreads } from './threads.ts';
 export { C_LOCK_NAME, LOCK_NAME, removeExitedThreadLock } from './nodejs-lock.ts';
 export { flushCompileCache } from './compile-cache.ts';

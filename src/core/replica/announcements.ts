@@ -23,6 +23,10 @@ export class CommitAnnouncer {
     this.#loop = loop;
   }
 
+  get hasLocalReaders(): boolean {
+    return this.#readerCount > 0;
+  }
+
   /** Registers a client that reads this node's local replica. Returns a function that unregisters it. */
   addLocalReader(): () => void {
     this.#adjustReaderCount(1);

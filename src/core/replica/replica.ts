@@ -55,6 +55,7 @@ import { LeaderMonitor } from './leader-monitor.ts';
 import { LogWriter } from './log-writer.ts';
 import { PageMaintenance } from './page-maintenance.ts';
 import { SnapshotManager, type SnapshotOptions } from './snapshots.ts';
+import { BlockingPolicy, type ThreadUse } from './blocking-policy.ts';
 import { SpaceAdmission } from './space-admission.ts';
 import { SpaceBudget } from './space-budget.ts';
 import { StarvationDetector } from './starvation.ts';
@@ -86,8 +87,7 @@ export interface ReplicaOptions extends SnapshotOptions, DiskMonitorOptions {
   readonly readMembers: ReadMembers;
   /** Resolves with whether a C server can shrink databases, or with undefined if it does not respond. */
   readonly probeShrinking: (address: string) => Promise<boolean | undefined>;
-  /** Whether this node runs on a dedicated thread, which it may block during disk writes. */
-  readonly dedicatedThread: boolean;
+  readonly threadUse: ThreadUse;
   /**
    * Whether this node belongs to no cluster yet. A new node answers no member until it is admitted, because its address, and
    * possibly its id, may still belong to a voter that lost its data. A leader that counted its responses could commit entries and
@@ -137,6 +137,7 @@ export class Replica implements Replicator, RaftLoop {
   readonly #requests: RaftRequests;
   readonly #announcer: CommitAnnouncer = new CommitAnnouncer(this);
   #ticker: Timer | undefined = undefined;
+  readonly #blocking: BlockingPolicy;
   readonly #starvation: StarvationDetector;
   readonly #stepDown: StepDownPolicy;
   readonly #warnings: PeerWarnings;
@@ -158,6 +159,7 @@ export class Replica implements Replicator, RaftLoop {
     this.logger = options.logger;
     this.tasks = options.tasks;
     this.#options = options;
+    this.#blocking = new BlockingPolicy(options.threadUse);
     this.#starvation = new StarvationDetector(options.electionTimeoutMs);
     this.#requests = new RaftRequests(this, options.electionTimeoutMs);
     this.#warnings = new PeerWarnings(options.clock, options.logger);
@@ -335,6 +337,7 @@ export class Replica implements Replicator, RaftLoop {
   }
 
   confirmDuring(read: () => void): void {
+    this.#blocking.hasNewRead = true;
     this.#requests.confirmDuring(read);
   }
 
@@ -399,7 +402,8 @@ export class Replica implements Replicator, RaftLoop {
 
   /** Whether this thread can block on the disk without delaying a client or member. */
   #mayBlock(): boolean {
-    if (!this.#options.dedicatedThread) return false;
+    const node = { isOnlyVoter: this.raft.isOnlyVoter, hasLocalReaders: this.#announcer.hasLocalReaders };
+    if (!this.#blocking.allows(node, this.clock.monotonicMs())) return false;
     return (this.raft.role !== 'leader' || this.engine.allClientsWait) && this.#peers.isIdle;
   }
 
