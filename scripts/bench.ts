@@ -43,7 +43,7 @@ Runs benchmarks on this machine, prints their results and saves them in bench-re
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
   --pgvector DIR        the bin directory of a PostgreSQL that has pgvector, for vectors
-  --baseline DIR        a built checkout to compare with, for transactions, sustained, peers, sync, notify and idle
+  --baseline DIR        a built checkout to compare with, for release, transactions, sustained, peers, sync, notify and idle
   --litestream PROGRAM  also run the workload of backup under Litestream, with the program sqlite3
 
 These options change the defaults listed below, and cannot be combined with --update:
@@ -76,7 +76,7 @@ A quick comparison with another build:
 
 Latency and memory for each minute of half an hour:
 
-  npm run bench -- --only sustained --sides ours --seconds 1800`;
+  npm run bench -- --only sustained --sides ours --rounds 30 --seconds 60`;
 
 const TEXT = { type: 'string' } as const;
 const PLAN_OPTIONS = Object.keys(DEFAULT_PLAN) as (keyof Plan)[];
@@ -209,6 +209,7 @@ for (const [name, plan, node] of runs) {
     if (publishes(name)) publish(ROOT, name, result, machine, { isPartialRun: values.only !== undefined });
     else if (warning !== undefined) console.error(`warning: ${warning}`);
     console.log(`${name} took ${Math.round((performance.now() - startMs) / 1000)} s`);
+    if (result.failure !== undefined) throw new Error(result.failure);
   } catch (error) {
     console.error(`${name} failed: ${(error as Error).message}`);
     failed.push(name);

@@ -11,6 +11,7 @@ import { checkInvariants } from '../scripts/bench/mixes/mix.ts';
 import { peerTables, type PeerCase, type PeerTurn } from '../scripts/bench/peers.ts';
 import { DEFAULT_PLAN, inTurnOrder } from '../scripts/bench/plan.ts';
 import { parseProcess, type ProcessTime } from '../scripts/bench/processes.ts';
+import { judge } from '../scripts/bench/release.ts';
 import { addSwitch } from '../scripts/bench/statistics.ts';
 import type { Result } from '../scripts/bench/tables.ts';
 import { Child, run } from './support/child.ts';
@@ -152,6 +153,15 @@ test('a comparison with a baseline reports the geometric mean of its rows', () =
     turns: { ours: turns(rate), baseline: turns(100) },
   }));
   assert.match(peerTables(cases, PLAN).tables[0]![0], /baseline: 4\.000 \(geometric mean of 2 rows\)/);
+});
+
+test('the release comparison reports only a loss that both twins show beyond their noise', () => {
+  const baseline = [100, 200, 100];
+  assert.equal(judge([[110, 222, 500], [111, 220, 109], baseline]).isLoss, true);
+  assert.equal(judge([[104, 208, 104], [104, 208, 104], baseline]).isLoss, false);
+  assert.equal(judge([[130, 260, 130], [110, 220, 110], baseline]).isLoss, false);
+  assert.equal(judge([[50, 100, 50], [50, 100, 50], baseline]).isLoss, false);
+  assert.throws(() => judge([[NaN], [NaN], [NaN]]), /no CPU time/);
 });
 
 test('every method that the statistics benchmark disables exists', t => {

@@ -18,6 +18,7 @@ import { peers, peersOnSecondNode } from './peers.ts';
 import type { Benchmark } from './plan.ts';
 import { production } from './production/index.ts';
 import { cluster, single, tls } from './protocol.ts';
+import { release } from './release.ts';
 import { slowReads } from './slow-reads.ts';
 import { statistics } from './statistics.ts';
 import { sorting } from './sorting.ts';
@@ -38,6 +39,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   failover,
   'peers-node': peersOnSecondNode,
   sync,
+  release,
   notify,
   changes,
   tenants,

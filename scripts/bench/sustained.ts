@@ -1,22 +1,21 @@
 /**
- * Latency and memory under a steady load on a large database: first on three nodes, then on PostgreSQL with two
- * standbys. The systems do not take turns, because each one's background work must fall into its measurement.
+ * Latency and memory under a steady load on a large database, on three nodes and on PostgreSQL with two standbys. The
+ * systems take turns, because the p99 of one window mostly shows how the machine's disk behaved at that time.
  */
 
-import { rmSync } from 'node:fs';
 import { connect } from '../../src/client/index.ts';
+import { median } from '../../test/support/median.ts';
 import { dqliteDatabase, firstRow, postgresDatabase, type Database } from './database.ts';
 import { checkInvariants, type Totals } from './mixes/mix.ts';
-import type { Benchmark, Plan } from './plan.ts';
+import { interleave, type Benchmark, type Plan } from './plan.ts';
 import { postgresPool, postgresPrograms, startPostgres } from './postgres.ts';
 import { anonymousMib, listProcesses, output, processTree } from './processes.ts';
 import { leaderPid, newFolder, portOf, startOurCluster, stop } from './servers.ts';
-import { INVARIANTS, loadRows, offerLoad, RATE, ROWS_PER_MEGABYTE, type Timings } from './sustained-workload.ts';
-import { number, percentileCells, type CaptionedTable, type Tables } from './tables.ts';
+import { INVARIANTS, loadRows, offerLoad, RATE, ROWS_PER_MEGABYTE } from './sustained-workload.ts';
+import { number, percentile, type CaptionedTable, type Tables } from './tables.ts';
 
 const CONNECTIONS = 32;
 const MEMORY_INTERVAL_MS = 2000;
-const WINDOW_SECONDS = 60;
 const PERCENTILES = [0.5, 0.99, 0.999];
 const METRICS = [
   'write p50',
@@ -35,13 +34,6 @@ interface System {
   afterWarmUp?(): Promise<void>;
   leaderPid(): Promise<number>;
   stop(): Promise<void>;
-}
-
-type Start = (directory: string, rows: number) => Promise<System>;
-
-interface Run extends Timings {
-  readonly name: string;
-  readonly memory: readonly { readonly second: number; readonly mib: number }[];
 }
 
 async function startOurs(directory: string, rows: number, baseline?: string): Promise<System> {
@@ -81,79 +73,80 @@ async function startTheirs(programs: string, directory: string, rows: number): P
   };
 }
 
-/** Throws if a call fails or an acknowledged write is missing. */
-async function measureSystem(start: Start, directory: string, plan: Plan): Promise<Run> {
-  const rows = plan.size * ROWS_PER_MEGABYTE;
-  console.error('loading the data');
-  const system = await start(directory, rows);
-  const { name, db } = system;
-  console.error(`measuring: ${name}`);
-  const before = await firstRow<Totals>(db, INVARIANTS.totals);
-  const warmUp = await offerLoad(db, rows, plan['warm-up-seconds']);
-  await system.afterWarmUp?.();
-  // Otherwise, the kernel would write the loaded data to disk during the measurement.
-  await output('sync', ['-f', directory]);
-
-  // Listing the processes for each sample would delay the calls.
-  const pids = [...processTree(listProcesses(), await system.leaderPid())];
-  const startMs = performance.now();
-  const sample = () => ({ second: (performance.now() - startMs) / 1000, mib: anonymousMib(pids) });
-  const memory = [sample()];
-  const sampler = setInterval(() => memory.push(sample()), MEMORY_INTERVAL_MS);
-  const timings = await offerLoad(db, rows, plan.seconds).finally(() => clearInterval(sampler));
-  memory.push(sample());
-
-  const writes = warmUp.writes.length + timings.writes.length;
-  await checkInvariants(name, db, INVARIANTS, { count: before['count']! + writes, edits: before['edits']! + writes });
-  await system.stop();
-  rmSync(directory, { recursive: true });
-  return { name, memory, ...timings };
+async function startSystems(directory: string, rows: number, plan: Plan): Promise<System[]> {
+  const systems: System[] = [];
+  if (plan.sides.includes('ours')) systems.push(await startOurs(newFolder(directory, 'ours'), rows));
+  if (plan.baseline !== '') systems.push(await startOurs(newFolder(directory, 'baseline'), rows, plan.baseline));
+  const programs = plan.sides.includes('postgres') ? postgresPrograms() : undefined;
+  if (programs !== undefined) systems.push(await startTheirs(programs, newFolder(directory, 'postgres'), rows));
+  return systems;
 }
 
-/** Returns the `METRICS` of a time span, which is in seconds. */
-function metricCells({ writes, reads, stalls, memory }: Run, from = 0, to = Infinity): string[] {
-  const inSpan = (times: Float64Array): number[] => [...times.subarray(from * RATE, to * RATE)];
-  const samples = memory.filter(({ second }) => second >= from && second < to);
+function percentilesMs(times: Float64Array, parts: readonly number[]): number[] {
+  const sorted = [...times.toSorted()];
+  return parts.map(part => percentile(sorted, part) / 1000);
+}
+
+/** Returns the `METRICS` of one window, and adds its writes to `acknowledged`. Throws if a call fails. */
+async function measureWindow(system: System, acknowledged: Totals, rows: number, seconds: number): Promise<number[]> {
+  // Listing the processes for each sample would delay the calls.
+  const pids = [...processTree(listProcesses(), await system.leaderPid())];
+  const memory = [anonymousMib(pids)];
+  const sampler = setInterval(() => memory.push(anonymousMib(pids)), MEMORY_INTERVAL_MS);
+  const { writes, reads, stalls } = await offerLoad(system.db, rows, seconds).finally(() => clearInterval(sampler));
+  for (const total of Object.keys(acknowledged)) acknowledged[total]! += writes.length;
   return [
-    ...percentileCells(inSpan(writes), PERCENTILES),
-    ...percentileCells(inSpan(reads), PERCENTILES),
-    ...percentileCells(inSpan(stalls), [1]),
-    number(Math.max(...samples.map(({ mib }) => mib))),
+    ...percentilesMs(writes, PERCENTILES),
+    ...percentilesMs(reads, PERCENTILES),
+    ...percentilesMs(stalls, [1]),
+    Math.max(...memory, anonymousMib(pids)),
   ];
 }
 
-function windowTable(run: Run, seconds: number): CaptionedTable {
-  const table = [['seconds', ...METRICS]];
-  for (let from = 0; from < seconds; from += WINDOW_SECONDS) {
-    const to = from + WINDOW_SECONDS;
-    table.push([`${from}-${Math.min(to, seconds)}`, ...metricCells(run, from, to)]);
-  }
-  return [`By time window: ${run.name}.`, table];
+function medianAndRange(values: readonly number[]): string {
+  return `${number(median(values))} (${number(Math.min(...values))}-${number(Math.max(...values))})`;
 }
 
+function windowTable({ name }: System, windows: readonly number[][]): CaptionedTable {
+  const rows = windows.map((metrics, index) => [String(index + 1), ...metrics.map(number)]);
+  return [`By window: ${name}.`, [['window', ...METRICS], ...rows]];
+}
+
+/** Throws if a call fails or an acknowledged write is missing. */
 async function measureSustained(directory: string, plan: Plan): Promise<Tables> {
-  const runs: Run[] = [];
-  if (plan.sides.includes('ours')) runs.push(await measureSystem(startOurs, newFolder(directory, 'ours'), plan));
-  if (plan.baseline !== '') {
-    const start: Start = (...args) => startOurs(...args, plan.baseline);
-    runs.push(await measureSystem(start, newFolder(directory, 'baseline'), plan));
+  const rows = plan.size * ROWS_PER_MEGABYTE;
+  console.error('loading the data');
+  const systems = await startSystems(directory, rows, plan);
+  const acknowledged = new Map<System, Totals>();
+  for (const system of systems) {
+    acknowledged.set(system, { ...(await firstRow<Totals>(system.db, INVARIANTS.totals)) });
+    await measureWindow(system, acknowledged.get(system)!, rows, plan['warm-up-seconds']);
+    await system.afterWarmUp?.();
   }
-  const programs = plan.sides.includes('postgres') ? postgresPrograms() : undefined;
-  if (programs !== undefined) {
-    const start: Start = (...args) => startTheirs(programs, ...args);
-    runs.push(await measureSystem(start, newFolder(directory, 'postgres'), plan));
+  const windows = await interleave(systems, plan.rounds, async system => {
+    console.error(`measuring: ${system.name}`);
+    // Otherwise, the kernel would write another system's data to disk during this window.
+    await output('sync', ['-f', directory]);
+    return measureWindow(system, acknowledged.get(system)!, rows, plan.seconds);
+  });
+  for (const [system, totals] of acknowledged) {
+    await checkInvariants(system.name, system.db, INVARIANTS, totals);
+    await system.stop();
   }
   const load = `${RATE} transactions and ${RATE} reads per second on ${number(plan.size)} MB`;
-  const table = [['system', ...METRICS], ...runs.map(run => [run.name, ...metricCells(run)])];
-  return {
-    tables: [[`${load}, in one run of ${plan.seconds} s. Times are in ms.`, table]],
-    details: runs.map(run => windowTable(run, plan.seconds)),
-  };
+  const caption = `${load}. Median and range of ${plan.rounds} alternating windows of ${plan.seconds} s. Times are in ms.`;
+  const cellsOf = (metric: number): string[] =>
+    windows.map(side => medianAndRange(side.map(metrics => metrics[metric]!)));
+  const table = [
+    ['metric', ...systems.map(({ name }) => name)],
+    ...METRICS.map((name, metric) => [name, ...cellsOf(metric)]),
+  ];
+  return { tables: [[caption, table]], details: systems.map((system, side) => windowTable(system, windows[side]!)) };
 }
 
 export const sustained: Benchmark = {
   summary: 'Latency and memory under a steady load on --size MB, compared with PostgreSQL',
-  defaults: { seconds: 120, 'warm-up-seconds': 10, size: 1000, sides: ['ours', 'postgres'], baseline: '' },
+  defaults: { rounds: 5, seconds: 24, 'warm-up-seconds': 10, size: 1000, sides: ['ours', 'postgres'], baseline: '' },
   sides: ['ours', 'postgres'],
   limitSeconds: 720,
   measure: measureSustained,

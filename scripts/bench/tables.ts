@@ -13,6 +13,8 @@ export interface Tables {
   readonly tables: readonly CaptionedTable[];
   /** Printed, but left out of the performance page. */
   readonly details?: readonly CaptionedTable[];
+  /** Why the results are not acceptable. The run then exits with 1. */
+  readonly failure?: string | undefined;
 }
 
 export interface Result extends Tables {

@@ -50,6 +50,7 @@ const DETAILS: readonly Row[] = [
     [`${label}: disk writes`, phase, 'writes'],
     [`${label}: CPU µs`, phase, 'cpuUs'],
   ]),
+  ['hot read p99 under the steady load, ms', 'steady', 'hotP99'],
   ['cold read p99 under the steady load, ms', 'steady', 'readP99'],
   ['cold read p99 during the base snapshot, ms', 'backup', 'readP99'],
   ['cold read p99 during the copy, ms', 'join', 'readP99'],
