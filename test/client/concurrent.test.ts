@@ -264,3 +264,13 @@ test('a transaction takes the last connection instead of timing out beside it', 
   });
   assert.equal(await queued, 'committed');
 });
+
+test('a lone optimistic transaction reuses the ids that it has deleted, as SQLite does', async () => {
+  await using client = await node.connect('reused.db', { optimistic: true });
+  await client.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t (n) VALUES (1), (2), (3)');
+  const rows = await client.transaction(async tx => {
+    await tx.exec('DELETE FROM t WHERE n > 1');
+    return await tx.query<{ id: number }>('INSERT INTO t (n) VALUES (4) RETURNING id');
+  });
+  assert.equal(rows[0]!.id, 2);
+});

@@ -64,10 +64,10 @@ export class RowidSequences {
     const sequence = this.#sequences.get(insert.table.name) ?? this.#create(insert.table.name);
     const { holders } = sequence;
     const seesAllUses = version > sequence.usedAtVersion || (version === store.newest && lock.owner === undefined);
+    if (!this.#advance(sequence, insert, natural)) return undefined;
     // Without concurrency, leave no gap.
     if (natural < sequence.next && seesAllUses && holders.size === (holders.has(holder) ? 1 : 0))
       sequence.next = natural;
-    if (!this.#advance(sequence, insert, natural)) return undefined;
     const first = sequence.next;
     sequence.next += insert.rowCount;
     holders.add(holder);
