@@ -25,6 +25,8 @@ const WARM_UP_ROUNDS = 6;
 const SETTLE_MS = 30;
 /** One twin can agree with this build by chance, so a smaller difference never counts. */
 const MIN_NOISE = 0.05;
+/** More noise than this could hide a loss that matters. */
+const MAX_NOISE = 0.15;
 
 interface Workload {
   readonly callers: number;
@@ -116,9 +118,10 @@ async function measureRelease(directory: string, plan: Plan): Promise<Tables> {
     const [ours, twin, baseline] = rounds;
     const { noise, isLoss } = judge(rounds);
     if (isLoss) losses.push(name);
+    const verdict = noise > MAX_NOISE ? 'inconclusive' : 'ok';
     const times = [ours, baseline].map(side => medianCell(side, Number));
     const ratios = [ours, twin].map(side => ratioCell(side, baseline, 3));
-    table.push([name, ...times, ...ratios, `${Math.round(100 * noise)}%`, isLoss ? 'LOSS' : 'ok']);
+    table.push([name, ...times, ...ratios, `${Math.round(100 * noise)}%`, isLoss ? 'LOSS' : verdict]);
   }
   const other = plan.baseline || LAST_RELEASE.version;
   return {

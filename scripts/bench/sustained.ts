@@ -123,10 +123,10 @@ async function measureSustained(directory: string, plan: Plan): Promise<Tables> 
     await measureWindow(system, acknowledged.get(system)!, rows, plan['warm-up-seconds']);
     await system.afterWarmUp?.();
   }
-  const windows = await interleave(systems, plan.rounds, async system => {
+  // Otherwise, the kernel would write the loaded data to disk during the measurement.
+  await output('sync', ['-f', directory]);
+  const windows = await interleave(systems, plan.rounds, system => {
     console.error(`measuring: ${system.name}`);
-    // Otherwise, the kernel would write another system's data to disk during this window.
-    await output('sync', ['-f', directory]);
     return measureWindow(system, acknowledged.get(system)!, rows, plan.seconds);
   });
   for (const [system, totals] of acknowledged) {

@@ -29,7 +29,7 @@ export class Admission<Waiter extends Waiting> {
   /** The connections of open read streams, which last as long as the application wants. */
   readonly #streams = new Set<PooledSession>();
 
-  /** Writes leave the last connection of an explicit limit free. The default limit applies to reads and to writes separately. */
+  /** Writes leave the last connection of an explicit limit free. Beside writes, reads may exceed the default limit. */
   constructor(maxConnections: number, isLimitExplicit: boolean) {
     this.#maxConnections = maxConnections;
     this.#isLimitExplicit = isLimitExplicit;

@@ -109,6 +109,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly #maintenance: EngineMaintenance;
   fetcher: PageFetcher | undefined = undefined;
   readRunners: ReadRunners | undefined = undefined;
+  readCount = 0;
   writeRunners: WriteRunners | undefined = undefined;
   #mayShrink = true;
   #membersHavePageFiles = true;

@@ -238,6 +238,8 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   readonly proposer: { responseSent(session: object): void };
   /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
   readCommitted(read: () => void): void;
+  /** The number of reads outside transactions so far. */
+  readCount: number;
   /** Calls back when this node can read its local replica. */
   whenReadable(ready: () => void): void;
 }

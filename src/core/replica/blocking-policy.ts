@@ -10,20 +10,26 @@ export type ThreadUse = 'shared' | 'worker' | 'process';
 /** A node expects more reads for this long after the last one. */
 const READS_EXPECTED_MS = 10_000;
 
+interface NodeActivity {
+  readonly isOnlyVoter: boolean;
+  readonly hasLocalReaders: boolean;
+  /** A counter keeps the clock out of the read path. */
+  readonly readCount: number;
+}
+
 export class BlockingPolicy {
-  /** Whether a read has arrived since the last write. Setting a flag keeps the clock out of the read path. */
-  hasNewRead = false;
   readonly #threadUse: ThreadUse;
+  #readCount = 0;
   #readsExpectedUntilMs = -Infinity;
 
   constructor(threadUse: ThreadUse) {
     this.#threadUse = threadUse;
   }
 
-  allows(node: { readonly isOnlyVoter: boolean; readonly hasLocalReaders: boolean }, nowMs: number): boolean {
+  allows(node: NodeActivity, nowMs: number): boolean {
     if (this.#threadUse !== 'process') return this.#threadUse === 'worker';
-    if (this.hasNewRead) this.#readsExpectedUntilMs = nowMs + READS_EXPECTED_MS;
-    this.hasNewRead = false;
+    if (node.readCount !== this.#readCount) this.#readsExpectedUntilMs = nowMs + READS_EXPECTED_MS;
+    this.#readCount = node.readCount;
     return node.isOnlyVoter && !node.hasLocalReaders && nowMs >= this.#readsExpectedUntilMs;
   }
 }

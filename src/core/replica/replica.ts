@@ -337,7 +337,6 @@ export class Replica implements Replicator, RaftLoop {
   }
 
   confirmDuring(read: () => void): void {
-    this.#blocking.hasNewRead = true;
     this.#requests.confirmDuring(read);
   }
 
@@ -402,7 +401,11 @@ export class Replica implements Replicator, RaftLoop {
 
   /** Whether this thread can block on the disk without delaying a client or member. */
   #mayBlock(): boolean {
-    const node = { isOnlyVoter: this.raft.isOnlyVoter, hasLocalReaders: this.#announcer.hasLocalReaders };
+    const node = {
+      isOnlyVoter: this.raft.isOnlyVoter,
+      hasLocalReaders: this.#announcer.hasLocalReaders,
+      readCount: this.engine.readCount,
+    };
     if (!this.#blocking.allows(node, this.clock.monotonicMs())) return false;
     return (this.raft.role !== 'leader' || this.engine.allClientsWait) && this.#peers.isIdle;
   }

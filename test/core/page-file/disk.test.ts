@@ -160,7 +160,7 @@ test('one runner stays started while reads use the disk', () =>
     assert.equal(node.host.threads.startedCount, 1);
     // It stops once the reads end, so later reads start another.
     await world.sleep(130_000);
-    await readFor(40);
+    await readFor(60);
     assert.equal(node.host.threads.startedCount, 2);
   }));
 

@@ -11,7 +11,7 @@ import { hasRoom, LANES, lanesOf, MAX_AGE_MS, sharedThreadsOf, SHORT_LANES, type
 import type { ReadJob } from './read-messages.ts';
 import { ReadRunner } from './read-runner.ts';
 import type { LongReadExecutor, PinnedVersion, ReadScheduler, RunnerRead } from './runner-read.ts';
-import { RunnerPool } from './runner-pool.ts';
+import { IDLE_TIMEOUT_MS, RunnerPool } from './runner-pool.ts';
 import { ScheduledRead } from './scheduled-read.ts';
 
 /** The budget covers only the shared threads' heaps, so no more runners than that may keep this much memory when idle. */
@@ -40,6 +40,8 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   /** The read that gets the thread of a displaced one. */
   #successor: ScheduledRead | undefined = undefined;
   #diskReads = 0;
+  /** When `#diskReads` last reached a multiple of `STANDBY_DISK_READS`. */
+  #diskReadsCountedMs = this.clock.monotonicMs();
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(threads, clock, options, logger);
@@ -258,15 +260,17 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   // --- Threads --------------------------------------------------------------------------------------------------
 
   diskReadFinished(): void {
-    if (++this.#diskReads < STANDBY_DISK_READS || this.runners.size > 0 || !this.isAvailable || this.isClosed) return;
-    this.#diskReads = 0;
+    if (++this.#diskReads % STANDBY_DISK_READS !== 0) return;
+    const nowMs = this.clock.monotonicMs();
+    const isFrequent = nowMs - this.#diskReadsCountedMs <= IDLE_TIMEOUT_MS;
+    this.#diskReadsCountedMs = nowMs;
+    if (!isFrequent || this.runners.size > 0 || !this.isAvailable || this.isClosed) return;
     this.#ensureIdleRunners(1);
     this.#dispatch();
   }
 
   protected override chooseKeptRunner(): ReadRunner | undefined {
-    const isWanted = this.#diskReads >= STANDBY_DISK_READS;
-    this.#diskReads = 0;
+    const isWanted = this.clock.monotonicMs() - this.#diskReadsCountedMs <= IDLE_TIMEOUT_MS;
     return isWanted ? [...this.runners].find(({ memoryBytes }) => memoryBytes <= LARGE_MEMORY_BYTES) : undefined;
   }
 

@@ -8,7 +8,7 @@ import type { EngineOptions } from '../options.ts';
 import type { SpillOptions } from './read-messages.ts';
 
 /** Threads stop after this much idle time. Stopping one frees 19 MiB, plus the memory that its statements used. */
-const IDLE_TIMEOUT_MS = 60_000;
+export const IDLE_TIMEOUT_MS = 60_000;
 
 export class RunnerPool<Runner extends { stop(): void }> {
   readonly clock: Clock;

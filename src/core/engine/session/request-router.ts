@@ -106,6 +106,7 @@ export class RequestRouter {
   }
 
   #runRead(read: ReadStatement): void {
+    this.#client.engine.readCount++;
     const request = this.#request;
     const { mode } = request;
     const response = this.response;
