@@ -181,20 +181,7 @@ export class Replica implements Replicator, RaftLoop {
       },
     });
     this.#writeRecovery = new WriteRecovery(this, this.#applier);
-    this.#writer = new LogWriter(
-      log,
-      {
-        stored: (entries, last) => this.guard(() => this.#onEntriesStored(entries, last)),
-        truncated: () => this.guardedStep({ kind: 'truncated' }),
-        installed: received =>
-          this.guard(() => this.#snapshots.restore(received, () => this.#onSnapshotLoaded(received))),
-        appendFailed: error => this.guard(() => this.#writeRecovery.appendFailed(error)),
-        failed: error => this.fail(error),
-      },
-      () => this.#mayBlock(),
-      () => this.#writeRecovery.waitBeforeRetry(),
-      engine,
-    );
+    this.#writer = this.#createWriter();
     this.#snapshots = new SnapshotManager(this, this.#applier, this.#writer, options);
     this.#pageMaintenance =
       log.pages && new PageMaintenance(this, log.pages, { requestSnapshots: () => this.#snapshots.replaceAll() });
@@ -211,6 +198,23 @@ export class Replica implements Replicator, RaftLoop {
     this.#memberLookups = new MemberLookups(this, options.readMembers);
     this.erasureRequests = new ErasureRequests(engine, () => this.appliedIndex);
     this.eraser = this.#createEraser();
+  }
+
+  #createWriter(): LogWriter {
+    return new LogWriter(
+      this.log,
+      {
+        stored: (entries, last) => this.guard(() => this.#onEntriesStored(entries, last)),
+        truncated: () => this.guardedStep({ kind: 'truncated' }),
+        installed: received =>
+          this.guard(() => this.#snapshots.restore(received, () => this.#onSnapshotLoaded(received))),
+        appendFailed: error => this.guard(() => this.#writeRecovery.appendFailed(error)),
+        failed: error => this.fail(error),
+      },
+      () => this.#mayBlock(),
+      () => this.#writeRecovery.waitBeforeRetry(),
+      this.engine,
+    );
   }
 
   #createEraser(): Eraser {

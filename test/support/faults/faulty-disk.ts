@@ -39,7 +39,7 @@ export class FaultyDisk {
   }
 
   /**
-   * A sudden hang often catches a node in a blocking write, so that it looks dead to the others. After a slow write it uses the
+   * A sudden hang can catch an embedded node in a blocking write, so that it looks dead to the others. After a slow write it uses the
    * thread pool, so a busy node keeps answering during this hang.
    */
   async hangGradually(): Promise<void> {
