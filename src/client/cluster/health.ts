@@ -199,7 +199,7 @@ function isOutOfSpace(member: MemberStatus, { members, replies }: HealthInputs, 
   const has = (wanted: string): boolean =>
     reportOf(replies, member)?.findings?.some(({ kind, severity }) => kind === wanted && severity !== 'warning') ===
     true;
-  const isLagging = member.role === 'spare' || member.state === 'gone' || member.state === 'behind';
+  const isLagging = member.state === 'gone' || member.state === 'behind';
   const isStuck = (isLagging && has('disk-full')) || (isSnapshotTooLarge && has('snapshot-not-stored'));
   const others = members.map(other =>
     other === member || !other.hasAnswered ? { ...other, state: 'gone' as const } : other,

@@ -111,7 +111,7 @@ export class WriteSet {
    */
   writeTentative(page: number, source: Uint8Array, at = 0): void {
     if (this.images.size >= this.#spillThreshold && !this.#hasRoomToSpill()) {
-      this.spillFailure = new Error('the disk has no room. Free some space, or change fewer rows at once');
+      this.spillFailure = new Error('no space is left for them. Free some space, or change fewer rows at once');
       this.#spillThreshold = this.images.size + this.#pool.limits.spillPages;
     }
     this.write(page, source, at);

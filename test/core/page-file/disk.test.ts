@@ -103,6 +103,8 @@ for (const [where, options] of [
           await world.sleep(1000);
           const { disk } = node.host.files;
           disk.capacity = disk.usedBytes + 12 * PAGE_SIZE;
+          // The small write spills only if the disk fills up after the node has checked its space.
+          if (rows <= 32) node.host.files.sharedFile({ descriptor: ~0, path: PAGE_FILE }).freeBytes = () => Infinity;
           const client = await world.connect('a');
           const message = rows > 32 ? /cannot be written to disk: .*no space/ : /disk failed: .*no space/;
           await assert.rejects(client.exec(insertRows(3, rows)), { sqliteCode: SQLITE_FULL, message });
