@@ -535,11 +535,14 @@ export class Log {
       const entries = await this.readEntries(first.firstIndex, from - 1, Infinity);
       kept.push(await writeClosedSegment(this.#files, directory, first.firstIndex, entries));
     }
-    for (const segment of cut) await this.#reader.forget(segment);
     this.#segments = kept;
     this.#lastIndex = Math.min(this.#lastIndex, from - 1);
     const names = cut.map(({ name }) => name);
-    await this.#runRecoverable(() => removeNewestFirst(this.#files, directory, names));
+    await this.#runRecoverable(async () => {
+      // Wait for the reads of these segments only now, when no further one can start.
+      for (const segment of cut) await this.#reader.forget(segment);
+      await removeNewestFirst(this.#files, directory, names);
+    });
   }
 
   /** Runs a step that must succeed before anything else is written. If it fails, `recover` runs it again. */
