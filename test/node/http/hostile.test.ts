@@ -250,7 +250,9 @@ test('a stalled partial request is dropped when other requests need its memory',
       const { status } = await ask(address, '/app/query', { body: `{"sql":"SELECT 1"}${' '.repeat(size)}` });
       return status === 503;
     };
-    await until(() => isRefused(5.5 * MIB), 'the node has the unfinished request');
+    // If the large request came first, the node would reject the unfinished one instead.
+    await until(() => requests.usedBytes > 250.75 * MIB, 'the node has the unfinished request');
+    assert.equal(await isRefused(5.5 * MIB), true);
     assert.equal(await isRefused(0), false);
     // The last bytes may still be in flight.
     const isFree = async (): Promise<boolean> => {
