@@ -43,7 +43,7 @@ Runs benchmarks on this machine, prints their results and saves them in bench-re
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
   --pgvector DIR        the bin directory of a PostgreSQL that has pgvector, for vectors
-  --baseline DIR        a built checkout to compare with, for release, transactions, sustained, peers, sync, notify and idle
+  --baseline DIR        a built checkout to compare with, for release, production, transactions, sustained, peers, sync, notify and idle
   --litestream PROGRAM  also run the workload of backup under Litestream, with the program sqlite3
 
 These options change the defaults listed below, and cannot be combined with --update:

@@ -1,7 +1,7 @@
 /** Real nodes whose system calls on the data directory hang. Requires gcc. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
 import { httpAddresses, ServedCluster } from '../support/cluster/cluster.ts';
 import { statusShowing } from '../support/cluster/witness.ts';
 import { FaultyDisk } from '../support/faults/faulty-disk.ts';
@@ -9,17 +9,21 @@ import { temporaryDirectory } from '../support/temporary.ts';
 import { DEADLINE_MS, until, within } from '../support/wait.ts';
 
 const RESUME_MS = 15_000;
-/** It goes through the thread pool. A small write may block the node's thread, so that the node answers nothing at all. */
 const LARGE_WRITE = 'INSERT INTO t VALUES (randomblob(1500000))';
 const skip = process.platform !== 'linux' && 'requires Linux';
 
-test('writes resume when a disk hangs, and status and /ready report the node', { skip }, async t => {
+async function startWithFaultyDisks(t: TestContext): Promise<{ cluster: ServedCluster; disks: FaultyDisk[] }> {
   const workDirectory = temporaryDirectory(t);
   const disks: FaultyDisk[] = [];
   const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0'], [], directory => {
     disks.push(new FaultyDisk(directory, workDirectory));
     return disks.at(-1)!.env;
   });
+  return { cluster, disks };
+}
+
+test('writes resume when a disk hangs, and status and /ready report the node', { skip }, async t => {
+  const { cluster, disks } = await startWithFaultyDisks(t);
   const http = await httpAddresses(cluster);
   const db = await cluster.client('app.db');
   await db.exec('CREATE TABLE t (x)');
@@ -56,4 +60,25 @@ test('writes resume when a disk hangs, and status and /ready report the node', {
   disks[follower]!.hang();
   await within(db.exec(LARGE_WRITE), 'a write without the follower', RESUME_MS);
   await isReported(follower);
+});
+
+test('cached reads continue while the log writes of all members hang', { skip }, async t => {
+  const { cluster, disks } = await startWithFaultyDisks(t);
+  const db = await cluster.client('app.db');
+  await db.exec('CREATE TABLE t (x)');
+  // Only after fast writes would a node consider a blocking one.
+  for (let i = 0; i < 200; i++) await db.exec('INSERT INTO t VALUES (1)');
+  const reader = await cluster.client('app.db');
+  const count = async (): Promise<unknown> => (await reader.query('SELECT count(*) AS n FROM t'))[0]!['n'];
+  assert.equal(await count(), 200);
+
+  for (const disk of disks) disk.hangWrites();
+  const write = db.exec('INSERT INTO t VALUES (1)');
+  try {
+    for (let i = 0; i < 50; i++) assert.equal(await within(count(), 'a cached read', RESUME_MS), 200);
+  } finally {
+    for (const disk of disks) disk.heal();
+  }
+  await write;
+  assert.equal(await count(), 201);
 });

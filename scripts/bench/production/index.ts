@@ -56,8 +56,10 @@ const DETAILS: readonly Row[] = [
   ['cold read p99 during the copy, ms', 'join', 'readP99'],
 ];
 
+const SIDES = ['ours', 'postgres', 'baseline'] as const;
+
 interface Side {
-  readonly name: 'ours' | 'postgres';
+  readonly name: (typeof SIDES)[number];
   readonly start: Start;
   /** The number of updates in the loaded data. */
   readonly edits: number;
@@ -65,16 +67,17 @@ interface Side {
 }
 
 async function loadSide(name: Side['name'], directory: string, plan: Plan): Promise<Side | undefined> {
-  if (!plan.sides.includes(name)) return undefined;
+  if (!plan.sides.includes(name) && !(name === 'ours' && plan.sides.includes('baseline'))) return undefined;
   const programs = name === 'postgres' ? postgresPrograms() : undefined;
   if (name === 'postgres' && programs === undefined) return undefined;
   console.error(`loading the data: ${name}`);
   let edits = 0;
   const load = async (db: Database): Promise<void> => {
-    edits = await loadAgedRows(db, name === 'ours' ? 'sqlite' : name, plan.size * ROWS_PER_MEGABYTE);
+    edits = await loadAgedRows(db, name === 'postgres' ? name : 'sqlite', plan.size * ROWS_PER_MEGABYTE);
   };
   const loaded = newFolder(directory, name);
-  const start = await (programs === undefined ? loadNodes(loaded, load) : loadPostgres(programs, loaded, load));
+  const root = name === 'baseline' ? plan.baseline : undefined;
+  const start = await (programs === undefined ? loadNodes(loaded, load, root) : loadPostgres(programs, loaded, load));
   return { name, start, edits, rounds: [] };
 }
 
@@ -104,15 +107,20 @@ function medianOf(values: readonly number[] | undefined): string {
 
 async function measureProduction(directory: string, plan: Plan): Promise<Tables> {
   if (plan.size < MIN_MEGABYTES) throw new Error(`--size must be at least ${MIN_MEGABYTES}`);
-  const sides = [await loadSide('ours', directory, plan), await loadSide('postgres', directory, plan)];
+  const sides: (Side | undefined)[] = [];
+  for (const name of SIDES) sides.push(await loadSide(name, directory, plan));
   const loaded = sides.filter(side => side !== undefined);
   await interleave(loaded, plan.rounds, side => measureRound(side, directory, plan));
   const cellsOf = ([label, phase, metric]: Row): string[] => {
-    const [ours, theirs] = sides.map(side => side?.rounds.map(round => round[phase]![metric]!));
-    return [label, medianOf(ours), medianOf(theirs), theirs?.includes(0) ? '' : ratioCell(ours, theirs)];
+    const [ours, ...others] = sides.map(side => side?.rounds.map(round => round[phase]![metric]!));
+    const comparisons = others.flatMap(theirs => [
+      medianOf(theirs),
+      theirs?.includes(0) ? '' : ratioCell(ours, theirs),
+    ]);
+    return [label, medianOf(ours), ...comparisons];
   };
   const tableOf = (heading: string, rows: readonly Row[]): Table => [
-    [heading, 'ours', 'PostgreSQL', 'ours : PostgreSQL'],
+    [heading, 'ours', 'PostgreSQL', 'ours : PostgreSQL', 'baseline', 'ours : baseline'],
     ...rows.filter(([, phase]) => plan.workloads.includes(phase)).map(cellsOf),
   ];
   const volume = `${VOLUME.latencyMs} ms, ${number(VOLUME.iops)} IOPS and ${VOLUME.megabytesPerSecond} MB/s`;
@@ -128,8 +136,15 @@ async function measureProduction(directory: string, plan: Plan): Promise<Tables>
 
 export const production: Benchmark = {
   summary: 'An aged database of --size MB on modeled cloud volumes, with TLS and an archive, compared with PostgreSQL',
-  defaults: { rounds: 3, seconds: 18, size: DEFAULT_MEGABYTES, sides: ['ours', 'postgres'], workloads: PHASES },
-  sides: ['ours', 'postgres'],
+  defaults: {
+    rounds: 3,
+    seconds: 18,
+    size: DEFAULT_MEGABYTES,
+    sides: ['ours', 'postgres'],
+    workloads: PHASES,
+    baseline: '',
+  },
+  sides: SIDES,
   workloads: PHASES,
   limitSeconds: 900,
   modelsDisks: true,

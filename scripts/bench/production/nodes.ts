@@ -63,7 +63,12 @@ function hasSnapshot({ directory }: NodeProcess): boolean {
   return names.some(name => name.startsWith('snapshot-') && names.includes(`${name}.meta`));
 }
 
-async function startNodes(directory: string, volumes: Volumes, servers: readonly string[]): Promise<System> {
+async function startNodes(
+  directory: string,
+  volumes: Volumes,
+  servers: readonly string[],
+  root?: string,
+): Promise<System> {
   const secretFile = path.join(directory, 'cluster.secret');
   writeFileSync(secretFile, createSecret(), { mode: 0o600 });
   const script = path.join(directory, 'timing.cjs');
@@ -72,7 +77,7 @@ async function startNodes(directory: string, volumes: Volumes, servers: readonly
   const args = [...MEMORY, '--join', servers.join(), '--secret-file', secretFile, '--archive', archive];
   const start = async (address: string, position: number): Promise<NodeProcess> => {
     const id = position + 1;
-    const node = new NodeProcess(BigInt(id), address, path.join(directory, String(id)), args);
+    const node = new NodeProcess(BigInt(id), address, path.join(directory, String(id)), args, root);
     const options = `${process.env['NODE_OPTIONS'] ?? ''} --require ${JSON.stringify(script)}`;
     await node.start({ ...volumes.attach(node.directory), NODE_OPTIONS: options });
     return node;
@@ -102,12 +107,16 @@ async function startNodes(directory: string, volumes: Volumes, servers: readonly
   };
 }
 
-export async function loadNodes(directory: string, load: (db: Database) => Promise<void>): Promise<Start> {
-  const nodes = await startCluster(directory, 3, MEMORY);
+export async function loadNodes(
+  directory: string,
+  load: (db: Database) => Promise<void>,
+  root?: string,
+): Promise<Start> {
+  const nodes = await startCluster(directory, 3, MEMORY, root);
   const servers = nodes.map(({ address }) => address);
   const client = await connect({ ...CLIENT, servers });
   await load(dqliteDatabase(client));
   await client.close();
   await Promise.all(nodes.map(node => node.stop()));
-  return (copy, volumes) => startNodes(copy, volumes, servers);
+  return (copy, volumes) => startNodes(copy, volumes, servers, root);
 }

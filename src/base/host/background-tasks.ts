@@ -60,8 +60,11 @@ export class BackgroundTasks {
     }
   }
 
-  /** Runs `work` every 10 s, until `cancel` or `close`. A hung attempt delays the next one, so that none pile up. */
-  repeat(task: MonitoredTask, work: () => unknown): void {
+  /**
+   * Runs `work` every 10 s, until `cancel` or `close`. A hung attempt delays the next one, so that none pile up. The first
+   * attempt comes `earlyMs` sooner.
+   */
+  repeat(task: MonitoredTask, work: () => unknown, earlyMs = 0): void {
     const schedule = (delayMs: number): void => {
       this.#timers.set(
         task,
@@ -75,7 +78,7 @@ export class BackgroundTasks {
       );
       if (this.#timers.has(task)) schedule(delayMs);
     };
-    if (!this.#isClosed) schedule(REPEAT_INTERVAL_MS);
+    if (!this.#isClosed) schedule(REPEAT_INTERVAL_MS - earlyMs);
   }
 
   /** Restarts the time limits of the running attempts. The caller reports what delays them. */

@@ -128,10 +128,16 @@ export class RoleManager {
     this.#lastCheckMs = nowMs;
     const members = node.members ?? [];
     for (const id of this.#silentMs.keys()) if (!members.some(member => member.id === id)) this.#silentMs.delete(id);
+    // Each probe costs a TLS handshake on the thread that serves clients. Among voters, its result only selects whom to demote.
+    const needsProbes =
+      members.some(({ role }) => role !== 'voter') ||
+      nextRoleChange(members.map(unresponsiveMember), node.id, roles) !== undefined;
     return Promise.all(
       members.map(async member => {
         const { id, address, isSilent } = member;
-        const described = await describeMember(host, member);
+        const described = needsProbes
+          ? await describeMember(host, member)
+          : { ...unresponsiveMember(member), isUp: true };
         const isUp = described.isUp && isSilent !== true && !member.isUnwritable;
         const silentMs = (isSilent ?? !isUp) ? (this.#silentMs.get(id) ?? 0) + elapsedMs : 0;
         this.#silentMs.set(id, silentMs);

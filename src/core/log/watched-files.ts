@@ -20,6 +20,8 @@ export class WatchedFiles implements Files {
   readonly #directory: string;
   readonly #prefix: string;
   readonly #expected = new Map<string, ExpectedFile>();
+  /** Saves a pass over all files, because `lost` is read after every commit. */
+  #mayHaveLost = false;
   /** The names of watched files that do not belong to the log. */
   readonly #nonLogNames = new Set<string>();
   /** The file names involved in each operation in progress. */
@@ -53,6 +55,7 @@ export class WatchedFiles implements Files {
 
   /** The files that were missing or changed at the last `inspect`, and that the node has not replaced or removed since. */
   get lost(): string[] {
+    if (!this.#mayHaveLost) return [];
     return [...this.#expected].filter(([, { isLost }]) => isLost).map(([name]) => name);
   }
 
@@ -70,6 +73,7 @@ export class WatchedFiles implements Files {
   markLost(name: string): void {
     const expected = this.#expected.get(name);
     if (expected !== undefined) Object.assign(expected, { stamp: undefined, isLost: true });
+    this.#mayHaveLost = true;
   }
 
   isLost(name: string): boolean {
@@ -99,6 +103,7 @@ export class WatchedFiles implements Files {
     for (const [name, expected] of this.#expected) {
       if (isComparable(name)) expected.isLost = !matchesExpected(expected, stamps.get(name));
     }
+    this.#mayHaveLost = [...this.#expected.values()].some(({ isLost }) => isLost);
     [this.#previousStamps, this.#lastStamps] = [this.#lastStamps, stamps];
     this.unexpected = this.names.filter(name => isComparable(name) && !this.#expected.has(name));
   }

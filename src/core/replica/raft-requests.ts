@@ -90,7 +90,8 @@ export class RaftRequests {
       this.#unconfirmedCount--;
       round.hasEnded = true;
       const nowMs = this.#loop.clock.monotonicMs();
-      for (const confirmed of round.reads) confirmed(error === undefined, nowMs);
+      // Empty the list (design rules, "Short-lived requests").
+      for (const confirmed of round.reads.splice(0)) confirmed(error === undefined, nowMs);
     });
     this.#loop.step({ kind: 'read', request });
     this.#scheduleProbeTimeout();

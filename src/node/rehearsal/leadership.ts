@@ -2,6 +2,7 @@
 
 import type { MonitoredTask, BackgroundTasks } from '../../base/host/index.ts';
 import { formatBytes } from '../../base/lib/bytes-text.ts';
+import { crc32 } from '../../base/lib/crc32.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import { pingMember } from '../../client/cluster/dial.ts';
 import type { Archiver } from '../../recovery/archive/index.ts';
@@ -10,6 +11,8 @@ import { receivesLog } from '../gateway-node.ts';
 import { timingOf } from '../options.ts';
 
 const MIN_DIAL_TIMEOUT_MS = 3000;
+/** All voters learn of a configuration at once. Their dials are spread over this time, so that TLS handshakes do not pile up. */
+const DIAL_SPREAD_MS = 3000;
 
 const ARCHIVE_TASK: MonitoredTask = {
   kind: 'archive-unusable',
@@ -49,7 +52,7 @@ export class LeadershipRehearsal {
   }
 
   #startDialing(peer: string): void {
-    const { host, options } = this.#parts;
+    const { host, options, raft } = this.#parts;
     const timeoutMs = Math.max(MIN_DIAL_TIMEOUT_MS, timingOf(options).electionTimeoutMs);
     const task: MonitoredTask = {
       kind: 'voter-unreachable',
@@ -59,7 +62,8 @@ export class LeadershipRehearsal {
       hungMs: 3 * timeoutMs,
     };
     this.#dialTasks.set(peer, task);
-    this.#tasks.repeat(task, () => pingMember(host, peer, timeoutMs));
+    const earlyMs = crc32(new TextEncoder().encode(`${raft.id} ${peer}`)) % DIAL_SPREAD_MS;
+    this.#tasks.repeat(task, () => pingMember(host, peer, timeoutMs), earlyMs);
   }
 
   /** Reports a limit that the data already exceeds. Only a leader enforces its limits. */

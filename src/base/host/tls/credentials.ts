@@ -27,6 +27,8 @@ export class SecretCredentials implements Credentials {
   readonly #keys: SecretKeys;
   readonly #secretIndex: number;
   readonly #contextOptions: tls.SecureContextOptions;
+  /** Shared by all outgoing connections, because parsing the key blocks the thread for milliseconds. */
+  #clientContext: tls.SecureContext | undefined = undefined;
   readonly #isMember: boolean;
   readonly #memberKeys: readonly Buffer[];
   readonly #clientKeys: readonly Buffer[];
@@ -56,8 +58,9 @@ export class SecretCredentials implements Credentials {
   }
 
   client(): tls.ConnectionOptions {
+    const secureContext = (this.#clientContext ??= loadTls().createSecureContext(this.#contextOptions));
     // OpenSSL's check would reject self-signed certificates. `identify` compares the keys instead.
-    return { ...this.#contextOptions, rejectUnauthorized: false, checkServerIdentity: () => undefined };
+    return { secureContext, rejectUnauthorized: false, checkServerIdentity: () => undefined };
   }
 
   isValidForHost(): boolean {
@@ -93,6 +96,7 @@ export class SecretCredentials implements Credentials {
 export class CertificateCredentials implements Credentials {
   readonly #certificate: X509Certificate;
   readonly #contextOptions: tls.SecureContextOptions;
+  readonly #clientContext: tls.SecureContext;
   readonly expiresMs: number;
   readonly publicKey: Buffer;
   readonly #dnsName: string | undefined;
@@ -120,7 +124,7 @@ export class CertificateCredentials implements Credentials {
       allowPartialTrustChain: true,
     };
     try {
-      loadTls().createSecureContext(this.#contextOptions);
+      this.#clientContext = loadTls().createSecureContext(this.#contextOptions);
     } catch (error) {
       const reason = messageOf(error).replace(/^error:.*::/, '');
       throw new DqliteError('CONFIGURATION', `OpenSSL rejected the certificates: ${reason}`, { cause: error });
@@ -136,7 +140,7 @@ export class CertificateCredentials implements Credentials {
 
   client(host: string): tls.ConnectionOptions {
     return {
-      ...this.#contextOptions,
+      secureContext: this.#clientContext,
       rejectUnauthorized: true,
       ...(isIP(host) === 0 ? { servername: host } : {}),
       // Also accept a server that has this side's own first DNS name, because all members may share one certificate.

@@ -145,6 +145,7 @@ export class PageFetcher {
     this.#endPeriodIfDue();
     if (!this.#hasLogged) this.#logger.info({}, 'disk reads are slow: prefetching pages in the background');
     this.#hasLogged = true;
-    for (const waiter of waiters) waiter(isCurrent && !isIntact);
+    // Empty the list (design rules, "Short-lived requests").
+    for (const waiter of waiters.splice(0)) waiter(isCurrent && !isIntact);
   }
 }
