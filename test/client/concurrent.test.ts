@@ -255,6 +255,24 @@ for (const multiplex of [true, false]) {
   });
 }
 
+test('calls wait behind a long transaction if the node allows fewer connections than the pool', async t => {
+  const address = `127.0.0.1:${await freePort()}`;
+  await using _limited = await Node.start({ address, directory: temporaryDirectory(t), maxConnections: 8 });
+  const options = { servers: [address], database: 'limited.db' };
+  await using client = await connect({ ...options, busyTimeoutMs: 60_000 });
+  let queued!: Promise<unknown>;
+  await client.transaction(async () => {
+    queued = Promise.all(Array.from({ length: 20 }, () => client.transaction(async () => {})));
+    await until(() => client.pool.busy === 8 && client.pool.opening === 1, 'only one refused connection is retried');
+    // This outlasts the default acquireTimeoutMs of the queued calls.
+    await assert.rejects(connect({ ...options, acquireTimeoutMs: 11_000 }), {
+      code: 'NO_LEADER',
+      hint: /connection limit/,
+    });
+  });
+  await queued;
+});
+
 test('a transaction takes the last connection instead of timing out beside it', async () => {
   await using client = await node.connect('concurrent.db', { maxConnections: 2, acquireTimeoutMs: 1000 });
   let queued!: Promise<string>;

@@ -61,9 +61,9 @@ export class Admission<Waiter extends Waiting> {
   }
 
   /** Whether a call has to wait for connections of which at least one holds the write lock or waits for it. */
-  isBehindWriters(use: ConnectionUse): boolean {
+  isBehindWriters(use: ConnectionUse, isNodeFull = false): boolean {
     const isFull = use === 'read' ? this.#loans.size + this.#streams.size >= this.capacity : !this.admits(use);
-    return isFull && this.#hasLoan(session => session.mayUseLock);
+    return (isFull || isNodeFull) && this.#hasLoan(session => session.mayUseLock);
   }
 
   /** Whether a write is waiting for the server. */

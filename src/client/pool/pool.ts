@@ -14,7 +14,7 @@ import { CallTracer } from '../tracing/traces.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { withOutcome } from '../transport/failure.ts';
-import type { ServerFinder } from '../transport/leader.ts';
+import { isAtConnectionLimit, type ServerFinder } from '../transport/leader.ts';
 import { Admission, type ConnectionUse } from './admission.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
@@ -167,7 +167,7 @@ export class Pool implements LimitedPool {
       const admission = this.#admission;
       const { leftMs } = budget;
       const unwatch = budget.watch(
-        () => admission.isBehindWriters(use),
+        () => admission.isBehindWriters(use, isAtConnectionLimit(this.#lastOpenError)),
         () => expire(),
       );
       const end = (): void => {
@@ -377,9 +377,11 @@ export class Pool implements LimitedPool {
     return this.#sessions.size + this.#openingCount;
   }
 
-  /** While the node refuses the extra connections for reads, only one of them is retried. */
+  /** While the node refuses further connections, only one of them is retried. */
   get #wantedOpenings(): number {
-    const isRefused = this.#lastOpenError !== undefined && this.#sessions.size >= this.#settings.maxConnections;
+    const error = this.#lastOpenError;
+    const isRefused =
+      isAtConnectionLimit(error) || (error !== undefined && this.#sessions.size >= this.#settings.maxConnections);
     return Math.min(this.#admission.admittedCount, isRefused ? 1 : Infinity);
   }
 

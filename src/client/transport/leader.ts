@@ -92,6 +92,10 @@ class ForeignCluster extends Error {
 const failureKindOf = (error: unknown): 'atLimit' | 'failed' =>
   error instanceof DqliteError && error.sqliteCode === SQLITE_BUSY ? 'atLimit' : 'failed';
 
+/** Whether a connection attempt has failed at a node's connection limit. */
+export const isAtConnectionLimit = (error: unknown): boolean =>
+  error instanceof DqliteError && [error, error.cause].map(failureKindOf).includes('atLimit');
+
 export class LeaderFinder implements ServerFinder {
   /** The configured addresses. */
   readonly servers: readonly string[];
@@ -435,6 +439,11 @@ function clusterChangedError(replies: LeaderReplies, configured: ReadonlySet<str
 
 function noLeaderError(replies: LeaderReplies): DqliteError {
   const list = describeReplies(replies);
+  const cause = [...replies.values()].find(reply => failureKindOf(reply) === 'atLimit');
+  const atLimit = cause && {
+    cause,
+    hint: "raise the node's connection limit, or set a lower maxConnections in its clients",
+  };
   for (const [address, reply] of replies) {
     if (reply === undefined || reply instanceof Error || !(replies.get(reply.leader) instanceof Error)) continue;
     const { leader } = reply;
@@ -443,9 +452,14 @@ function noLeaderError(replies: LeaderReplies): DqliteError {
         `${address} reports ${leader} as the leader's address. If the leader is running, add a reachable address for it ` +
         'to the server list, such as a published port or a tunnel',
       committed: false,
+      ...(replies.get(leader) === cause && atLimit),
     });
   }
-  return new DqliteError('NO_LEADER', `no leader found: ${list}`, { hint: noLeaderHint(replies), committed: false });
+  return new DqliteError('NO_LEADER', `no leader found: ${list}`, {
+    hint: noLeaderHint(replies),
+    committed: false,
+    ...atLimit,
+  });
 }
 
 function noLeaderHint(replies: LeaderReplies): string {
