@@ -372,6 +372,7 @@ export class Client extends Executor implements AsyncDisposable {
     try {
       const session = this.#pool.takeIdle('reserve') ?? (await this.#pool.acquire('reserve', cancellation));
       session.hasAlteredState = false;
+      session.reservedError = undefined;
       session.isReserved = true;
       return new Reserved(this.#transactionContext, session, () => this.#releaseReserved(session));
     } finally {
@@ -385,7 +386,7 @@ export class Client extends Executor implements AsyncDisposable {
     // If the server has lost leadership, `rollback` fails and closes the connection.
     if (!session.isIdle) await session.rollback();
     session.isReserved = false;
-    this.#pool.release(session);
+    this.#pool.release(session, session.reservedError);
   }
 
   // --- Coordination ---------------------------------------------------------------------------------------------

@@ -28,6 +28,8 @@ export class PooledSession extends LeaderSession {
   /** Whether a statement with `ParsedSql.altersConnection` has run since a caller reserved this connection. */
   hasAlteredState = false;
   isReserved = false;
+  /** The error of the latest statement that has failed since a caller reserved this connection. */
+  reservedError: Error | undefined = undefined;
   /** The temporary objects that this session's statements may have created, up to the latest `MAX_TEMPORARY_OBJECTS`. */
   createdTempObjects: ConnectionStateUse['created'] = [];
   /** Whether this session replaces a connection lost in a failover, so that lost temporary objects must be reported. */
@@ -83,6 +85,12 @@ export class PooledSession extends LeaderSession {
     };
     if (this.#options.temporaryObjects?.needsTracking(this, bound.plan) !== true) return send(bound);
     return this.#sendTracked(bound, send, (stream, end) => void stream.ended.then(({ kind }) => end(kind === 'done')));
+  }
+
+  override errorOf(...failure: Parameters<LeaderSession['errorOf']>): Error {
+    const error = super.errorOf(...failure);
+    if (this.isReserved) this.reservedError = error;
+    return error;
   }
 
   override async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {

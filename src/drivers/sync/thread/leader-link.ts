@@ -120,6 +120,8 @@ export class LeaderLink {
       });
       return connection;
     } catch (error) {
+      // Otherwise the pool would lend the same connection again.
+      if (this.connection !== undefined) abortConnection(this.connection, 'the connection could not be set up');
       await this.disconnect();
       throw asUnsentError(error);
     }
