@@ -4,9 +4,12 @@
  */
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
+import { open } from 'node:fs/promises';
 import path from 'node:path';
 import { after, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from '../../src/client/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { serve } from '../support/cluster/serve.ts';
@@ -146,3 +149,34 @@ test('imports into a temporary table while another client holds the write lock',
   );
   assert.equal(stdout, '2\n', stderr);
 });
+
+/** Imports from a pipe that stalls for more than 2 s, and returns stderr. The shell opens it after taking the lock. */
+async function loadSlowly(rows: number, options = '', schema = ''): Promise<string> {
+  const name = `slow${count++}`;
+  const pipe = path.join(folder, name);
+  execFileSync('mkfifo', [pipe]);
+  const input = `${schema}\n.import --header ${options} ${pipe} t\nSELECT count(*) FROM t;\n`;
+  const finished = commandLine.run(['sql', '-s', (await node).address, name], { input });
+  const writer = await open(pipe, 'w');
+  await sleep(2100);
+  await writer.writeFile(`a,b\n${'x,y\n'.repeat(rows)}`);
+  await writer.close();
+  const { stdout, stderr } = await finished;
+  assert.equal(stdout, `${rows}\n`, stderr);
+  return stderr;
+}
+
+test(
+  'a long .import suggests --batch once, if batches would help',
+  { skip: process.platform === 'win32' },
+  async () => {
+    const [blocking, ...others] = await Promise.all([
+      loadSlowly(1500),
+      loadSlowly(1000),
+      loadSlowly(1500, '--batch 1000'),
+      loadSlowly(1500, '', 'CREATE TEMP TABLE t (a, b);'),
+    ]);
+    assert.match(blocking, /^\(this import blocks the database's other writers .* --batch 1000 .*\)\n$/);
+    assert.deepEqual(others, ['', '', '']);
+  },
+);

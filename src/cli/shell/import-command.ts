@@ -3,7 +3,7 @@
 import { stat } from 'node:fs/promises';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
-import { importRecords, type CsvImportOptions } from './import.ts';
+import { importRecords, SUGGESTED_BATCH_ROWS, type CsvImportOptions } from './import.ts';
 import type { DecimalSign } from './import-numbers.ts';
 import { fileText } from './io.ts';
 import type { FormatSettings } from './modes.ts';
@@ -24,15 +24,24 @@ export const IMPORT_HELP: readonly string[] = [
   "--postgresql                  read PostgreSQL's NULL, booleans and bytea",
 ];
 
+const LONG_LOCK_NOTICE =
+  "(this import blocks the database's other writers until it commits: " +
+  `on a live database, use --batch ${SUGGESTED_BATCH_ROWS} outside a transaction)\n`;
+
 /** Runs `.import`. Rejects with DqliteError. */
 export async function importFile(shell: Shell, args: readonly string[]): Promise<void> {
   const options = parseImportArguments(args);
   const { file, table, encoding } = options;
+  let hasWarned = false;
   const settings = {
     ...options,
     separator: options.separator ?? separatorOfMode(shell.format),
     checkInterrupt: shell.checkInterrupt,
     notify: (text: string) => shell.notify(text),
+    onLongLock() {
+      if (!hasWarned) shell.notify(LONG_LOCK_NOTICE);
+      hasWarned = true;
+    },
   };
   let rows = 0;
   const insert = async (): Promise<void> => {
@@ -54,7 +63,7 @@ function separatorOfMode({ mode, separator }: FormatSettings): string | undefine
   return mode === 'tabs' ? '\t' : undefined;
 }
 
-interface ImportArguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'notify'> {
+interface ImportArguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'notify' | 'onLongLock'> {
   readonly file: string;
   readonly table: string;
   readonly encoding: string | undefined;

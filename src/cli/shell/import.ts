@@ -18,10 +18,16 @@ export interface CsvImportOptions extends CsvOptions, HeaderOptions {
   readonly batch: number;
   /** Throws if the user has pressed Ctrl-C. */
   readonly checkInterrupt: () => void;
+  /** Called for each record once an import without batches has held the write lock for long. */
+  readonly onLongLock: () => void;
 }
 
 /** The maximum number of parameters per request that every server accepts. */
 const MAX_PARAMETERS = 255;
+/** Well below the 5 s after which other writes fail by default. */
+const LONG_LOCK_MS = 2000;
+/** Batches of this size would not shorten a smaller import, however slow it is. */
+export const SUGGESTED_BATCH_ROWS = 1000;
 
 /**
  * Inserts CSV records and returns their count. A missing table is created with TEXT columns named after the first
@@ -37,10 +43,13 @@ export async function importRecords(
   // The import reads the table's columns first. Without the lock, any other commit would then make its first write fail.
   const takesLock = !(await isTemporary(session, table));
   const ownsTransaction = await session.begin({ takesLock });
+  const startMs = performance.now();
   try {
     for await (const record of csvRecords(text, options)) {
       options.checkInterrupt();
       await importer.add(record);
+      const needsBatches = takesLock && options.batch === 0 && importer.count > SUGGESTED_BATCH_ROWS;
+      if (needsBatches && performance.now() - startMs >= LONG_LOCK_MS) options.onLongLock();
       if (ownsTransaction && options.batch > 0 && importer.count % options.batch === 0) {
         await importer.flush();
         await session.commit();
