@@ -143,7 +143,9 @@ export class LocalNode implements RunningNode {
 
   handover(): Promise<boolean> {
     if (this.#parts.raft.role !== 'leader' || this.#parts.raft.isOnlyVoter) return Promise.resolve(false);
-    return new Promise(resolve => this.#services.replica.transferLeadership(0n, error => resolve(error === undefined)));
+    return new Promise(resolve =>
+      this.#services.replica.transferLeadership(0n, error => resolve(error === undefined), 'handover'),
+    );
   }
 
   renew(protection: Protection): void {

@@ -310,7 +310,7 @@ function createLeases(
       // Among more than three voters, the successor may reach a majority only through a faulty one.
       const others = voters(raft.configuration).filter(({ id }) => id !== raft.id);
       if (!(others.length > 2 ? others : [member]).every(isFit)) return false;
-      replica.transferLeadership(member.id, () => {});
+      replica.transferLeadership(member.id, () => {}, 'application-moved');
       return true;
     },
   });

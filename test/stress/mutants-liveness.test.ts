@@ -18,7 +18,7 @@ const SEARCH = `
     break;
   }`;
 
-const STEP_DOWN = 'core/replica/step-down';
+const STEP_DOWN = 'core/replica/step-down-policy';
 const DISK_MONITOR = 'core/replica/disk-monitor';
 const NO_WRITES = /writes resume/;
 const UNFIT_MACHINE = /after a minute/;
@@ -26,7 +26,7 @@ const UNFIT_MACHINE = /after a minute/;
 const MUTANTS: Readonly<Record<string, readonly [violation: RegExp, ...patches: Patch[]]>> = {
   'a leader whose disk hangs keeps leading': [
     /writes resume|after a minute/,
-    { file: STEP_DOWN, find: 'this.#resign(disk.fault.message);', replace: '' },
+    { file: STEP_DOWN, find: 'isOverdue || match >= index', replace: 'false' },
   ],
   'a hung snapshot goes unnoticed': [
     UNFIT_MACHINE,
@@ -39,7 +39,7 @@ const MUTANTS: Readonly<Record<string, readonly [violation: RegExp, ...patches: 
   ],
   'a leader that cannot read its pages keeps leading': [
     /writes resume|after a minute/,
-    { file: STEP_DOWN, find: ' ?? pageDamage', replace: '' },
+    { file: 'core/replica/step-down', find: ' ?? pageDamage', replace: '' },
   ],
   'a slow leader keeps leading': [
     UNFIT_MACHINE,

@@ -177,7 +177,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a leader without a majority does not step down',
     file: 'leader',
-    find: 'this.#transitions.becomeFollower(core.term, undefined);\n        return false;',
+    find: "this.#transitions.stepDown('no-quorum');\n        return false;",
     replace: 'return true;',
   },
   {

@@ -31,6 +31,7 @@ import type {
   PeerSender,
   ServerId,
   SnapshotInfo,
+  StepDownReason,
   Term,
 } from './types.ts';
 import { Witness } from './witness.ts';
@@ -231,10 +232,10 @@ export class RaftState {
     return true;
   }
 
-  setRole(role: RaftRole): void {
+  setRole(role: RaftRole, reason?: StepDownReason): void {
     if (role === this.role) return;
     this.role = role;
-    this.emit({ kind: 'roleChanged', role, term: this.#term });
+    this.emit({ kind: 'roleChanged', role, term: this.#term, ...(reason && { reason }) });
   }
 
   setLeader(leader: RaftPeer | undefined): void {
@@ -344,5 +345,7 @@ export class RaftState {
 export interface RoleTransitions {
   /** `term` must not be lower than the current term. */
   becomeFollower(term: Term, leader: RaftPeer | undefined): void;
+  /** Makes this node a follower in its current term. */
+  stepDown(reason: StepDownReason): void;
   becomeLeader(): void;
 }

@@ -31,6 +31,7 @@ import type {
   RaftErrorCode,
   RequestId,
   ServerId,
+  StepDownReason,
 } from './types.ts';
 
 interface RequestedChange {
@@ -39,6 +40,7 @@ interface RequestedChange {
 }
 
 interface LeadershipTransfer {
+  readonly reason: StepDownReason;
   readonly request: RequestId;
   readonly target: ServerId;
   readonly startMs: number;
@@ -297,7 +299,12 @@ export class Leader {
     this.#appendConfiguration(INTERNAL_REQUEST, withRole(core.configurations.current, peer, 'standby'), false);
   }
 
-  transferLeadership(request: RequestId, target: ServerId): void {
+  /** Why this leader has asked another voter to campaign, if it has. */
+  get transferReason(): StepDownReason | undefined {
+    return this.#transfer?.isTimeoutNowSent === true ? this.#transfer.reason : undefined;
+  }
+
+  transferLeadership(request: RequestId, target: ServerId, reason: StepDownReason): void {
     const core = this.#core;
     if (this.#transfer !== undefined) {
       core.finishRequest(request, 'cannotChange');
@@ -309,7 +316,7 @@ export class Leader {
       core.finishRequest(request, target === 0n ? 'notFound' : 'badId');
       return;
     }
-    this.#transfer = { request, target: chosen.peer.id, startMs: core.nowMs, isTimeoutNowSent: false };
+    this.#transfer = { reason, request, target: chosen.peer.id, startMs: core.nowMs, isTimeoutNowSent: false };
     this.#advanceTransfer();
   }
 
@@ -449,7 +456,7 @@ export class Leader {
     const active = voters.filter(isActive).length;
     for (const progress of this.#progress.values()) progress.isRecentlyActive = false;
     if (active >= majorityOf(voters.length)) return true;
-    this.#transitions.becomeFollower(core.term, undefined);
+    this.#transitions.stepDown('no-quorum');
     return false;
   }
 
@@ -487,21 +494,20 @@ export class Leader {
     this.#changeRequest = undefined;
     if (request !== undefined) core.finishRequest(request, undefined);
     if (core.configurations.isVoter || core.configurations.isChanging) return;
-    // This leader is no longer a voter.
-    this.resign();
+    this.resign('demoted');
   }
 
   /**
    * Steps down. First announces the last commit to the other members, and asks the most up-to-date voter to take over, so that
    * the cluster need not wait for an election timeout.
    */
-  resign(): void {
+  resign(reason: StepDownReason): void {
     const core = this.#core;
     const successor = this.#chooseSuccessor();
     for (const progress of this.#progress.values()) this.#replicator.heartbeat(progress);
     // Entries that are still in flight arrive before TimeoutNow.
     if (successor !== undefined && successor.next > core.log.lastIndex) this.#sendTimeoutNow(successor);
-    this.#transitions.becomeFollower(core.term, undefined);
+    this.#transitions.stepDown(reason);
   }
 
   #changeError(change: MembershipChange): RaftErrorCode | undefined {

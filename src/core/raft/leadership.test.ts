@@ -363,3 +363,20 @@ test('the leader keeps applied entries in memory only while a member still needs
   assert.equal(keptAfter(3, lastIndex - 6), 6);
   assert.equal(keptAfter(3, lastIndex), 2);
 });
+
+test('a leader reports why it has lost its role', () => {
+  const reasonsIn = (outputs: readonly RaftOutput[]): unknown[] =>
+    outputs.flatMap(output => (output.kind === 'roleChanged' ? [output.reason] : []));
+  const causes: Record<string, (single: Single) => readonly RaftOutput[]> = {
+    'higher-term': single => [...single.receive(2, append(9, 1, 1)), ...single.step({ kind: 'termStored' })],
+    'no-quorum': single => Array.from({ length: ELECTION_TIMEOUT_MS / 100 + 1 }, () => [...single.tick()]).flat(),
+    'failed-append': single => single.step({ kind: 'storeFailed' }),
+    'hung-disk': single => single.step({ kind: 'resign', reason: 'hung-disk' }),
+  };
+  for (const [reason, cause] of Object.entries(causes)) {
+    const single = new Single();
+    assert.deepEqual(reasonsIn(single.lead()), [undefined]);
+    assert.deepEqual(reasonsIn(cause(single)), [reason]);
+  }
+  assert.deepEqual(reasonsIn(handedOver().outputs), ['requested']);
+});

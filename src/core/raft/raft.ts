@@ -27,6 +27,7 @@ import type {
   PeerSender,
   ServerId,
   SnapshotInfo,
+  StepDownReason,
   Term,
 } from './types.ts';
 import type { Witness } from './witness.ts';
@@ -55,6 +56,7 @@ export class Raft {
   #lastTickMs = 0;
   readonly #transitions: RoleTransitions = {
     becomeFollower: (term, leader) => this.#becomeFollower(term, leader),
+    stepDown: reason => this.#stepDown(reason),
     becomeLeader: () => this.#becomeLeader(),
   };
 
@@ -268,10 +270,10 @@ export class Raft {
         break;
       case 'transfer':
         if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
-        else this.#leader.transferLeadership(input.request, input.target);
+        else this.#leader.transferLeadership(input.request, input.target, input.reason ?? 'requested');
         break;
       case 'resign':
-        if (!core.configurations.isOnlyVoter) this.#leader?.resign();
+        if (!core.configurations.isOnlyVoter) this.#leader?.resign(input.reason ?? 'requested');
         break;
       case 'read':
         if (this.#leader === undefined) {
@@ -397,7 +399,7 @@ export class Raft {
     if (core.witness.isBound) this.#leader?.onWitnessCloseResult(decision === 'closed');
     // The peer has won the claim and will take over. Step down now, so that clients need not wait for the quorum check.
     if (this.#leader !== undefined && core.witness.isClaimed && !core.witness.hasWonClaim)
-      this.#becomeFollower(core.term, undefined);
+      this.#stepDown('witness-claimed');
   }
 
   /** Advances the takeover; called after every input until this node is the only voter. A leader keeps its term. */
@@ -502,16 +504,20 @@ export class Raft {
     const core = this.#core;
     // Followers may have stored the failed entries, so step down instead of reusing their indexes in this term.
     const mustEnd = core.role === 'candidate' || this.#leader?.hasSentUnstored === true;
-    if (mustEnd) this.#becomeFollower(core.term, undefined);
+    if (mustEnd) this.#stepDown('failed-append');
     core.dropUnstored();
     if (this.#leader === undefined) this.#follower.storeFailed();
     else this.#leader.onUnstoredEntriesDropped();
     // A leader without peers keeps leading, unless dropping the entries undid the removal of other members. It then has
     // peers again, and must step down too.
-    if (this.#leader?.hasPeers === true) this.#becomeFollower(core.term, undefined);
+    if (this.#leader?.hasPeers === true) this.#stepDown('failed-append');
   }
 
-  #becomeFollower(term: Term, leader: RaftPeer | undefined): void {
+  #stepDown(reason: StepDownReason): void {
+    this.#becomeFollower(this.#core.term, undefined, reason);
+  }
+
+  #becomeFollower(term: Term, leader: RaftPeer | undefined, reason?: StepDownReason): void {
     const core = this.#core;
     const ended = this.#leader;
     if (ended !== undefined && term === core.term) this.#election.hasGivenUp = true;
@@ -519,7 +525,7 @@ export class Raft {
     this.#leader = undefined;
     this.#follower.reset();
     this.#election.randomizeTimer();
-    core.setRole('follower');
+    core.setRole('follower', ended && (reason ?? ended.transferReason ?? 'higher-term'));
     core.setLeader(leader);
     ended?.end();
   }

@@ -109,9 +109,14 @@ export type RaftInput =
   | { readonly kind: 'propose'; readonly entries: readonly ProposedEntry[] }
   | { readonly kind: 'change'; readonly request: RequestId; readonly change: MembershipChange }
   /** Transfers leadership to `target`, or to the most up-to-date voter if it is 0. The host must drain first (design rules, "Drain"). */
-  | { readonly kind: 'transfer'; readonly request: RequestId; readonly target: ServerId }
+  | {
+      readonly kind: 'transfer';
+      readonly request: RequestId;
+      readonly target: ServerId;
+      readonly reason?: StepDownReason;
+    }
   /** Ends this leadership at once, without waiting for any write. A sole voter ignores it. */
-  | { readonly kind: 'resign' }
+  | { readonly kind: 'resign'; readonly reason?: StepDownReason }
   /** Asks for proof that this node still leads, for reads that were already executed. */
   | { readonly kind: 'read'; readonly request: RequestId }
   /** Sent every `PROBE_ALL_AFTER_MS` while a `read` is unanswered, so that the core can probe more voters. */
@@ -256,7 +261,8 @@ export type RaftOutput =
   | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: LogIndex }
 
   /** When the role is 'leader', the next `append` starts with this leadership's barrier. */
-  | { readonly kind: 'roleChanged'; readonly role: RaftRole; readonly term: Term }
+  /** `reason` is set if this node was the leader. */
+  | { readonly kind: 'roleChanged'; readonly role: RaftRole; readonly term: Term; readonly reason?: StepDownReason }
   /** The leader that this node follows, or this node itself; undefined if none is known. */
   | { readonly kind: 'leaderChanged'; readonly leader: RaftPeer | undefined }
   | { readonly kind: 'configurationChanged'; readonly configuration: Configuration }
@@ -268,3 +274,23 @@ export type RaftOutput =
   | { readonly kind: 'lostEntries'; readonly peer: ServerId }
   /** A peer sent a message that breaks the protocol. The core ignored it; log a warning. */
   | { readonly kind: 'violation'; readonly peer: ServerId; readonly reason: string };
+
+/** Why a leader has lost its role (design rules, "Stepping down"). For the inputs `transfer` and `resign`, the default is `requested`. */
+export type StepDownReason =
+  | 'higher-term'
+  | 'no-quorum'
+  | 'demoted'
+  | 'witness-claimed'
+  | 'failed-append'
+  | 'blocked-majority'
+  | 'unwritable-voters'
+  | 'hung-disk'
+  | 'faulty-disk'
+  | 'full-disk'
+  | 'slow-disk'
+  | 'failed-transfer'
+  | 'starved'
+  | 'starved-without-quorum'
+  | 'requested'
+  | 'handover'
+  | 'application-moved';

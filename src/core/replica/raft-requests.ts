@@ -2,7 +2,7 @@
 
 import { type LeadershipCallback } from '../engine/index.ts';
 import { PROBE_ALL_AFTER_MS } from '../raft/index.ts';
-import type { MembershipChange, RaftErrorCode, RequestId, ServerId } from '../raft/index.ts';
+import type { MembershipChange, RaftErrorCode, RequestId, ServerId, StepDownReason } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
 /** How long open transactions get to finish before a leadership transfer. */
@@ -128,8 +128,11 @@ export class RaftRequests {
   }
 
   /** Drains open transactions, then transfers leadership to another voter (design rules, "Drain"). */
-  transferLeadership(target: ServerId, finished: FinishCallback): void {
-    this.#handOver(done => this.#loop.step({ kind: 'transfer', request: this.#register(done), target }), finished);
+  transferLeadership(target: ServerId, finished: FinishCallback, reason: StepDownReason): void {
+    this.#handOver(
+      done => this.#loop.step({ kind: 'transfer', request: this.#register(done), target, reason }),
+      finished,
+    );
   }
 
   /**

@@ -34,6 +34,7 @@ import {
   type RaftRole,
   type PeerSender,
   type ServerId,
+  type StepDownReason,
   type Term,
 } from '../raft/index.ts';
 import type { Finding } from '../../base/lib/finding.ts';
@@ -59,7 +60,7 @@ import { BlockingPolicy, type ThreadUse } from './blocking-policy.ts';
 import { SpaceAdmission } from './space-admission.ts';
 import { SpaceBudget } from './space-budget.ts';
 import { StarvationDetector } from './starvation.ts';
-import { StepDownPolicy } from './step-down.ts';
+import { StepDownMonitor } from './step-down.ts';
 import type { WitnessOptions } from './witness/context.ts';
 import { WitnessDriver } from './witness/driver.ts';
 import { WriteRecovery } from './write-recovery.ts';
@@ -139,7 +140,7 @@ export class Replica implements Replicator, RaftLoop {
   #ticker: Timer | undefined = undefined;
   readonly #blocking: BlockingPolicy;
   readonly #starvation: StarvationDetector;
-  readonly #stepDown: StepDownPolicy;
+  readonly #stepDown: StepDownMonitor;
   readonly #warnings: PeerWarnings;
   readonly #leaderMonitor: LeaderMonitor;
   #isStopped = false;
@@ -192,7 +193,7 @@ export class Replica implements Replicator, RaftLoop {
       log: () => this.#writeRecovery.error,
       snapshots: () => this.#snapshots.persistentError,
     });
-    this.#stepDown = new StepDownPolicy(this, options.followers, options.electionTimeoutMs);
+    this.#stepDown = new StepDownMonitor(this, options.followers, options.electionTimeoutMs);
     this.#fileMonitor = new FileMonitor(this);
     this.#incomingSnapshots = new IncomingSnapshots(this, this.#warnings);
     this.#memberLookups = new MemberLookups(this, options.readMembers);
@@ -356,8 +357,8 @@ export class Replica implements Replicator, RaftLoop {
   }
 
   /** Transfers leadership to `target`. If `target` is 0, the core chooses a voter. */
-  transferLeadership(target: ServerId, finished: FinishCallback): void {
-    this.#requests.transferLeadership(target, finished);
+  transferLeadership(target: ServerId, finished: FinishCallback, reason: StepDownReason = 'requested'): void {
+    this.#requests.transferLeadership(target, finished, reason);
   }
 
   /** Registers a client that reads the local replica, and returns a function that unregisters it. */
@@ -586,7 +587,10 @@ export class Replica implements Replicator, RaftLoop {
         return;
       }
       case 'roleChanged':
-        logger.info({ role: output.role, term: output.term }, 'role changed');
+        logger.info(
+          { role: output.role, term: output.term, ...(output.reason && { reason: output.reason }) },
+          'role changed',
+        );
         // A sole voter wins as soon as its vote is durable, so requests can wait instead of failing.
         if (output.role === 'leader' || (output.role === 'candidate' && this.raft.isOnlyVoter)) {
           this.engine.electionWon();
