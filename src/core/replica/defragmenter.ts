@@ -16,6 +16,7 @@ import {
   tableRunsOf,
   type StoredVersion,
 } from '../pages/index.ts';
+import { pauseEndMs } from './pacing.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
 /** Another pass may start after this fraction of the file has been written. */
@@ -24,8 +25,6 @@ const PASS_AFTER_FRACTION = 1 / 4;
 const ROUND_FRACTION = 1 / 32;
 /** A step moves about this many pages (8 MiB). */
 const STEP_PAGES = 4 * PAGES_PER_TABLE;
-/** The pause after a step, as a multiple of its duration. */
-const PAUSE_RATIO = 3;
 
 interface Pass {
   /** The numbers of the tables that are still to be moved, by database. */
@@ -74,8 +73,7 @@ export class Defragmenter {
     if (log.storedDatabases === undefined || isDetached || isSweepWanted || file.slots.isShrinking) return;
     if (isDiskLow(file, (this.#maxRoundPages + DEFRAGMENTATION_FREE_FRACTION * file.slots.count) * PAGE_SIZE)) return;
     await (this.#pass === undefined ? this.#beginPass() : this.#continuePass(this.#pass));
-    const endMs = clock.monotonicMs();
-    this.#pausedUntilMs = endMs + PAUSE_RATIO * (endMs - startMs);
+    this.#pausedUntilMs = pauseEndMs('defragmentation', startMs, clock.monotonicMs());
   }
 
   /** Whether the pages at these locations should be moved. */

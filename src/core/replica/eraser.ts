@@ -16,15 +16,12 @@ import type { FollowerMonitor } from './followers.ts';
 import type { IdFile } from './id-file.ts';
 import type { IncomingSnapshots } from './incoming-snapshots.ts';
 import type { PageMaintenance } from './page-maintenance.ts';
+import { FAILURE_PAUSE_MS, pauseEndMs } from './pacing.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { SnapshotManager } from './snapshots.ts';
 
 /** The line of `dqlite-node-id` with the index of the last complete round. */
 const ERASED_KEY = 'erased';
-const FAILURE_PAUSE_MS = 10_000;
-/** The pause after a sweep that found nothing to overwrite: at least this long, or `SWEEP_PAUSE_RATIO` times its duration. */
-const SWEEP_PAUSE_MS = 1000;
-const SWEEP_PAUSE_RATIO = 4;
 const REPORT_AFTER_MS = 60_000;
 /** Limits the wait for a silent member if `replaceAfterMs` is so long that it turns replacement off. */
 const MAX_RESTART_MS = 600_000;
@@ -258,10 +255,8 @@ export class Eraser {
       if (outcome === 'blocked')
         for (const upload of engine.uploads) upload.cancelIfStalled(UPLOAD_STALL_MS, UPLOAD_CANCELED);
       const endMs = clock.monotonicMs();
-      const pauseMs = outcome === 'more' ? 0 : Math.max(SWEEP_PAUSE_MS, SWEEP_PAUSE_RATIO * (endMs - startMs));
-      await this.#waitFor(() =>
-        clock.monotonicMs() < endMs + pauseMs ? (maintenance.damage ?? WRITER_WAIT) : undefined,
-      );
+      const resumeMs = outcome === 'more' ? endMs : pauseEndMs('erasure', startMs, endMs);
+      await this.#waitFor(() => (clock.monotonicMs() < resumeMs ? (maintenance.damage ?? WRITER_WAIT) : undefined));
     }
     if (!(await pages.isAtPath())) throw new Error('the page file was removed or replaced: restart this node');
   }

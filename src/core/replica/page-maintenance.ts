@@ -9,6 +9,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import type { PageStorage, PageTableRef } from '../log/index.ts';
 import { DamagedSlotError, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
 import { Defragmenter } from './defragmenter.ts';
+import { FAILURE_PAUSE_MS, pauseEndMs } from './pacing.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
 /**
@@ -17,8 +18,6 @@ import type { RaftLoop } from './raft-loop.ts';
  */
 const SWEEP_AFTER_FRACTION = 1 / 64;
 const SWEEP_AFTER_FLUSH_FRACTION = 1 / 8;
-/** The pause after a sweep, as a multiple of its duration. */
-const SWEEP_PAUSE_RATIO = 10;
 /** The file is shrunk if it exceeds this multiple of the data size, plus `SPARE_FLUSHES` times `flushBytes`. */
 const SHRINK_ABOVE_RATIO = 1.5;
 const SPARE_FLUSHES = 4;
@@ -32,7 +31,6 @@ const TIGHT_SLACK_PAGES = 1024;
 const SCRUB_CYCLE_MS = 86_400_000;
 /** Maximum number of page tables that one tick verifies, for example after the clock has jumped. */
 const MAX_SCRUB_TABLES_PER_TICK = 8;
-const FAILURE_PAUSE_MS = 10_000;
 const MAINTENANCE_TASK: MonitoredTask = {
   kind: 'task-failing',
   severity: 'problem',
@@ -223,8 +221,7 @@ export class PageMaintenance {
     } catch (error) {
       if (!(error instanceof DamagedSlotError || error instanceof FileError)) throw error;
       if (error instanceof DamagedSlotError) this.#damagedSlot = error.slot;
-      const endMs = clock.monotonicMs();
-      this.#nextRecheckMs = endMs + Math.max(RECHECK_MS, SWEEP_PAUSE_RATIO * (endMs - startMs));
+      this.#nextRecheckMs = pauseEndMs('recheck', startMs, clock.monotonicMs());
     }
   }
 
@@ -253,8 +250,7 @@ export class PageMaintenance {
     if (!(isDue || this.#pages.isSweepWanted) || startMs < this.#nextSweepMs) return;
     this.#defragmenter.slotsTaken(slots.takenSinceSweep);
     await this.#pages.sweep(() => this.#loop.isStopped);
-    const endMs = clock.monotonicMs();
-    this.#nextSweepMs = endMs + SWEEP_PAUSE_RATIO * (endMs - startMs);
+    this.#nextSweepMs = pauseEndMs('sweep', startMs, clock.monotonicMs());
     this.#mayRelocate = true;
   }
 

@@ -7,6 +7,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import { findLastIncompatibleEntry, KEPT_SNAPSHOTS, type ReceivedSnapshot, type LogRetention } from '../log/index.ts';
 import type { RaftEntry, LogIndex, PeerProgress } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
+import { FAILURE_PAUSE_MS, pauseEndMs } from './pacing.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { LogWriter } from './log-writer.ts';
 import { SnapshotTurns } from './snapshot-turns.ts';
@@ -22,16 +23,8 @@ const MIN_TURN_BYTES = SNAPSHOT_LOG_BYTES / 8;
 const RETAINED_LOG_RATIO = 1.25;
 /** A node with a page file takes a snapshot when it stops, if its next start would otherwise replay this much log. */
 const SNAPSHOT_ON_STOP_BYTES = 4 * 1024 * 1024;
-/**
- * After a snapshot, the next one that only removes an incompatible entry or frees disk space waits this long, or
- * `CLEANUP_PAUSE_RATIO` times the snapshot's duration if that is longer.
- */
-const CLEANUP_PAUSE_MS = 10_000;
-/** The delay before a failed snapshot is retried. */
-const FAILURE_PAUSE_MS = 10_000;
-/** Without new entries, the delay grows, because each attempt may briefly fill the disk. */
+/** Without new entries, the delay after a failed snapshot grows, because each attempt may briefly fill the disk. */
 const IDLE_RETRY_BACKOFF = { firstMs: FAILURE_PAUSE_MS, maxMs: 60_000 };
-const CLEANUP_PAUSE_RATIO = 20;
 
 /** The minimum interval between removals of entries that were retained only for the archive. */
 const ARCHIVED_REMOVAL_PAUSE_MS = 1000;
@@ -366,7 +359,7 @@ export class SnapshotManager {
 
   #pauseCleanup(startMs: number): void {
     const nowMs = this.#loop.clock.monotonicMs();
-    this.#cleanupPausedUntilMs = nowMs + Math.max(CLEANUP_PAUSE_MS, CLEANUP_PAUSE_RATIO * (nowMs - startMs));
+    this.#cleanupPausedUntilMs = pauseEndMs('snapshot', startMs, nowMs);
   }
 
   /** Removes the unneeded entries that the last snapshot covers, including incompatible ones. Never rejects. */
