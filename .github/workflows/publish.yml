@@ -4,7 +4,7 @@ name: publish
 
 on:
   push:
-    tags: ['v[0-9]+.[0-9]+.[0-9]+']
+    tags: ['v[0-9]+.[0-9]+.[0-9]+', 'v[0-9]+.[0-9]+.[0-9]+-*']
   workflow_dispatch:
 
 permissions:
@@ -19,12 +19,12 @@ jobs:
     outputs:
       version: ${{ steps.version.outputs.version }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The upgrade tests build earlier releases.
           fetch-depth: 0
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 24
       - name: Check that the tag matches the version
@@ -43,7 +43,7 @@ jobs:
         run: |
           npm pkg set repository.type=git "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
           npm pack
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: package
           path: dqlite-node-*.tgz
@@ -58,34 +58,35 @@ jobs:
       image: node:24-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run --full
 
+  # npm trusts this workflow through its OIDC token, so it needs no secret.
   npm:
-    needs: test
+    needs: [pack, test]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
       id-token: write
     steps:
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 24
           registry-url: https://registry.npmjs.org
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: package
-      - run: npm publish ./dqlite-node-*.tgz --provenance --access public --dry-run="$IS_DRY_RUN"
+      - run: npm publish ./dqlite-node-*.tgz --provenance --access public --tag "$TAG" --dry-run="$IS_DRY_RUN"
         env:
           IS_DRY_RUN: ${{ github.event_name != 'push' }}
-          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}
+          TAG: ${{ contains(needs.pack.outputs.version, '-') && 'next' || 'latest' }}
 
   # A separate job can be retried, although npm accepts a version only once.
   image:
@@ -98,17 +99,19 @@ jobs:
     env:
       IMAGE: ghcr.io/${{ github.repository }}:${{ needs.pack.outputs.version }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: package
-      # Image names must be in lower case.
-      - run: docker build --tag "${IMAGE,,}" --file deploy/Dockerfile .
+      - uses: docker/setup-qemu-action@v4
+      - uses: docker/setup-buildx-action@v4
       - if: github.event_name == 'push'
-        run: |
-          echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
-          docker push "${IMAGE,,}"
+        run: echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
         env:
           TOKEN: ${{ github.token }}
+      # Image names must be in lower case.
+      - run: docker buildx build --platform linux/amd64,linux/arm64 --tag "${IMAGE,,}" --file deploy/Dockerfile --push="$PUSH" .
+        env:
+          PUSH: ${{ github.event_name == 'push' }}
