@@ -183,7 +183,6 @@ test('the lock file alone provides locking if the flock program is missing', asy
 const CONTAINERS = [
   ['unshare', '--pid', '--fork', '--kill-child', '--mount-proc', '--uts'],
   ['unshare', '--user', '--map-root-user', '--pid', '--fork', '--kill-child', '--mount-proc', '--uts'],
-  ['sudo', '-n', 'unshare', '--pid', '--fork', '--kill-child', '--mount-proc', '--uts'],
 ];
 const container = CONTAINERS.find(([program, ...args]) => spawnSync(program!, [...args, 'true']).status === 0);
 const noContainers = !isLinux ? 'not Linux' : container === undefined ? 'this user may not make pid namespaces' : false;
