@@ -1,7 +1,7 @@
 /** The warnings and problems that a node reports. They determine the health of the cluster. */
 
 export interface Finding {
-  /** A stable name in kebab case, for alerts. The monitoring guide lists all kinds. */
+  /** A stable name in kebab case, for alerts. The troubleshooting guide lists all kinds. */
   readonly kind: string;
   /**
    * A `warning` endangers no data, and the cluster stays healthy. A `problem` makes it unhealthy. `unsafe-restart` is a
