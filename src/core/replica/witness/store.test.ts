@@ -49,3 +49,27 @@ for (const isReadable of [true, false]) {
     assert.equal(atomicity.isFinished, !isReadable);
   });
 }
+
+for (const hasId of [false, true]) {
+  const directory = hasId ? 'a directory with another store id' : 'an empty directory';
+  test(`the atomicity test ignores a round in which the share is mounted over ${directory}`, async () => {
+    const scheduler = new Scheduler();
+    const { clock, random } = simulatedHost({ seed: 1, scheduler });
+    const share = new SimulatedObjectStore(randomStreamFor(1, 'share')).openAs('test', clock);
+    const mountPoint = new SimulatedObjectStore(randomStreamFor(1, 'mount point')).openAs('test', clock);
+    const objects = { ...share };
+    const store = new WitnessStore('/witness', 'cluster', async () => objects, clock);
+    await scheduler.run(store.ensureId(random));
+    Object.assign(objects, mountPoint);
+    if (hasId) await scheduler.run(store.ensureId(random));
+    objects.create = (name, bytes) => {
+      Object.assign(objects, share);
+      return mountPoint.create(name, bytes);
+    };
+    const atomicity = new AtomicityTest(store.location, () => store.raceCreates(random));
+    await scheduler.run(atomicity.run());
+    assert.deepEqual([atomicity.isFinished, atomicity.failure], [false, undefined]);
+    await scheduler.run(atomicity.run());
+    assert.deepEqual([atomicity.isFinished, atomicity.failure], [true, undefined]);
+  });
+}

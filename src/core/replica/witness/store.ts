@@ -38,6 +38,8 @@ const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
 
 const newestFirstName = (number: number): string => String(SUPERSEDING_INDEX - number).padStart(16, '0');
 const armingRecord = ({ storeId, voters }: WitnessBinding): string => `${storeId} ${voters}`;
+const fulfilledValues = <T>(results: readonly PromiseSettledResult<T>[]): T[] =>
+  results.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []));
 
 export const unknownStoreError = (location: string): DqliteError =>
   new DqliteError('IO', `the witness ${location} has no record of this cluster`, {
@@ -90,22 +92,22 @@ export class WitnessStore {
   }
 
   /**
-   * Sends concurrent creates of one new test object. Resolves with the results of those that did not fail, or with none if the
-   * store has lost its objects. Never rejects.
+   * Sends concurrent creates of one new test object. Resolves with the results of those that did not fail, or with none if
+   * several succeeded while the store id was missing or changed. Never rejects.
    */
   async raceCreates(random: Random): Promise<boolean[]> {
+    const [before] = await Promise.allSettled([this.id()]);
     const probe = this.#newProbeName(random);
     const creates = Array.from({ length: RACING_CREATES }, (_, i) => this.#create(this.#keyPrefix + probe, String(i)));
     const results = await Promise.allSettled(creates);
     this.removeProbe(probe).catch(() => {});
-    const created = results.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []));
+    const created = fulfilledValues(results);
     if (created.filter(Boolean).length < 2) return created;
-    // An atomic store also accepts two creates if it is emptied or unmounted between them. A failed read is no evidence of that.
-    const isEmptied = await this.id().then(
-      id => id === undefined,
-      () => false,
-    );
-    return isEmptied ? [] : created;
+    // An atomic store also accepts two creates if it is emptied, mounted or unmounted between them. A failed read is no
+    // evidence of that.
+    const [after] = await Promise.allSettled([this.id()]);
+    const ids = fulfilledValues([before, after]);
+    return ids.every(id => id !== undefined && id === ids[0]) ? created : [];
   }
 
   async hasProbe(probe: string): Promise<boolean> {
