@@ -295,9 +295,7 @@ function createLeases(
       address === raft.address || (raft.progress?.get(memberAt(address)?.id ?? 0n)?.match ?? 0) > 0,
     diskStateOf(address) {
       const progress = raft.progress?.get(memberAt(address)?.id ?? 0n);
-      if (progress === undefined) return 'healthy';
-      // A member that cannot store the leader's term sends no response at all.
-      return followers.stateOf(progress, clock.monotonicMs()) === 'gone' ? 'unwritable' : progress.disk.state;
+      return progress === undefined ? 'healthy' : followers.diskStateOf(progress, clock.monotonicMs());
     },
     voterWithoutFencing: () =>
       raft.configuration.servers.find(

@@ -25,6 +25,8 @@ const QUEUED_BYTES_PER_MS = 50_000;
 /** A disk is slow if its durable writes take this long, and persistently so after `SLOW_PERIOD_MS`. */
 export const SLOW_WRITE_MS = 100;
 export const SLOW_PERIOD_MS = 20_000;
+/** A node with a slow disk gives way to one whose disk is this many times as fast. */
+export const SLOW_FACTOR = 10;
 /** A node that gave up leadership avoids it until its disk has worked well for this long. */
 const PROBATION_MS = 30_000;
 /** Bounds the list of waiting entries while the disk hangs. */

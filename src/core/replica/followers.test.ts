@@ -13,7 +13,8 @@ class World {
   readonly lines: string[] = [];
   nowMs = 0;
   lastIndex = 10;
-  readonly member = { peer: { id: 2n, address: 'b:1' }, match: 10, lastReplyMs: 0 };
+  readonly disk = { state: 'healthy' as const, latencyMs: 1 };
+  readonly member = { peer: { id: 2n, address: 'b:1' }, match: 10, lastReplyMs: 0, disk: { ...this.disk } };
   progress = new Map([[2n, this.member]]) as object as Raft['progress'];
   readonly followers: FollowerMonitor;
 
@@ -30,7 +31,10 @@ class World {
       this.lastIndex++;
       if (isHeard) this.member.lastReplyMs = this.nowMs;
       if (isHeard && isFollowing) this.member.match = this.lastIndex;
-      this.followers.sample({ progress: this.progress, log: { lastIndex: this.lastIndex } }, this.nowMs);
+      this.followers.sample(
+        { progress: this.progress, disk: this.disk, log: { lastIndex: this.lastIndex } },
+        this.nowMs,
+      );
     }
   }
 
@@ -84,4 +88,19 @@ test('follower monitoring starts afresh each time a node becomes the leader', ()
   world.progress = progress;
   world.run(10, { isHeard: false });
   assert.deepEqual(world.lines, ['8 s: a member is gone', '66.5 s: a member is gone']);
+});
+
+test("a disk counts as impaired after 20 s of being slow and ten times as slow as the leader's", () => {
+  const world = new World();
+  const stateAfter = (seconds: number, leaderMs: number, memberMs: number): string => {
+    [world.disk.latencyMs, world.member.disk.latencyMs] = [leaderMs, memberMs];
+    world.run(seconds);
+    return world.followers.diskStateOf(world.progress!.get(2n)!, world.nowMs);
+  };
+  assert.equal(stateAfter(60, 1, 99), 'healthy');
+  assert.equal(stateAfter(60, 51, 500), 'healthy');
+  assert.equal(stateAfter(19, 50, 500), 'healthy');
+  assert.equal(stateAfter(2, 50, 500), 'impaired');
+  assert.equal(stateAfter(1, 1, 1), 'healthy');
+  assert.equal(stateAfter(19, 1, 500), 'healthy');
 });

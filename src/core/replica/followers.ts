@@ -5,10 +5,11 @@
 
 import type { Following } from '../../protocol/report.ts';
 import type { Logger } from '../../base/host/types.ts';
-import { voters, type Raft, type ServerId } from '../raft/index.ts';
+import { voters, type DiskState, type Raft, type ServerId } from '../raft/index.ts';
+import { SLOW_FACTOR, SLOW_PERIOD_MS, SLOW_WRITE_MS } from './disk-monitor.ts';
 
 /** The part of `Raft` that `FollowerMonitor.sample` reads. */
-export type LeaderView = Pick<Raft, 'progress'> & { readonly log: Pick<Raft['log'], 'lastIndex'> };
+export type LeaderView = Pick<Raft, 'progress' | 'disk'> & { readonly log: Pick<Raft['log'], 'lastIndex'> };
 type FollowerProgress = NonNullable<Raft['progress']> extends ReadonlyMap<ServerId, infer Value> ? Value : never;
 type FollowerState = Following['state'];
 
@@ -21,6 +22,8 @@ interface FollowerRecord {
   state: FollowerState;
   sinceMs: number;
   loggedState: FollowerState;
+  /** Since when its disk has been far slower than the leader's. */
+  slowerSinceMs?: number | undefined;
 }
 
 /** A follower's new state is reported to the logger once it has lasted this long. */
@@ -52,7 +55,7 @@ export class FollowerMonitor {
   }
 
   /** Samples the log and updates each member's state. Must be called at every tick. */
-  sample({ progress, log: { lastIndex } }: LeaderView, nowMs: number): void {
+  sample({ progress, disk, log: { lastIndex } }: LeaderView, nowMs: number): void {
     if (progress !== this.#progress) {
       this.#progress = progress;
       this.#samples = [];
@@ -62,7 +65,21 @@ export class FollowerMonitor {
     if (this.#samples.at(-1)?.lastIndex !== lastIndex) this.#samples.push({ ms: nowMs, lastIndex });
     if (this.#samples.length > MAX_SAMPLES) this.#samples = downsample(this.#samples, nowMs);
     for (const id of this.#records.keys()) if (!progress.has(id)) this.#records.delete(id);
-    for (const [id, member] of progress) this.#updateState(id, member, lastIndex, nowMs);
+    const slowMs = Math.max(SLOW_WRITE_MS, SLOW_FACTOR * (disk.latencyMs ?? Infinity));
+    for (const [id, member] of progress) {
+      this.#updateState(id, member, lastIndex, nowMs);
+      const record = this.#records.get(id)!;
+      record.slowerSinceMs = (member.disk.latencyMs ?? 0) >= slowMs ? (record.slowerSinceMs ?? nowMs) : undefined;
+    }
+  }
+
+  /** Returns the state of a member's disk for the placement of applications. */
+  diskStateOf(member: FollowerProgress, nowMs: number): DiskState {
+    // A member that cannot store the leader's term sends no response at all.
+    if (this.stateOf(member, nowMs) === 'gone') return 'unwritable';
+    // A member reports a slow disk as impaired only if it gave up leadership for that reason.
+    const slowerForMs = nowMs - (this.#records.get(member.peer.id)?.slowerSinceMs ?? nowMs);
+    return member.disk.state === 'healthy' && slowerForMs >= SLOW_PERIOD_MS ? 'impaired' : member.disk.state;
   }
 
   stateOf(member: FollowerProgress, nowMs: number): FollowerState {

@@ -75,6 +75,20 @@ scenario(
   },
 );
 
+scenario(
+  'the application leaves a slow machine that lost leadership for another reason',
+  { size: 5, isSupervised: true },
+  async (world, leader, [down, successor]) => {
+    // While a voter is down, leadership does not return to the application's machine.
+    down!.end('kill');
+    leader.host.files.delay({ kinds: WRITES, ms: 500 });
+    leader.replica!.transferLeadership(successor!.node!.id, () => {});
+    await replaced(world, leader, RESUME_MS);
+    assert.equal(await world.reaches(() => world.activeMachine !== leader, 15_000), false);
+    await world.until(() => world.activeMachine === world.leader, 'the application moves', 15_000);
+  },
+);
+
 scenario('an idle leader appends nothing, and still notices a hung disk', { size: 3 }, async (world, leader) => {
   world.stopClients();
   await world.sleep(1000);
