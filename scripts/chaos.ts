@@ -8,7 +8,7 @@ import os from 'node:os';
 import path from 'node:path';
 import { choiceOption, numberOption, UsageError } from '../src/cli/usage.ts';
 import { endWithOutside, inNamespaces, isInside, namespacesMissing } from '../test/chaos/namespaces.ts';
-import { LAST_RELEASE, releaseOf, RELEASES } from '../test/support/builds/earlier-versions.ts';
+import { LAST_RELEASE, releaseFolder, releaseOf, RELEASES } from '../test/support/builds/earlier-versions.ts';
 import { freshSeed } from '../test/support/seeds.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
@@ -88,6 +88,8 @@ async function outside(): Promise<void> {
     console.error(missing);
     process.exit(2);
   }
+  // Building a release can need the npm registry, which is unreachable from the namespaces.
+  if (release !== undefined) releaseFolder(release);
   const folder = mkdtempSync(path.join(os.tmpdir(), 'dqlite-node-chaos-'));
   const code = await inNamespaces({ [FOLDER]: folder });
   if (code === 1 || process.env['KEEP_TEMPORARY'] !== undefined) console.error(`logs and directories: ${folder}`);

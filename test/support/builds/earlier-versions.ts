@@ -1,7 +1,18 @@
 /** Earlier versions of this package, compiled from the history of the repository. */
 
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import path from 'node:path';
 import { MAIN, ROOT } from '../paths.ts';
 
@@ -43,7 +54,16 @@ export function releasesSince(version: Release['version']): readonly Release[] {
 /** The last commit without client permissions. */
 const WITHOUT_RIGHTS = 'cb29a02';
 const CONSOLE_SCRIPT = 'scripts/console.ts';
+/** Inside the checkout, so that a release finds its optional peer dependencies in the checkout's `node_modules`. */
 const COMPILED = path.join(ROOT, 'dist/earlier-versions');
+/** Increment this when the contents of a build change, so that cached builds are not reused. */
+const CACHE_VERSION = 2;
+const INSTALL_DEADLINE_MS = 120_000;
+
+interface LockFile {
+  /** The keys are directories, such as `node_modules/ws`. The empty key is the package itself. */
+  readonly packages: Readonly<Record<string, { readonly version: string; readonly dev?: boolean }>>;
+}
 
 export const version010 = (): string | undefined => versionAt(releaseOf('0.1.0').commit);
 export const versionWithoutRights = (): string | undefined => versionAt(WITHOUT_RIGHTS);
@@ -63,7 +83,7 @@ export const mainOf = (folder: string): string => path.join(folder, path.relativ
  * the commit.
  */
 function versionAt(commit: string): string | undefined {
-  const folder = path.join(COMPILED, commit);
+  const folder = path.join(COMPILED, `${commit}-v${CACHE_VERSION}`);
   if (existsSync(folder)) return folder;
   // Several test files may do this concurrently.
   const unfinished = `${folder}-${process.pid}`;
@@ -77,8 +97,12 @@ function versionAt(commit: string): string | undefined {
       return undefined;
     }
     execFileSync('tar', ['-xf', archive], { cwd: unfinished });
-    symlinkSync(path.join(ROOT, 'node_modules'), path.join(unfinished, 'node_modules'));
+    // Only the build uses the checkout's development dependencies.
+    const modules = path.join(unfinished, 'node_modules');
+    symlinkSync(path.join(ROOT, 'node_modules'), modules);
     compile(unfinished);
+    unlinkSync(modules);
+    installDependencies(unfinished);
     if (!existsSync(folder)) renameSync(unfinished, folder);
     return folder;
   } finally {
@@ -109,4 +133,27 @@ function compile(folder: string): void {
   // Since 0.5.0, the build bundles the web console.
   if (!existsSync(path.join(folder, CONSOLE_SCRIPT))) return;
   execFileSync(process.execPath, ['dist/scripts/console.js'], { cwd: folder });
+}
+
+/**
+ * Installs the runtime dependencies in a package's lock file, because each release starts only with its exact SQLite version.
+ * If the checkout has the same versions, they are copied, which needs no network.
+ */
+export function installDependencies(folder: string): void {
+  const { packages } = JSON.parse(readFileSync(path.join(folder, 'package-lock.json'), 'utf8')) as LockFile;
+  const needed = Object.entries(packages).filter(([directory, { dev }]) => directory !== '' && dev !== true);
+  if (needed.every(([directory, { version }]) => installedVersion(path.join(ROOT, directory)) === version)) {
+    for (const [directory] of needed) {
+      cpSync(realpathSync(path.join(ROOT, directory)), path.join(folder, directory), { recursive: true });
+    }
+    return;
+  }
+  const args = ['ci', '--omit=dev', '--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund'];
+  // `npm run -s` passes its log level on, which would hide the reason for a failure.
+  execFileSync('npm', [...args, '--loglevel=error'], { cwd: folder, stdio: 'pipe', timeout: INSTALL_DEADLINE_MS });
+}
+
+function installedVersion(directory: string): string | undefined {
+  const file = path.join(directory, 'package.json');
+  return existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as { version: string }).version : undefined;
 }
