@@ -1,10 +1,11 @@
 /**
- * One test for each assumption about SQLite's build that README.md lists. The tests also run on a different version, to show
- * every assumption that it breaks.
+ * One test for each assumption about SQLite's build that README.md lists. On a different version, all of them fail until
+ * `EXPECTED_VERSION` in instance.ts is updated.
  */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { watchAllocations } from './allocations.ts';
@@ -23,7 +24,7 @@ import {
 import { HiddenCollation, HiddenFunction } from './definitions.ts';
 import { DigestKernel } from './digest-kernel.ts';
 import { WasmInstance } from './instance.ts';
-import type { Pointer } from './wasm.ts';
+import { wasm, type Pointer } from './wasm.ts';
 
 const OPEN_READWRITE_CREATE = 6;
 const PAGE_BYTES = 64 * 1024;
@@ -331,4 +332,16 @@ assumption(14, 'a failed statement remembers its conflict resolution', build => 
       build.run('ROLLBACK');
     }
   }
+});
+
+assumption(15, 'the module imports only known system calls', () => {
+  const known = `
+    chmod faccessat fchmod fchown32 fcntl64 fstat64 ftruncate64 getcwd ioctl lstat64 mkdirat newfstatat openat readlinkat
+    rmdir stat64 unlinkat utimensat fd_close fd_fdstat_get fd_read fd_seek fd_sync fd_write _mmap_js _munmap_js
+    _localtime_js _tzset_js clock_time_get emscripten_date_now emscripten_get_now environ_get environ_sizes_get
+    emscripten_get_heap_max emscripten_resize_heap memory`.split(/\s+/);
+  const file = createRequire(import.meta.url).resolve('@sqlite.org/sqlite-wasm/sqlite3.wasm');
+  const names = wasm.Module.imports(new wasm.Module(readFileSync(file))).map(({ name }) => name);
+  const unknown = names.filter(name => !known.includes(name.replace('__syscall_', '')));
+  assert.deepEqual(unknown, [], `unknown imports: ${unknown.join(', ')}`);
 });
