@@ -47,7 +47,7 @@ const MUTANTS: Readonly<Record<string, readonly [violation: RegExp, ...patches: 
   ],
   'a slow leader hands over to an equally slow follower': [
     /equally slow disks/,
-    { file: STEP_DOWN, find: 'SLOW_FACTOR = 10', replace: 'SLOW_FACTOR = 0' },
+    { file: STEP_DOWN, find: 'SLOW_FACTOR * (voter.disk', replace: '0 * (voter.disk' },
   ],
   'the application stays on a machine with a faulty disk': [
     UNFIT_MACHINE,

@@ -9,10 +9,8 @@ import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { LOW_SPACE_BYTES, RESERVE_BYTES } from '../../base/lib/disk-limits.ts';
 import { leadershipRank, majorityOf } from '../raft/index.ts';
 import type { LogIndex, PeerProgress, RaftPeer, StepDownReason } from '../raft/index.ts';
-import { SLOW_PERIOD_MS, SLOW_WRITE_MS } from './disk-monitor.ts';
+import { SLOW_FACTOR, SLOW_PERIOD_MS, SLOW_WRITE_MS } from './disk-monitor.ts';
 
-/** A slow leader hands over to a voter whose disk is this many times as fast. */
-const SLOW_FACTOR = 10;
 /** Overdue commits must last this much longer, so that followers can report a hang that has just begun. */
 const BLOCKING_MS = 1500;
 /** A backlog that drains at least this fast is load on a thin link, which the next leader would get too. */
