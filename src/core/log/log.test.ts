@@ -213,6 +213,19 @@ test('a batch that is larger than the segment size is written to a separate segm
   assertEntries(await readAll(await openLog(files)), entries);
 });
 
+test('the kept entries of a segment can be read while it is being truncated', async () => {
+  const log = await newLog();
+  const entries = entriesOf(2, [8, 8, 8]);
+  await log.append(entries);
+  const truncation = { isDone: false };
+  async function keepReading(): Promise<void> {
+    // Entry 1 is in another segment, so each read opens the files again.
+    while (!truncation.isDone) assertEntries(await log.readEntries(1, 2, Infinity), [firstEntry, entries[0]!]);
+  }
+  await Promise.all([log.truncate(3).finally(() => (truncation.isDone = true)), keepReading(), keepReading()]);
+  assert.equal(log.lastIndex, 2);
+});
+
 test('a read spans segments and returns as many entries as fit, but at least one', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 4096 });

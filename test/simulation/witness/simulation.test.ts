@@ -20,7 +20,3 @@ test('the witness simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateWitness({ seed: 1, steps: 2 });
   assert.equal((await simulateWitness({ seed: 1, steps: 2 })).hash, hash);
 });
-
-test('a node applies entries from a segment that is being truncated', async () => {
-  assert.equal((await simulateWitness({ seed: 554_462_210 })).failure, undefined);
-});
