@@ -260,8 +260,10 @@ export type RaftOutput =
    */
   | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: LogIndex }
 
-  /** When the role is 'leader', the next `append` starts with this leadership's barrier. */
-  /** `reason` is set if this node was the leader. */
+  /**
+   * When the role is 'leader', the next `append` starts with this leadership's barrier. `reason` is set if this node was the
+   * leader.
+   */
   | { readonly kind: 'roleChanged'; readonly role: RaftRole; readonly term: Term; readonly reason?: StepDownReason }
   /** The leader that this node follows, or this node itself; undefined if none is known. */
   | { readonly kind: 'leaderChanged'; readonly leader: RaftPeer | undefined }
