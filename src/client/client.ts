@@ -386,7 +386,7 @@ export class Client extends Executor implements AsyncDisposable {
     // If the server has lost leadership, `rollback` fails and closes the connection.
     if (!session.isIdle) await session.rollback();
     session.isReserved = false;
-    this.#pool.release(session, session.reservedError);
+    this.#pool.releaseReserved(session);
   }
 
   // --- Coordination ---------------------------------------------------------------------------------------------

@@ -271,6 +271,16 @@ export class Pool implements LimitedPool {
     this.#makeAvailable(session);
   }
 
+  /**
+   * Like `release`. A reserved session may have ended long ago, and its server may lead again. So the next connection still asks
+   * that server first: a search could find a deposed leader instead.
+   */
+  releaseReserved(session: PooledSession): void {
+    if (!isLeaderLoss(session.reservedError)) return this.release(session);
+    this.#removeIdle(({ connection }) => connection.memberAddress === session.connection.memberAddress);
+    this.discard(session);
+  }
+
   /** Sets aside a connection with temporary tables, in case a later call needs them. Only the latest such connection stays open. */
   #park(session: PooledSession): void {
     if (this.#phase !== 'open') return this.discard(session);
