@@ -599,15 +599,17 @@ export class Log {
     if (retention.dropsOlderSnapshot === true) await this.#snapshots.removeOld(1);
   }
 
-  /** Returns the last index of the segment that holds an entry, or `index` if the entry has been removed. */
+  /** Returns the last index of the segment that holds an entry, or `index` if no segment holds it. */
   segmentEndOf(index: LogIndex): LogIndex {
-    return index < this.#firstIndex ? index : this.#segmentOf(index).lastIndex;
+    // While a snapshot is being installed, `lastIndex` is already beyond the segments.
+    const end = this.#segments.at(-1)?.lastIndex ?? 0;
+    return index < this.#firstIndex || index > end ? index : this.#segmentOf(index).lastIndex;
   }
 
   /** Whether an entry can be removed without another snapshot. */
   isRemovable(index: LogIndex): boolean {
     const end = this.#snapshot?.index ?? 0;
-    return index <= end && this.#segmentOf(index).lastIndex <= end;
+    return index <= end && this.segmentEndOf(index) <= end;
   }
 
   /** Starts to receive a snapshot of `size` bytes from another node. Several can be received at the same time. */

@@ -298,3 +298,16 @@ test('the log keeps its entries and snapshot across any sequence of appends, sna
     { numRuns: 100 },
   );
 });
+
+test('segment boundaries can be queried while a snapshot is being installed in an empty log', async () => {
+  const log = await openLog(new SimulatedFiles());
+  const content = snapshotOf(1, 2);
+  const received = await log.receiveSnapshot(metaOf(9), content.size);
+  for (const piece of content.pieces()) await received.push(piece);
+  await received.finish();
+  const installed = log.installSnapshot(received);
+  for (let turn = 0; turn < 10_000 && log.lastIndex === 0; turn++) await Promise.resolve();
+  assert.deepEqual([log.firstIndex, log.lastIndex], [1, 9]);
+  assert.deepEqual([log.segmentEndOf(1), log.isRemovable(1)], [1, true]);
+  await installed;
+});
