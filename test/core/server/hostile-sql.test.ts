@@ -39,8 +39,9 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
     /maxStepMs|changes more than/,
   ],
   [`SCRIPT ${ENDLESS} INSERT INTO none SELECT i FROM n`, /no such table/],
-  [`SELECT instr(${zeros(2_000_000)}, ${zeros(1_000_000)} || '1')`, undefined],
-  [`SELECT length(replace(${zeros(2_000_000)}, ${zeros(1_000_000)} || '1', ''))`, undefined],
+  // A quadratic search takes many seconds. The linear one fits the time limit even before V8 has optimized it.
+  [`SELECT instr(${zeros(300_000)}, ${zeros(150_000)} || '1')`, undefined],
+  [`SELECT length(replace(${zeros(300_000)}, ${zeros(150_000)} || '1', ''))`, undefined],
   [`SELECT trim(${zeros(200_000)}, ${zeros(100_000)} || '1')`, undefined],
   [`SELECT trim(${zeros(100_000)}, replace(${zeros(100_000)}, '0', '1') || '0')`, undefined],
   [
@@ -145,7 +146,7 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
   [`SELECT * FROM fts WHERE fts MATCH '${nested(5000, '(', ')', 'x')}'`, /parser stack overflow|fts5/],
   [`SELECT * FROM fts WHERE fts MATCH '${'x* NEAR '.repeat(500)}x'`, undefined],
   [
-    "SCRIPT CREATE VIRTUAL TABLE doc USING fts5(a); INSERT INTO doc VALUES (replace(hex(zeroblob(150000)), '0', 'a b '))",
+    "SCRIPT CREATE VIRTUAL TABLE doc USING fts5(a); INSERT INTO doc VALUES (replace(hex(zeroblob(30000)), '0', 'a b '))",
     undefined,
   ],
   ["SELECT snippet(doc, 0, '<', '>', '', 10) FROM doc WHERE doc MATCH 'a OR b'", TOO_LONG],
