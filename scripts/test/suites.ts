@@ -2,7 +2,7 @@
  * Assigns test files to suites. Paths are relative to the repository root. Each file is in one of the first four:
  *
  *   unit     quick, with a sample of everything
- *   system   the other files that need no other program: clusters, processes, long simulations
+ *   system   the other files that need only sqlite3, openssl and git: clusters, processes, long simulations
  *   interop  against other software: test/interop
  *   stress   long runs, mutation tests and earlier releases: test/stress
  *   gate     what `.ci/run` runs in addition to `unit`
@@ -87,7 +87,7 @@ const INTEROP_NOT_IN_GATE = [
 /** The gate runs these files of `stress`, some only in part (test/support/gate.ts). */
 const STRESS_IN_GATE = [
   'test/stress/chaos.',
-  'test/stress/compatibility-data.',
+  'test/stress/compatibility-data/',
   'test/stress/compatibility-functions.',
   'test/stress/compatibility-programs.',
   'test/stress/compatibility-surface.',

@@ -14,9 +14,9 @@ import {
   writeFileSync,
 } from 'node:fs';
 import path from 'node:path';
-import { MAIN, ROOT } from '../paths.ts';
+import { ROOT } from '../paths.ts';
 
-/** The versions whose data and programs must keep working, oldest first: each with a new format, and the last release. */
+/** The releases, oldest first. One with a new format also gets a file in test/stress/compatibility-data. */
 export const RELEASES = [
   { version: '0.1.0', commit: 'adc27ab' },
   { version: '0.2.0', commit: '8b4047f' },
@@ -75,8 +75,8 @@ export function releaseFolder({ version, commit }: Release): string {
   throw new Error(`this copy of the repository lacks commit ${commit}, version ${version}: run git fetch --unshallow`);
 }
 
-/** Returns the CLI entry point of the version in a directory. */
-export const mainOf = (folder: string): string => path.join(folder, path.relative(ROOT, MAIN));
+/** Returns the CLI entry point that every version has. */
+export const mainOf = (folder: string): string => path.join(folder, 'dist/src/cli/main.js');
 
 /**
  * Returns the directory of the compiled package, which is cached for later runs. Returns undefined if this clone does not have
