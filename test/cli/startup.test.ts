@@ -110,7 +110,7 @@ test(
       ['serve', { STARTS_POOL: '1' }, '2 undefined'],
       ['sql', { LATE_SIZE: '64' }, '2 64'],
     ] as const) {
-      const args = ['--require', probe, path.join(ROOT, 'dist/src/cli/start.cjs'), command, '--help'];
+      const args = ['--require', probe, MAIN, command, '--help'];
       const { stdout } = await run(t, process.execPath, args, {
         env: { ...ENV, UV_THREADPOOL_SIZE: undefined, ...env },
       });
@@ -128,14 +128,7 @@ test(
       probe,
       `process.on('exit', () => console.log('size', require('node:worker_threads').getEnvironmentData('dqlite-node:thread-pool-size')));`,
     );
-    const command = [
-      process.execPath,
-      '--require',
-      probe,
-      path.join(ROOT, 'dist/src/cli/start.cjs'),
-      'serve',
-      '--help',
-    ];
+    const command = [process.execPath, '--require', probe, MAIN, 'serve', '--help'];
     for (const flag of ['-d', '-v']) {
       const args = ['-c', `ulimit ${flag} ${2 ** 30} && exec "$@"`, 'sh', ...command];
       const { stdout } = await run(t, '/bin/sh', args, { env: { ...ENV, UV_THREADPOOL_SIZE: undefined } });

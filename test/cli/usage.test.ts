@@ -36,4 +36,6 @@ test('the CLI reports that the Node.js version is too old', async t => {
   assert.match(stderr, /^dqlite-node: Node 20\.19 or newer is required, but this is Node 18\.20\.8/);
 });
 
-test('main.js is executable', () => accessSync(MAIN, constants.X_OK));
+test('both entry points are executable', () => {
+  for (const file of [MAIN, MAIN.replace('start.cjs', 'main.js')]) accessSync(file, constants.X_OK);
+});

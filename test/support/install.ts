@@ -12,5 +12,5 @@ export function install(scope: Scope): { readonly root: string; readonly main: s
     cpSync(path.join(ROOT, part), path.join(root, part), { recursive: true, filter });
   }
   symlinkSync(path.join(ROOT, 'node_modules'), path.join(root, 'node_modules'));
-  return { root, main: path.join(root, 'dist/src/cli/main.js'), cache: path.join(root, 'dist/.compile-cache') };
+  return { root, main: path.join(root, 'dist/src/cli/start.cjs'), cache: path.join(root, 'dist/.compile-cache') };
 }

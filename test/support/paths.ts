@@ -6,8 +6,8 @@ import { fileURLToPath } from 'node:url';
 /** The repository. This file runs as `dist/test/support/paths.js`. */
 export const ROOT: string = fileURLToPath(new URL('../../..', import.meta.url));
 
-/** The CLI's entry script. */
-export const MAIN: string = path.join(ROOT, 'dist/src/cli/main.js');
+/** The executable that users run. */
+export const MAIN: string = path.join(ROOT, 'dist/src/cli/start.cjs');
 
 /** Data directories that C dqlite wrote. The README there explains how. */
 export const C_DIRECTORIES: string = path.join(ROOT, 'test/fixtures/c-dqlite-1.11.1');
