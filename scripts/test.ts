@@ -10,8 +10,10 @@ import { numberOption, UsageError } from '../src/cli/usage.ts';
 // oxlint-disable-next-line import/no-unassigned-import -- rejects an invalid SEED or SEEDS before any test starts
 import '../test/support/seeds.ts';
 import { orUsage, scriptArguments } from './options.ts';
+import { batchesOf } from './test/batches.ts';
 import { longestFirst, recordDurations } from './test/durations.ts';
 import { Journal } from './test/journal.ts';
+import { mayReadMarkdown } from './test/markdown-readers.ts';
 import { killTestsOnExit, runTestProcess, testFileArguments } from './test/process.ts';
 import { Progress } from './test/progress.ts';
 import { runQueue } from './test/queue.ts';
@@ -30,6 +32,7 @@ suite.
                        differential tests)
   --strict             fail on a skip that scripts/test/skips.ts does not list
   --resume FILE        record the files that pass in FILE, and omit those that it lists. Delete it after a code change
+  --docs-hash HASH     with --resume, repeat the files that read Markdown if HASH has changed
   --record-durations   update scripts/test/durations.json, by which the longest files start first
 
 SEED=N selects the first seed of randomized tests (default 1), and SEEDS=N the number of seeds. KEEP_TEMPORARY=1 keeps the
@@ -40,6 +43,7 @@ const OPTIONS = {
   'limit-seconds': { type: 'string' },
   strict: { type: 'boolean' },
   resume: { type: 'string' },
+  'docs-hash': { type: 'string' },
   'record-durations': { type: 'boolean' },
 } as const;
 
@@ -52,9 +56,9 @@ function selectFiles(suite: string, filters: readonly string[]): string[] {
   return candidates.filter(file => filters.some(filter => file.includes(filter)));
 }
 
-function openJournal(file: string | undefined, settings: readonly unknown[]): Journal | undefined {
+function openJournal(file: string | undefined, settingsOf: (file: string) => readonly unknown[]): Journal | undefined {
   try {
-    return file === undefined ? undefined : new Journal(file, settings);
+    return file === undefined ? undefined : new Journal(file, settingsOf);
   } catch (error) {
     throw new UsageError(`--resume needs a writable file: ${messageOf(error)}`);
   }
@@ -72,7 +76,8 @@ const limitSeconds = orUsage(USAGE, () => numberOption('limit-seconds', values['
 const selected = orUsage(USAGE, () => selectFiles(suite, filters));
 const { SEED, SEEDS, ROUTE } = process.env;
 const settings = [process.version, suite, values.strict, SEED, SEEDS, ROUTE];
-const journal = orUsage(USAGE, () => openJournal(values.resume, settings));
+const settingsOf = (file: string): unknown[] => (mayReadMarkdown(file) ? [...settings, values['docs-hash']] : settings);
+const journal = orUsage(USAGE, () => openJournal(values.resume, settingsOf));
 
 const env = { GATE: suite === 'gate' ? '1' : '' };
 const total = { passed: 0, failed: 0, skipped: 0 };
@@ -85,28 +90,32 @@ for (const { passed, skipped } of resumed) {
 if (resumed.length > 0) console.log(`resuming: ${resumed.length} of ${selected.length} files have already passed`);
 
 const files = longestFirst(selected.filter(file => journal?.get(file) === undefined));
-const progress = new Progress(files.length, filters.length > 0);
+// The journal and the durations need a result for each file.
+const isolatesFiles = suite === 'full' || journal !== undefined || values['record-durations'] === true;
+const batches = isolatesFiles ? files.map(file => [file]) : batchesOf(files);
+const progress = new Progress(batches.length, filters.length > 0);
 const durations = new Map<string, number>();
 
-async function runFile(file: string): Promise<void> {
-  progress.begin(file);
-  const limitMs = 1000 * (limitSeconds ?? timeLimitSeconds(file, suite));
-  let result = await runTestProcess({ label: file, args: testFileArguments(file), env, limitMs });
-  if (values.strict === true) result = failUnlistedSkips(file, result);
-  progress.end(file, result);
+async function runBatch(batch: readonly string[]): Promise<void> {
+  const label = batch.join(' ');
+  progress.begin(label);
+  const limitMs = 1000 * (limitSeconds ?? timeLimitSeconds(batch[0]!, suite));
+  let result = await runTestProcess({ label, args: testFileArguments(...batch), env, limitMs });
+  if (values.strict === true) result = failUnlistedSkips(label, result);
+  progress.end(label, result);
   const { passed, failures, skips, seconds } = result;
   total.passed += passed;
   total.failed += failures.length;
   total.skipped += skips.length;
   deferred.tests += result.deferred.tests;
   deferred.repetitions += result.deferred.repetitions;
-  durations.set(file, seconds);
-  for (const { name, detail } of failures) summarize(`# ${file}: ${name}: ${detail.split('\n')[0]}`);
-  if (failures.length === 0) journal?.add(file, { passed, skipped: skips.length });
+  durations.set(label, seconds);
+  for (const { name, detail } of failures) summarize(`# ${label}: ${name}: ${detail.split('\n')[0]}`);
+  if (failures.length === 0) journal?.add(label, { passed, skipped: skips.length });
 }
 
 killTestsOnExit();
-await runQueue(files, runFile);
+await runQueue(batches, runBatch);
 progress.close();
 
 if (values['record-durations'] === true) recordDurations(durations);

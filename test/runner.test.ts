@@ -6,6 +6,8 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { Search, type SearchKind } from '../scripts/search/search.ts';
+import { batchesOf } from '../scripts/test/batches.ts';
+import { mayReadMarkdown } from '../scripts/test/markdown-readers.ts';
 import { runTestProcess, testFileArguments } from '../scripts/test/process.ts';
 import { failUnlistedSkips } from '../scripts/test/skips.ts';
 import { allTestFiles } from '../scripts/test/suites.ts';
@@ -17,10 +19,14 @@ import { temporaryDirectory, type Scope } from './support/temporary.ts';
 import { DEADLINE_MS, until } from './support/wait.ts';
 import { fullTest } from './support/gate.ts';
 
-function runSource(scope: Scope, source: string, { limitMs = DEADLINE_MS, env = {} } = {}) {
-  const file = path.join(temporaryDirectory(scope), 'case.mjs');
-  writeFileSync(file, `import { after, describe, test } from 'node:test';\n${source}`);
-  return runTestProcess({ label: file, args: testFileArguments(file), env, limitMs });
+/** Runs one test file, or several as a batch. */
+function runSource(scope: Scope, sources: string | string[], { limitMs = DEADLINE_MS, env = {} } = {}) {
+  const files = [sources].flat().map(source => {
+    const file = path.join(temporaryDirectory(scope), 'case.mjs');
+    writeFileSync(file, `import { after, describe, test } from 'node:test';\n${source}`);
+    return file;
+  });
+  return runTestProcess({ label: 'case', args: testFileArguments(...files), env, limitMs });
 }
 
 test('counts each test once, also after output without a line break', async t => {
@@ -48,14 +54,39 @@ const FAILURES = {
   'throws after its tests': "test('a', () => { setTimeout(() => { throw new Error('wrong'); }, 10); });",
   'is killed': "test('a', () => { process.kill(process.pid, 'SIGKILL'); });",
   'exits with 0 during a test': "test('a', () => process.exit(0));",
-  'awaits a promise that never settles': "test('a', () => new Promise(() => {}));",
 };
 
 for (const [what, source] of Object.entries(FAILURES)) {
   test(`a file fails if it ${what}`, async t => {
     assert.notDeepEqual((await runSource(t, source)).failures, []);
   });
+
+  test(`a batch fails if one of its files ${what}`, async t => {
+    const passing = "test('b', () => {});";
+    assert.notDeepEqual((await runSource(t, [source, passing])).failures, []);
+    assert.notDeepEqual((await runSource(t, [passing, source])).failures, []);
+  });
 }
+
+test('a file fails if it awaits a promise that never settles', async t => {
+  // Some versions of Node.js cancel the test, and others wait.
+  const { failures } = await runSource(t, "test('a', () => new Promise(() => {}));", { limitMs: 5000 });
+  assert.notDeepEqual(failures, []);
+});
+
+test('a batch loads each file after the last hook of the previous one, also after a failure', async t => {
+  const source = `console.log('load'); after(() => console.log('after')); await new Promise(setImmediate);
+    test('a', () => console.log('test'));`;
+  const { passed, failures, output } = await runSource(t, [source, FAILURES['throws while loading'], source]);
+  assert.deepEqual([passed, failures.length, output], [2, 1, 'load\ntest\nafter\n'.repeat(2)]);
+});
+
+test('the batches contain every file once', () => {
+  const files = allTestFiles();
+  const batches = batchesOf(files);
+  assert.deepEqual(batches.flat().sort(), files);
+  assert.ok(batches.length < files.length);
+});
 
 test('the time limit ends an endless loop and a leaked timer', async t => {
   for (const body of ['for (;;);', 'setInterval(() => {}, 1000);']) {
@@ -121,6 +152,28 @@ test('a resumed run repeats only the files that have not passed', async t => {
   const totals = /^[1-9]\d* passed, 1 failed, 0 skipped$/m;
   assert.equal(totals.exec(second.stdout)![0], totals.exec(first.stdout)![0]);
   assert.match((await run(t, process.execPath, [...args, '--strict'])).stdout, /small-bytes/);
+});
+
+test('an edit of the docs repeats only the files that read them', async t => {
+  const journal = path.join(temporaryDirectory(t), 'journal');
+  const args = [path.join(ROOT, 'dist/scripts/test.js'), 'unit', '--resume', journal, 'lib/version', 'docs/headline'];
+  const filesRunWith = async (hash: string) =>
+    (await run(t, process.execPath, [...args, '--docs-hash', hash])).stdout.match(/[\w-]+(?=\.test\.ts)/g)?.sort();
+  assert.deepEqual(await filesRunWith('a'), ['headline-figures', 'version']);
+  assert.deepEqual(await filesRunWith('a'), undefined);
+  assert.deepEqual(await filesRunWith('b'), ['headline-figures']);
+});
+
+test('a test also reads Markdown through its helpers', () => {
+  assert.ok(mayReadMarkdown('test/operations/operations.test.ts'));
+});
+
+test('the gate runs on the major version of Node.js that the image has', () => {
+  const read = (file: string) => readFileSync(path.join(ROOT, file), 'utf8');
+  assert.equal(
+    /^IMAGE_NODE=(\d+)\./m.exec(read('.ci/run'))![1],
+    /^FROM node:(\d+)/m.exec(read('deploy/Dockerfile'))![1],
+  );
 });
 
 test('the search continues after a failure, and gives each batch new seeds', async () => {

@@ -1,4 +1,4 @@
-/** The durations of the slow test files, measured or estimated. They only decide the start order, so they need not be current. */
+/** The durations of the slow test files, measured or estimated. They only decide the start order and the batches, so they need not be current. */
 
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -9,6 +9,8 @@ const FILE = path.join(ROOT, 'scripts/test/durations.json');
 const MIN_RECORDED_SECONDS = 20;
 
 const recorded = JSON.parse(readFileSync(FILE, 'utf8')) as Record<string, number>;
+
+export const isSlow = (file: string): boolean => file in recorded;
 
 /** Sorts the longest files first, so that no core is idle at the end of a run. */
 export function longestFirst(files: readonly string[]): string[] {

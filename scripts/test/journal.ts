@@ -10,12 +10,12 @@ export interface PassedFile {
 
 export class Journal {
   readonly #path: string;
-  readonly #settings: string;
+  readonly #settingsOf: (file: string) => readonly unknown[];
   readonly #files = new Map<string, PassedFile>();
 
-  /** A result counts only for runs with the same `settings`. The caller accounts for changed code. */
-  constructor(journalPath: string, settings: readonly unknown[]) {
-    this.#settings = JSON.stringify(settings);
+  /** A result counts only for runs with the same settings. The caller accounts for changed code. */
+  constructor(journalPath: string, settingsOf: (file: string) => readonly unknown[]) {
+    this.#settingsOf = settingsOf;
     this.#path = journalPath;
     mkdirSync(path.dirname(journalPath), { recursive: true });
     const text = readFileSync(journalPath, { encoding: 'utf8', flag: 'a+' });
@@ -33,6 +33,6 @@ export class Journal {
   }
 
   #keyOf(file: string): string {
-    return `${file} ${this.#settings}`;
+    return `${file} ${JSON.stringify(this.#settingsOf(file))}`;
   }
 }

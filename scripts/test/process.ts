@@ -7,6 +7,7 @@ import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { constants } from 'node:os';
 import path from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { ROOT } from '../../test/support/paths.ts';
 import { parseLine, type Deferred, type TestEvent } from './events.ts';
 import { SIMULATION_FLAGS } from './v8-flags.ts';
@@ -37,6 +38,7 @@ export interface ProcessResult {
 }
 
 const REPORTER = new URL('reporter.js', import.meta.url).href;
+const RUN_BATCH = fileURLToPath(new URL('run-batch.js', import.meta.url));
 /** The tests start thousands of processes and threads, which would each compile the same modules. */
 const COMPILE_CACHE = path.join(ROOT, 'dist/.compile-cache');
 const MAX_OUTPUT_LENGTH = 100_000;
@@ -70,10 +72,11 @@ export function killTestsOnExit(): void {
   }
 }
 
-/** Returns the arguments that run a test file. A relative path names its source. */
-export function testFileArguments(file: string): string[] {
-  const flags = file.startsWith('test/simulation/') ? SIMULATION_FLAGS : [];
-  return [...flags, `--test-reporter=${REPORTER}`, path.resolve(ROOT, 'dist', file.replace(/\.ts$/, '.js'))];
+/** Returns the arguments that run test files in one process. A relative path names a source file. */
+export function testFileArguments(...files: readonly string[]): string[] {
+  const flags = files.every(file => file.startsWith('test/simulation/')) ? SIMULATION_FLAGS : [];
+  const compiled = files.map(file => path.resolve(ROOT, 'dist', file.replace(/\.ts$/, '.js')));
+  return [...flags, `--test-reporter=${REPORTER}`, ...(files.length > 1 ? [RUN_BATCH] : []), ...compiled];
 }
 
 class Collector {

@@ -1,4 +1,4 @@
-/** Shows test progress: one updating line on a terminal, otherwise one line per finished file. Failures are printed in full. */
+/** Shows test progress: one updating line on a terminal, otherwise one line per finished process. Failures are printed in full. */
 
 import { describeFailures, type ProcessResult } from './process.ts';
 
@@ -50,7 +50,7 @@ export class Progress {
 
   #draw(): void {
     const seconds = Math.round((performance.now() - this.#startMs) / 1000);
-    const text = `${this.#ended}/${this.#total} files, ${this.#failed} failed, ${seconds} s: ${[...this.#running].join(', ')}`;
+    const text = `${this.#ended}/${this.#total} done, ${this.#failed} failed, ${seconds} s: ${[...this.#running].join(', ')}`;
     process.stdout.write(CLEAR_LINE + text.slice(0, (process.stdout.columns || 80) - 1));
   }
 }

@@ -62,6 +62,7 @@ for (const { what, patch, failure } of MUTANTS) {
     const script = path.join(patchedBuild(t, [patch]), 'dist/scripts/sim.js');
     const args = [script, '--kind', 'tenants', '--seed', '1', '--runs', '40', '--bail'];
     const { stderr } = await run(t, process.execPath, args, { deadlineMs: 300_000 });
+    t.diagnostic(stderr.split('\n')[0]!);
     assert.match(stderr, failure);
   });
 }
