@@ -47,7 +47,7 @@ export interface LeaderFacts extends Pick<VoterFacts, 'disk' | 'isDamaged'> {
   /** How long the log has been stalled. */
   readonly stallMs: number;
   readonly hasLongWrite: boolean;
-  /** Whether it has rejected a write for lack of space within an election timeout. */
+  /** Whether a full disk has made it reject a write within an election timeout. */
   readonly rejectsWrites: boolean;
 }
 
