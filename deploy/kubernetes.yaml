@@ -54,7 +54,7 @@ spec:
             matchLabels: { app: dqlite }
       containers:
         - name: dqlite
-          image: dqlite-node:0.16.0
+          image: dqlite-node:1.0.0-rc.1
           args:
             - serve
             - --address=$(POD).dqlite.$(NAMESPACE).svc:9001

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
+import { VERSION } from '../../src/base/lib/version.ts';
 import { createSecret } from '../../src/base/host/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { createTestCluster } from '../../src/node/testing/index.ts';
@@ -24,7 +25,7 @@ for (const [name, { scope, program, args }] of Object.entries(RUNTIMES)) {
     const packages = path.join(CLIENTS, 'node_modules', scope);
     const file = path.join(packages, readdirSync(packages).sort()[0]!, program);
     const cwd = projectWith(t, {}, ['runtime.mjs']);
-    writeFileSync(path.join(cwd, 'package.json'), '{ "dependencies": { "dqlite-node": "*" } }');
+    writeFileSync(path.join(cwd, 'package.json'), JSON.stringify({ dependencies: { 'dqlite-node': VERSION } }));
     const env = { ...process.env, DENO_DIR: path.join(cwd, 'cache'), DENO_NO_UPDATE_CHECK: '1', DO_NOT_TRACK: '1' };
     const child = new Child(t, file, [...args, 'runtime.mjs', ...settings], { cwd, env });
     await child.line(/^halfway/, DEADLINE_MS);

@@ -55,7 +55,7 @@ const DISK_LATENCY_SHIFT = 18n;
 const DISK_LATENCY_MASK = 0x3fffn;
 /** The states by their code, from best to worst. */
 const DISK_STATES: readonly DiskState[] = ['healthy', 'impaired', 'unwritable'];
-/** The code of an unwritable disk that is exhausted. Versions before 0.16.0 read it as unwritable. */
+/** The code of an unwritable disk that is exhausted. Versions before 1.0.0-rc.1 read it as unwritable. */
 const EXHAUSTED_CODE = 3n;
 
 /** The spare space that each level guarantees, in steps of about 26%. Level 0 stands for an unknown or larger amount. */
@@ -68,7 +68,7 @@ const SPARE_LEVEL_BITS = [6n, 7n, 8n, 10n, 11n];
 const SPARE_LEVEL_MASK = SPARE_LEVEL_BITS.reduce((mask, bit) => mask | (1n << bit), 0n);
 /**
  * The larger scale continues those steps to 256 GiB, and then doubles. It leaves the small scale at level 0, or versions before
- * 0.16.0 would reject transactions that fit. They see another election timeout instead, which only costs them a lease.
+ * 1.0.0-rc.1 would reject transactions that fit. They see another election timeout instead, which only costs them a lease.
  */
 const LARGE_SPARE_LEVELS: readonly number[] = Array.from(
   { length: 32 },
