@@ -49,6 +49,7 @@ test('the gate counts the tests and repetitions that it defers, and other runs d
 });
 
 const FAILURES = {
+  'has no tests': '',
   'throws while loading': "throw new Error('wrong');",
   'fails in its last hook': "test('a', () => {}); after(() => { throw new Error('wrong'); });",
   'throws after its tests': "test('a', () => { setTimeout(() => { throw new Error('wrong'); }, 10); });",

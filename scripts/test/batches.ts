@@ -4,11 +4,14 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { ROOT } from '../../test/support/paths.ts';
 import { isSlow } from './durations.ts';
+import { maySkip } from './skips.ts';
 
 const FILES_PER_PROCESS = 8;
 /** A batch stays within one of these directories. The others test the host, the drivers or processes, which have global state. */
 const DIRECTORIES = [
   'src/base/lib/',
+  'src/base/simulation/',
+  'src/base/sql/',
   'src/cli/',
   'src/client/',
   'src/core/',
@@ -25,7 +28,8 @@ const DIRECTORIES = [
 const NEEDS_OWN_PROCESS = /\bprocess\.(?!execPath|platform)|globalThis|node:v8|drivers\/sync|support\/memory/;
 
 function directoryOf(file: string): string | undefined {
-  if (isSlow(file) || NEEDS_OWN_PROCESS.test(readFileSync(path.join(ROOT, file), 'utf8'))) return undefined;
+  if (isSlow(file) || maySkip(file)) return undefined;
+  if (NEEDS_OWN_PROCESS.test(readFileSync(path.join(ROOT, file), 'utf8'))) return undefined;
   return DIRECTORIES.find(directory => file.startsWith(directory));
 }
 

@@ -1,5 +1,6 @@
 /** The `node:test` reporter of each test process. */
 
+import path from 'node:path';
 import type { TestEvent as NodeEvent } from 'node:test/reporters';
 import { inspect } from 'node:util';
 import { formatEvent, type TestEvent } from './events.ts';
@@ -24,7 +25,19 @@ const TOTAL = /^(?:tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\
 
 // oxlint-disable-next-line import/no-default-export -- `--test-reporter` loads the default export
 export default async function* reporter(source: AsyncIterable<NodeEvent>): AsyncGenerator<string> {
+  let lastStarted: string | undefined;
   for await (const nodeEvent of source) {
+    const { type, data } = nodeEvent;
+    if (type === 'test:start') lastStarted = data.name;
+    // Each file of a batch is a suite that is named by its path.
+    if (
+      type === 'test:pass' &&
+      data.details.type === 'suite' &&
+      data.name === lastStarted &&
+      path.isAbsolute(data.name)
+    ) {
+      yield formatEvent({ type: 'fail', name: data.name, detail: 'the file has no tests' });
+    }
     const event = translate(nodeEvent);
     if (event === undefined || (event.type === 'diagnostic' && TOTAL.test(event.name))) continue;
     yield formatEvent(event);

@@ -9,6 +9,8 @@ const ALLOWED: Readonly<Record<string, readonly string[]>> = {
   'test/node/cluster/portable.test.ts': ['requires Windows'],
 };
 
+export const maySkip = (file: string): boolean => file in ALLOWED;
+
 export function failUnlistedSkips(file: string, result: ProcessResult): ProcessResult {
   const isAllowed = ({ detail }: Outcome): boolean => ALLOWED[file]?.includes(detail) === true;
   const failures = result.skips

@@ -1,18 +1,14 @@
 /** How a node serves the console's files, and who may send it requests from them. */
 
 import assert from 'node:assert/strict';
-import { before, test } from 'node:test';
+import { after, test } from 'node:test';
 import { TestNode } from '../../support/cluster/node.ts';
 import { ask, httpNode, type Question } from '../../support/http/http.ts';
-import type { Scope } from '../../support/temporary.ts';
 
 const BROWSER = { accept: 'text/html,application/xhtml+xml,*/*;q=0.8', 'sec-fetch-site': 'none' };
 const QUERY = '{"sql":"SELECT 1"}';
 
-let address: string;
-before(async t => {
-  address = await httpNode(t as Scope);
-});
+const address = await httpNode({ after });
 
 test('GET / serves the console to browsers and the usual response to other clients', async () => {
   const page = await ask(address, '/', { headers: BROWSER });
