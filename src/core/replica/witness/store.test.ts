@@ -69,7 +69,18 @@ for (const hasId of [false, true]) {
     const atomicity = new AtomicityTest(store.location, () => store.raceCreates(random));
     await scheduler.run(atomicity.run());
     assert.deepEqual([atomicity.isFinished, atomicity.failure], [false, undefined]);
+    Object.assign(objects, share);
     await scheduler.run(atomicity.run());
     assert.deepEqual([atomicity.isFinished, atomicity.failure], [true, undefined]);
   });
 }
+
+test('the atomicity test does not pass on the mount point of an unmounted share', async () => {
+  const scheduler = new Scheduler();
+  const { clock, random } = simulatedHost({ seed: 1, scheduler });
+  const mountPoint = new SimulatedObjectStore(randomStreamFor(1, 'mount point')).openAs('test', clock);
+  const store = new WitnessStore('/witness', 'cluster', async () => mountPoint, clock);
+  const atomicity = new AtomicityTest(store.location, () => store.raceCreates(random));
+  await scheduler.run(atomicity.run());
+  assert.equal(atomicity.isFinished, false);
+});

@@ -93,10 +93,12 @@ export class WitnessStore {
 
   /**
    * Sends concurrent creates of one new test object. Resolves with the results of those that did not fail, or with none if
-   * several succeeded while the store id was missing or changed. Never rejects.
+   * the store has no id, or if several succeeded while its id changed. Never rejects.
    */
   async raceCreates(random: Random): Promise<boolean[]> {
     const [before] = await Promise.allSettled([this.id()]);
+    // The mount point of an unmounted share would pass the test in its place.
+    if (before.status === 'fulfilled' && before.value === undefined) return [];
     const probe = this.#newProbeName(random);
     const creates = Array.from({ length: RACING_CREATES }, (_, i) => this.#create(this.#keyPrefix + probe, String(i)));
     const results = await Promise.allSettled(creates);
