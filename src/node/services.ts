@@ -5,7 +5,7 @@ import { MIB } from '../base/lib/bytes.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
 import { REPLACE_AFTER_MS } from '../protocol/report.ts';
 import type { NodeParts } from './directory/open-directory.ts';
-import { findServer, leadershipRank, voters, type Raft, type RaftServer } from '../core/raft/index.ts';
+import { findServer, leadershipRank, voters, type DiskState, type Raft, type RaftServer } from '../core/raft/index.ts';
 import { fetchMembers, fetchReport, probeShrinking, sendWitnessSync, type Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { ChangeFeeds } from '../core/feed/index.ts';
@@ -286,6 +286,10 @@ function createLeases(
     if (progress === undefined || progress.match === 0 || leadershipRank(progress) > 0) return false;
     return followers.stateOf(progress, clock.monotonicMs()) === 'upToDate';
   };
+  const diskStateOf = (address: string): DiskState => {
+    const progress = raft.progress?.get(memberAt(address)?.id ?? 0n);
+    return progress === undefined ? 'healthy' : followers.diskStateOf(progress, clock.monotonicMs());
+  };
   return new Leases({
     ...{ address: raft.address, engine, clock, logger },
     times: leaseTimeouts(timingOf(options).electionTimeoutMs),
@@ -293,10 +297,7 @@ function createLeases(
     isMember: address => memberAt(address) !== undefined,
     isFollowing: address =>
       address === raft.address || (raft.progress?.get(memberAt(address)?.id ?? 0n)?.match ?? 0) > 0,
-    diskStateOf(address) {
-      const progress = raft.progress?.get(memberAt(address)?.id ?? 0n);
-      return progress === undefined ? 'healthy' : followers.diskStateOf(progress, clock.monotonicMs());
-    },
+    diskStateOf,
     voterWithoutFencing: () =>
       raft.configuration.servers.find(
         ({ id, role }) => role === 'voter' && raft.progress?.get(id)?.reports('supportsFencing') === false,
@@ -304,7 +305,7 @@ function createLeases(
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
     transferTo(address) {
       const member = memberAt(address);
-      if (member?.role !== 'voter') return false;
+      if (member?.role !== 'voter' || diskStateOf(address) !== 'healthy') return false;
       // Among more than three voters, the successor may reach a majority only through a faulty one.
       const others = voters(raft.configuration).filter(({ id }) => id !== raft.id);
       if (!(others.length > 2 ? others : [member]).every(isFit)) return false;

@@ -101,6 +101,12 @@ test("a disk counts as impaired after 20 s of being slow and ten times as slow a
   assert.equal(stateAfter(60, 51, 500), 'healthy');
   assert.equal(stateAfter(19, 50, 500), 'healthy');
   assert.equal(stateAfter(2, 50, 500), 'impaired');
-  assert.equal(stateAfter(1, 1, 1), 'healthy');
+  assert.equal(stateAfter(600, 1, 500), 'impaired');
+  assert.equal(stateAfter(6, 1, 1), 'healthy');
+  assert.equal(stateAfter(20, 1, 1), 'healthy');
   assert.equal(stateAfter(19, 1, 500), 'healthy');
+  // One fast write does not restart the period, nor end it.
+  assert.equal(stateAfter(1, 1, 1), 'healthy');
+  assert.equal(stateAfter(10, 1, 500), 'impaired');
+  assert.equal(stateAfter(1, 1, 1), 'impaired');
 });

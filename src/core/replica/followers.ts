@@ -22,12 +22,14 @@ interface FollowerRecord {
   state: FollowerState;
   sinceMs: number;
   loggedState: FollowerState;
-  /** Since when its disk has been far slower than the leader's. */
-  slowerSinceMs?: number | undefined;
+  /** Counts up while its disk is far slower than the leader's, and down otherwise: each latency is only a single write. */
+  slowerForMs: number;
 }
 
 /** A follower's new state is reported to the logger once it has lasted this long. */
 const LOG_AFTER_MS = 5000;
+/** A disk that counts as slow must be fast for this long to count as healthy again. */
+const SLOW_RECOVERY_MS = 5000;
 /** Above this count the samples are thinned out. An entry's age then has a relative error of at most 1 / `LAG_PRECISION`. */
 const MAX_SAMPLES = 2000;
 const LAG_PRECISION = 50;
@@ -47,6 +49,7 @@ export class FollowerMonitor {
   readonly #records = new Map<ServerId, FollowerRecord>();
   /** The core's progress map at the last sample. A different map means that the leadership has changed. */
   #progress: Raft['progress'] = undefined;
+  #sampledAtMs = 0;
 
   /** A member counts as down after `limitMs` of silence, and as behind if it is missing an entry older than `limitMs`. */
   constructor(logger: Logger, limitMs: number) {
@@ -58,6 +61,7 @@ export class FollowerMonitor {
   sample({ progress, disk, log: { lastIndex } }: LeaderView, nowMs: number): void {
     if (progress !== this.#progress) {
       this.#progress = progress;
+      this.#sampledAtMs = nowMs;
       this.#samples = [];
       this.#records.clear();
     }
@@ -65,11 +69,14 @@ export class FollowerMonitor {
     if (this.#samples.at(-1)?.lastIndex !== lastIndex) this.#samples.push({ ms: nowMs, lastIndex });
     if (this.#samples.length > MAX_SAMPLES) this.#samples = downsample(this.#samples, nowMs);
     for (const id of this.#records.keys()) if (!progress.has(id)) this.#records.delete(id);
+    const elapsedMs = nowMs - this.#sampledAtMs;
+    this.#sampledAtMs = nowMs;
     const slowMs = Math.max(SLOW_WRITE_MS, SLOW_FACTOR * (disk.latencyMs ?? Infinity));
     for (const [id, member] of progress) {
       this.#updateState(id, member, lastIndex, nowMs);
       const record = this.#records.get(id)!;
-      record.slowerSinceMs = (member.disk.latencyMs ?? 0) >= slowMs ? (record.slowerSinceMs ?? nowMs) : undefined;
+      const changeMs = (member.disk.latencyMs ?? 0) >= slowMs ? elapsedMs : -elapsedMs;
+      record.slowerForMs = Math.min(Math.max(0, record.slowerForMs + changeMs), SLOW_PERIOD_MS + SLOW_RECOVERY_MS);
     }
   }
 
@@ -78,7 +85,7 @@ export class FollowerMonitor {
     // A member that cannot store the leader's term sends no response at all.
     if (this.stateOf(member, nowMs) === 'gone') return 'unwritable';
     // A member reports a slow disk as impaired only if it gave up leadership for that reason.
-    const slowerForMs = nowMs - (this.#records.get(member.peer.id)?.slowerSinceMs ?? nowMs);
+    const slowerForMs = this.#records.get(member.peer.id)?.slowerForMs ?? 0;
     return member.disk.state === 'healthy' && slowerForMs >= SLOW_PERIOD_MS ? 'impaired' : member.disk.state;
   }
 
@@ -95,7 +102,7 @@ export class FollowerMonitor {
 
   #updateState(id: ServerId, member: FollowerProgress, lastIndex: number, nowMs: number): void {
     const state = this.stateOf(member, nowMs);
-    const seen = this.#records.get(id) ?? { state, sinceMs: nowMs, loggedState: 'upToDate' };
+    const seen = this.#records.get(id) ?? { state, sinceMs: nowMs, loggedState: 'upToDate', slowerForMs: 0 };
     this.#records.set(id, seen);
     if (seen.state !== state) {
       seen.state = state;
