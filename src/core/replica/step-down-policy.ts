@@ -12,7 +12,7 @@ import type { LogIndex, PeerProgress, RaftPeer, StepDownReason } from '../raft/i
 import { SLOW_FACTOR, SLOW_PERIOD_MS, SLOW_WRITE_MS } from './disk-monitor.ts';
 
 /** Overdue commits must last this much longer, so that followers can report a hang that has just begun. */
-const BLOCKING_MS = 1500;
+export const BLOCKING_MS = 1500;
 /** A backlog that drains at least this fast is load on a thin link, which the next leader would get too. */
 const SATURATED_LINK_BYTES_PER_MS = 50;
 /** The pause between handovers, which abort open transactions. It grows in case leading is what makes a node slow. */
@@ -23,7 +23,7 @@ type ReportedFact = 'peer' | 'state' | 'match' | 'disk' | 'isDamaged' | 'countsF
 export interface VoterFacts extends Readonly<Pick<PeerProgress, ReportedFact>> {
   /** The time since its last reply, or else since this leader was elected. */
   readonly silentMs: number;
-  /** The size of the entries that it is missing. */
+  /** The size of the entries that it is missing, or 0 while `commitWaitMs` is below `BLOCKING_MS`. */
   readonly lagBytes: number;
 }
 

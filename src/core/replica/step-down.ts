@@ -6,7 +6,7 @@ import type { FollowerMonitor } from './followers.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { FinishCallback } from './raft-requests.ts';
 import type { SpaceAdmission } from './space-admission.ts';
-import { decideOnStarvation, decideOnTick, INITIAL_MEMORY, skipTick } from './step-down-policy.ts';
+import { BLOCKING_MS, decideOnStarvation, decideOnTick, INITIAL_MEMORY, skipTick } from './step-down-policy.ts';
 import type { LeaderFacts, StepDownDecision, VoterFacts } from './step-down-policy.ts';
 
 interface LeadingNode extends RaftLoop {
@@ -52,16 +52,19 @@ export class StepDownMonitor {
   #factsAt(nowMs: number): LeaderFacts {
     const { admission, disk, engine, pageDamage, raft } = this.#node;
     const all = voters(raft.configuration);
+    const commitWaitMs = this.#followers.lagMs({ match: raft.commitIndex }, nowMs);
     return {
       nowMs,
       electionTimeoutMs: this.#electionTimeoutMs,
       voterCount: all.length,
-      followers: all.flatMap(({ id }) => raft.progress!.get(id) ?? []).map(voter => this.#factsOf(voter, nowMs)),
+      followers: all
+        .flatMap(({ id }) => raft.progress!.get(id) ?? [])
+        .map(voter => this.#factsOf(voter, nowMs, commitWaitMs)),
       commitIndex: raft.commitIndex,
       storedIndex: raft.storedIndex,
       lastIndex: raft.log.lastIndex,
       hasCommittedInTerm: raft.log.termAt(raft.commitIndex) === raft.term,
-      commitWaitMs: this.#followers.lagMs({ match: raft.commitIndex }, nowMs),
+      commitWaitMs,
       disk: raft.disk,
       isDamaged: raft.isDamaged,
       fault: disk.fault?.message ?? pageDamage,
@@ -73,10 +76,11 @@ export class StepDownMonitor {
     };
   }
 
-  #factsOf(voter: PeerProgress, nowMs: number): VoterFacts {
+  #factsOf(voter: PeerProgress, nowMs: number, commitWaitMs: number): VoterFacts {
     const { peer, state, match, disk, isDamaged, countsForQuorum, isVersionKnown } = voter;
     const silentMs = nowMs - voter.lastReplyMs;
-    const lagBytes = this.#node.log.bytesAfter(match);
+    // Counting visits every missing entry, and only a slow commit needs the result.
+    const lagBytes = commitWaitMs < BLOCKING_MS ? 0 : this.#node.log.bytesAfter(match);
     return { peer, state, match, disk, isDamaged, countsForQuorum, isVersionKnown, silentMs, lagBytes };
   }
 
