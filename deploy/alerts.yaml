@@ -88,7 +88,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.job }} has had {{ $value }} leader elections in 15 minutes.'
-          description: 'The network or a disk is slower than `--latency-ms` allows, or a node is short of CPU.'
+          description: 'The network or a disk is slower than `--latency-ms` allows, or a node is short of CPU. Each former leader logs the reason with `role changed`.'
 
       - alert: DqliteSlowDisk
         expr: histogram_quantile(0.99, rate(dqlite_log_write_duration_seconds_bucket[5m])) > 0.1

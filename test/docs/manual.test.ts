@@ -48,3 +48,16 @@ test('commands have no comments, which an interactive zsh passes as arguments', 
     for (const [block] of read('docs', page).matchAll(/```(?:console|sh|bash)\n.*?```/gs))
       assert.doesNotMatch(block, /\s#\s/, page);
 });
+
+test('the manual and the design rules explain every reason for losing leadership', () => {
+  const [, union] = /type StepDownReason =([^;]+);/.exec(read('src/core/raft/types.ts'))!;
+  const reasons = union!.match(/(?<=\| ')[a-z-]+/g)!;
+  for (const page of ['operations/troubleshooting.md', 'internals/design-rules/raft.md']) {
+    const text = read('docs', page);
+    assert.deepEqual(
+      reasons.filter(reason => !text.includes(`\`${reason}\``)),
+      [],
+      page,
+    );
+  }
+});

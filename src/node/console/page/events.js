@@ -36,8 +36,10 @@ function describeChange({ kind, id, role = 0, address, location }, nameOf) {
 
 /** Formatters for log messages and their fields. A formatter returns undefined to hide the message. */
 const FORMATTERS = {
-  'role changed': ({ role, term }, address) =>
-    role === 'leader' ? `${address} became the leader in term ${term}` : undefined,
+  'role changed': ({ role, term, reason }, address) => {
+    if (role === 'leader') return `${address} became the leader in term ${term}`;
+    return reason === undefined ? undefined : `${address} is no longer the leader: ${reason}`;
+  },
   'the leader is gone: another one is elected': ({ leader }) => `The leader ${leader} is down`,
   'snapshot taken': ({ bytes: size, ms }) => `A snapshot of ${bytes(size)} was taken in ${duration(ms)}`,
   'a slow statement': ({ ms, database, sql }) => [
