@@ -57,7 +57,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install -y --no-install-recommends sqlite3 go-dqlite iproute2 lz4
       - run: npm ci
-      - run: node dist/scripts/test.js system
+      - run: node dist/scripts/test.js system --strict
 
   compose:
     if: github.event_name != 'schedule'
@@ -88,6 +88,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v7
         with:
+          # Not pinned, so that a new Node.js release is tried here first.
           node-version: latest
           cache: npm
       - run: npm ci

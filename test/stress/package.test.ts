@@ -157,6 +157,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       'LICENSE',
       'README.md',
       'CHANGELOG.md',
+      'SECURITY.md',
       'docs/reference/api.md',
       'docs/reference/api/client.md',
       'dist/src/node/console/files.js',
