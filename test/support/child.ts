@@ -140,7 +140,7 @@ export class Child {
       unchecked = unchecked.slice(unchecked.lastIndexOf('\n') + 1);
     });
     // The exit of any other program may be the application's own failure.
-    if (!/\bmain\.js (?:serve|run) /.test(this.command)) return;
+    if (!/\b(?:main\.js|start\.cjs) (?:serve|run) /.test(this.command)) return;
     this.process.once('close', (code, signal) => {
       const hasThrown = code === 1 && UNCAUGHT_EXCEPTION.test(this.stderr);
       if (hasThrown || CRASH_SIGNALS.has(signal))
