@@ -12,6 +12,9 @@ const DATABASES = 4;
 const FILLED_BYTES = 100 * MIB;
 const LOAD_MS = 1000;
 
+// V8 sizes its heap from the machine's memory. The nodes get a heap for 512 MiB, which is their budget.
+process.env['NODE_OPTIONS'] = '--max-old-space-size=256 --max-semi-space-size=1';
+
 const isLinux = process.platform === 'linux';
 
 for (const kind of ['serve', 'embedded'] as const) {
