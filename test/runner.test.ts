@@ -169,7 +169,7 @@ test('a test also reads Markdown through its helpers', () => {
   assert.ok(mayReadMarkdown('test/operations/operations.test.ts'));
 });
 
-test('the gate runs on the major version of Node.js that the image has', () => {
+test('CI runs on the major version of Node.js that the image has', () => {
   const read = (file: string) => readFileSync(path.join(ROOT, file), 'utf8');
   assert.equal(
     /^IMAGE_NODE=(\d+)\./m.exec(read('.ci/run'))![1],
