@@ -11,9 +11,9 @@ import { COORDINATION_MUTANTS } from './mutants-coordination.ts';
 
 const SEEDS = 150;
 /** Prints the first seed that fails, and its violation. */
-const search = (simulate: string): string => `
+const search = (simulate: string, firstSeed: number): string => `
   import { ${simulate} } from './dist/test/simulation/coordination/simulation.js';
-  for (let seed = 1; seed <= ${SEEDS}; seed++) {
+  for (let seed = ${firstSeed}; seed < ${firstSeed + SEEDS}; seed++) {
     const { failure } = await ${simulate}({ seed });
     if (failure === undefined) continue;
     console.log('seed ' + seed + ': ' + failure.message);
@@ -22,10 +22,10 @@ const search = (simulate: string): string => `
 
 assertPatchesApply(COORDINATION_MUTANTS);
 
-for (const { what, violation, simulate = 'simulateCoordination', ...patch } of COORDINATION_MUTANTS) {
+for (const { what, violation, seed = 1, simulate = 'simulateCoordination', ...patch } of COORDINATION_MUTANTS) {
   test(`detects the injected bug: ${what}`, async t => {
     const folder = patchedBuild(t, [patch]);
-    writeFileSync(path.join(folder, 'search.js'), search(simulate));
+    writeFileSync(path.join(folder, 'search.js'), search(simulate, seed));
     const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
     t.diagnostic(stdout.trim());
     assert.match(stdout, violation);

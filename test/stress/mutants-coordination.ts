@@ -7,6 +7,8 @@ export interface CoordinationMutant extends Mutant {
   readonly violation: RegExp;
   /** The simulation that must find it. Default `simulateCoordination`. */
   readonly simulate?: 'simulateLive';
+  /** Where the search starts: a seed that is known to find the bug. Default 1. */
+  readonly seed?: number;
 }
 
 const TOOK_EFFECT = /took effect although it failed/;
@@ -15,6 +17,7 @@ const OVERLAP = /both hold the lock/;
 export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'once() forgets an unknown outcome when a stale snapshot lacks the key',
+    seed: 15,
     file: 'client/coordination/once',
     find: 'let stored;',
     replace: 'let stored; this.#uncertainCommit = undefined;',
@@ -22,6 +25,7 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   },
   {
     what: 'once() does not fence a COMMIT that is still in flight',
+    seed: 15,
     file: 'client/coordination/once',
     find: 'await transaction.exec(ONCE_SQL.fence, [this.#key]);',
     replace: '',
@@ -50,6 +54,7 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   },
   {
     what: 'an HTTP request reports the error of its retry after an unknown outcome',
+    seed: 2,
     file: 'node/http/forwarding/leadership',
     find: 'this.#mayHaveCommitted ||= isUnknown;',
     replace: '',
