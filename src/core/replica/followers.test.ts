@@ -109,4 +109,8 @@ test("a disk counts as impaired after 20 s of being slow and ten times as slow a
   assert.equal(stateAfter(1, 1, 1), 'healthy');
   assert.equal(stateAfter(10, 1, 500), 'impaired');
   assert.equal(stateAfter(1, 1, 1), 'impaired');
+  // A late tick does not complete the period.
+  assert.equal(stateAfter(30, 1, 1), 'healthy');
+  world.nowMs += 25_000;
+  assert.equal(stateAfter(1, 1, 500), 'healthy');
 });

@@ -28,7 +28,7 @@ interface FollowerRecord {
 
 /** A follower's new state is reported to the logger once it has lasted this long. */
 const LOG_AFTER_MS = 5000;
-/** A disk that counts as slow must be fast for this long to count as healthy again. */
+/** A disk that counts as slow must be fast for up to this long to count as healthy again. */
 const SLOW_RECOVERY_MS = 5000;
 /** Above this count the samples are thinned out. An entry's age then has a relative error of at most 1 / `LAG_PRECISION`. */
 const MAX_SAMPLES = 2000;
@@ -69,7 +69,8 @@ export class FollowerMonitor {
     if (this.#samples.at(-1)?.lastIndex !== lastIndex) this.#samples.push({ ms: nowMs, lastIndex });
     if (this.#samples.length > MAX_SAMPLES) this.#samples = downsample(this.#samples, nowMs);
     for (const id of this.#records.keys()) if (!progress.has(id)) this.#records.delete(id);
-    const elapsedMs = nowMs - this.#sampledAtMs;
+    // One sample after a late tick is no evidence for the whole gap.
+    const elapsedMs = Math.min(nowMs - this.#sampledAtMs, this.#thresholdMs);
     this.#sampledAtMs = nowMs;
     const slowMs = Math.max(SLOW_WRITE_MS, SLOW_FACTOR * (disk.latencyMs ?? Infinity));
     for (const [id, member] of progress) {
