@@ -83,4 +83,7 @@ test('the atomicity test does not pass on the mount point of an unmounted share'
   const atomicity = new AtomicityTest(store.location, () => store.raceCreates(random));
   await scheduler.run(atomicity.run());
   assert.equal(atomicity.isFinished, false);
+  store.id = () => Promise.reject(new Error('unreadable'));
+  await scheduler.run(atomicity.run());
+  assert.equal(atomicity.isFinished, false);
 });

@@ -93,7 +93,7 @@ export class WitnessStore {
 
   /**
    * Sends concurrent creates of one new test object. Resolves with the results of those that did not fail, or with none if
-   * the store has no id, or if several succeeded while its id changed. Never rejects.
+   * the store id leaves doubt about which store has answered. Never rejects.
    */
   async raceCreates(random: Random): Promise<boolean[]> {
     const [before] = await Promise.allSettled([this.id()]);
@@ -104,7 +104,7 @@ export class WitnessStore {
     const results = await Promise.allSettled(creates);
     this.removeProbe(probe).catch(() => {});
     const created = fulfilledValues(results);
-    if (created.filter(Boolean).length < 2) return created;
+    if (created.filter(Boolean).length < 2) return before.status === 'fulfilled' ? created : [];
     // An atomic store also accepts two creates if it is emptied, mounted or unmounted between them. A failed read is no
     // evidence of that.
     const [after] = await Promise.allSettled([this.id()]);
