@@ -248,7 +248,8 @@ class RecoverySimulation {
   };
 
   #start(member: Member): void {
-    if (member.isRunning) member.end('kill');
+    // A start that a disk fault has ended may have left another fault pending.
+    if (member.isRunning || member.hasFaults) member.end('kill');
     member.start().catch((error: unknown) => (member.hasFaults ? undefined : this.#world.violated(error as Error)));
   }
 
