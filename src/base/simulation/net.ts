@@ -19,7 +19,7 @@ import type { Phase, SimulatedCpu } from './cpu.ts';
 import { Wire, type SimulatedRoutes } from './wire.ts';
 
 /** How long TCP keepalive takes to detect a dead peer: `KEEP_ALIVE_MS` of idle time, then ten probes a second apart. */
-export const KEEP_ALIVE_TIMEOUT_MS: number = KEEP_ALIVE_MS + 10_000;
+const KEEP_ALIVE_TIMEOUT_MS = KEEP_ALIVE_MS + 10_000;
 
 export interface ListeningProcess {
   readonly net: SimulatedNet;

@@ -550,15 +550,22 @@ export class Pool implements LimitedPool {
         : `is not responding, and ${leader.address} is now the leader`;
       const error = new DqliteError('CONNECTION', `${address} ${reason}`);
       const silentSockets = new Set<WireConnection>();
+      const socketsToProbe = new Set<WireConnection>();
       for (const session of this.#sessions) {
         const { connection } = session;
         if (connection.memberAddress !== memberAddress || !connection.awaitsResponse) continue;
-        if (isStillLeader && !this.#wasUnreachable(session)) continue;
+        const isSocketSilent = connection.socket.receivedBytes === session.socketBytesAtLastCheck;
+        if (isStillLeader && !this.#wasUnreachable(session)) {
+          if (isSocketSilent) socketsToProbe.add(connection.socket);
+          continue;
+        }
         connection.close(error);
-        if (connection.socket.receivedBytes === session.socketBytesAtLastCheck) silentSockets.add(connection.socket);
+        if (isSocketSilent) silentSockets.add(connection.socket);
       }
       // Close the silent sockets too, because their other channels would wait for the same TCP retransmission.
       for (const socket of silentSockets) socket.close(error);
+      // Either the statement is slow, or the leader has rebooted between two checks and the socket is half-open.
+      for (const socket of socketsToProbe) socket.probe();
       if (!isStillLeader) this.#onLeaderLost(silent);
     } catch {
       // No other leader was found, so keep waiting for the silent server.

@@ -8,7 +8,6 @@ import { Client } from '../../../src/client/client.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { randomStreamFor } from '../../../src/base/simulation/index.ts';
-import { KEEP_ALIVE_TIMEOUT_MS } from '../../../src/base/simulation/net.ts';
 import { LeaseClient } from '../../../src/cli/supervisor/lease-client.ts';
 import type { Member } from '../cluster-world.ts';
 import { Violation } from '../history.ts';
@@ -36,7 +35,6 @@ class SupervisionSimulation implements Stage {
   readonly random: SeededRandom;
   readonly #options: SimulationOptions;
   readonly #hash = createHash('sha256');
-  #lastPowerFailureMs = -Infinity;
 
   constructor(options: SimulationOptions) {
     const { seed, onRunners = seed % 5 === 0 } = options;
@@ -87,9 +85,6 @@ class SupervisionSimulation implements Stage {
     }
     // Longer than TCP delays a message after the longest fault.
     await world.sleep(7000);
-    // An orphan whose calls all wait on connections to a machine that lost power learns of the fence only after TCP keepalive.
-    const keepAliveEndMs = this.#lastPowerFailureMs + KEEP_ALIVE_TIMEOUT_MS + 7000;
-    while (this.#runningEpochs.length > 1 && world.scheduler.nowMs < keepAliveEndMs) await world.sleep(100);
     await world.until(() => (this.#active?.acknowledged.get('one')!.length ?? 0) > 0, 'it writes again');
     const survivors = this.#runningEpochs;
     for (const supervisor of world.supervisors.values()) supervisor.leave();
@@ -144,9 +139,7 @@ class SupervisionSimulation implements Stage {
 
   #killSupervisor(member: Member): void {
     for (const instance of this.world.instances) if (instance.member === member) instance.isOrphan = true;
-    const how = this.random.pick(['kill', 'crash'] as const);
-    if (how === 'crash') this.#lastPowerFailureMs = this.world.scheduler.nowMs;
-    member.end(how);
+    member.end(this.random.pick(['kill', 'crash'] as const));
   }
 
   readonly #faults: Readonly<Record<string, Fault>> = {
