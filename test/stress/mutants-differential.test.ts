@@ -17,39 +17,52 @@ const PROBING_CLIENT: Patch = {
   replace: '(await this.#probeTransaction',
 };
 
-const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonly client?: Patch }>> = {
+interface Mutant extends Patch {
+  readonly route: string;
+  /** Where the search starts. A seed that is known to find the bug saves time. */
+  readonly seed?: number;
+  readonly client?: Patch;
+}
+
+const MUTANTS: Readonly<Record<string, Mutant>> = {
   'a long read misses the writes of its optimistic transaction': {
     route: 'optimistic-read-handover',
+    seed: 6,
     file: STATEMENTS,
     find: 'client.transaction.mayHaveWritten = true;\n            if (outcome.error',
     replace: 'if (outcome.error',
   },
   'a transaction continues without its writes after a long write failed to get the lock': {
     route: 'optimistic-handover',
+    seed: 4,
     file: OPTIMISTIC,
     find: 'this.#replayFromVersion !== undefined || !RECORDABLE_KINDS',
     replace: '!RECORDABLE_KINDS',
   },
   'the replay loses a temporary table': {
     route: 'optimistic',
+    seed: 15,
     file: STATEMENTS,
     find: 'isRead(statement) && !transaction.hasWritten',
     replace: '!statement.needsLock && !transaction.hasWritten',
   },
   'the replay ignores the settings of the connection': {
     route: 'optimistic',
+    seed: 1,
     file: OPTIMISTIC,
     find: 'hasConnectionState || this.#usesConnectionState',
     replace: 'this.#usesConnectionState',
   },
   'a rowid that the application has read is not the one that commits': {
     route: 'optimistic',
+    seed: 9,
     file: OPTIMISTIC,
     find: '!this.rowids.isPinned(recorded)',
     replace: 'true',
   },
   'the client does not learn a reassigned rowid': {
     route: 'optimistic',
+    seed: 11,
     file: 'client/transport/session',
     find: 'ids?.settle(newRowids);',
     replace: 'ids?.settle([]);',
@@ -79,9 +92,10 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     find: "encodeUtf8('BEGIN IMMEDIATE')",
     replace: "encodeUtf8('BEGIN')",
   },
-  'a lock holder is answered from uncommitted pages': { route: 'early-responses', ...IGNORES_PAGES },
+  'a lock holder is answered from uncommitted pages': { route: 'early-responses', seed: 5, ...IGNORES_PAGES },
   'the row test ignores the number of changed rows': {
     route: 'early-responses',
+    seed: 14,
     file: 'core/engine/session/early-responses',
     find: 'shadow.changes !== client.changes',
     replace: 'false',
@@ -102,12 +116,14 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'a shadow connection accepts any rows': { route: 'early-responses', ...IGNORES_ROWS },
   'a local read misses the temporary tables of its client': {
     route: 'local-reads',
+    seed: 1,
     file: 'client/pool/retries',
     find: 'mayBeLocal && !this.#pool.hasConnectionState',
     replace: 'mayBeLocal',
   },
   'a failed synchronous statement leaves its transaction open': {
     route: 'sync',
+    seed: 2,
     file: 'drivers/sync/replicated/local-transaction',
     find: 'return work();\n        }\n        finally {\n            this.#isAutocommit = false;',
     replace:
@@ -117,11 +133,11 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
 
 assertPatchesApply(Object.values(MUTANTS).flatMap(mutant => (mutant.client ? [mutant, mutant.client] : [mutant])));
 
-for (const [what, { route, client, ...patch }] of Object.entries(MUTANTS)) {
+for (const [what, { route, seed = 0, client, ...patch }] of Object.entries(MUTANTS)) {
   test(`detects the injected bug: ${what}`, async t => {
     const outcome = await runRoute(t, {
       route,
-      firstSeed: 0,
+      firstSeed: seed,
       seeds: SEEDS,
       patches: client ? [patch, client] : [patch],
     });

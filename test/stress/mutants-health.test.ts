@@ -1,23 +1,11 @@
 /** Bugs that make a healthy cluster lose data or its backup. The health simulation alone must find each one. */
 
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
-import path from 'node:path';
 import { describe, test } from 'node:test';
-import { promisify } from 'node:util';
-import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+import { findFailingSeed } from '../support/builds/failing-seed.ts';
+import { assertPatchesApply, type Patch } from '../support/builds/patched-build.ts';
 
 const SEEDS = 200;
-/** Prints the first seed that fails, and its violation. */
-const search = ({ accident, seed: firstSeed }: Mutant): string => `
-  import { simulateHealth } from './dist/test/simulation/health/simulation.js';
-  for (let seed = ${firstSeed}; seed < ${firstSeed + SEEDS}; seed++) {
-    const { failure } = await simulateHealth({ seed, steps: 1, accident: '${accident}' });
-    if (failure === undefined) continue;
-    console.log('seed ' + seed + ': ' + failure.message);
-    break;
-  }`;
 
 interface Mutant {
   readonly patches: readonly Patch[];
@@ -182,11 +170,13 @@ assertPatchesApply(Object.values(MUTANTS).flatMap(({ patches }) => patches));
 describe('the health simulation detects injected bugs', { concurrency: 2 }, () => {
   for (const [what, mutant] of Object.entries(MUTANTS)) {
     test(`detects the injected bug: ${what}`, async t => {
-      const folder = patchedBuild(t, mutant.patches);
-      writeFileSync(path.join(folder, 'search.js'), search(mutant));
-      const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
-      t.diagnostic(stdout.trim());
-      assert.match(stdout, mutant.violation);
+      const failure = await findFailingSeed(t, mutant.patches, {
+        simulation: ['health', 'simulateHealth'],
+        options: { steps: 1, accident: mutant.accident },
+        firstSeed: mutant.seed,
+        seeds: SEEDS,
+      });
+      assert.match(failure, mutant.violation);
     });
   }
 });

@@ -1,22 +1,11 @@
 /** Bugs that let a slow or half-broken machine stop the cluster. Random schedules of the liveness simulation must find each one. */
 
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
-import path from 'node:path';
 import { test } from 'node:test';
-import { promisify } from 'node:util';
-import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+import { findFailingSeed } from '../support/builds/failing-seed.ts';
+import { assertPatchesApply, type Patch } from '../support/builds/patched-build.ts';
 
-/** Prints the first seed that fails, and its violation. */
-const search = (firstSeed: number): string => `
-  import { simulateLiveness } from './dist/test/simulation/liveness/simulation.js';
-  for (let seed = ${firstSeed}; seed < ${firstSeed + 1000}; seed++) {
-    const { failure } = await simulateLiveness({ seed });
-    if (failure === undefined) continue;
-    console.log('seed ' + seed + ': ' + failure.message);
-    break;
-  }`;
+const SEEDS = 1000;
 
 const STEP_DOWN = 'core/replica/step-down-policy';
 const DISK_MONITOR = 'core/replica/disk-monitor';
@@ -87,10 +76,11 @@ assertPatchesApply(Object.values(MUTANTS).flatMap(([, , ...patches]) => patches)
 
 for (const [what, [seed, violation, ...patches]] of Object.entries(MUTANTS)) {
   test(`detects the injected bug: ${what}`, async t => {
-    const folder = patchedBuild(t, patches);
-    writeFileSync(path.join(folder, 'search.js'), search(seed));
-    const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
-    t.diagnostic(stdout.trim());
-    assert.match(stdout, violation);
+    const failure = await findFailingSeed(t, patches, {
+      simulation: ['liveness', 'simulateLiveness'],
+      firstSeed: seed,
+      seeds: SEEDS,
+    });
+    assert.match(failure, violation);
   });
 }

@@ -34,7 +34,7 @@ function fileWith(name: string): string {
 
 assertPatchesApply(PAGE_FILE_MUTANTS.map(([, file, find, replace]) => ({ file, find, replace })));
 
-for (const [what, file, find, replace, name] of PAGE_FILE_MUTANTS) {
+for (const [what, file, find, replace, name, seed = 1] of PAGE_FILE_MUTANTS) {
   // Looked up outside the test, so that patches.test.ts notices a missing file.
   const tested = fileWith(name);
   test(`detects the injected bug: ${what}`, async t => {
@@ -42,7 +42,7 @@ for (const [what, file, find, replace, name] of PAGE_FILE_MUTANTS) {
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
     const words = ['--test-reporter=tap', `--test-name-pattern=${name}`, testFile(root, tested)];
     const { stdout } = await run(t, process.execPath, words, {
-      env: { ...env, SEED: '1', SEEDS: String(MAX_RUNS) },
+      env: { ...env, SEED: String(seed), SEEDS: String(MAX_RUNS) },
       deadlineMs: 600_000,
     });
     t.diagnostic(/^ *error: (?:\|-\n)?\s*(.*)/m.exec(stdout)?.[1] ?? 'no error');

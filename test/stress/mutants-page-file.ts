@@ -1,7 +1,7 @@
 /** The safeguards of the page file, and the tests that must fail without them. */
 
-/** The bug, its file in `src`, the compiled code to replace, and a part of the name of the test that must fail. */
-export type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string];
+/** The bug, its file in `src`, the compiled code to replace, a part of the failing test's name, and a seed that finds it. */
+export type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string, seed?: number];
 
 const MODEL = 'agrees with its model';
 const SLOTS = 'core/pages/slots';
@@ -25,6 +25,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'const claims = [...this.#claims];',
     'const claims = [...this.#claims].slice(0, -1);',
     MODEL,
+    2,
   ],
   ['two threads can take the same free slot', SLOTS, 'stillClaimed.has(claim.free)', 'false', MODEL],
   [
@@ -34,7 +35,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'const reservations = [];',
     MODEL,
   ],
-  ['a truncated slot stays free', SLOTS, 'this.#free.takeSlot(slot)', '', MODEL],
+  ['a truncated slot stays free', SLOTS, 'this.#free.takeSlot(slot)', '', MODEL, 4],
   ['a reservation is never closed', SLOTS, 'this.#reservations.delete(reservation);', '', MODEL],
   [
     'a finished page is overwritten in place',
@@ -65,7 +66,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'false',
     'old content of a reused slot',
   ],
-  ['read-ahead verifies no checksums', 'core/pages/read-ahead', 'checksumOf(content) === checksum', 'true', MODEL],
+  ['read-ahead verifies no checksums', 'core/pages/read-ahead', 'checksumOf(content) === checksum', 'true', MODEL, 2],
   [
     'the page file is closed while a write runner uses it',
     'node/local-node',
@@ -103,11 +104,12 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'nodes.version[head] = Math.min(nodes.version[head], justBefore(version));',
     '',
     MODEL,
+    3,
   ],
-  ['a hold does not retain its base version', STORE, '            retainBase();\n', '', MODEL],
+  ['a hold does not retain its base version', STORE, '            retainBase();\n', '', MODEL, 10],
   ['a pin does not retain its base version', STORE, '|| images.hasPinIn(from, end)', '|| end > this.committed', MODEL],
-  ['old base versions are never released', STORE, 'images.hasPinIn(from, end)', 'true', MODEL],
-  ['an eviction is counted only once', 'core/pages/shared-table', 'Atomics.add(cells, NOTICES_CELL, 1);', '', MODEL],
+  ['old base versions are never released', STORE, 'images.hasPinIn(from, end)', 'true', MODEL, 2],
+  ['an eviction is counted only once', 'core/pages/shared-table', 'Atomics.add(cells, NOTICES_CELL, 1);', '', MODEL, 9],
   ['a spilled commit keeps the shared table', 'core/pages/shared-table', '|| hasSpilled', '', MODEL],
   [
     'a dormant database is not retained',
@@ -140,6 +142,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'const release = () => this.pages?.release(stored ?? []);\n        this.pages?.retain(stored ?? []);',
     'const release = () => {};',
     MODEL,
+    6,
   ],
   [
     'a failed sync is retried',
@@ -202,6 +205,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     '        this.#retainSource(source);\n',
     '',
     MODEL,
+    12,
   ],
   [
     'a snapshot does not keep the base that it has flushed',
@@ -209,6 +213,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'this.#hold.retainBase()',
     'store.baseAt(version)',
     MODEL,
+    6,
   ],
   [
     'a snapshot is sent without verification',
@@ -238,5 +243,12 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     '',
     'after a VACUUM on the main',
   ],
-  ['startup protects only the newest root', SNAPSHOTS, 'names).complete : []', 'names).complete.slice(-1) : []', MODEL],
+  [
+    'startup protects only the newest root',
+    SNAPSHOTS,
+    'names).complete : []',
+    'names).complete.slice(-1) : []',
+    MODEL,
+    2,
+  ],
 ];

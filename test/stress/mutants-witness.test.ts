@@ -1,23 +1,13 @@
 /** The witness's safeguards are removed in a copy of the compiled package, where the simulation must notice. */
 
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
-import path from 'node:path';
 import { test } from 'node:test';
-import { promisify } from 'node:util';
-import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+import { findFailingSeed } from '../support/builds/failing-seed.ts';
+import { assertPatchesApply, type Patch } from '../support/builds/patched-build.ts';
 
 const SEEDS = 300;
-/** Prints the first seed that breaks safety, and its violation. A cluster that is only slow or stuck does not count. */
-const search = (firstSeed: number, fault: string): string => `
-  import { simulateWitness } from './dist/test/simulation/witness/simulation.js';
-  for (let seed = ${firstSeed}; seed < ${firstSeed + SEEDS}; seed++) {
-    const { failure } = await simulateWitness({ seed, steps: 4, fault: ${JSON.stringify(fault)} });
-    if (!/pair\\.db|both lead|leads alone/.test(failure?.message)) continue;
-    console.log('seed ' + seed + ': ' + failure.message);
-    break;
-  }`;
+/** A cluster that is only slow or stuck does not count. */
+const SAFETY_VIOLATION = /pair\.db|both lead|leads alone/;
 
 const STORE = 'core/replica/witness/store';
 const UNCHECKED_STORE: readonly Patch[] = [
@@ -88,10 +78,13 @@ assertPatchesApply(Object.values(MUTANTS).flatMap(([, , ...patches]) => patches)
 
 for (const [what, [seed, fault, ...patches]] of Object.entries(MUTANTS)) {
   test(`detects the injected bug: ${what}`, async t => {
-    const folder = patchedBuild(t, patches);
-    writeFileSync(path.join(folder, 'search.js'), search(seed, fault));
-    const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
-    t.diagnostic(stdout.trim());
-    assert.match(stdout, /^seed \d+: /);
+    const failure = await findFailingSeed(t, patches, {
+      simulation: ['witness', 'simulateWitness'],
+      options: { steps: 4, fault },
+      firstSeed: seed,
+      seeds: SEEDS,
+      matching: SAFETY_VIOLATION,
+    });
+    assert.match(failure, /^seed \d+: /);
   });
 }
