@@ -72,9 +72,11 @@ export function killTestsOnExit(): void {
   }
 }
 
+const SIMULATION_FILE = /^test\/(?:simulation\/|core\/(?:raft|page-file)\/|stress\/(?:node-sweep|raft)\.)/;
+
 /** Returns the arguments that run test files in one process. A relative path names a source file. */
 export function testFileArguments(...files: readonly string[]): string[] {
-  const flags = files.every(file => file.startsWith('test/simulation/')) ? SIMULATION_FLAGS : [];
+  const flags = files.every(file => SIMULATION_FILE.test(file)) ? SIMULATION_FLAGS : [];
   const compiled = files.map(file => path.resolve(ROOT, 'dist', file.replace(/\.ts$/, '.js')));
   return [...flags, `--test-reporter=${REPORTER}`, ...(files.length > 1 ? [RUN_BATCH] : []), ...compiled];
 }

@@ -14,6 +14,7 @@ import { Child, run, type Finished } from '../support/child.ts';
 import { mainOf, releaseFolder, releaseOf } from '../support/builds/earlier-versions.ts';
 import { freePort } from '../support/ports.ts';
 import { shiftedHost } from '../support/faults/shifted-clock.ts';
+import { fullTest } from '../support/gate.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
@@ -212,48 +213,51 @@ test('after a rolling upgrade, the archive continues and is merged, and version 
   assert.deepEqual([await cluster.restored(first.entry), (await cluster.restored()).rows], [first, cluster.rows]);
 });
 
-test('the archive of a cluster that version 0.3.0 restored from a base snapshot is continued, and its origin is recorded', async t => {
-  const cluster = await clusterOf(t, 1);
-  const { archive, folder, secretFile, addresses } = cluster;
-  await cluster.write();
-  const origin = {
-    kind: 'restored',
-    cluster: (await listMoments({ archive, secretFile })).cluster,
-    entry: (await cluster.restored()).entry,
-  };
-  const directory = path.join(folder, 'restored');
-  assert.equal(
-    (await cluster.old('restore', '--from', archive, '--dir', directory, '--address', addresses[0]!)).code,
-    0,
-  );
-  await cluster.disconnect();
-  await cluster.start(0, 'old', directory);
-  await cluster.writeUntil('a base snapshot', files => files.some(file => file.endsWith('.last')));
-  const id = (await cluster.status()).cluster!;
-  const old = await cluster.restored(undefined, id);
-  assert.equal(old.rows, cluster.rows);
+fullTest(
+  'the archive of a cluster that version 0.3.0 restored from a base snapshot is continued, and its origin is recorded',
+  async t => {
+    const cluster = await clusterOf(t, 1);
+    const { archive, folder, secretFile, addresses } = cluster;
+    await cluster.write();
+    const origin = {
+      kind: 'restored',
+      cluster: (await listMoments({ archive, secretFile })).cluster,
+      entry: (await cluster.restored()).entry,
+    };
+    const directory = path.join(folder, 'restored');
+    assert.equal(
+      (await cluster.old('restore', '--from', archive, '--dir', directory, '--address', addresses[0]!)).code,
+      0,
+    );
+    await cluster.disconnect();
+    await cluster.start(0, 'old', directory);
+    await cluster.writeUntil('a base snapshot', files => files.some(file => file.endsWith('.last')));
+    const id = (await cluster.status()).cluster!;
+    const old = await cluster.restored(undefined, id);
+    assert.equal(old.rows, cluster.rows);
 
-  await cluster.start(0, 'new', directory);
-  cluster.host.advance(DAY_MS);
-  await cluster.writeUntil('format 2', files =>
-    ['.index', 'merged'].every(ending => files.some(file => file.endsWith(ending))),
-  );
-  assert.deepEqual(
-    [await cluster.restored(old.entry, id), (await cluster.restored(undefined, id)).rows],
-    [old, cluster.rows],
-  );
-  assert.equal((await (await cluster.db).cluster.proveArchive()).defect, undefined);
-  const listed = await listClusters(await nodejsHost().objectsAt(archive));
-  assert.deepEqual(
-    listed.map(found => [found.cluster, found.addresses, found.origin]),
-    [
-      [id, addresses, origin],
-      [origin.cluster, undefined, undefined],
-    ],
-  );
-});
+    await cluster.start(0, 'new', directory);
+    cluster.host.advance(DAY_MS);
+    await cluster.writeUntil('format 2', files =>
+      ['.index', 'merged'].every(ending => files.some(file => file.endsWith(ending))),
+    );
+    assert.deepEqual(
+      [await cluster.restored(old.entry, id), (await cluster.restored(undefined, id)).rows],
+      [old, cluster.rows],
+    );
+    assert.equal((await (await cluster.db).cluster.proveArchive()).defect, undefined);
+    const listed = await listClusters(await nodejsHost().objectsAt(archive));
+    assert.deepEqual(
+      listed.map(found => [found.cluster, found.addresses, found.origin]),
+      [
+        [id, addresses, origin],
+        [origin.cluster, undefined, undefined],
+      ],
+    );
+  },
+);
 
-test('version 0.3.0 refuses to restore an archive that has a new timeline, even if nothing is merged', async t => {
+fullTest('version 0.3.0 refuses to restore an archive that has a new timeline, even if nothing is merged', async t => {
   const cluster = await clusterOf(t, 1);
   const { archive, folder } = cluster;
   const copy = path.join(folder, 'copy');
