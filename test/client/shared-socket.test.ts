@@ -80,3 +80,23 @@ test('a socket that was silent during an outage is closed with all its channels'
   assert.ok((await timed(reading)) < 11_000);
   assert.ok((await timed(assert.rejects(reserved.query('SELECT 1'), { code: 'CONNECTION' }))) < 50);
 });
+
+test('a call leaves a socket that stays silent while its server responds on new ones', async () => {
+  const { servers, db, timed, first } = await start();
+  await servers.run(db.query('SELECT 1'));
+  first.sockets[0]!.pause();
+  const waitedMs = await timed(db.query('SELECT 1', [], { timeoutMs: 60_000 }));
+  assert.ok(waitedMs > 15_000 && waitedMs < 30_000, `${waitedMs} ms`);
+});
+
+test('a socket survives separate stalls that each cost it one probe', async () => {
+  const { servers, db, first } = await start();
+  const reserved = await servers.run(db.reserve());
+  for (let stall = 0; stall < 5; stall++) {
+    first.sockets[0]!.pause();
+    const reading = reserved.query('SELECT 1').then(rows => rows.length);
+    await servers.run(servers.sleep(11_000));
+    first.sockets[0]!.resume();
+    assert.equal(await servers.run(reading), 1);
+  }
+});

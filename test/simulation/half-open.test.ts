@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import { WireConnection } from '../../src/client/transport/connection.ts';
+import { SocketProber } from '../../src/client/pool/socket-prober.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 /** Runs the scenario while a client's only call waits for the write lock of another client. */
@@ -51,12 +51,12 @@ test('a call fails within the check interval if its leader reboots between two c
 
 test('a call that waits for a lock survives the probes of its socket', t =>
   withWaitingWrite(async (world, write, holder) => {
-    const probe = t.mock.method(WireConnection.prototype, 'probe');
-    for (let elapsedMs = 0; elapsedMs < 12_000; elapsedMs += 200) {
+    const probe = t.mock.method(SocketProber.prototype, 'probe');
+    for (let elapsedMs = 0; elapsedMs < 40_000; elapsedMs += 200) {
       await world.sleep(200);
       await holder.exec('DELETE FROM t');
     }
     await holder.exec('COMMIT');
     await write;
-    assert.ok(probe.mock.callCount() > 0);
+    assert.ok(probe.mock.callCount() > 3);
   }));

@@ -20,6 +20,7 @@ import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
 import { SharedSocket, type Connector } from './shared-socket.ts';
 import { ReadSharing } from './sharing.ts';
+import { SocketProber } from './socket-prober.ts';
 import { WaitBudget } from './wait-budget.ts';
 
 type PoolSettings = ClientSettings &
@@ -72,6 +73,7 @@ export class Pool implements LimitedPool {
   #idleSessions: PooledSession[] = [];
   #parkedSession: PooledSession | undefined = undefined;
   readonly #readSharing: ReadSharing;
+  readonly #prober: SocketProber;
   readonly #admission: Admission<Waiter>;
   #lastWaiterSequence = 0;
   #openingCount = 0;
@@ -91,6 +93,7 @@ export class Pool implements LimitedPool {
   constructor(settings: PoolSettings, finder: ServerFinder) {
     this.#settings = settings;
     this.#readSharing = new ReadSharing(settings.host.clock);
+    this.#prober = new SocketProber(settings.host.clock);
     this.#finder = finder;
     const { maxConnections, isLimitExplicit, limit } = settings;
     const isTotalLimit = limit !== undefined && limit.max <= maxConnections;
@@ -550,13 +553,12 @@ export class Pool implements LimitedPool {
         : `is not responding, and ${leader.address} is now the leader`;
       const error = new DqliteError('CONNECTION', `${address} ${reason}`);
       const silentSockets = new Set<WireConnection>();
-      const socketsToProbe = new Set<WireConnection>();
       for (const session of this.#sessions) {
         const { connection } = session;
         if (connection.memberAddress !== memberAddress || !connection.awaitsResponse) continue;
         const isSocketSilent = connection.socket.receivedBytes === session.socketBytesAtLastCheck;
         if (isStillLeader && !this.#wasUnreachable(session)) {
-          if (isSocketSilent) socketsToProbe.add(connection.socket);
+          if (isSocketSilent) void this.#prober.probe(connection.socket);
           continue;
         }
         connection.close(error);
@@ -564,8 +566,6 @@ export class Pool implements LimitedPool {
       }
       // Close the silent sockets too, because their other channels would wait for the same TCP retransmission.
       for (const socket of silentSockets) socket.close(error);
-      // Either the statement is slow, or the leader has rebooted between two checks and the socket is half-open.
-      for (const socket of socketsToProbe) socket.probe();
       if (!isStillLeader) this.#onLeaderLost(silent);
     } catch {
       // No other leader was found, so keep waiting for the silent server.

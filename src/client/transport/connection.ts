@@ -130,14 +130,6 @@ export class WireConnection implements ConnectionHandlers {
     return channel.#start(handlers => multiplexer.open(handlers));
   }
 
-  /**
-   * Sends bytes that need no response, so that a machine that has rebooted resets the socket. Does nothing unless this is
-   * a multiplexed socket: a plain one has no message that may overtake a running statement.
-   */
-  probe(): void {
-    this.openChannel()?.close();
-  }
-
   /** Whether a response is pending and the connection is not paused. */
   get awaitsResponse(): boolean {
     return this.#receivers.length > 0 && !this.#isPaused && this.#error === undefined;
