@@ -3,10 +3,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/index.ts';
+import { Databases } from '../../src/client/databases/databases.ts';
+import { Channel } from '../../src/protocol/multiplex/channel.ts';
 import { feature } from '../../src/protocol/wire/index.ts';
+import type { FakeServer } from '../support/client/fake-server.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 const CALLERS = 8;
+const UPLOAD = new Uint8Array(2 ** 20);
 
 async function start() {
   const servers = await SimulatedServers.start(2);
@@ -20,6 +24,17 @@ async function start() {
     return servers.scheduler.nowMs - startMs;
   };
   return { servers, db, read, timed, first: servers.list[0]!, second: servers.list[1]! };
+}
+
+/** Makes the server ignore all requests on channels, and returns the probes among them. */
+function silenceChannels(server: FakeServer): unknown[] {
+  const probes: unknown[] = [];
+  server.react = (request, _sql, connection) => {
+    if (!(connection instanceof Channel)) return 'default';
+    if (request.kind === 'leader') probes.push(request);
+    return 'silence';
+  };
+  return probes;
 }
 
 test('connections opened together share one socket, even after a failover', async () => {
@@ -83,7 +98,7 @@ test('a socket that was silent during an outage is closed with all its channels'
 
 test('a call leaves a socket that stays silent while its server responds on new ones', async () => {
   const { servers, db, timed, first } = await start();
-  await servers.run(db.query('SELECT 1'));
+  await servers.run(db.query('SELECT ?', [UPLOAD]));
   first.sockets[0]!.pause();
   const waitedMs = await timed(db.query('SELECT 1', [], { timeoutMs: 60_000 }));
   assert.ok(waitedMs > 15_000 && waitedMs < 30_000, `${waitedMs} ms`);
@@ -99,4 +114,42 @@ test('a socket survives separate stalls that each cost it one probe', async () =
     first.sockets[0]!.resume();
     assert.equal(await servers.run(reading), 1);
   }
+});
+
+test('a socket survives the probes that queue behind a slow upload', async () => {
+  const { servers, db, first } = await start();
+  const reserved = await servers.run(db.reserve());
+  first.sockets[0]!.pause();
+  const uploading = reserved.query('SELECT ?', [UPLOAD]).then(rows => rows.length);
+  await servers.run(servers.sleep(120_000));
+  first.sockets[0]!.resume();
+  assert.equal(await servers.run(uploading), 1);
+});
+
+test('an upload leaves a socket that stays silent', async () => {
+  const { servers, db, timed, first } = await start();
+  await servers.run(db.query('SELECT 1'));
+  first.sockets[0]!.pause();
+  assert.ok((await timed(db.query('SELECT ?', [UPLOAD], { timeoutMs: 600_000 }))) < 300_000);
+});
+
+test('closing a client cancels its probe', async () => {
+  const { servers, db, first } = await start();
+  await servers.run(db.query('SELECT 1'));
+  const probes = silenceChannels(first);
+  await servers.run(assert.rejects(db.query('SELECT 1', [], { timeoutMs: 6000 })));
+  assert.equal(probes.length, 1);
+  await servers.run(db.close());
+  await servers.run(servers.sleep(100));
+  assert.equal(first.connections, 0);
+});
+
+test('databases that share a socket send one probe at a time', async () => {
+  const { servers, first } = await start();
+  const databases = new Databases({ servers: servers.addresses }, servers.clientHost);
+  const clients = ['a', 'b', 'c'].map(name => databases.get(name));
+  await servers.run(Promise.all(clients.map(db => db.query('SELECT 1'))));
+  const probes = silenceChannels(first);
+  await servers.run(Promise.all(clients.map(db => assert.rejects(db.query('SELECT 1', [], { timeoutMs: 6000 })))));
+  assert.equal(probes.length, 1);
 });

@@ -623,6 +623,7 @@ export class Pool implements LimitedPool {
     this.#phase = 'closed';
     for (const waiter of this.#admission.removeThrough(Infinity)) waiter.reject(closedError());
     for (const session of this.#sessions) session.close();
+    this.#prober.close();
   }
 
   /** Lets `close` continue once no call is running and no connection is open. */

@@ -9,13 +9,18 @@ import type { WireConnection } from '../transport/connection.ts';
 
 const PROBE_TIMEOUT_MS = 5000;
 /** A firewall may drop the probes instead. TCP would retransmit them for 15 minutes, and send no keepalives meanwhile. */
-const MAX_UNANSWERED_PROBES = 3;
+const MAX_MISSED_PROBES = 3;
+/** Probes queue behind uploads, during which the server is silent. A socket may miss one more for each of these bytes. */
+const UPLOAD_BYTES_PER_PROBE = 32 * 1024;
+
+// The pools of many databases share their sockets, so this state belongs to the socket.
+const probedSockets = new WeakSet<WireConnection>();
+/** The probes that each socket has missed since it last received anything. */
+const missedProbes = new WeakMap<WireConnection, { readonly count: number; readonly receivedBytes: number }>();
 
 export class SocketProber {
   readonly #clock: Clock;
-  readonly #probing = new Set<WireConnection>();
-  /** The probes that each socket has missed since it last received anything. */
-  readonly #unanswered = new WeakMap<WireConnection, { readonly count: number; readonly receivedBytes: number }>();
+  readonly #channels = new Set<WireConnection>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -23,19 +28,27 @@ export class SocketProber {
 
   /** Call this only when the server has just responded on another socket. Never rejects. */
   async probe(socket: WireConnection): Promise<void> {
-    const channel = this.#probing.has(socket) ? undefined : socket.openChannel();
+    const channel = probedSockets.has(socket) ? undefined : socket.openChannel();
     if (channel === undefined) return;
     const { address, receivedBytes } = socket;
-    this.#probing.add(socket);
+    probedSockets.add(socket);
+    this.#channels.add(channel);
     // Ignore errors: even a refusal shows that the socket works.
     await channel.callWithTimeout(this.#clock, PROBE_TIMEOUT_MS, { kind: 'leader' }).catch(() => {});
     channel.close();
-    this.#probing.delete(socket);
-    if (socket.receivedBytes !== receivedBytes) return;
-    const earlier = this.#unanswered.get(socket);
+    probedSockets.delete(socket);
+    const wasCanceled = !this.#channels.delete(channel);
+    if (wasCanceled || socket.receivedBytes !== receivedBytes) return;
+    const earlier = missedProbes.get(socket);
     const count = earlier?.receivedBytes === receivedBytes ? earlier.count + 1 : 1;
-    this.#unanswered.set(socket, { count, receivedBytes });
-    if (count >= MAX_UNANSWERED_PROBES)
+    missedProbes.set(socket, { count, receivedBytes });
+    if (count >= MAX_MISSED_PROBES + Math.floor(socket.unansweredBytes / UPLOAD_BYTES_PER_PROBE))
       socket.close(new DqliteError('CONNECTION', `${address} responds only on new connections`));
+  }
+
+  /** Cancels the running probes, whose channels would keep their sockets open. */
+  close(): void {
+    for (const channel of this.#channels) channel.close();
+    this.#channels.clear();
   }
 }

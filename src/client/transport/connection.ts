@@ -76,6 +76,10 @@ export class WireConnection implements ConnectionHandlers {
   #shutdownNotice: WireFailure | undefined = undefined;
   #isPaused = false;
   receivedBytes = 0;
+  /** The request bytes that this socket may still be sending. Those of a closed channel stay counted: it gets no response. */
+  unansweredBytes = 0;
+  /** This connection's share of its socket's `unansweredBytes`. */
+  #requestBytes = 0;
   /** Called once, when the connection breaks or is closed. */
   onBroken: (() => void) | undefined = undefined;
 
@@ -195,6 +199,8 @@ export class WireConnection implements ConnectionHandlers {
   /** Sends the request in `writer`. The connection must not be broken. */
   submit(receiver: ResponseReceiver): void {
     this.#receivers.push(receiver);
+    this.#requestBytes += this.writer.offset;
+    this.socket.unansweredBytes += this.writer.offset;
     this.#flush();
   }
 
@@ -262,7 +268,10 @@ export class WireConnection implements ConnectionHandlers {
         const receiver = this.#receivers.peek();
         if (receiver === undefined) return this.#handleUnsolicited(frame);
         if (receiver.message(frame)) this.#receivers.shift();
-        if (this.#multiplexer !== undefined && this.#receivers.length === 0) return;
+        if (this.#receivers.length > 0) continue;
+        this.socket.unansweredBytes -= this.#requestBytes;
+        this.#requestBytes = 0;
+        if (this.#multiplexer !== undefined) return;
       }
     } catch (error) {
       const isHttp = this.receivedBytes === bytes.length && String.fromCharCode(...bytes.subarray(0, 5)) === 'HTTP/';
