@@ -4,13 +4,15 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/index.ts';
 import { Databases } from '../../src/client/databases/databases.ts';
+import { WireConnection } from '../../src/client/transport/connection.ts';
 import { Channel } from '../../src/protocol/multiplex/channel.ts';
 import { feature } from '../../src/protocol/wire/index.ts';
 import type { FakeServer } from '../support/client/fake-server.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 const CALLERS = 8;
-const UPLOAD = new Uint8Array(2 ** 20);
+const UPLOAD = new Uint8Array(2 ** 20).fill(32);
+const LARGE_REQUEST = { kind: 'prepare', schema: 0, database: 0, sql: UPLOAD } as const;
 
 async function start() {
   const servers = await SimulatedServers.start(2);
@@ -131,6 +133,36 @@ test('an upload leaves a socket that stays silent', async () => {
   await servers.run(db.query('SELECT 1'));
   first.sockets[0]!.pause();
   assert.ok((await timed(db.query('SELECT ?', [UPLOAD], { timeoutMs: 600_000 }))) < 300_000);
+});
+
+async function openSocket() {
+  const { servers, first } = await start();
+  const { net, clock } = servers.clientHost;
+  const socket = await servers.run(WireConnection.open(net, first.address, 1000));
+  const channel = socket.multiplex(clock);
+  await servers.run(channel.call({ kind: 'leader' }));
+  return { servers, first, socket, channel };
+}
+
+test('an answered request is not counted as an upload while others are pipelined behind it', async () => {
+  const { servers, first, socket, channel } = await openSocket();
+  first.react = request => (request.kind === 'leader' ? 'silence' : 'default');
+  const upload = channel.call(LARGE_REQUEST);
+  void channel.call({ kind: 'leader' });
+  await servers.run(upload);
+  assert.equal(socket.unansweredBytes, 16);
+});
+
+test('a canceled upload is counted until a later request is answered', async () => {
+  const { servers, socket, channel } = await openSocket();
+  const canceled = socket.openChannel()!;
+  const upload = canceled.call(LARGE_REQUEST);
+  canceled.close();
+  await assert.rejects(upload, { code: 'CLOSED' });
+  const later = channel.call({ kind: 'leader' });
+  assert.ok(socket.unansweredBytes > UPLOAD.length);
+  await servers.run(later);
+  assert.equal(socket.unansweredBytes, 0);
 });
 
 test('closing a client cancels its probe', async () => {

@@ -76,10 +76,12 @@ export class WireConnection implements ConnectionHandlers {
   #shutdownNotice: WireFailure | undefined = undefined;
   #isPaused = false;
   receivedBytes = 0;
-  /** The request bytes that this socket may still be sending. Those of a closed channel stay counted: it gets no response. */
+  /** The request bytes of all channels that this socket may still be sending. */
   unansweredBytes = 0;
-  /** This connection's share of its socket's `unansweredBytes`. */
-  #requestBytes = 0;
+  /** For each receiver, the part of `unansweredBytes` that has arrived once the server responds. */
+  readonly #requestSizes = new Queue<number>();
+  /** The bytes of this socket's requests that will get no response. The next request follows them, and counts them as its own. */
+  #abandonedBytes = 0;
   /** Called once, when the connection breaks or is closed. */
   onBroken: (() => void) | undefined = undefined;
 
@@ -198,9 +200,11 @@ export class WireConnection implements ConnectionHandlers {
 
   /** Sends the request in `writer`. The connection must not be broken. */
   submit(receiver: ResponseReceiver): void {
+    const { socket, writer } = this;
     this.#receivers.push(receiver);
-    this.#requestBytes += this.writer.offset;
-    this.socket.unansweredBytes += this.writer.offset;
+    this.#requestSizes.push(socket.#abandonedBytes + writer.offset);
+    socket.#abandonedBytes = 0;
+    socket.unansweredBytes += writer.offset;
     this.#flush();
   }
 
@@ -222,6 +226,7 @@ export class WireConnection implements ConnectionHandlers {
   /** Removes the most recently submitted receiver, because its request gets no separate response. */
   removeLastReceiver(): void {
     this.#receivers.pop();
+    this.socket.#abandonedBytes += this.#requestSizes.pop() ?? 0;
   }
 
   /** Stops reading, so that the server must wait. Messages that were already read may still arrive. */
@@ -267,11 +272,11 @@ export class WireConnection implements ConnectionHandlers {
         if (frame.type === responseType.failure && this.#closeIfShutdownNotice(frame)) return;
         const receiver = this.#receivers.peek();
         if (receiver === undefined) return this.#handleUnsolicited(frame);
-        if (receiver.message(frame)) this.#receivers.shift();
-        if (this.#receivers.length > 0) continue;
-        this.socket.unansweredBytes -= this.#requestBytes;
-        this.#requestBytes = 0;
-        if (this.#multiplexer !== undefined) return;
+        if (receiver.message(frame)) {
+          this.#receivers.shift();
+          this.socket.unansweredBytes -= this.#requestSizes.shift() ?? 0;
+        }
+        if (this.#multiplexer !== undefined && this.#receivers.length === 0) return;
       }
     } catch (error) {
       const isHttp = this.receivedBytes === bytes.length && String.fromCharCode(...bytes.subarray(0, 5)) === 'HTTP/';
@@ -313,6 +318,7 @@ export class WireConnection implements ConnectionHandlers {
 
   #markBroken(error: DqliteError): void {
     this.#error = error;
+    for (const size of this.#requestSizes.drain()) this.socket.#abandonedBytes += size;
     for (const receiver of this.#receivers.drain()) receiver.broken(error);
     this.#rawReceiver?.broken(error);
     this.onBroken?.();
