@@ -7,6 +7,8 @@ import { assert } from '../../base/lib/assert.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import {
   SQLITE_AUTH,
+  SQLITE_BUSY,
+  SQLITE_CONSTRAINT,
   SQLITE_CONSTRAINT_COMMITHOOK,
   SQLITE_DONE,
   SQLITE_ERROR,
@@ -107,6 +109,9 @@ const DOUBLE_QUOTED_STRINGS = [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL];
 
 const DOUBLE_QUOTE = 0x22;
 
+/** The errors that no failed read or allocation can cause. */
+const ROUTINE_FAILURES: ReadonlySet<number> = new Set([SQLITE_BUSY, SQLITE_CONSTRAINT]);
+
 /** The savepoint around a single statement. */
 const SAVEPOINT_SQL = {
   begin: 'SAVEPOINT dqlite_statement',
@@ -132,6 +137,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly #changesPointer: Pointer;
   readonly #totalChangesPointer: Pointer;
   readonly #analysis: StatementAnalysis;
+  /** Whether the full-text tables must be reconnected before the next statement. */
+  #hasStaleFullText = false;
   /** Whether internal SQL is running, which bypasses the authorizer. */
   #bypassesAuthorizer = true;
   #hasSetSecureDelete = false;
@@ -663,6 +670,24 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const { flags } = this;
     this.execute('PRAGMA writable_schema=RESET');
     this.flags = flags;
+  }
+
+  /**
+   * If FTS5 cannot read its row and token totals, SQLite rolls the transaction back, and FTS5 then caches totals of zero. The
+   * next write would store them (design rules, "Reconnect the full-text tables after a failed write").
+   */
+  onWriteFailed(code: number): void {
+    if (!this.hasFullTextTables || !this.autocommit || ROUTINE_FAILURES.has(code & 0xff)) return;
+    // A trial run fails for each missing page, and its connection never commits.
+    if (this.sqlite.vfs.mayReadPage === undefined) this.#hasStaleFullText = true;
+  }
+
+  /** This cannot run right after the failure, because it would replace SQLite's error message. */
+  recoverFromFailedWrite(): number {
+    if (!this.#hasStaleFullText) return SQLITE_OK;
+    const error = catchSqlError(() => this.sqlite.withoutDeadline(() => this.invalidateSchema()));
+    this.#hasStaleFullText = error !== undefined;
+    return error?.code ?? SQLITE_OK;
   }
 
   #findVirtualTables(): void {

@@ -8,7 +8,18 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { SQLITE_BUSY_SNAPSHOT, SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlConnection } from './index.ts';
-import { checkIntegrity, commitAll, isClean, numbers, run, stateOf, value, World } from './sqlite.test.helpers.ts';
+import {
+  checkIntegrity,
+  commitAll,
+  isClean,
+  numbers,
+  prepare,
+  run,
+  stateOf,
+  stepAll,
+  value,
+  World,
+} from './sqlite.test.helpers.ts';
 import type { CallbackName } from './vfs.ts';
 
 interface Script {
@@ -210,4 +221,39 @@ for (const [name, script] of Object.entries(scripts)) {
     assert.ok(faults > 30, `${faults} faults`);
     world.closeAndCheck();
   });
+}
+
+const FULL_TEXT_SCHEMAS = {
+  'a full-text table': { index: 't', schema: 'CREATE VIRTUAL TABLE t USING fts5(k)' },
+  'a full-text index with a trigger': {
+    index: 'words',
+    schema: `CREATE TABLE t(k); CREATE VIRTUAL TABLE words USING fts5(k, content = t);
+    CREATE TRIGGER added AFTER INSERT ON t BEGIN INSERT INTO words(rowid, k) VALUES (new.rowid, new.k); END`,
+  },
+};
+
+for (const [name, { index, schema }] of Object.entries(FULL_TEXT_SCHEMAS)) {
+  for (const sql of ["INSERT INTO t VALUES ('failed')", "BEGIN; INSERT INTO t VALUES ('failed'); COMMIT"]) {
+    test(`${name} keeps its totals whichever read fails in ${sql}`, () => {
+      let nth = 1;
+      for (; ; nth++) {
+        const { sqlite } = world.renew();
+        const [connection, other] = [world.connect(), world.connect()];
+        run(connection, `${schema}; INSERT INTO t VALUES ('first')`);
+        const cached = prepare(connection, "INSERT INTO t VALUES ('last')");
+        // This empties the first connection's page cache.
+        run(other, "INSERT INTO t VALUES ('second')");
+        let count = 0;
+        sqlite.vfs.faultHook = called => (called === 'read' && ++count === nth ? SQLITE_IOERR : undefined);
+        const error = execute(connection, sql);
+        sqlite.vfs.faultHook = undefined;
+        if (count < nth) break;
+        assert.notEqual(error, undefined);
+        stepAll(cached);
+        const check = `INSERT INTO ${index}(${index}, rank) VALUES ('integrity-check', 1)`;
+        assert.equal(execute(other, check)?.message, undefined, `read ${nth} fails`);
+      }
+      assert.ok(nth > 3, `${nth} reads`);
+    });
+  }
 }

@@ -1,6 +1,6 @@
 /** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
 
-import { SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { addsData } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
 import { STMT_MAY_WRITE, STMT_ONLY_TEMPORARY } from './authorizer.ts';
@@ -34,6 +34,10 @@ export interface StatementOwner {
   readonly statements: { delete(statement: object): boolean };
   /** Makes callbacks refer to this connection. */
   activate(): void;
+  /** Called when a step of a statement that may write has failed with this code. */
+  onWriteFailed(code: number): void;
+  /** Called before a statement's first step. Returns SQLITE_OK, or the error code for that step. */
+  recoverFromFailedWrite(): number;
 }
 
 /** The cost of a statement. The counts cover its latest execution, which may still be running. */
@@ -135,6 +139,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   /** Returns SQLITE_ROW, SQLITE_DONE or an extended error code. */
   step(): number {
     if (!this.#isRunning) {
+      const code = this.connection.recoverFromFailedWrite();
+      if (code !== SQLITE_OK) return code;
       this.#clearCounts();
       this.#isRunning = this.#hasCounts = true;
       if (this.needsLock) this.connection.file.recordWrite((this.#addsData ??= addsData(this.sql)));
@@ -153,7 +159,10 @@ export class CompiledStatement<Owner extends StatementOwner> {
       : this.#stepWithSearch();
     sqlite.isTimeLimited = false;
     if (code === SQLITE_ROW) this.#rows++;
-    else this.#isRunning = false;
+    else {
+      this.#isRunning = false;
+      if (code !== SQLITE_DONE && !this.isReadOnly) this.connection.onWriteFailed(code);
+    }
     return code;
   }
 
