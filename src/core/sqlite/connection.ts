@@ -7,9 +7,8 @@ import { assert } from '../../base/lib/assert.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import {
   SQLITE_AUTH,
-  SQLITE_BUSY,
-  SQLITE_CONSTRAINT,
   SQLITE_CONSTRAINT_COMMITHOOK,
+  SQLITE_CORRUPT,
   SQLITE_DONE,
   SQLITE_ERROR,
   SQLITE_FULL,
@@ -109,8 +108,14 @@ const DOUBLE_QUOTED_STRINGS = [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL];
 
 const DOUBLE_QUOTE = 0x22;
 
-/** The errors that no failed read or allocation can cause. */
-const ROUTINE_FAILURES: ReadonlySet<number> = new Set([SQLITE_BUSY, SQLITE_CONSTRAINT]);
+/** The errors with which a failed read or allocation can end a statement. */
+const RESOURCE_ERRORS: ReadonlySet<number> = new Set([
+  SQLITE_CORRUPT,
+  SQLITE_FULL,
+  SQLITE_INTERRUPT,
+  SQLITE_IOERR,
+  SQLITE_NOMEM,
+]);
 
 /** The savepoint around a single statement. */
 const SAVEPOINT_SQL = {
@@ -677,17 +682,21 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    * next write would store them (design rules, "Reconnect the full-text tables after a failed write").
    */
   onWriteFailed(code: number): void {
-    if (!this.hasFullTextTables || !this.autocommit || ROUTINE_FAILURES.has(code & 0xff)) return;
+    if (!this.hasFullTextTables || !this.autocommit || !RESOURCE_ERRORS.has(code & 0xff)) return;
     // A trial run fails for each missing page, and its connection never commits.
     if (this.sqlite.vfs.mayReadPage === undefined) this.#hasStaleFullText = true;
   }
 
-  /** This cannot run right after the failure, because it would replace SQLite's error message. */
+  /** This replaces SQLite's error message, so the failed statement's error must have been read. */
   recoverFromFailedWrite(): number {
     if (!this.#hasStaleFullText) return SQLITE_OK;
-    const error = catchSqlError(() => this.sqlite.withoutDeadline(() => this.invalidateSchema()));
-    this.#hasStaleFullText = error !== undefined;
-    return error?.code ?? SQLITE_OK;
+    const reload = (): void => {
+      this.invalidateSchema();
+      this.#hasStaleFullText = false;
+      // Parse it now. A later parse could exceed a statement's time limit, or make a deferred transaction read too early.
+      this.readSchema();
+    };
+    return catchSqlError(() => this.sqlite.withoutDeadline(reload))?.code ?? SQLITE_OK;
   }
 
   #findVirtualTables(): void {

@@ -257,3 +257,32 @@ for (const [name, { index, schema }] of Object.entries(FULL_TEXT_SCHEMAS)) {
     });
   }
 }
+
+/** Returns a connection with a full-text table whose last write has failed, and a BEGIN that it had compiled earlier. */
+function afterFailedWrite() {
+  const { sqlite } = world.renew();
+  const [connection, other] = [world.connect(), world.connect()];
+  run(other, 'CREATE VIRTUAL TABLE words USING fts5(k); CREATE TABLE t(k)');
+  const [begin, failing] = [prepare(connection, 'BEGIN'), prepare(connection, 'INSERT INTO t VALUES (1)')];
+  sqlite.vfs.faultHook = called => (called === 'read' ? SQLITE_IOERR : undefined);
+  assert.equal(failing.step(), SQLITE_IOERR);
+  sqlite.vfs.faultHook = undefined;
+  failing.finalize();
+  return { connection, other, begin };
+}
+
+test('a setting can be changed right after a failed write', () => {
+  const { connection } = afterFailedWrite();
+  run(connection, 'PRAGMA recursive_triggers = ON');
+  assert.equal(Number(value(connection, 'PRAGMA recursive_triggers')), 1);
+});
+
+test('a deferred transaction after a failed write reads nothing until its first statement runs', () => {
+  const { connection, other, begin } = afterFailedWrite();
+  stepAll(begin);
+  const insert = prepare(connection, 'INSERT INTO t VALUES (2)');
+  run(other, 'INSERT INTO t VALUES (3)');
+  stepAll(insert);
+  run(connection, 'COMMIT');
+  assert.equal(value(other, 'SELECT group_concat(k) FROM t'), '3,2');
+});

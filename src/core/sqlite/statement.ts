@@ -36,7 +36,7 @@ export interface StatementOwner {
   activate(): void;
   /** Called when a step of a statement that may write has failed with this code. */
   onWriteFailed(code: number): void;
-  /** Called before a statement's first step. Returns SQLITE_OK, or the error code for that step. */
+  /** Called when a statement ends, and again before the next one in case that has failed. Returns a result code. */
   recoverFromFailedWrite(): number;
 }
 
@@ -217,7 +217,9 @@ export class CompiledStatement<Owner extends StatementOwner> {
   reset(): number {
     this.#isRunning = false;
     this.connection.activate();
-    return this.connection.sqlite.exports.sqlite3_reset(this.pointer);
+    const code = this.connection.sqlite.exports.sqlite3_reset(this.pointer);
+    this.connection.recoverFromFailedWrite();
+    return code;
   }
 
   /** Whether a FAIL clause has ended the statement, so that SQLite keeps its earlier changes. Valid until `reset`. */
@@ -262,6 +264,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.connection.activate();
     this.connection.statements.delete(this);
     this.connection.sqlite.exports.sqlite3_finalize(this.pointer);
+    this.connection.recoverFromFailedWrite();
   }
 
   /** Returns the name of a parameter with its prefix, such as `:name` or `?3`; undefined for a `?` or an unused number. */
