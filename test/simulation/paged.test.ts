@@ -17,14 +17,15 @@ const UPKEEP = ['cold reads', 'spilled transactions', 'flushes', 'root files', '
 const SHRINKING = ['relocations', 'page file truncations'];
 const TRANSFERS = ['root files sent', 'databases received into the page file'];
 
-/** Runs seeds until all these events have happened. */
+/** Runs at least `minSeeds` seeds, and continues until all these events have happened. */
 async function runUntilSeen(
   kind: keyof typeof RUNS,
   options: SimulationOptions,
   events: readonly string[],
+  minSeeds = 1,
 ): Promise<void> {
   let missing = events;
-  for (let { seed } = options; missing.length > 0; seed++) {
+  for (let { seed } = options; missing.length > 0 || seed < options.seed + minSeeds; seed++) {
     assert.ok(seed < options.seed + MAX_SEEDS, `never seen: ${missing.join(', ')}`);
     const { failure, counts } = await RUNS[kind]({ ...options, seed, paged: true });
     const command = `npm run sim -- --kind ${kind} --seed ${seed} --steps ${options.steps} --paged`;
@@ -58,16 +59,18 @@ test('a cluster with failing page files keeps all acknowledged writes, and all n
     'EIO in page file reads',
   ]));
 
-fullTest('a cluster with unreliable background fetches keeps all acknowledged writes, and no canceled ones', () =>
-  runUntilSeen('prefetch', { seed: 1, steps: 6 }, [
+fullTest('a cluster with unreliable background fetches keeps all acknowledged writes, and no canceled ones', () => {
+  const events = [
     'fetched slots',
     'failed fetches',
     'slots reused during a fetch',
     'writes canceled during a fetch',
     'leaders deposed during a fetch',
     'flushes that fetch page tables',
-  ]),
-);
+  ];
+  // A seed cancels about one write, and a single one can fail to show that canceled writes run.
+  return runUntilSeen('prefetch', { seed: 1, steps: 6 }, events, 4);
+});
 
 test('a cluster keeps all acknowledged writes while its members defragment their page files', t => {
   forceDefragmentation(t);
