@@ -51,7 +51,7 @@ const WRITE_MS = 30_000;
 /** A hung runner holds the write lock for up to 6 s, so a series of them could use up `WRITE_MS`. None begins after this. */
 const SETTLE_HANGS_MS = WRITE_MS / 2;
 /** A runner that hangs while it is idle fails its next read only after the watchdog's start timeout of 60 s. */
-const INTEGRITY_CHECK_MS = 65_000;
+const IDLE_HANG_MS = 65_000;
 /** A repair can be abandoned and retried, with pauses of 30 s. */
 const REPAIR_MS = 200_000;
 const HOUR_MS = 3_600_000;
@@ -334,9 +334,11 @@ class ClusterSimulation {
     // A client that waits for a powered-off machine eventually detects it.
     world.clientHost.net.resetConnections();
     this.#hangsEndMs = world.scheduler.nowMs + SETTLE_HANGS_MS;
-    await world.answered(this.#write(), 'a write to a cluster that is well', WRITE_MS);
+    // The read that meets a hung idle runner may belong to the transaction that holds the write lock.
+    const writeMs = WRITE_MS + ('hanging runner' in this.counts ? IDLE_HANG_MS : 0);
+    await world.answered(this.#write(), 'a write to a cluster that is well', writeMs);
     this.#hangsEndMs = Infinity;
-    const checked = await world.answered(world.checkIntegrity(DATABASES[0]!), 'integrity_check', INTEGRITY_CHECK_MS);
+    const checked = await world.answered(world.checkIntegrity(DATABASES[0]!), 'integrity_check', IDLE_HANG_MS);
     this.#count('integrity checks', checked);
   }
 
