@@ -729,7 +729,8 @@ test('undo creates an index after its commit if building it would exceed the tim
   });
   await assert.rejects(
     scene.db.transaction(async tx => {
-      await tx.sql`INSERT INTO large VALUES (${new Uint8Array(17_000_000)})`;
+      // This drops the record. A slow statement would move the transaction before that.
+      await tx.exec('INSERT INTO large VALUES (1)');
       await tx.exec('CREATE INDEX other ON t (length(hex(zeroblob(100000 + a))))');
     }),
     /maxStepMs/,
