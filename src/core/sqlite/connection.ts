@@ -679,7 +679,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   /**
    * If FTS5 cannot read its row and token totals, SQLite rolls the transaction back, and FTS5 then caches totals of zero. The
-   * next write would store them (design rules, "Reconnect the full-text tables after a failed write").
+   * next write would store them (design rules, "The page store and its VFS").
    */
   onWriteFailed(code: number): void {
     if (!this.hasFullTextTables || !this.autocommit || !RESOURCE_ERRORS.has(code & 0xff)) return;
