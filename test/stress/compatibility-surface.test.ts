@@ -58,19 +58,20 @@ function has(all: ReadonlyMap<string, Declared>, name: string, member: string): 
   return declared !== undefined && (declared.members.has(member) || declared.parents.some(up => has(all, up, member)));
 }
 
+const currentPages = apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true });
+const current = declarations([...currentPages.values()].join('\n'));
+
 for (const release of RELEASES) {
   const { version } = release;
 
   const releaseTest = gateTestIf(release === LAST_RELEASE);
   releaseTest(`every API declaration of version ${version} still exists`, () => {
-    const pages = apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true });
-    const now = declarations([...pages.values()].join('\n'));
     const gone: string[] = [];
     const before = declarations(referenceIn(releaseFolder(release)));
     assert.ok(before.size > 20, `${before.size} declarations were found`);
     for (const [name, { members }] of before) {
-      if (!now.has(name)) gone.push(name);
-      for (const member of members) if (!has(now, name, member)) gone.push(`${name}.${member}`);
+      if (!current.has(name)) gone.push(name);
+      for (const member of members) if (!has(current, name, member)) gone.push(`${name}.${member}`);
     }
     assert.deepEqual(
       gone.filter(name => !CORRECTED.has(name)),

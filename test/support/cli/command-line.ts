@@ -43,6 +43,8 @@ export class CommandLine {
     this.#child.process.stdin.write(`${JSON.stringify(request)}\n`);
     const prefix = `answer ${this.#count++} `;
     const line = await this.#child.line(new RegExp(`^${prefix}`), deadlineMs);
+    // Each wait copies and searches all the output, which would take gigabytes after thousands of commands.
+    this.#child.stdout = this.#child.stdout.replace(`${line}\n`, '');
     return JSON.parse(line.slice(prefix.length)) as Finished;
   }
 }
