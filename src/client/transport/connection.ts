@@ -78,7 +78,7 @@ export class WireConnection implements ConnectionHandlers {
   receivedBytes = 0;
   /** The request bytes of all channels that this socket may still be sending. */
   unansweredBytes = 0;
-  /** For each receiver, the part of `unansweredBytes` that has arrived once the server responds. */
+  /** For each receiver, the bytes to subtract from `unansweredBytes` when its response is complete. */
   readonly #requestSizes = new Queue<number>();
   /** The bytes of this socket's requests that will get no response. The next request follows them, and counts them as its own. */
   #abandonedBytes = 0;

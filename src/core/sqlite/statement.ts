@@ -36,7 +36,7 @@ export interface StatementOwner {
   activate(): void;
   /** Called when a step of a statement that may write has failed with this code. */
   onWriteFailed(code: number): void;
-  /** Called when a statement ends, and again before the next one in case that has failed. Returns a result code. */
+  /** Discards state that a failed write has left stale, and returns a result code. Called before and after each statement. */
   recoverFromFailedWrite(): number;
 }
 
