@@ -18,10 +18,29 @@ test('SQL never costs the cluster its leader, and the runbook restores writes', 
   }
 });
 
-fullTest('no flush takes the room of a running snapshot', async () => {
-  const { failure, counts } = await simulateDisks({ seed: 64 });
-  assert.deepEqual([failure, counts['replaced members']], [undefined, undefined]);
-});
+for (const [diskMib, isFlushed] of [
+  [60, false],
+  [4000, true],
+] as const) {
+  test(`on a disk of ${diskMib} MiB, ${isFlushed ? 'a' : 'no'} flush starts beside a running snapshot`, () => {
+    const world = new DiskWorld({ seed: 1, size: 1, engine: { flushBytes: 4 * MIB } });
+    return world.runOn([diskMib], async () => {
+      const { host, replica } = world.leader!;
+      const insert = async (mib: number): Promise<void> => {
+        for (let done = 0; done < mib; done++) await world.require('INSERT', () => world.insert(ROWS_PER_MIB));
+        await world.sleep(2000);
+      };
+      host.files.delay({ kinds: ['create'], file: /snapshot-/, ms: 20_000 });
+      await insert(13);
+      const { slots } = replica!.log.pages!.file;
+      const slotsBefore = slots.count;
+      assert.ok(slotsBefore * PAGE_SIZE > 11 * MIB, 'a snapshot has flushed its pages');
+      await insert(8);
+      assert.equal(replica!.log.snapshot, undefined, 'the snapshot is still running');
+      assert.equal(slots.count > slotsBefore, isFlushed);
+    });
+  });
+}
 
 for (const hasArchive of [false, true]) {
   test(`deletes wait briefly for a voter whose snapshots are late, ${hasArchive ? 'with' : 'without'} an archive`, () => {
