@@ -27,6 +27,7 @@ import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { seeds } from '../support/seeds.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { repetitions } from '../support/gate.ts';
 
 const LAYOUTS = ['', 'auto_vacuum = FULL', 'auto_vacuum = INCREMENTAL', 'page_size = 512', 'page_size = 65536'];
 
@@ -134,7 +135,7 @@ async function roundTrip(scene: Scene, name: string, layout: string, parts: read
 
 test('random databases survive import, export, the automatic import of replicated files, undo, fork, restore and .dump', async t => {
   const scene = await start(t, temporaryDirectory(t));
-  for (const seed of seeds(8)) {
+  for (const seed of seeds(repetitions(8, { gate: 3 }))) {
     const random = new SeededRandom(seed);
     const parts = randomParts(random, seed);
     await roundTrip(scene, `${seed}.db`, random.pick(LAYOUTS), parts).catch((error: unknown) => {

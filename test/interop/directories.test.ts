@@ -11,6 +11,7 @@ import { until } from '../support/wait.ts';
 import { dqliteNode, serve, serveAndFail } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
+import { gateTestIf } from '../support/gate.ts';
 
 before(() => needPrograms('dqlite-demo'));
 
@@ -66,7 +67,8 @@ for (const [name, args] of [
   ['with dqlite-node snapshots', SNAPSHOTS],
   ['from the log alone', []],
 ] as const) {
-  test(`dqlite-node and C dqlite alternate on one data directory four times, ${name}`, async t => {
+  const variantTest = gateTestIf(args === SNAPSHOTS);
+  variantTest(`dqlite-node and C dqlite alternate on one data directory four times, ${name}`, async t => {
     const where = await place(t);
     const turn = newTurn();
     for (const [endOfOurs, endOfTheirs] of [

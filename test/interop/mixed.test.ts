@@ -19,6 +19,7 @@ import type { ServedNode } from '../support/cluster/serve.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until, within } from '../support/wait.ts';
+import { fullTest } from '../support/gate.ts';
 
 before(() => needPrograms('dqlite', 'dqlite-demo', 'sqlite3'));
 
@@ -105,22 +106,25 @@ test('a client multiplexes its connections only while a dqlite-node member leads
   }
 });
 
-test('with one C node and two dqlite-node members, leadership moves both ways by transfer and by kill -9', async t => {
-  const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
-  const [first, c, second] = cluster.members;
-  assert.ok(first !== undefined && c !== undefined && second !== undefined);
-  const db = await cluster.client('x.db');
-  await db.exec(NOTE);
-  await write(db, 'ours leads');
-  await cluster.transfer(c);
-  await write(db, 'C leads');
-  await cluster.sameEverywhere('x.db');
-  await cluster.kill(c);
-  await write(db, 'C is dead');
-  assert.equal((await cluster.leader()).kind, 'ours');
-  assert.deepEqual(await noted(db), ['ours leads', 'C leads', 'C is dead']);
-  await cluster.sameEverywhere('x.db');
-});
+fullTest(
+  'with one C node and two dqlite-node members, leadership moves both ways by transfer and by kill -9',
+  async t => {
+    const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
+    const [first, c, second] = cluster.members;
+    assert.ok(first !== undefined && c !== undefined && second !== undefined);
+    const db = await cluster.client('x.db');
+    await db.exec(NOTE);
+    await write(db, 'ours leads');
+    await cluster.transfer(c);
+    await write(db, 'C leads');
+    await cluster.sameEverywhere('x.db');
+    await cluster.kill(c);
+    await write(db, 'C is dead');
+    assert.equal((await cluster.leader()).kind, 'ours');
+    assert.deepEqual(await noted(db), ['ours leads', 'C leads', 'C is dead']);
+    await cluster.sameEverywhere('x.db');
+  },
+);
 
 test('once() takes effect exactly once, even when a C leader is killed', async t => {
   const cluster = await MixedCluster.start(t, ['c', 'ours', 'ours']);
@@ -165,7 +169,7 @@ test('C nodes are replaced one by one with dqlite-node members while clients wri
   for (const database of databases) await cluster.sameEverywhere(database);
 });
 
-test('C nodes are replaced in place, with the first replaced node as the leader', async t => {
+fullTest('C nodes are replaced in place, with the first replaced node as the leader', async t => {
   const cluster = await MixedCluster.start(t, ['c', 'c', 'c']);
   const db = await cluster.client('x.db');
   await db.exec(NOTE);

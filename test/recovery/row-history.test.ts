@@ -30,6 +30,7 @@ import { ask } from '../support/http/http.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
+import { fullTest } from '../support/gate.ts';
 
 const lastEntry = async (db: Client): Promise<number> => Number((await db.token()).split(/[-_]/)[1]);
 
@@ -43,50 +44,53 @@ async function mergeAll(archive: Archive): Promise<void> {
   await reader.objects.remove(chain.map(({ object }) => object.path));
 }
 
-test('the history for a database name pattern matches the history of each database, despite multi-part commits, forks and deletions', async t => {
-  const [random, to] = [randomStreamFor(1, 'many histories'), temporaryDirectory(t)];
-  const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 32 * 1024 } });
-  const [{ servers }, commandLine] = [cluster, new CommandLine(t)];
-  const names = ['tenant-0', 'tenant-1', 'tenant-2', 'tenant-copy-0', 'tenant-copy-1'];
-  const clients = await Promise.all([...names.slice(0, 3), 'other'].map(name => cluster.client(name)));
-  const statements = [
-    'INSERT INTO t VALUES (randomblob(200000))',
-    'INSERT INTO t VALUES (1), (2)',
-    'UPDATE t SET body = randomblob(length(body))',
-    'DELETE FROM t WHERE rowid % 2',
-  ];
-  await Promise.all(clients.map(db => db.exec('CREATE TABLE t (body)')));
-  for (const copy of names.slice(3)) {
-    const writes = clients.map(async db => {
-      for (let i = 0; i < 6; i++) await db.exec(random.pick(statements));
-    });
-    assert.equal((await commandLine.run(['fork', '-s', servers.join(), 'tenant-0', '--as', copy])).code, 0);
-    await Promise.all(writes);
-    clients.push(await cluster.client(copy));
-  }
-  await clients[1]!.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
-  const last = await lastEntry(clients[0]!);
-  const expected: HistoryEntry[] = [];
-  for (const database of names)
-    for await (const entry of listHistory({ servers }, database)) expected.push({ database, ...entry });
-  expected.sort((a, b) => b.entry - a.entry);
-  const { stdout } = await commandLine.run(['history', '-s', servers.join(), '--match', 'tenant-?', '--limit', '1']);
-  assert.match(stdout, new RegExp(`^entry ${last}, .*, tenant-1: .*\\nFor earlier commits`));
-  await cluster.members[0]!.node.close();
-  for (const isMerged of [false, true]) {
-    if (isMerged)
-      await mergeAll(await openArchive({ host: nodejsHost(), place: { to }, cluster: undefined, secrets: [] }));
-    for (const since of [0, random.below(last), random.below(last)]) {
-      const found: HistoryEntry[] = [];
-      for await (const entry of listHistory({ archive: to, at: last }, { match: 'tenant-*' }, { since }))
-        found.push(entry);
-      assert.deepEqual(
-        found,
-        expected.filter(({ entry }) => entry >= since),
-      );
+fullTest(
+  'the history for a database name pattern matches the history of each database, despite multi-part commits, forks and deletions',
+  async t => {
+    const [random, to] = [randomStreamFor(1, 'many histories'), temporaryDirectory(t)];
+    const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 32 * 1024 } });
+    const [{ servers }, commandLine] = [cluster, new CommandLine(t)];
+    const names = ['tenant-0', 'tenant-1', 'tenant-2', 'tenant-copy-0', 'tenant-copy-1'];
+    const clients = await Promise.all([...names.slice(0, 3), 'other'].map(name => cluster.client(name)));
+    const statements = [
+      'INSERT INTO t VALUES (randomblob(200000))',
+      'INSERT INTO t VALUES (1), (2)',
+      'UPDATE t SET body = randomblob(length(body))',
+      'DELETE FROM t WHERE rowid % 2',
+    ];
+    await Promise.all(clients.map(db => db.exec('CREATE TABLE t (body)')));
+    for (const copy of names.slice(3)) {
+      const writes = clients.map(async db => {
+        for (let i = 0; i < 6; i++) await db.exec(random.pick(statements));
+      });
+      assert.equal((await commandLine.run(['fork', '-s', servers.join(), 'tenant-0', '--as', copy])).code, 0);
+      await Promise.all(writes);
+      clients.push(await cluster.client(copy));
     }
-  }
-});
+    await clients[1]!.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
+    const last = await lastEntry(clients[0]!);
+    const expected: HistoryEntry[] = [];
+    for (const database of names)
+      for await (const entry of listHistory({ servers }, database)) expected.push({ database, ...entry });
+    expected.sort((a, b) => b.entry - a.entry);
+    const { stdout } = await commandLine.run(['history', '-s', servers.join(), '--match', 'tenant-?', '--limit', '1']);
+    assert.match(stdout, new RegExp(`^entry ${last}, .*, tenant-1: .*\\nFor earlier commits`));
+    await cluster.members[0]!.node.close();
+    for (const isMerged of [false, true]) {
+      if (isMerged)
+        await mergeAll(await openArchive({ host: nodejsHost(), place: { to }, cluster: undefined, secrets: [] }));
+      for (const since of [0, random.below(last), random.below(last)]) {
+        const found: HistoryEntry[] = [];
+        for await (const entry of listHistory({ archive: to, at: last }, { match: 'tenant-*' }, { since }))
+          found.push(entry);
+        assert.deepEqual(
+          found,
+          expected.filter(({ entry }) => entry >= since),
+        );
+      }
+    }
+  },
+);
 
 test('replaying row changes from any entry reproduces the rows of each later commit', async t => {
   const seed = FIRST_SEED;

@@ -1,17 +1,27 @@
 /** The exhaustive search of the consensus core. `LARGE_SEARCH=1` uses the large bounds. */
 
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import type { Patch } from '../../support/builds/patched-build.ts';
-import { fullTest } from '../../support/gate.ts';
+import { fullTest, gateTestIf } from '../../support/gate.ts';
 import { loadSearch } from './search/load.ts';
 import { SCENARIOS } from './search/scenarios.ts';
+
+const GATE_SCENARIOS: ReadonlySet<string> = new Set([
+  'witness: an armed pair',
+  'witness: the peer returns after a takeover',
+  'competing elections',
+  'fast failover',
+  'leadership transfer with leases',
+  'a voter has lost an entry',
+]);
 
 const isLarge = process.env['LARGE_SEARCH'] !== undefined;
 const search = await loadSearch({ after });
 
 for (const [name, scenario] of Object.entries(SCENARIOS)) {
-  test(`the exhaustive state search finds no safety violation: ${name}`, t => {
+  const scenarioTest = gateTestIf(GATE_SCENARIOS.has(name));
+  scenarioTest(`the exhaustive state search finds no safety violation: ${name}`, t => {
     const budget = { ...scenario.budget, ...(isLarge && scenario.large) };
     const { violation, ...counts } = search({ ...scenario, budget });
     t.diagnostic(JSON.stringify({ name, ...counts, budget }));

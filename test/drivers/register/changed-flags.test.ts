@@ -258,7 +258,7 @@ test('the advice for different copies of a file resolves the conflict', () => {
   assert.equal(conflictOf('right', 'right'), undefined);
 });
 
-test('two machines with diverged local files', async t => {
+fullTest('two machines with diverged local files', async t => {
   const machines = [await Machine.create(t), await Machine.create(t)] as const;
   const options = ['--join', machines.map(({ address }) => address).join(), ...ALL, '--replicate'];
   const start = (databases: string): void => {

@@ -11,6 +11,7 @@ import { FIRST_SEED } from '../../support/seeds.ts';
 import { ROOT } from '../../support/paths.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
+import { repetitions } from '../../support/gate.ts';
 import { GLOBS, localFiles, storedFiles } from './file-trees.ts';
 import { IDLE, Machine } from './files-machine.ts';
 
@@ -22,7 +23,7 @@ test('random file operations behave as in plain node:fs, and each is committed b
   const program = [
     path.join(ROOT, 'dist/test/drivers/register/random-files-process.js'),
     String(seed),
-    process.env['STEPS'] ?? '200',
+    process.env['STEPS'] ?? String(repetitions(200, { gate: 80 })),
   ];
   const [machine, plain] = [await Machine.create(t), temporaryDirectory(t)];
   const expected = await run(t, process.execPath, program, { cwd: plain });

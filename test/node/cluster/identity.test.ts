@@ -13,6 +13,7 @@ import { freePort } from '../../support/ports.ts';
 import { serve } from '../../support/cluster/serve.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
+import { gateTestIf } from '../../support/gate.ts';
 
 const DEADLINE_MS = 30_000;
 
@@ -48,29 +49,33 @@ async function tables(cluster: AnyCluster): Promise<unknown> {
 
 for (const isOld of [false, true]) {
   const which = isOld ? ', which has no identity' : '';
-  test(`two clusters stay separate when a member reuses the address of the other's dead member${which}`, async t => {
-    const [first, second] = await Promise.all([ServedCluster.start(t, 2), ServedCluster.start(t, 3)]);
-    await Promise.all([write(first, 'first'), write(second, 'second')]);
-    // The second cluster is down for a while, and one of its machines permanently.
-    for (const { server } of second.members) await server.kill();
-    const dead = second.members.pop()!;
-    const heir = await first.join(dead.address);
-    await write(first, 'first');
-    for (const member of second.members) {
-      if (isOld) forget(member);
-      await second.restart(member);
-    }
-    await write(second, 'second');
-    // The node restarts without a known leader, and is needed for a quorum.
-    for (const { server } of first.members) await server.kill();
-    await first.restart(heir);
-    await write(second, 'second');
-    await first.restart(first.members[0]!);
-    await write(first, 'first');
-    await first.restart(first.members[1]!);
-    await first.same('x.db');
-    assert.deepEqual([await tables(first), await tables(second)], [[{ name: 'first' }], [{ name: 'second' }]]);
-  });
+  const variantTest = gateTestIf(!isOld);
+  variantTest(
+    `two clusters stay separate when a member reuses the address of the other's dead member${which}`,
+    async t => {
+      const [first, second] = await Promise.all([ServedCluster.start(t, 2), ServedCluster.start(t, 3)]);
+      await Promise.all([write(first, 'first'), write(second, 'second')]);
+      // The second cluster is down for a while, and one of its machines permanently.
+      for (const { server } of second.members) await server.kill();
+      const dead = second.members.pop()!;
+      const heir = await first.join(dead.address);
+      await write(first, 'first');
+      for (const member of second.members) {
+        if (isOld) forget(member);
+        await second.restart(member);
+      }
+      await write(second, 'second');
+      // The node restarts without a known leader, and is needed for a quorum.
+      for (const { server } of first.members) await server.kill();
+      await first.restart(heir);
+      await write(second, 'second');
+      await first.restart(first.members[0]!);
+      await write(first, 'first');
+      await first.restart(first.members[1]!);
+      await first.same('x.db');
+      assert.deepEqual([await tables(first), await tables(second)], [[{ name: 'first' }], [{ name: 'second' }]]);
+    },
+  );
 }
 
 test("a new member ignores another cluster's leader that keeps contacting its reused address", async t => {

@@ -19,7 +19,7 @@ import { repetitions } from '../../support/gate.ts';
 
 const WAIT_MS = 30_000;
 /** How often a node loses its disk: `WIPES=50 npm test -- cluster/join` for a longer run. */
-const WIPES = Number(process.env['WIPES'] ?? repetitions(3, { gate: 2 }));
+const WIPES = Number(process.env['WIPES'] ?? repetitions(3, { gate: 1 }));
 
 async function clientOf(t: TestContext, { addresses }: JoiningCluster): Promise<Client> {
   const client = await connect({ servers: addresses, database: 'x.db', acquireTimeoutMs: WAIT_MS });

@@ -12,6 +12,7 @@ import { StoppableProxy } from '../../support/cluster/stoppable-proxy.ts';
 import { SyncClient } from '../../support/sync/client.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
+import { fullTest } from '../../support/gate.ts';
 
 const VERSIONS = { 'this version': ROOT, '0.3.0': releaseFolder(releaseOf('0.3.0')) };
 /** A deposed leader that receives no messages steps down after 15 times this latency. */
@@ -78,26 +79,29 @@ test('a transaction does not run on the replica of a node that was deposed', asy
   assert.deepEqual(await application.run('PRAGMA integrity_check'), [['ok']]);
 });
 
-test('the leader rejects pages that a deposed version 0.3.0 node has shipped, and accepts the retried transaction', async t => {
-  const { application, heal } = await deposed(t, VERSIONS['0.3.0']);
-  const rejected = { code: 'SQLITE_ABORT_ROLLBACK', committed: false, message: /may not have been up to date/ };
-  await assert.rejects(application.transaction([INSERT, 'second']), rejected);
-  heal();
-  const isCommitted = (): Promise<boolean> =>
-    application.transaction([INSERT, 'second']).then(
-      () => true,
-      (error: { code: string }) => (assert.equal(error.code, rejected.code), false),
-    );
-  await until(isCommitted, 'the retry succeeds');
-  assert.deepEqual(await application.run(ALL), [['first'], ['acknowledged'], ['second']]);
-  assert.deepEqual(await application.run('PRAGMA integrity_check'), [['ok']]);
-});
+fullTest(
+  'the leader rejects pages that a deposed version 0.3.0 node has shipped, and accepts the retried transaction',
+  async t => {
+    const { application, heal } = await deposed(t, VERSIONS['0.3.0']);
+    const rejected = { code: 'SQLITE_ABORT_ROLLBACK', committed: false, message: /may not have been up to date/ };
+    await assert.rejects(application.transaction([INSERT, 'second']), rejected);
+    heal();
+    const isCommitted = (): Promise<boolean> =>
+      application.transaction([INSERT, 'second']).then(
+        () => true,
+        (error: { code: string }) => (assert.equal(error.code, rejected.code), false),
+      );
+    await until(isCommitted, 'the retry succeeds');
+    assert.deepEqual(await application.run(ALL), [['first'], ['acknowledged'], ['second']]);
+    assert.deepEqual(await application.run('PRAGMA integrity_check'), [['ok']]);
+  },
+);
 
 for (const [leader, other] of [
   ['this version', '0.3.0'],
   ['0.3.0', 'this version'],
 ] as const) {
-  test(`primary and secondary processes of ${other} ship pages to a leader of ${leader}`, async t => {
+  fullTest(`primary and secondary processes of ${other} ship pages to a leader of ${leader}`, async t => {
     const join = await addresses(2);
     const [first, second] = join.map(address => ({ address, join, directory: temporaryDirectory(t) }));
     const primaries = [new SyncClient(t, first!, VERSIONS[leader]), new SyncClient(t, second!, VERSIONS[other])];

@@ -22,7 +22,7 @@ import {
   versionWithoutRights,
 } from '../../support/builds/earlier-versions.ts';
 import { until } from '../../support/wait.ts';
-import { gateTestIf } from '../../support/gate.ts';
+import { fullTest, gateTestIf } from '../../support/gate.ts';
 
 const DEADLINE_MS = 60_000;
 const TABLE_OF_3000 = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 3000) SELECT i FROM n';
@@ -204,7 +204,7 @@ test('two voters with a witness are upgraded from the last release under load, a
   );
 });
 
-test('with a member that cannot enforce permissions, enabling them fails or status reports the risk', async t => {
+fullTest('with a member that cannot enforce permissions, enabling them fails or status reports the risk', async t => {
   const old = versionWithoutRights();
   if (old === undefined) return t.skip('this copy of the repository does not have the commit');
   const oldMain = mainOf(old);
@@ -250,7 +250,7 @@ test('with a member that cannot enforce permissions, enabling them fails or stat
   await until(async () => (await query()).status === 403, 'it is refused', DEADLINE_MS);
 });
 
-test('version 0.1.0 gets a snapshot instead of the parts of large transactions', async t => {
+fullTest('version 0.1.0 gets a snapshot instead of the parts of large transactions', async t => {
   const old = version010();
   if (old === undefined) return t.skip('this copy of the repository does not have the commit of version 0.1.0');
   const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
