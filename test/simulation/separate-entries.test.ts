@@ -75,7 +75,8 @@ async function simulate(seed: number): Promise<void> {
       await fault;
     }
     await world.sleep(RECOVERY_MS);
-    assert.deepEqual(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }]);
+    // A power loss after the last write leaves a dead connection. The client retries a SELECT then, but not a PRAGMA.
+    assert.deepEqual(await db.query('SELECT * FROM pragma_integrity_check'), [{ integrity_check: 'ok' }]);
     await db.exec('INSERT INTO t VALUES (-1, NULL)');
     await consuming;
     await db.close();
