@@ -102,6 +102,11 @@ test('a starved leader transfers leadership if it has a working majority, and re
     assert.equal(actionsOf({}, voters, decideOnStarvation)[0], '0 s: starved-without-quorum, resign');
 });
 
+test('a starved leader resigns if a log write has outlasted two late ticks', () => {
+  const actionAfter = (stallMs: number) => actionsOf({ stallMs, hangMs: 4500 }, both({}), decideOnStarvation)[0];
+  assert.deepEqual([1500, 3000].map(actionAfter), ['0 s: starved, transferToAny', '0 s: starved, resign']);
+});
+
 test('the pause between transfers doubles', () => {
   for (const decide of [decideOnTick, decideOnStarvation])
     assert.deepEqual(actionsOf(FAULTY, both({}), decide).map(Number.parseFloat), [0, 10, 30]);

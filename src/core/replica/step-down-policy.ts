@@ -124,7 +124,12 @@ export function decideOnStarvation(facts: LeaderFacts, memory: StepDownMemory): 
   }
   const starvationBackoff = afterHandover(memory.starvationBackoff, facts.nowMs);
   if (starvationBackoff === undefined) return { memory };
-  return { memory: { ...memory, starvationBackoff }, action: { kind: 'transferToAny', reason: 'starved' } };
+  // A transfer would wait for the stalled write. Late ticks count for little, so `isHung` would come too late.
+  const action: StepDownAction =
+    facts.stallMs >= facts.hangMs / 2
+      ? { kind: 'resign', reason: 'starved', detail: 'it gets too little CPU time, and its log is stalled' }
+      : { kind: 'transferToAny', reason: 'starved' };
+  return { memory: { ...memory, starvationBackoff }, action };
 }
 
 // --- Groups of voters -------------------------------------------------------------------------------------------

@@ -303,6 +303,17 @@ scenario(
 );
 
 scenario(
+  'a starved leader whose log hangs resigns, instead of starting a transfer',
+  { size: 3 },
+  async (world, leader) => {
+    pauseRepeatedly(leader, world, 2500, 20);
+    await world.sleep(700);
+    world.inject('hung log', leader);
+    await replaced(world, leader, 8000);
+  },
+);
+
+scenario(
   'a new leader whose majority needs its hung predecessor resigns after one election timeout',
   { size: 5 },
   async (world, leader) => {
