@@ -135,6 +135,11 @@ export class DedicatedStatements implements LockContinuation {
     return this.#movedWrite.interrupt();
   }
 
+  /** Handles an INTERRUPT that arrives while the request has yielded, as between the slices of a replay. */
+  deferInterrupt(): void {
+    if (this.#client.inTransaction && !this.#position.isAfterBegin) this.#movedWrite.movedTransaction.deferInterrupt();
+  }
+
   #runNextStatement(): NextAction {
     const client = this.#client;
     const response = this.#response;

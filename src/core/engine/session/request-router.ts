@@ -139,6 +139,7 @@ export class RequestRouter {
   interrupt(): 'stopped' | 'executed' {
     if (!this.mayCancelNow()) return 'executed';
     const { state } = this.response;
+    if (state === 'running') this.#dedicated?.deferInterrupt();
     if (state === 'draining') this.response.endStream(statementCanceled());
     else if (!this.#isStoppable && state !== 'waitingToRetry' && !this.waitsForPages) return 'executed';
     this.#dedicated?.stop();

@@ -25,6 +25,11 @@ const CASES: Record<string, (Statement | Request)[]> = {
   'a read after PRAGMA foreign_keys': [control('PRAGMA foreign_keys = ON'), slow(READ)],
   'a read after its first MiB of rows': [BEGIN, FIRST_WRITE, slow(LARGE_RESULT)],
   'a canceled read after a write': [BEGIN, FIRST_WRITE, { ...requestFor(slow(READ)), interruptAfterMs: 0 }],
+  'a read that is canceled while its optimistic transaction is replayed': [
+    control('BEGIN CONCURRENT'),
+    WRITE,
+    { ...requestFor(slow(read(`SELECT name, ${WORK} FROM pragma_table_info('log')`))), interruptAfterMs: 0 },
+  ],
   'a write after a bulk load': [BEGIN, ...BULK_LOAD, slow(WRITE)],
   'a write before a bulk load and a temporary table': [BEGIN, slow(WRITE, 'moderate'), ...BULK_LOAD, CREATE_TEMPORARY],
   'a move back on a busy machine': [
