@@ -49,6 +49,7 @@ function factsOf(leader: Leader, voters: readonly Voter[], nowMs: number): Leade
     hangMs: 4500,
     stallMs: 0,
     hasLongWrite: false,
+    isHandingOver: false,
     rejectsWrites: false,
     ...HEALTHY,
     ...leader,

@@ -47,6 +47,8 @@ export interface LeaderFacts extends Pick<VoterFacts, 'disk' | 'isDamaged'> {
   /** How long the log has been stalled. */
   readonly stallMs: number;
   readonly hasLongWrite: boolean;
+  /** Whether a transfer that it has begun because of starvation is still running. */
+  readonly isHandingOver: boolean;
   /** Whether a full disk has made it reject a write within an election timeout. */
   readonly rejectsWrites: boolean;
 }
@@ -122,14 +124,14 @@ export function decideOnStarvation(facts: LeaderFacts, memory: StepDownMemory): 
     const detail = 'it gets too little CPU time, and too few voters store its entries';
     return { memory, action: { kind: 'resign', reason: 'starved-without-quorum', detail } };
   }
-  const starvationBackoff = afterHandover(memory.starvationBackoff, facts.nowMs);
-  if (starvationBackoff === undefined) return { memory };
-  // A transfer would wait for the stalled write. Late ticks count for little, so `isHung` would come too late.
+  // A transfer waits for a stalled write. Late ticks count for little, so `isHung` would come too late.
   const action: StepDownAction =
     facts.stallMs >= facts.hangMs / 2
       ? { kind: 'resign', reason: 'starved', detail: 'it gets too little CPU time, and its log is stalled' }
       : { kind: 'transferToAny', reason: 'starved' };
-  return { memory: { ...memory, starvationBackoff }, action };
+  if (facts.isHandingOver) return action.kind === 'resign' ? { memory, action } : { memory };
+  const starvationBackoff = afterHandover(memory.starvationBackoff, facts.nowMs);
+  return starvationBackoff === undefined ? { memory } : { memory: { ...memory, starvationBackoff }, action };
 }
 
 // --- Groups of voters -------------------------------------------------------------------------------------------

@@ -22,6 +22,7 @@ export class StepDownMonitor {
   readonly #followers: FollowerMonitor;
   readonly #electionTimeoutMs: number;
   #memory = INITIAL_MEMORY;
+  #isHandingOver = false;
 
   constructor(node: LeadingNode, followers: FollowerMonitor, electionTimeoutMs: number) {
     this.#node = node;
@@ -72,6 +73,7 @@ export class StepDownMonitor {
       hangMs: disk.hangMs,
       stallMs: disk.stallMs,
       hasLongWrite: engine.writeRunners?.isBusy === true,
+      isHandingOver: this.#isHandingOver,
       rejectsWrites: (admission.lastRejection?.atMs ?? -Infinity) >= nowMs - this.#electionTimeoutMs,
     };
   }
@@ -104,7 +106,8 @@ export class StepDownMonitor {
         return this.#transferOrResign(action.to.id, action.reason);
       case 'transferToAny':
         node.logger.warn({}, 'this node gets too little processor time to lead: it hands over');
-        return node.transferLeadership(0n, () => {}, action.reason);
+        this.#isHandingOver = true;
+        return node.transferLeadership(0n, () => (this.#isHandingOver = false), action.reason);
     }
   }
 

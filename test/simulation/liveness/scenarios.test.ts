@@ -302,16 +302,15 @@ scenario(
   },
 );
 
-scenario(
-  'a starved leader whose log hangs resigns, instead of starting a transfer',
-  { size: 3 },
-  async (world, leader) => {
+// The leader detects its starvation after three pauses. In the later cases, it has begun a transfer before it notices the stall.
+for (const afterMs of [700, 2600, 5100]) {
+  scenario(`a starved leader resigns if its log hangs after ${afterMs} ms`, { size: 3 }, async (world, leader) => {
     pauseRepeatedly(leader, world, 2500, 20);
-    await world.sleep(700);
+    await world.sleep(afterMs);
     world.inject('hung log', leader);
-    await replaced(world, leader, 8000);
-  },
-);
+    await replaced(world, leader, 10_500);
+  });
+}
 
 scenario(
   'a new leader whose majority needs its hung predecessor resigns after one election timeout',
