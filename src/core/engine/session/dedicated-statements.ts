@@ -137,7 +137,7 @@ export class DedicatedStatements implements LockContinuation {
 
   /** Handles an INTERRUPT that arrives while the request has yielded, as between the slices of a replay. */
   deferInterrupt(): void {
-    if (this.#client.inTransaction && !this.#position.isAfterBegin) this.#movedWrite.movedTransaction.deferInterrupt();
+    this.#movedWrite.movedTransaction.deferInterrupt();
   }
 
   #runNextStatement(): NextAction {

@@ -135,7 +135,8 @@ export class MovedTransaction {
     );
     this.#step = step;
     this.#cancel = () => long.cancel(step);
-    if (this.#isInterrupted) this.#cancelAfterGracePeriod();
+    // Failing a step would leave open a transaction that the script has begun. The client ends that one by disconnecting.
+    if (this.#isInterrupted && !this.#position.isAfterBegin) this.#cancelAfterGracePeriod();
   }
 
   // --- Cancellation ---------------------------------------------------------------------------------------------
