@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { findDifference, formatDifference } from './compare.ts';
 import { BULK_LOAD, FIRST_WRITE, LARGE_RESULT, WORK } from './features.ts';
 import { control, read, write, type Delay, type Request, type Statement } from './program.ts';
+import { Run } from './run.ts';
 
 function requestFor(statement: Statement): Request {
   return { statements: [statement], mode: statement.kind === 'write' ? 'exec' : 'query' };
@@ -17,6 +18,8 @@ function slow(statement: Statement, strength: Delay['strength'] = 'long'): State
 const BEGIN = control('BEGIN');
 const READ = read(`SELECT count(*), ${WORK} FROM log`);
 const WRITE = write(`INSERT INTO log (entry) VALUES (${WORK})`);
+/** An optimistic transaction that has written must take the lock for this. A script may not return rows. */
+const LOCKING_READ = read(`SELECT name FROM pragma_table_info('log') WHERE ${WORK} < 0`);
 const CREATE_TEMPORARY = { ...write('CREATE TEMP TABLE scratch (x)'), creates: 'scratch' };
 const ENDING = [control('COMMIT'), read('SELECT * FROM log'), control('PRAGMA auto_vacuum')];
 
@@ -28,7 +31,7 @@ const CASES: Record<string, (Statement | Request)[]> = {
   'a read that is canceled while its optimistic transaction is replayed': [
     control('BEGIN CONCURRENT'),
     WRITE,
-    { ...requestFor(slow(read(`SELECT name, ${WORK} FROM pragma_table_info('log')`))), interruptAfterMs: 0 },
+    { ...requestFor(slow(LOCKING_READ)), interruptAfterMs: 0 },
   ],
   'a write after a bulk load': [BEGIN, ...BULK_LOAD, slow(WRITE)],
   'a write before a bulk load and a temporary table': [BEGIN, slow(WRITE, 'moderate'), ...BULK_LOAD, CREATE_TEMPORARY],
@@ -65,3 +68,10 @@ for (const [name, steps] of Object.entries(CASES)) {
     if (difference !== undefined) assert.fail(formatDifference(difference));
   });
 }
+
+test('an INTERRUPT during a replay does not leave the transaction of a script open', async t => {
+  const run = await Run.open();
+  t.after(() => run.close());
+  const statements = [control('BEGIN CONCURRENT'), WRITE, slow(LOCKING_READ), control('COMMIT')];
+  assert.equal(run.send({ mode: 'script', statements, interruptAfterMs: 0 }).status, 'idle');
+});
