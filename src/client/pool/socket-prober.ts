@@ -10,7 +10,7 @@ import type { WireConnection } from '../transport/connection.ts';
 const PROBE_TIMEOUT_MS = 5000;
 /** A firewall may drop the probes instead. TCP would retransmit them for 15 minutes, and send no keepalives meanwhile. */
 const MAX_MISSED_PROBES = 3;
-/** Probes queue behind uploads, during which the server is silent. A socket may miss one more probe per this many pending bytes. */
+/** Probes queue behind uploads, during which the server is silent. Each such amount of pending bytes allows one more missed probe. */
 const UPLOAD_BYTES_PER_PROBE = 32 * 1024;
 
 // The pools of many databases share their sockets, so this state belongs to the socket.

@@ -47,7 +47,7 @@ export interface LeaderFacts extends Pick<VoterFacts, 'disk' | 'isDamaged'> {
   /** How long the log has been stalled. */
   readonly stallMs: number;
   readonly hasLongWrite: boolean;
-  /** Whether a transfer that it has begun because of starvation is still running. */
+  /** Whether this leader is transferring leadership because it is starved. */
   readonly isHandingOver: boolean;
   /** Whether a full disk has made it reject a write within an election timeout. */
   readonly rejectsWrites: boolean;
@@ -124,7 +124,7 @@ export function decideOnStarvation(facts: LeaderFacts, memory: StepDownMemory): 
     const detail = 'it gets too little CPU time, and too few voters store its entries';
     return { memory, action: { kind: 'resign', reason: 'starved-without-quorum', detail } };
   }
-  // A transfer waits for a stalled write. Late ticks count for little, so `isHung` would come too late.
+  // A transfer waits for a stalled write. `isHung` would come too late, because it counts only part of each pause.
   const action: StepDownAction =
     facts.stallMs >= facts.hangMs / 2
       ? { kind: 'resign', reason: 'starved', detail: 'it gets too little CPU time, and its log is stalled' }

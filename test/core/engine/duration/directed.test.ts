@@ -18,7 +18,7 @@ function slow(statement: Statement, strength: Delay['strength'] = 'long'): State
 const BEGIN = control('BEGIN');
 const READ = read(`SELECT count(*), ${WORK} FROM log`);
 const WRITE = write(`INSERT INTO log (entry) VALUES (${WORK})`);
-/** An optimistic transaction that has written must take the lock for this. A script may not return rows. */
+/** Makes an optimistic transaction take the lock. It returns no rows, so that a script can contain it. */
 const LOCKING_READ = read(`SELECT name FROM pragma_table_info('log') WHERE ${WORK} < 0`);
 const CREATE_TEMPORARY = { ...write('CREATE TEMP TABLE scratch (x)'), creates: 'scratch' };
 const ENDING = [control('COMMIT'), read('SELECT * FROM log'), control('PRAGMA auto_vacuum')];
