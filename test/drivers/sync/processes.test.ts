@@ -70,10 +70,13 @@ test('a secondary process that outlives its cluster gets clusterChanged', async 
   const second = new Instance(t, env);
   const insert = { sql: 'INSERT INTO visit VALUES (?)', times: 1 };
   await second.ask({ ...insert, counts: true });
+  // A process with a mirror would take over the directory as soon as the first one exits.
+  second.child.signal('SIGSTOP');
   first.child.input('');
   await first.child.end();
   rmSync(env.DQLITE_DIRECTORY, { recursive: true });
   await new Instance(t, env).ask({ sql: START });
+  second.child.signal('SIGCONT');
   for (const order of [insert, { ...insert, counts: true }, { sql: 'SELECT ? FROM visit', times: 1 }])
     assert.deepEqual((await second.ask(order)).codes, ['SQLITE_BUSY clusterChanged'], JSON.stringify(order));
 });
