@@ -7,20 +7,11 @@ import { fullTest, gateTestIf } from '../../support/gate.ts';
 import { loadSearch } from './search/load.ts';
 import { SCENARIOS } from './search/scenarios.ts';
 
-const GATE_SCENARIOS: ReadonlySet<string> = new Set([
-  'witness: an armed pair',
-  'witness: the peer returns after a takeover',
-  'competing elections',
-  'fast failover',
-  'leadership transfer with leases',
-  'a voter has lost an entry',
-]);
-
 const isLarge = process.env['LARGE_SEARCH'] !== undefined;
 const search = await loadSearch({ after });
 
 for (const [name, scenario] of Object.entries(SCENARIOS)) {
-  const scenarioTest = gateTestIf(GATE_SCENARIOS.has(name));
+  const scenarioTest = gateTestIf(scenario.isInGate === true);
   scenarioTest(`the exhaustive state search finds no safety violation: ${name}`, t => {
     const budget = { ...scenario.budget, ...(isLarge && scenario.large) };
     const { violation, ...counts } = search({ ...scenario, budget });

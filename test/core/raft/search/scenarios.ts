@@ -5,6 +5,8 @@ import type { Budget, Scenario } from './search.ts';
 export interface Bounded extends Scenario {
   /** Replaces parts of `budget` in a long search. Missing if the next larger bound has many millions of states. */
   readonly large?: Budget;
+  /** The other scenarios run only in the full suite. */
+  readonly isInGate?: true;
 }
 
 const TWO = ['voter', 'voter'] as const;
@@ -32,6 +34,7 @@ const HEARTBEAT = ['1 times out', 'settle'];
 
 export const SCENARIOS: Record<string, Bounded> = {
   'witness: an armed pair': {
+    isInGate: true,
     roles: TWO,
     setup: ARMED,
     budget: { crashes: 1, slowWrites: 1, writes: 1, networkFaults: 1 },
@@ -58,6 +61,7 @@ export const SCENARIOS: Record<string, Bounded> = {
     large: { slowWrites: 1 },
   },
   'witness: the peer returns after a takeover': {
+    isInGate: true,
     roles: TWO,
     setup: [...ARMED, '2 suspects its peer', 'settle'],
     changes: [[1, 'voter'], ...DEMOTIONS],
@@ -124,12 +128,14 @@ export const SCENARIOS: Record<string, Bounded> = {
     large: { timeouts: 3 },
   },
   'competing elections': {
+    isInGate: true,
     roles: THREE,
     setup: [],
     budget: { timeouts: 2 },
     large: { crashes: 1 },
   },
   'fast failover': {
+    isInGate: true,
     roles: THREE,
     setup: LONG_ELECTED,
     budget: { suspicions: 2, campaigns: 1, writes: 1, crashes: 1 },
@@ -142,6 +148,7 @@ export const SCENARIOS: Record<string, Bounded> = {
     large: { networkFaults: 1 },
   },
   'leadership transfer with leases': {
+    isInGate: true,
     roles: THREE,
     leases: true,
     setup: leased('2 to 1', '2 to 3', '3 to 1', '3 to 2'),
@@ -161,6 +168,7 @@ export const SCENARIOS: Record<string, Bounded> = {
     large: { timeouts: 1 },
   },
   'a voter has lost an entry': {
+    isInGate: true,
     roles: THREE,
     setup: LOST_ENTRY,
     budget: { timeouts: 1, writes: 1, crashes: 1 },
