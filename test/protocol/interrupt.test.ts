@@ -79,6 +79,18 @@ test('INTERRUPT removes a write that waits for the lock', async () => {
   assert.deepEqual(await values(client), [4]);
 });
 
+test('an INTERRUPT that arrives while a script yields stops its later wait for the lock', async () => {
+  const { name, clients } = await fresh(2);
+  const [holder, client] = clients as [Connection, Connection];
+  await holder.exec('BEGIN IMMEDIATE');
+  const slowStart = 'PRAGMA foreign_keys = ON;'.repeat(10_000);
+  client.send(requests.execSql(`${slowStart} INSERT INTO t VALUES (1)`), requests.interrupt);
+  await client.empty();
+  await server.queued(name, 0);
+  await holder.exec('COMMIT');
+  assert.deepEqual(await values(client), []);
+});
+
 test('a statement that has already run gets its response before the response to a following INTERRUPT', async () => {
   const { clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];

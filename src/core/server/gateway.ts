@@ -3,8 +3,8 @@
  * spec section 1.6). `dispatcher.ts` implements the requests.
  *
  * Pipelined requests wait in the receive buffer, with two exceptions:
- * - An INTERRUPT that directly follows the running request cancels it, if the request is streaming rows or waiting for
- *   the write lock. Only the INTERRUPT gets a response.
+ * - An INTERRUPT that directly follows the running request cancels it, once the request streams rows, waits to run, or
+ *   runs on another thread. Only the INTERRUPT gets a response.
  * - While a finished read waits for the leadership check, the queries behind it can start (`response-queue.ts`).
  */
 
@@ -36,6 +36,8 @@ const MAX_SMALL_CHUNK = 2 * CHUNK_SIZE;
 const HALF_CLOSED_TIMEOUT_MS = 5000;
 /** The maximum number of requests served for one client before yielding to other connections. */
 const REQUESTS_PER_TURN = 100;
+/** How often a pending INTERRUPT is tried again. A request that cannot stop now may wait for the lock or move to a runner later. */
+const INTERRUPT_RETRY_MS = 20;
 
 export class Gateway implements Responder {
   readonly #inbound: ClientStream;
@@ -50,6 +52,7 @@ export class Gateway implements Responder {
    */
   #holdResponse: (() => void) | undefined = undefined;
   #isProcessing = false;
+  #isInterruptRetryPending = false;
   #clientEnded = false;
   isDisconnected = false;
   #isShuttingDown = false;
@@ -296,10 +299,20 @@ export class Gateway implements Responder {
       this.#responses.isCongested = false;
       source.close();
     } else if (this.#dispatcher.session?.interrupt() !== 'stopped') {
-      return;
+      return this.#retryInterruptLater();
     }
     // `#serveRequests` answers the INTERRUPT with EMPTY. The stopped request gets no response of its own.
     this.#inbound.busy = false;
     this.#serveRequests();
+  }
+
+  #retryInterruptLater(): void {
+    // Without a request, the connection is only waiting for the client to read its response.
+    if (this.#dispatcher.request === undefined || this.#isInterruptRetryPending) return;
+    this.#isInterruptRetryPending = true;
+    this.#node.clock.setTimer(INTERRUPT_RETRY_MS, () => {
+      this.#isInterruptRetryPending = false;
+      if (this.#inbound.busy && !this.isDisconnected) this.#checkForInterrupt();
+    });
   }
 }

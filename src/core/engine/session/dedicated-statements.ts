@@ -135,11 +135,6 @@ export class DedicatedStatements implements LockContinuation {
     return this.#movedWrite.interrupt();
   }
 
-  /** Handles an INTERRUPT that arrives while the request has yielded, as between the slices of a replay. */
-  deferInterrupt(): void {
-    this.#movedWrite.movedTransaction.deferInterrupt();
-  }
-
   #runNextStatement(): NextAction {
     const client = this.#client;
     const response = this.#response;

@@ -152,11 +152,6 @@ export class MovedTransaction {
     return false;
   }
 
-  /** Applies an INTERRUPT to the steps that the request sends to a runner from now on. */
-  deferInterrupt(): void {
-    this.#isInterrupted = true;
-  }
-
   get #mayCancelStep(): boolean {
     const step = this.#step;
     if (step === undefined || this.#isKnownWrite) return false;

@@ -135,11 +135,10 @@ export class RequestRouter {
 
   // --- From the session -----------------------------------------------------------------------------------------
 
-  /** Stops a request that waits for pages, the lock or a retry, or runs on another thread. Returns `executed` if it is too late. */
+  /** Stops a request that waits for pages, the lock or a retry, or runs on another thread. Otherwise returns `executed`. */
   interrupt(): 'stopped' | 'executed' {
     if (!this.mayCancelNow()) return 'executed';
     const { state } = this.response;
-    if (state === 'running') this.#dedicated?.deferInterrupt();
     if (state === 'draining') this.response.endStream(statementCanceled());
     else if (!this.#isStoppable && state !== 'waitingToRetry' && !this.waitsForPages) return 'executed';
     this.#dedicated?.stop();

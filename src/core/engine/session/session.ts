@@ -258,7 +258,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     }
   }
 
-  /** Handles INTERRUPT. Returns `stopped` if the running request gets no response, or `executed` if it is too late to stop it. */
+  /** Handles INTERRUPT. Returns `stopped` if the running request gets no response, or `executed` if it cannot be stopped now. */
   interrupt(): 'stopped' | 'executed' {
     return this.#router?.interrupt() ?? 'executed';
   }

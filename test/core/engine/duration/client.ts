@@ -106,9 +106,9 @@ export class Exchange implements ResponseSink {
 
   #interruptAfter(ms: number): string {
     this.#wait(ms);
-    if (!this.#isDone && this.#source === undefined && this.#session.interrupt() === 'stopped') this.#finish();
     for (let waitedMs = 0; !this.#isDone && waitedMs < INTERRUPT_DEADLINE_MS; waitedMs += POLL_MS) {
-      if (this.#source?.isInterruptible) this.#finish();
+      const isStopped = this.#source?.isInterruptible ?? this.#session.interrupt() === 'stopped';
+      if (isStopped) this.#finish();
       else this.#wait(POLL_MS);
     }
     return this.#isDone ? 'ended promptly' : `still running ${INTERRUPT_DEADLINE_MS} ms after INTERRUPT`;
