@@ -108,6 +108,13 @@ test('a starved leader resigns if a log write has outlasted two late ticks', () 
   assert.deepEqual([1500, 3000].map(actionAfter), ['0 s: starved, transferToAny', '0 s: starved, resign']);
 });
 
+test('a starved leader whose log is stalled backs off only if no follower is ahead of it', () => {
+  const timesOf = (voter: Voter) =>
+    actionsOf({ stallMs: 3000 }, [{}, voter], decideOnStarvation).map(Number.parseFloat);
+  assert.deepEqual(timesOf({}), [0, 10, 30]);
+  assert.deepEqual(timesOf({ match: 6 }).slice(0, 3), [0, 0.5, 1]);
+});
+
 test('the pause between transfers doubles', () => {
   for (const decide of [decideOnTick, decideOnStarvation])
     assert.deepEqual(actionsOf(FAULTY, both({}), decide).map(Number.parseFloat), [0, 10, 30]);

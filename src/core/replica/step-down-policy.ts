@@ -125,11 +125,13 @@ export function decideOnStarvation(facts: LeaderFacts, memory: StepDownMemory): 
     return { memory, action: { kind: 'resign', reason: 'starved-without-quorum', detail } };
   }
   // A transfer waits for a stalled write. `isHung` would come too late, because it counts only part of each pause.
-  const action: StepDownAction =
-    facts.stallMs >= facts.hangMs / 2
-      ? { kind: 'resign', reason: 'starved', detail: 'it gets too little CPU time, and its log is stalled' }
-      : { kind: 'transferToAny', reason: 'starved' };
-  if (facts.isHandingOver) return action.kind === 'resign' ? { memory, action } : { memory };
+  const isStalled = facts.stallMs >= facts.hangMs / 2;
+  const action: StepDownAction = isStalled
+    ? { kind: 'resign', reason: 'starved', detail: 'it gets too little CPU time, and its log is stalled' }
+    : { kind: 'transferToAny', reason: 'starved' };
+  // A follower that is ahead does not share the stall, so there is no reason to back off.
+  if (isStalled && (facts.isHandingOver || hasFollowerAhead(facts, workingVoters(facts)))) return { memory, action };
+  if (facts.isHandingOver) return { memory };
   const starvationBackoff = afterHandover(memory.starvationBackoff, facts.nowMs);
   return starvationBackoff === undefined ? { memory } : { memory: { ...memory, starvationBackoff }, action };
 }
@@ -159,6 +161,9 @@ const distantVoters = (facts: LeaderFacts): VoterFacts[] =>
     ({ state, match, disk }) =>
       state === 'pipeline' && match <= facts.commitIndex && (disk.latencyMs ?? Infinity) < SLOW_WRITE_MS,
   );
+
+const hasFollowerAhead = ({ storedIndex }: LeaderFacts, voters: readonly VoterFacts[]): boolean =>
+  voters.some(({ match }) => match > storedIndex);
 
 // --- Majority rules ---------------------------------------------------------------------------------------------
 
@@ -222,8 +227,7 @@ function decideOnWorseDisk(facts: LeaderFacts, memory: StepDownMemory, intervalM
   if (roomier !== undefined) return transfer(roomier, 'full-disk', 'it rejects writes for lack of disk space');
 
   // The latency samples can all fall between the stalls of a disk. A stall counts if a follower does not share it.
-  const isFollowerAhead = candidates.some(({ match }) => match > facts.storedIndex);
-  const latencyMs = Math.max(facts.disk.latencyMs ?? 0, isFollowerAhead ? facts.stallMs : 0);
+  const latencyMs = Math.max(facts.disk.latencyMs ?? 0, hasFollowerAhead(facts, candidates) ? facts.stallMs : 0);
   const faster = candidates.find(
     voter => leadershipRank(voter) === 0 && SLOW_FACTOR * (voter.disk.latencyMs ?? Infinity) <= latencyMs,
   );
