@@ -127,6 +127,27 @@ test('starting from an old machine image with its old clock neither hides nor ex
   });
 });
 
+for (const years of [1, -1]) {
+  test(`an abandoned timeline whose last commits are off by ${years} year is not hidden by a later one with an old clock`, async () => {
+    const world = newWorld(1, 30);
+    await world.run(async () => {
+      await writeFor(world, 0.25);
+      const [startImage, imageMs] = [takeImage(world), world.clock.wallMs()];
+      const real = (await writeFor(world, 1))[2]!;
+      world.nodes[0]!.clock.stepWallClock(years * YEAR_MS);
+      await writeFor(world, 0.25);
+      const offsetMs = imageMs - world.clock.wallMs();
+      await startImage(offsetMs);
+      world.nodes[0]!.clock.stepWallClock(-offsetMs);
+      const [current] = await writeFor(world, 0.5);
+      const hint = new RegExp(`--at ${new Date(real.timeMs).toISOString()}`);
+      await assert.rejects(world.restore(new Date(real.timeMs + 1000)), { hint });
+      await world.assertRestores(real, new Date(real.timeMs));
+      await world.assertRestores(current!, new Date(current!.timeMs + 1000));
+    });
+  });
+}
+
 test('a restore time is rejected as ambiguous if two timelines have commits at that time', async () => {
   const world = newWorld(1, 30);
   await world.run(async () => {

@@ -43,7 +43,13 @@ async function hasSuperseded(
     if ((await lastCommitTimeUpTo(reader, later, timeMs)) > endMs) return true;
     throw ambiguousTimeError(earlier, later, timeMs, endMs);
   }
-  if (endMs <= beganMs || isFuture(endMs)) return true;
+  if (endMs <= beganMs || isFuture(endMs)) {
+    // A wrong clock may have dated the end too, so the commits before it can still overlap the later timeline.
+    const earlierMs = await lastCommitTimeUpTo(reader, earlier, timeMs);
+    if (earlierMs <= beganMs || earlierMs <= (await lastCommitTimeUpTo(reader, later, timeMs))) return true;
+    if (timeMs === earlierMs) return false;
+    throw ambiguousTimeError(earlier, later, timeMs, earlierMs);
+  }
   const laterMs = Math.max(beganMs, await lastCommitTimeUpTo(reader, later, Math.max(timeMs, endMs)));
   if (laterMs > endMs) return true;
   // If the later timeline's commit times jump over those of the earlier one, its clock was corrected in between.
@@ -69,14 +75,14 @@ async function lastCommitTimeUpTo(
   return latestMs;
 }
 
-function ambiguousTimeError(earlier: Timeline, later: Timeline, timeMs: number, endMs: number): DqliteError {
-  const [time, end, began] = [timeMs, endMs, later.start.beganMs].map(ms => new Date(ms).toISOString());
+function ambiguousTimeError(earlier: Timeline, later: Timeline, timeMs: number, commitMs: number): DqliteError {
+  const [time, commit, began] = [timeMs, commitMs, later.start.beganMs].map(ms => new Date(ms).toISOString());
   return new DqliteError(
     'CONFIGURATION',
-    `the time ${time} is ambiguous, because a clock was wrong: timeline ${earlier.number} ends at ${end}, but timeline ${later.number}, which replaced it, is dated ${began}`,
+    `the time ${time} is ambiguous, because a clock was wrong: timeline ${earlier.number} has a commit at ${commit}, but timeline ${later.number}, which replaced it, is dated ${began}`,
     {
       hint:
-        `use --at ${end} for the end of timeline ${earlier.number}, or an entry number for the current timeline. ` +
+        `use --at ${commit} for that commit, or an entry number for the current timeline. ` +
         `For other times, set "beganMs" in ${later.objects.name}/${later.recordPath} to the time at which timeline ${later.number} really began`,
     },
   );
