@@ -148,6 +148,37 @@ for (const years of [1, -1]) {
   });
 }
 
+test('a time in the newest timeline is not ambiguous because the two before it overlap', async () => {
+  const world = newWorld(1, 30);
+  await world.run(async () => {
+    await writeFor(world, 0.25);
+    const [startImage, imageMs] = [takeImage(world), world.clock.wallMs()];
+    await writeFor(world, 1);
+    await startImage(imageMs - world.clock.wallMs());
+    await writeFor(world, 0.25);
+    await startImage(0);
+    const [current] = await writeFor(world, 0.25);
+    await world.assertRestores(current!, new Date(current!.timeMs + 1000));
+  });
+});
+
+test('a damaged object that spans a clock jump in an abandoned timeline does not block later restore times', async () => {
+  const world = newWorld(1, 30);
+  await world.run(async () => {
+    await writeFor(world, 0.25);
+    const startImage = takeImage(world);
+    world.commit();
+    world.commit();
+    world.nodes[0]!.clock.stepWallClock(YEAR_MS);
+    await writeFor(world, 0.25);
+    const abandoned = [...world.paths('log'), ...world.paths('merged')];
+    await startImage(0);
+    const [current] = await writeFor(world, 0.25);
+    for (const path of abandoned) world.objects.stored.get(path)?.bytes.fill(0, 60, 70);
+    await world.assertRestores(current!, new Date(current!.timeMs + 1000));
+  });
+});
+
 test('a restore time is rejected as ambiguous if two timelines have commits at that time', async () => {
   const world = newWorld(1, 30);
   await world.run(async () => {

@@ -6,7 +6,7 @@
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { MAX_CLOCK_SKEW_MS } from './restore-points.ts';
-import type { ArchiveReader } from './reader.ts';
+import { isMissingObjectError, isUnreadableError, type ArchiveReader } from './reader.ts';
 import { readExtent } from './spans.ts';
 import type { Timeline } from './timeline.ts';
 
@@ -17,21 +17,33 @@ export async function timelineAt(
   timeMs: number,
   nowMs: number,
 ): Promise<Timeline> {
-  let chosen = timelines[0]!;
+  let candidates = [timelines[0]!];
+  let ambiguity: DqliteError | undefined = undefined;
   for (const later of timelines.slice(1)) {
-    if (await reader.withRetries(() => hasSuperseded(reader, chosen, later, timeMs, nowMs))) chosen = later;
+    const verdicts = await reader.withRetries(() =>
+      Promise.all(candidates.map(earlier => hasSuperseded(reader, earlier, later, timeMs, nowMs))),
+    );
+    if (verdicts.every(verdict => verdict === true)) {
+      candidates = [later];
+      ambiguity = undefined;
+    } else if (verdicts.some(verdict => verdict !== false)) {
+      // A still later timeline may supersede all of them.
+      candidates.push(later);
+      ambiguity ??= verdicts.find(verdict => verdict instanceof DqliteError);
+    }
   }
-  return chosen;
+  if (ambiguity !== undefined) throw ambiguity;
+  return candidates[0]!;
 }
 
-/** Returns whether `later` had replaced `earlier` at `timeMs`. */
+/** Returns whether `later` had replaced `earlier` at `timeMs`, or an error if that is ambiguous. */
 async function hasSuperseded(
   reader: ArchiveReader,
   earlier: Timeline,
   later: Timeline,
   timeMs: number,
   nowMs: number,
-): Promise<boolean> {
+): Promise<boolean | DqliteError> {
   const { beganMs } = later.start;
   const [endMs, laterEndMs = beganMs] = await Promise.all([earlier, later].map(async t => (await readExtent(t))?.toMs));
   if (endMs === undefined) return beganMs <= timeMs || (await lastCommitTimeUpTo(reader, later, timeMs)) > -Infinity;
@@ -41,14 +53,18 @@ async function hasSuperseded(
     const isDatedAhead = isFuture(beganMs) || beganMs > laterEndMs + MAX_CLOCK_SKEW_MS;
     if (!isDatedAhead || timeMs <= endMs) return false;
     if ((await lastCommitTimeUpTo(reader, later, timeMs)) > endMs) return true;
-    throw ambiguousTimeError(earlier, later, timeMs, endMs);
+    return ambiguousTimeError(earlier, later, timeMs, endMs);
   }
   if (endMs <= beganMs || isFuture(endMs)) {
     // A wrong clock may have dated the end too, so the commits before it can still overlap the later timeline.
-    const earlierMs = await lastCommitTimeUpTo(reader, earlier, timeMs);
+    const earlierMs = await lastCommitTimeUpTo(reader, earlier, timeMs).catch((error: unknown) => {
+      // Damage in an abandoned timeline must not block restores from the current one. A missing object is listed again.
+      if (isUnreadableError(error) && !isMissingObjectError(error)) return -Infinity;
+      throw error;
+    });
     if (earlierMs <= beganMs || earlierMs <= (await lastCommitTimeUpTo(reader, later, timeMs))) return true;
     if (timeMs === earlierMs) return false;
-    throw ambiguousTimeError(earlier, later, timeMs, earlierMs);
+    return ambiguousTimeError(earlier, later, timeMs, earlierMs);
   }
   const laterMs = Math.max(beganMs, await lastCommitTimeUpTo(reader, later, Math.max(timeMs, endMs)));
   if (laterMs > endMs) return true;
@@ -56,7 +72,7 @@ async function hasSuperseded(
   const isSkipped =
     timeMs <= Math.max(endMs, laterEndMs) && (await lastCommitTimeUpTo(reader, earlier, timeMs)) > laterMs;
   if (isSkipped || timeMs === endMs) return false;
-  throw ambiguousTimeError(earlier, later, timeMs, endMs);
+  return ambiguousTimeError(earlier, later, timeMs, endMs);
 }
 
 /** Returns the latest commit time that is not after `timeMs`, or -Infinity. */
