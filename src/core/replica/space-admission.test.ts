@@ -24,6 +24,7 @@ const CASES = [
   ['rejects what the leader cannot store', ['0.5', '100', '100'], ['0.5']],
   ['admits anything on members that report nothing', ['Infinity', 'Infinity', 'Infinity'], []],
   ['does not wait for the peer of a healthy voter with a witness', ['100', '3'], []],
+  ['leaves room for deletes on the voter that would claim the witness', ['17', '3 exhausted'], ['3 exhausted']],
   ['protects both voters if neither could claim the witness', ['15', '3'], ['3']],
 ] as const;
 

@@ -47,7 +47,9 @@ export function blockingVoters(
 ): VoterSpace[] {
   const all = [leader, ...followers];
   const short = all.filter(({ remainingBytes }) => remainingBytes < keptBytes);
-  const healthy = all.filter(({ isWritable, remainingBytes }) => isWritable && remainingBytes >= MIN_FREE_BYTES);
+  // A voter must stay healthy to claim the witness. Its peer may never make room again, so deletes need space above that limit.
+  const healthyBytes = MIN_FREE_BYTES + (hasWitness ? Math.max(0, keptBytes - DELETE_FLOOR_BYTES) : 0);
+  const healthy = all.filter(({ isWritable, remainingBytes }) => isWritable && remainingBytes >= healthyBytes);
   const isNeeded = (voter: VoterSpace): boolean => {
     if (voter === leader && voter.remainingBytes < ELECTION_BYTES) return true;
     if (healthy.length >= (hasWitness ? 1 : majority)) return false;

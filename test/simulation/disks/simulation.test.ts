@@ -56,6 +56,18 @@ for (const hasArchive of [false, true]) {
   });
 }
 
+test('deletes succeed in a pair after growth has left one voter without room for a snapshot', () => {
+  const world = new DiskWorld({ seed: 1, size: 2 });
+  return world.runOn([34, 46], async () => {
+    world.members[0]!.host.files.delay({ kinds: ['create'], file: /snapshot-/, ms: 1500 });
+    await world.fillUp();
+    for (let first = 1; first <= world.lastId; first += ROWS_PER_MIB / 2) {
+      await world.require('DELETE', () => world.delete({ first, last: first + ROWS_PER_MIB / 2 }, 2));
+    }
+    await world.checkRows();
+  });
+});
+
 test('followers with more than 1 GiB limit the size of a transaction', () => {
   const world = new DiskWorld({ seed: 1, size: 3 });
   return world.runOn([1060, 1060, 1060], async () => {
