@@ -85,7 +85,13 @@ const MUTANTS: readonly Mutant[] = [
     'Math.min(...Object.values(days))',
     'the longest period',
   ],
-  ['a timeline is chosen by its date alone', 'read/timeline-at', 'endMs <= beganMs ||', 'true ||', 'machine image'],
+  [
+    'a timeline is chosen by its date alone',
+    'read/timeline-at',
+    'if (endMs <= beganMs ||',
+    'return true; if (',
+    'machine image',
+  ],
   [
     'retention downloads objects again before it retries a failed removal',
     'maintenance/retention',

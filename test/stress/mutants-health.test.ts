@@ -107,7 +107,9 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     seed: 2,
   },
   "an old image's clock hides the real history": {
-    patches: [{ file: 'recovery/archive/read/timeline-at', find: 'if (endMs <= beganMs ||', replace: 'if (true ||' }],
+    patches: [
+      { file: 'recovery/archive/read/timeline-at', find: 'if (endMs <= beganMs ||', replace: 'return true; if (' },
+    ],
     accident: 'an old image is started',
     violation: LOST_HISTORY,
     seed: 2,
