@@ -148,7 +148,7 @@ for (const years of [1, -1]) {
   });
 }
 
-test('a time in the newest timeline is not ambiguous because the two before it overlap', async () => {
+test('a time in the newest timeline is accepted although the two earlier timelines overlap', async () => {
   const world = newWorld(1, 30);
   await world.run(async () => {
     await writeFor(world, 0.25);

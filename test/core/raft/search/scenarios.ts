@@ -5,7 +5,7 @@ import type { Budget, Scenario } from './search.ts';
 export interface Bounded extends Scenario {
   /** Replaces parts of `budget` in a long search. Missing if the next larger bound has many millions of states. */
   readonly large?: Budget;
-  /** The other scenarios run only in the full suite. */
+  /** Whether the gate runs this scenario. The full suite runs all of them. */
   readonly isInGate?: true;
 }
 
