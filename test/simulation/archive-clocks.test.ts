@@ -179,6 +179,24 @@ test('a damaged object that spans a clock jump in an abandoned timeline does not
   });
 });
 
+test('a damaged object in an abandoned timeline does not let a later one with an old clock take its times', async () => {
+  const world = newWorld(1, 30);
+  await world.run(async () => {
+    await writeFor(world, 0.25);
+    const [startImage, imageMs] = [takeImage(world), world.clock.wallMs()];
+    await writeFor(world, 0.75);
+    world.commit();
+    world.commit();
+    const real = world.checkpoint();
+    world.nodes[0]!.clock.stepWallClock(YEAR_MS);
+    await writeFor(world, 0.25);
+    const abandoned = [...world.paths('log'), ...world.paths('merged')];
+    await startImage(imageMs - world.clock.wallMs());
+    for (const path of abandoned) world.objects.stored.get(path)?.bytes.fill(0, 60, 70);
+    await assert.rejects(world.restore(new Date(real.timeMs + 1000)), /is ambiguous/);
+  });
+});
+
 test('a restore time is rejected as ambiguous if two timelines have commits at that time', async () => {
   const world = newWorld(1, 30);
   await world.run(async () => {

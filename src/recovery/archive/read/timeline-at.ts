@@ -57,11 +57,7 @@ async function hasSuperseded(
   }
   if (endMs <= beganMs || isFuture(endMs)) {
     // A wrong clock may have dated the end too, so the commits before it can still overlap the later timeline.
-    const earlierMs = await lastCommitTimeUpTo(reader, earlier, timeMs).catch((error: unknown) => {
-      // Damage in an abandoned timeline must not block restores from the current one. A missing object is listed again.
-      if (isUnreadableError(error) && !isMissingObjectError(error)) return -Infinity;
-      throw error;
-    });
+    const earlierMs = await lastCommitTimeUpTo(reader, earlier, timeMs, { toleratesDamage: true });
     if (earlierMs <= beganMs || earlierMs <= (await lastCommitTimeUpTo(reader, later, timeMs))) return true;
     if (timeMs === earlierMs) return false;
     return ambiguousTimeError(earlier, later, timeMs, earlierMs);
@@ -75,17 +71,26 @@ async function hasSuperseded(
   return ambiguousTimeError(earlier, later, timeMs, endMs);
 }
 
-/** Returns the latest commit time that is not after `timeMs`, or -Infinity. */
+/**
+ * Returns the latest commit time that is not after `timeMs`, or -Infinity. With `toleratesDamage`, an unreadable object
+ * counts with its earliest commit time, which is in its name.
+ */
 async function lastCommitTimeUpTo(
   reader: ArchiveReader,
   { chunks, merged }: Timeline,
   timeMs: number,
+  { toleratesDamage = false } = {},
 ): Promise<number> {
   const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
   let latestMs = -Infinity;
   for (const object of [...(await chunks.listAround(isBefore)), ...(await merged.listAround(isBefore))]) {
     if (object.fromMs > timeMs) continue;
-    const times = isBefore(object) ? [{ ms: object.toMs }] : await reader.readCommitTimes(object);
+    const useName = (error: unknown): { ms: number }[] => {
+      // The caller retries after a missing object, which a merge may have replaced.
+      if (!toleratesDamage || !isUnreadableError(error) || isMissingObjectError(error)) throw error;
+      return [{ ms: object.fromMs }];
+    };
+    const times = isBefore(object) ? [{ ms: object.toMs }] : await reader.readCommitTimes(object).catch(useName);
     for (const { ms } of times) if (ms <= timeMs) latestMs = Math.max(latestMs, ms);
   }
   return latestMs;
