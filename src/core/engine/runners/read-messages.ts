@@ -85,7 +85,7 @@ export type ToReadRunner =
       readonly limits: SqliteLimits;
       readonly spill: SpillOptions | undefined;
       readonly maxRowBytes: number;
-      readonly control: Int32Array;
+      readonly control: BigInt64Array;
     }
   /** Requests the next chunk of a result. The first request includes `start`. */
   | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start?: ReadStart | undefined }

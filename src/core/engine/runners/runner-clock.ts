@@ -23,12 +23,12 @@ export class RunnerClock {
   /** The time that SQL sees, for example in `datetime('now')`. */
   wallMs = 0;
   readonly #host: ThreadHost & Pick<SqliteEnvironment, 'sourceOf'>;
-  readonly #control: Int32Array;
-  #jobNumber = 0;
+  readonly #control: BigInt64Array;
+  #jobNumber = 0n;
   #sampledAtMs = -Infinity;
   #sampledCpuTimeMs = 0;
 
-  constructor(host: ThreadHost, control: Int32Array) {
+  constructor(host: ThreadHost, control: BigInt64Array) {
     this.#host = host;
     this.#control = control;
   }
@@ -48,8 +48,8 @@ export class RunnerClock {
 
   /** Starts or resumes a job. Returns the CPU time so far. */
   begin(job: number): number {
-    this.#jobNumber = job;
-    Atomics.store(this.#control, CONTROL_SLOT.currentJob, job);
+    this.#jobNumber = BigInt(job);
+    Atomics.store(this.#control, CONTROL_SLOT.currentJob, this.#jobNumber);
     return this.#cpuTimeMs(MAX_START_SAMPLE_AGE_MS);
   }
 
@@ -65,7 +65,7 @@ export class RunnerClock {
 
   /** Returns the CPU time of this thread, or Infinity if the job must stop, so that SQLite sees its time limit as exceeded. */
   monotonicMs(): number {
-    Atomics.add(this.#control, CONTROL_SLOT.clockReads, 1);
+    Atomics.add(this.#control, CONTROL_SLOT.clockReads, 1n);
     return Atomics.load(this.#control, CONTROL_SLOT.stoppedJob) === this.#jobNumber
       ? Infinity
       : this.#cpuTimeMs(CPU_SAMPLE_INTERVAL_MS);

@@ -9,6 +9,8 @@ import type { SpillOptions } from './read-messages.ts';
 
 /** Threads stop after this much idle time. Stopping one frees 19 MiB, plus the memory that its statements used. */
 export const IDLE_TIMEOUT_MS = 60_000;
+/** Job numbers never wrap. They start just below 2^32, so that every run would notice code that keeps only 32 bits. */
+const JOB_NUMBER_OFFSET = 2 ** 32 - 3;
 
 export class RunnerPool<Runner extends { stop(): void }> {
   readonly clock: Clock;
@@ -30,7 +32,7 @@ export class RunnerPool<Runner extends { stop(): void }> {
   }
 
   nextJobNumber(): number {
-    return ++this.#lastJobNumber;
+    return JOB_NUMBER_OFFSET + ++this.#lastJobNumber;
   }
 
   /** Must be called whenever a runner starts or finishes its work. */

@@ -24,7 +24,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   readonly #clock: Clock;
   readonly #thread: Thread;
   /** The memory that the runner shares with the node (`CONTROL_SLOT`). */
-  protected readonly control: Int32Array = new Int32Array(new SharedArrayBuffer(4 * CONTROL_SLOT.size));
+  protected readonly control: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(8 * CONTROL_SLOT.size));
   #watchdog: Timer | undefined = undefined;
   /** Why the node terminated the thread. */
   #terminationError: SqlError | undefined = undefined;
@@ -81,25 +81,25 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   }
 
   protected requestStop(job: number): void {
-    Atomics.store(this.control, CONTROL_SLOT.stoppedJob, job);
+    Atomics.store(this.control, CONTROL_SLOT.stoppedJob, BigInt(job));
   }
 
   /** Returns the thread's CPU time, or undefined if it has not begun this job. */
   protected cpuTimeDuring(job: number): number | undefined {
-    return Atomics.load(this.control, CONTROL_SLOT.currentJob) === job ? this.#thread.computedMs() : undefined;
+    return Atomics.load(this.control, CONTROL_SLOT.currentJob) === BigInt(job) ? this.#thread.computedMs() : undefined;
   }
 
   /** Terminates the runner if it spends more than `limitMs` on a job and stops reading its clock. */
   protected startWatchdog(job: number, limitMs: number): void {
     const requestedMs = this.#clock.monotonicMs();
     let beganMs: number | undefined;
-    let clockReads = -1;
+    let clockReads = -1n;
     const check = (): void => {
-      const hasBegun = Atomics.load(this.control, CONTROL_SLOT.currentJob) === job;
+      const hasBegun = Atomics.load(this.control, CONTROL_SLOT.currentJob) === BigInt(job);
       const computedMs = this.#thread.computedMs();
       if (hasBegun) beganMs ??= computedMs;
       // A canceled job (`limitMs` 0) must stop even if its time limit was lifted.
-      const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL_SLOT.unlimitedJob) === job;
+      const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL_SLOT.unlimitedJob) === BigInt(job);
       const isLate =
         beganMs === undefined
           ? this.#clock.monotonicMs() - requestedMs >= START_TIMEOUT_MS

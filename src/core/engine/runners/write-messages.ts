@@ -175,7 +175,7 @@ export interface WriteSettings {
   readonly maxStepMs: number;
   /** Whether VACUUM and schema changes may exceed the time limit. */
   readonly exemptsMaintenance: boolean;
-  readonly control: Int32Array;
+  readonly control: BigInt64Array;
   /** Shared memory with the size of each write runner's temporary files (`SharedMemoryBudget`). `slot` is this thread's index. */
   readonly tempUsed: Int32Array;
   readonly slot: number;
