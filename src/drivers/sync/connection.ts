@@ -4,7 +4,7 @@
  */
 
 import { writeFile } from 'node:fs/promises';
-import { quoteName } from '../../base/sql/quote.ts';
+import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import { sqliteCodeName } from '../../base/lib/errors.ts';
 import type { LockSignal } from './lock-signal.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
@@ -106,6 +106,10 @@ export interface UserModule {
 }
 
 export type UserDefinition = UserFunction | UserAggregate | UserModule;
+
+/** In SQLite, a definition replaces an earlier one with the same key. Functions and aggregates share their names. */
+export const definitionKeyOf = (definition: UserDefinition): string =>
+  `${'make' in definition ? 'module' : definition.argumentCount} ${foldCase(definition.name)}`;
 
 /**
  * A synchronous database connection. Integers are returned as numbers if they fit exactly, and otherwise, or with `bigints`,

@@ -1,4 +1,4 @@
-/** Connections that the application drops without closing them. */
+/** Connections that the application drops without closing them, and functions that it replaces. */
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -90,4 +90,55 @@ test('open connections share the memory for their page caches', () => {
   for (const db of connections) assert.equal(db.prepare('SELECT count(*) FROM item').pluck().get(), 1250);
   const mib = (process.memoryUsage.rss() - before) / 2 ** 20;
   assert.ok(mib < 200, `${mib} MiB`);
+});
+
+/** Each entry defines something that refers to `request`, and returns the query that reads `request.user` through it. */
+const DEFINE: Readonly<Record<string, (db: typeof observer, name: string, request: { user: number }) => string>> = {
+  function(db, name, request) {
+    db.function(name, () => request.user);
+    return `SELECT ${name}()`;
+  },
+  aggregate(db, name, request) {
+    db.aggregate(name, { start: () => request, step: state => state, result: () => request.user });
+    return `SELECT ${name}()`;
+  },
+  'table function'(db, name, request) {
+    db.table(name, {
+      columns: ['user'],
+      *rows() {
+        yield [request.user];
+      },
+    });
+    return `SELECT user FROM ${name}`;
+  },
+};
+
+for (const [kind, define] of Object.entries(DEFINE)) {
+  for (const file of Object.keys(OBSERVERS)) {
+    test(`a replaced ${kind} of ${file} is released`, async t => {
+      const db = new Database(file);
+      t.after(() => db.close());
+      const requests = ['who', 'WHO', 'Who', 'who'].map((name, user) => {
+        const request = { user };
+        const sql = define(db, name, request);
+        assert.equal(db.prepare(sql).pluck().get(), user);
+        return new WeakRef(request);
+      });
+      const areReleased = (): boolean => {
+        gc();
+        return requests.slice(0, -1).every(request => request.deref() === undefined);
+      };
+      await until(areReleased, 'only the last definition remains');
+    });
+  }
+}
+
+test('a definition replaces neither a function with another number of arguments nor a table function', t => {
+  const db = new Database('app.db');
+  t.after(() => db.close());
+  DEFINE['table function']!(db, 'who', { user: 1 });
+  db.function('who', () => 2).function('who', (value: unknown) => value);
+  // A schema change makes the driver register all definitions again.
+  db.exec('CREATE TABLE overload (a)');
+  assert.deepEqual(db.prepare('SELECT user, who(), who(3) FROM who').raw().get(), [1, 2, 3]);
 });

@@ -4,7 +4,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { mailboxSender, type MessagePort } from '../../../src/base/host/mailbox.ts';
 import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/replicated/local-connection.ts';
-import { registerDefinition } from '../../../src/drivers/sync/memory/connection.ts';
+import { LocalStatementCache } from '../../../src/core/engine/local.ts';
+import type { LocalStatement } from '../../../src/drivers/sync/replicated/local-statements.ts';
 import type { WasmInstance } from '../../../src/core/sqlite/index.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 
@@ -34,14 +35,14 @@ test('a local read that concurrent commits invalidate leaks no prepared statemen
   const reads = new LocalConnection(share);
   t.after(() => reads.close());
   const counts: number[] = [];
-  reads.define((sqlite, db, thrown) => {
-    const touch = (value: unknown): unknown => {
-      world.exec(client, 'UPDATE t SET a = a + 1');
-      counts.push(statementsOf(sqlite, db));
-      return value;
-    };
-    return registerDefinition(sqlite, db, { ...TOUCH, call: touch }, thrown);
-  });
+  const compile = t.mock.method(LocalStatementCache.prototype, 'compile');
+  const touch = (value: unknown): unknown => {
+    world.exec(client, 'UPDATE t SET a = a + 1');
+    const { connection } = compile.mock.calls.at(-1)!.result as LocalStatement;
+    counts.push(statementsOf(connection.sqlite.instance, connection.pointer));
+    return value;
+  };
+  reads.define({ ...TOUCH, call: touch });
   for (let i = 0; i < 5; i++) {
     assert.equal(reads.rows('SELECT touch(a) FROM t', [], false, Infinity), INVALIDATED);
   }

@@ -27,7 +27,6 @@ import {
 import { checkWatchOptions, PortChangeWatcher } from '../change-watcher.ts';
 import type { ChangeWatcher, WatchOptions } from '../types.ts';
 import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
-import { registerDefinition } from '../memory/connection.ts';
 import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { ensureNodeThread } from './node.ts';
 import { DatabaseHandle } from './handle.ts';
@@ -499,7 +498,7 @@ export class ReplicatedConnection implements SyncConnection {
   define(definition: UserDefinition): void {
     const { name } = definition;
     this.#schema.define(definition);
-    this.#localConnection.define((sqlite, db, onError) => registerDefinition(sqlite, db, definition, onError));
+    this.#localConnection.define(definition);
     const isFirst = !this.#placement.hasUserDefinitions;
     this.#placement.define(name, this.#schema.isBuiltIn(name));
     if (isFirst) this.#handle.call('ensureReplica');

@@ -12,10 +12,18 @@ import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import { SqlError } from '../../../core/sqlite/index.ts';
-import type { WasmInstance, ClientCounters, SqlConnection, Pointer, SqlStatement } from '../../../core/sqlite/index.ts';
-import { sqliteFailure } from '../connection.ts';
-import type { RunCounters, Cursor, PartialRows, RowSet, RawValue, UserException } from '../connection.ts';
-import type { OnError } from '../memory/functions.ts';
+import type { ClientCounters, SqlConnection, SqlStatement } from '../../../core/sqlite/index.ts';
+import { definitionKeyOf, sqliteFailure } from '../connection.ts';
+import type {
+  RunCounters,
+  Cursor,
+  PartialRows,
+  RowSet,
+  RawValue,
+  UserDefinition,
+  UserException,
+} from '../connection.ts';
+import { registerDefinition } from '../memory/connection.ts';
 import { withSetting } from './settings.ts';
 import { LocalCursor, readRows, runToEnd, type LocalRows, type LocalStatement } from './local-statements.ts';
 
@@ -28,15 +36,12 @@ const LIMITS = { heapBytes: GIB, maxTransactionBytes: GIB, tempBytes: 4 * GIB, t
 
 let sqlite: LocalSqlite | undefined;
 
-/** Registers a user function or virtual table on a connection. Returns SQLite's result code. */
-type Registration = (sqlite: WasmInstance, db: Pointer, onError: OnError) => number;
-
 export class LocalConnection {
   readonly #replica: InProcessReplica;
   /** User functions and virtual tables. They must be registered again on each new SQLite connection. */
-  readonly #registrations: Registration[] = [];
-  /** For each connection, how many entries of `#registrations` have been registered on it. */
-  readonly #registeredCounts = new WeakMap<SqlConnection, number>();
+  readonly #definitions = new Map<string, UserDefinition>();
+  /** For each connection, the definitions that have been registered on it. */
+  readonly #registered = new WeakMap<SqlConnection, ReadonlySet<UserDefinition>>();
   /** The PRAGMA statements to apply to each new SQLite connection. */
   #settings: readonly string[] = [];
   /** Settings that have not been applied to the current connection yet. */
@@ -185,8 +190,8 @@ export class LocalConnection {
 
   // --- Functions and settings -----------------------------------------------------------------------------------
 
-  define(registration: Registration): void {
-    this.#registrations.push(registration);
+  define(definition: UserDefinition): void {
+    this.#definitions.set(definitionKeyOf(definition), definition);
     this.#configuredConnection = undefined;
     // Clear the cache, because its statements may have been compiled with an earlier function of the same name.
     this.#statementCache.clear();
@@ -201,12 +206,14 @@ export class LocalConnection {
 
   #ensureConfigured(connection: SqlConnection): void {
     if (connection === this.#configuredConnection) return;
-    const registeredCount = this.#registeredCounts.get(connection);
-    for (const register of this.#registrations.slice(registeredCount)) {
-      register(connection.sqlite.instance, connection.pointer, error => (this.#userException ??= { error }));
+    const registered = this.#registered.get(connection);
+    const onError = (error: unknown): unknown => (this.#userException ??= { error });
+    for (const definition of this.#definitions.values()) {
+      if (registered?.has(definition) !== true)
+        registerDefinition(connection.sqlite.instance, connection.pointer, definition, onError);
     }
-    this.#registeredCounts.set(connection, this.#registrations.length);
-    if (registeredCount === undefined) for (const pragma of this.#settings) connection.execute(pragma);
+    this.#registered.set(connection, new Set(this.#definitions.values()));
+    if (registered === undefined) for (const pragma of this.#settings) connection.execute(pragma);
     for (const pragma of this.#unappliedSettings) connection.execute(pragma);
     this.#unappliedSettings = [];
     this.#configuredConnection = connection;

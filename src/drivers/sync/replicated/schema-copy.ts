@@ -4,7 +4,7 @@
  * has just created.
  */
 
-import { SqlFailure, type UserDefinition } from '../connection.ts';
+import { definitionKeyOf, SqlFailure, type UserDefinition } from '../connection.ts';
 import { MemoryConnection } from '../memory/connection.ts';
 import { withSetting } from './settings.ts';
 
@@ -38,7 +38,7 @@ export class SchemaCopy {
   readonly #loadDefinitions: (isNewest: boolean) => SchemaDefinition[];
   readonly #readsMayBeStale: boolean;
   /** User functions, virtual tables and settings, which are reapplied whenever the copy is rebuilt. */
-  readonly #userDefinitions: UserDefinition[] = [];
+  readonly #userDefinitions = new Map<string, UserDefinition>();
   #settings: readonly string[] = [];
   #definitions: readonly string[] = [];
   #connection: MemoryConnection | undefined = undefined;
@@ -127,7 +127,7 @@ export class SchemaCopy {
 
   define(definition: UserDefinition): void {
     this.#ensureConnection(false).define(definition);
-    this.#userDefinitions.push(definition);
+    this.#userDefinitions.set(definitionKeyOf(definition), definition);
     // A schema object that failed to compile without this function or module may compile now.
     if (this.#isPartial) this.invalidate();
   }
@@ -143,7 +143,7 @@ export class SchemaCopy {
     this.#isPartial = false;
     const objects = this.#loadDefinitions(isNewest).toSorted((a, b) => creationRankOf(a) - creationRankOf(b));
     const connection = new MemoryConnection();
-    for (const definition of this.#userDefinitions) connection.define(definition);
+    for (const definition of this.#userDefinitions.values()) connection.define(definition);
     connection.withRelaxedChecks(() => {
       for (const { sql, isTemporary } of objects) {
         try {
