@@ -1,6 +1,7 @@
 /** The callbacks through which SQLite calls user functions and aggregates. */
 
 import type { FunctionOptions, RawValue, UserAggregate, UserFunction } from '../connection.ts';
+import { Int32Ids } from '../int32-ids.ts';
 import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
 import { argumentValue, setResult, withText } from './values.ts';
 
@@ -21,8 +22,8 @@ interface AggregateState {
 export class FunctionRegistry {
   readonly #sqlite: WasmInstance;
   readonly #definitions = new Map<number, { definition: UserFunction | UserAggregate; onError: OnError }>();
-  readonly #states = new Map<number, AggregateState>();
-  #lastId = 0;
+  readonly #ids = new Int32Ids(this.#definitions);
+  readonly #states = new Map<Pointer, AggregateState>();
   readonly #callCallback: Pointer;
   readonly #destroyCallback: Pointer;
   readonly #stepCallback: Pointer;
@@ -59,7 +60,7 @@ export class FunctionRegistry {
   /** Registers a function or aggregate on `db`. Returns SQLite's result code. */
   define(db: Pointer, definition: UserFunction | UserAggregate, onError: OnError): number {
     const { exports: c } = this.#sqlite;
-    const id = ++this.#lastId;
+    const id = this.#ids.next();
     this.#definitions.set(id, { definition, onError });
     return withText(this.#sqlite, definition.name, name => {
       const head = [db, name, definition.argumentCount, flagsOf(definition), id] as const;
@@ -108,15 +109,13 @@ export class FunctionRegistry {
     });
   }
 
-  /** Finds or creates the aggregation's state. Its id is stored in the aggregate context, which SQLite frees after `final`. */
+  /** Finds or creates the aggregation's state. Its key is the address of the aggregate context, which SQLite frees after `final`. */
   #stateOf(context: Pointer): AggregateState {
-    const { exports: c, heap } = this.#sqlite;
-    const pointer = c.sqlite3_aggregate_context(context, 4);
-    const known = this.#states.get(heap.uint32(pointer));
+    const pointer = this.#sqlite.exports.sqlite3_aggregate_context(context, 4);
+    const known = this.#states.get(pointer);
     if (known !== undefined) return known;
     const state = { value: NOT_STARTED, isWindow: false, hasFailed: false };
-    this.#states.set(++this.#lastId, state);
-    heap.setUint32(pointer, this.#lastId);
+    this.#states.set(pointer, state);
     return state;
   }
 
@@ -127,9 +126,7 @@ export class FunctionRegistry {
       state.isWindow ||= !isFinal;
       setResult(this.#sqlite, context, definition.result(state.value), definition.errorPrefix);
     });
-    if (!isFinal) return;
-    const { exports: c, heap } = this.#sqlite;
-    this.#states.delete(heap.uint32(c.sqlite3_aggregate_context(context, 4)));
+    if (isFinal) this.#states.delete(this.#sqlite.exports.sqlite3_aggregate_context(context, 4));
   }
 }
 

@@ -7,6 +7,7 @@ import { isBytes } from '../../../base/lib/bytes.ts';
 import { quoteName } from '../../../base/sql/quote.ts';
 import { SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
 import type { RawValue, VirtualTable, UserModule } from '../connection.ts';
+import { Int32Ids } from '../int32-ids.ts';
 import type { OnError } from './functions.ts';
 import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
 import { argumentValue, setResult, withText } from './values.ts';
@@ -45,7 +46,7 @@ export class VirtualTableRegistry {
   readonly #modules = new Map<number, Module>();
   readonly #tables = new Map<Pointer, Table>();
   readonly #scans = new Map<Pointer, Scan>();
-  #lastId = 0;
+  readonly #ids = new Int32Ids(this.#modules);
   readonly #destroyCallback: Pointer;
   readonly #ordinaryModule: Pointer;
   readonly #eponymousModule: Pointer;
@@ -79,7 +80,7 @@ export class VirtualTableRegistry {
   /** Registers a virtual table module on `db`. Returns SQLite's result code. */
   define(db: Pointer, module: UserModule, onError: OnError): number {
     const { exports: c } = this.#sqlite;
-    const id = ++this.#lastId;
+    const id = this.#ids.next();
     this.#modules.set(id, { ...module, onError });
     const methods = module.isEponymous ? this.#eponymousModule : this.#ordinaryModule;
     return withText(this.#sqlite, module.name, name =>

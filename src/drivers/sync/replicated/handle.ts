@@ -1,6 +1,6 @@
 /** The application's handle to a database that is open in the node's thread. */
 
-import { ACTIVITY_SLOT, HANDLE_ID_SLOT } from './messages.ts';
+import { runAsActive } from './activity.ts';
 import type { DriverArguments, CallReply, DriverMethod, OpenRequest, MethodResult } from './messages.ts';
 import { unwrapReply, type NodeThreadProxy } from './node.ts';
 
@@ -64,10 +64,9 @@ export class DatabaseHandle {
     for (const database of behind.keys()) if (database !== this.#database) behind.set(database, true);
   }
 
-  /** Signals activity to the node's thread. Call it before and after each local statement under the write lock. */
-  markActivity(): void {
-    Atomics.store(this.#thread.threadStatus, HANDLE_ID_SLOT, this.#id);
-    Atomics.add(this.#thread.threadStatus, ACTIVITY_SLOT, 1);
+  /** Runs a local statement under the write lock, and signals the activity to the node's thread. */
+  runAsActive<T>(statement: () => T): T {
+    return runAsActive(this.#thread.threadStatus, this.#id, statement);
   }
 
   close(): void {

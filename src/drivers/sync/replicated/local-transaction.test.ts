@@ -21,13 +21,15 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
   ]);
 });
 
+const runAsActive = (statement: () => unknown): unknown => statement();
+
 test('a COMMIT that detects a lost write lock ends the transaction', () => {
   const calls: unknown[] = [];
   const call = (...values: unknown[]): object => {
     calls.push(values);
     return {};
   };
-  const handle = { call, markActivity() {} } as unknown as DatabaseHandle;
+  const handle = { call, runAsActive } as unknown as DatabaseHandle;
   const local = {
     checkReplica: () => true,
     hasLostLock: false,
@@ -54,7 +56,7 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
 
 test('after the write lock is lost, the outermost RELEASE fails, even if the savepoints share a name', () => {
   const calls: string[] = [];
-  const handle = { markActivity() {}, call: (method: string) => calls.push(method) };
+  const handle = { runAsActive, call: (method: string) => calls.push(method) };
   const local = { hasLostLock: false, inTransaction: true, runTransactionControl() {}, end: () => ({}) };
   const transaction = new LocalTransaction(handle as unknown as DatabaseHandle, local as unknown as LocalConnection);
   const run = (sql: string): unknown => transaction.runTransactionControl(sql, scanSql(sql).statements[0]!);

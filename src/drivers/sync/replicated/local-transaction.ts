@@ -119,9 +119,8 @@ export class LocalTransaction {
   }
 
   #runTracked<T>(work: () => T): T {
-    this.#handle.markActivity();
     try {
-      return work();
+      return this.#handle.runAsActive(work);
     } catch (error) {
       // A user function has ended the transaction, and may have committed it.
       if (!this.isActive) throw this.#local.hasLostLock ? outdatedQueryError() : error;
@@ -129,8 +128,6 @@ export class LocalTransaction {
       // SQLite may have rolled back automatically, for example because of OR ROLLBACK.
       if (!this.#local.inTransaction) this.#commitOrRollBack();
       throw error;
-    } finally {
-      this.#handle.markActivity();
     }
   }
 

@@ -12,10 +12,10 @@ import type { ThreadNodeOptions } from './options.ts';
 
 /** The first slot of the shared `threadStatus` array. The node's thread increments it periodically while it is alive. */
 export const HEARTBEAT_SLOT = 0;
-/** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
-export const ACTIVITY_SLOT = 1;
-/** The id of the handle whose statement last incremented `ACTIVITY_SLOT`. */
-export const HANDLE_ID_SLOT = 2;
+/** The id of the handle that is running a statement of a local transaction, or 0. */
+export const RUNNING_HANDLE_SLOT = 1;
+/** The id of the handle that last finished such a statement. The node's thread resets it to 0. */
+export const FINISHED_HANDLE_SLOT = 2;
 
 export interface OpenRequest {
   readonly database: string;

@@ -16,6 +16,7 @@ import type {
   DriverMethod,
   MethodResult,
 } from '../replicated/messages.ts';
+import { Int32Ids } from '../int32-ids.ts';
 import type { WatchOptions } from '../types.ts';
 import { ReplicaSelector, type ReplicaSource } from './replicas.ts';
 import { toCallError } from './failures.ts';
@@ -62,7 +63,7 @@ export class OpenDatabases {
   readonly #clock: NodeAccess['clock'];
   readonly #databases = new Map<number, OpenDatabase>();
   readonly #replicas: ReplicaSelector;
-  #lastId = 0;
+  readonly #ids = new Int32Ids(this.#databases);
   #isStarting = true;
 
   constructor(access: NodeAccess) {
@@ -252,7 +253,7 @@ export class OpenDatabases {
     const session = new DriverSession(client, this.#access, timeoutMs, keepsBeginDeferred);
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
     if (this.#isStarting && timeoutMs >= STARTUP_WAIT_THRESHOLD_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
-    const id = ++this.#lastId;
+    const id = this.#ids.next();
     this.#databases.set(id, { id, session, database, isAsync, pinnedVersion: undefined });
     return id;
   }

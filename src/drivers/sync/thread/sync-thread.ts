@@ -20,7 +20,8 @@ import { Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
 import { printNotice } from '../print.ts';
-import { HEARTBEAT_SLOT, ACTIVITY_SLOT, HANDLE_ID_SLOT } from '../replicated/messages.ts';
+import { takeActiveHandles } from '../replicated/activity.ts';
+import { HEARTBEAT_SLOT } from '../replicated/messages.ts';
 import type { DriverArguments, DriverMethod, ThreadMethods, ThreadCallbacks } from '../replicated/messages.ts';
 import type { ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
@@ -67,7 +68,6 @@ class SyncThread implements NodeAccess {
   #starting: Promise<boolean> | undefined = undefined;
   /** The ids of the handles that have run statements in a transaction since the last keepalive. */
   readonly #activeHandles = new Set<number>();
-  #lastActivityCount = 0;
   #lastKeepAliveMs = 0;
 
   constructor(
@@ -88,10 +88,7 @@ class SyncThread implements NodeAccess {
   #heartbeat(): void {
     Atomics.add(this.#threadStatus, HEARTBEAT_SLOT, 1);
     this.clock.setTimer(HEARTBEAT_MS, () => this.#heartbeat());
-    const activity = Atomics.load(this.#threadStatus, ACTIVITY_SLOT);
-    if (activity !== this.#lastActivityCount || activity % 2 === 1)
-      this.#activeHandles.add(Atomics.load(this.#threadStatus, HANDLE_ID_SLOT));
-    this.#lastActivityCount = activity;
+    for (const id of takeActiveHandles(this.#threadStatus)) this.#activeHandles.add(id);
     const nowMs = this.clock.monotonicMs();
     if (nowMs - this.#lastKeepAliveMs < KEEP_ALIVE_MS) return;
     this.#lastKeepAliveMs = nowMs;
