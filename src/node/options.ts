@@ -460,7 +460,8 @@ export function engineOptionsOf(given: PartialEngineOptions = {}, usableBytes?: 
   const defaults = { ...defaultEngineOptions, ...(memoryBytes ? limitsForMemory(memoryBytes) : {}) };
   const maxMemoryBytes = Math.floor(memoryBytes ?? 0);
   const all = withDefaults({ ...limits, maxMemoryBytes, maxStatementMs: statementLimitMs(limits) }, defaults);
-  return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
+  const spool = limits.maxSpoolBytes === undefined ? {} : { hasExplicitSpoolLimit: true };
+  return { ...all, ...spool, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
 }
 
 /** Returns `maxStatementMs`. If it is unset, a `maxStepMs` that is 0 or above the default statement limit applies instead. */

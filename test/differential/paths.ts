@@ -138,6 +138,7 @@ export const SHARED: readonly string[] = [
   'core/engine/database/database',
   'core/engine/database/write-group',
   'core/engine/rows/bind',
+  'core/engine/rows/spool',
   'core/engine/session/runner-pages',
   'drivers/sync/replicated/local-statements',
 ];

@@ -155,6 +155,16 @@ export class Workload {
     return [...setup, ...inserts.flatMap(sql => [sql, `${sql} RETURNING id`])].map(sql => special(sql));
   }
 
+  /** Returns units with a write whose only row exceeds `maxSpoolBytes`. A slow write follows, so that some routes replay it. */
+  largeRows(): Unit[] {
+    const step = special("REPLACE INTO pair VALUES ('large', ?) RETURNING v, printf('%.9000000c', 'x')", this.#n());
+    const steps = [this.#write(), step, this.#slowWrite(), this.#read()];
+    return [
+      { kind: 'statement', step },
+      { ...this.#transaction(), steps },
+    ];
+  }
+
   /** Returns units that edit `sqlite_schema`, and then depend on the edits. */
   schemaEdits(): Unit[] {
     const n = this.#n;

@@ -135,7 +135,7 @@ test('the documented limits match the defaults in the code', () => {
   const told = [...read('docs/reference/limits.md').matchAll(/^\| `([a-zA-Z.]+)` \| (\d+)( MiB)? \|/gm)];
   assert.ok(told.length > 8, `${told.length} limits were found`);
   for (const [, name, value, unit] of told) {
-    const limit = (limits as Readonly<Record<string, number>>)[name!];
+    const limit = (limits as Readonly<Record<string, unknown>>)[name!];
     assert.equal(Number(value) * (unit === undefined ? 1 : 1024 * 1024), limit, name);
   }
 });

@@ -24,8 +24,13 @@ export interface EngineOptions {
    * set, `maxStepMs` is used instead when it is 0 or exceeds this option's default.
    */
   readonly maxStatementMs: number;
-  /** The maximum size of the rows that one write returns, in bytes. They are buffered until the write commits. */
+  /**
+   * The maximum size of the rows that one write returns, in bytes. They are buffered until the write commits. If this option is
+   * not set, a result of one row may be larger.
+   */
   readonly maxSpoolBytes: number;
+  /** Whether `maxSpoolBytes` was set, even if to its default. @internal */
+  readonly hasExplicitSpoolLimit?: boolean;
   /** The maximum size of a result row, in bytes. */
   readonly maxRowBytes: number;
   /** Writes that grow a database are rejected once all databases together exceed this many bytes; 0: no limit. */

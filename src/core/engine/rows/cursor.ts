@@ -11,6 +11,7 @@ import { rowsFromExecError } from '../failure.ts';
 import type { ExecutionMode } from '../runners/read-messages.ts';
 import { MAX_MAIN_THREAD_BYTES, SLICE_MS } from '../options.ts';
 import { RowEncoder, type RowWriter } from './row-encoder.ts';
+import type { RowAdmission } from './row-size.ts';
 import type { JsonFormat } from './form.ts';
 import { JsonRowWriter } from './json/rows.ts';
 
@@ -39,6 +40,7 @@ export class RowCursor {
   rows = 0;
   /** Whether a message ends early when the time slice runs out. If false, equal rows always encode to equal bytes. */
   splitsByTime = true;
+  admitRow: RowAdmission | undefined = undefined;
 
   /** `storedValues` requests values as SQLite stores them. */
   constructor(statement: SqlStatement, encoder: RowWriter, maxStepMs: number, storedValues: boolean) {
@@ -135,7 +137,7 @@ export class RowCursor {
         return true;
       }
       try {
-        if (this.#encoder.columnCount > 0) this.#encoder.writeRow(writer);
+        if (this.#encoder.columnCount > 0) this.#encoder.writeRow(writer, this.admitRow);
       } catch (error) {
         writer.offset = start;
         throw error;

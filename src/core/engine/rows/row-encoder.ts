@@ -40,7 +40,13 @@ import {
   type DeclaredKind,
   type ValueType,
 } from '../../../protocol/wire/index.ts';
-import { checkRowSize, rowTooLargeError, UNMEASURED_ROW_BYTES, type EncodedSizes } from './row-size.ts';
+import {
+  checkRowSize,
+  rowTooLargeError,
+  UNMEASURED_ROW_BYTES,
+  type EncodedSizes,
+  type RowAdmission,
+} from './row-size.ts';
 
 /**
  * Marks a floating-point value that must be read with `sqlite3_column_double`, because SQLite may hold it as an
@@ -72,7 +78,7 @@ export interface RowWriter {
   /** Begins a chunk of the result. Returns its offset. */
   begin(writer: ByteWriter): number;
   /** Writes the current row of the statement. Throws SqlError if it is too large. */
-  writeRow(writer: ByteWriter): void;
+  writeRow(writer: ByteWriter, admit?: RowAdmission): void;
   /** Ends the chunk that began at `start`. `isLast` marks the end of the result. */
   end(writer: ByteWriter, start: number, isLast: boolean): void;
 }
@@ -139,7 +145,7 @@ export class RowEncoder implements RowWriter {
     endMessage(writer, start);
   }
 
-  writeRow(writer: ByteWriter): void {
+  writeRow(writer: ByteWriter, admit?: RowAdmission): void {
     const { exports, heap } = this.#sqlite;
     const { size, flags, length } = this.#layout;
     const header = beginRow(writer, this.#columnCount);
@@ -152,7 +158,7 @@ export class RowEncoder implements RowWriter {
         // The length of a value that is not loaded, such as a zeroblob, is not in its length field.
         const valueBytes = isSingleTypeFlag(kind) ? words[(value + length) >> 2]! : Infinity;
         if (writer.offset - header + valueBytes > UNMEASURED_ROW_BYTES) {
-          checkRowSize(this.#statement, this.maxRowBytes, this.#storedValues ? STORED_SIZES : TERMINATED_SIZES);
+          checkRowSize(this.#statement, this.maxRowBytes, this.#storedValues ? STORED_SIZES : TERMINATED_SIZES, admit);
           isMeasured = true;
           ({ words } = heap);
         }

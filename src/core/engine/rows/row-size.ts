@@ -14,12 +14,26 @@ export interface EncodedSizes {
   readonly maxTextExpansion: number;
 }
 
+export interface RowLimit {
+  readonly maxBytes: number;
+  /** What sets the limit, for error messages. */
+  readonly name: string;
+}
+
+/** Receives the encoded size of a large row's texts and blobs before they are copied. Throws SqlError to reject the row. */
+export type RowAdmission = (size: number) => void;
+
 export function rowTooLargeError(maxRowBytes: number): SqlError {
   return new SqlError(SQLITE_TOOBIG, `a result row is larger than ${maxRowBytes} bytes`, -1, 'rowTooLarge');
 }
 
 /** Throws SqlError if the texts and blobs of the current row alone exceed `maxRowBytes`. Does not expand a `zeroblob`. */
-export function checkRowSize(statement: SqlStatement, maxRowBytes: number, sizes: EncodedSizes): void {
+export function checkRowSize(
+  statement: SqlStatement,
+  maxRowBytes: number,
+  sizes: EncodedSizes,
+  admit?: RowAdmission,
+): void {
   const { pointer, connection, columnCount } = statement;
   const { exports, heap } = connection.sqlite;
   const textColumns: number[] = [];
@@ -35,7 +49,7 @@ export function checkRowSize(statement: SqlStatement, maxRowBytes: number, sizes
     }
   }
   // Scan the texts only if their content decides.
-  if (rowBytes + textBytes * sizes.maxTextExpansion <= maxRowBytes) return;
+  if (admit === undefined && rowBytes + textBytes * sizes.maxTextExpansion <= maxRowBytes) return;
   for (const column of textColumns) {
     if (rowBytes > maxRowBytes) break;
     const text = exports.sqlite3_column_text(pointer, column);
@@ -44,4 +58,5 @@ export function checkRowSize(statement: SqlStatement, maxRowBytes: number, sizes
     rowBytes += sizes.ofText(heap.bytes.subarray(text, text + size));
   }
   if (rowBytes > maxRowBytes) throw rowTooLargeError(maxRowBytes);
+  admit?.(rowBytes);
 }

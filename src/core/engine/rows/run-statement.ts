@@ -1,10 +1,9 @@
 /**
  * Runs one statement to completion. Every execution path shares these rules: the client's counters (such as
- * `changes()`), time limits, the statement savepoint and the foreign key guard. A write's rows are buffered, so that a
- * slow reader cannot hold the write lock (design rules, "Slow clients").
+ * `changes()`), time limits, the statement savepoint and the foreign key guard.
  */
 
-import { ByteWriter } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import {
   SQLITE_CONSTRAINT,
   SQLITE_CONSTRAINT_CHECK,
@@ -19,7 +18,6 @@ import {
   SQLITE_NOMEM,
   SQLITE_OK,
   SQLITE_ROW,
-  SQLITE_TOOBIG,
 } from '../../../base/lib/sqlite-codes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import type { ParameterCursor } from '../../../protocol/wire/index.ts';
@@ -30,27 +28,24 @@ import {
   STMT_FOREIGN_KEY_ACTION,
   STMT_INTEGRITY_CHECK,
   STMT_MAY_WRITE,
-  stepTimeoutError,
 } from '../../sqlite/index.ts';
 import type { ChangedRows, ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
 import { foreignKeyActionError, rowsFromExecError, type ForeignKeyGuard } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../memory/unread.ts';
 import { bindParameters } from './bind.ts';
-import { readWriter, RowCursor, rowWriter } from './cursor.ts';
 import { RowidInsert, type RowidChooser } from './rowid-insert.ts';
+import { bufferRows, type SpoolLimits } from './spool.ts';
 
 export interface StatementRules extends TimeLimits {
   /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
   readonly foreignKeyGuard?: ForeignKeyGuard;
 }
 
-export interface RequestRules extends StatementRules {
+export interface RequestRules extends StatementRules, SpoolLimits {
   readonly kind: StatementKind;
   /** Whether a transaction is open. If so, a failed write must leave no partial changes in the transaction. */
   readonly inTransaction: boolean;
-  /** The maximum size of the buffered rows. A statement with a larger result fails with SQLITE_TOOBIG. */
-  readonly maxSpoolBytes: number;
   /** Called before a statement that may insert rows. */
   readonly chooseRowid?: RowidChooser | undefined;
   /** Receives the rows that the statement changes. */
@@ -131,7 +126,9 @@ export function runRequest(
   // Some settings return their new value. Other clients get C dqlite's error, and so do checks, whose rows are their findings.
   const discardsRows = kind === 'pragma' && mode === 'script' && client.storedValues && !isRead(statement, kind);
   const step = (): ByteWriter | undefined =>
-    hasRows ? bufferRows(statement, request, client, rules, unread) : stepWithoutRows(statement, discardsRows);
+    hasRows
+      ? bufferRows(statement, request, client.storedValues, rules, unread)
+      : stepWithoutRows(statement, discardsRows);
   // A write with RETURNING needs a savepoint: it makes all its changes before its first row, so resetting it after its rows
   // are rejected would commit the changes. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
@@ -169,33 +166,6 @@ function stepWithoutRows(statement: SqlStatement, discardsRows: boolean): undefi
     // `PRAGMA incremental_vacuum` returns SQLITE_ROW, although it has no columns.
     if (statement.columnCount > 0 && !discardsRows) throw rowsFromExecError();
   }
-}
-
-function bufferRows(
-  statement: SqlStatement,
-  request: Pick<ExecutionRequest, 'mode' | 'form'>,
-  { storedValues }: RequestClient,
-  { maxSpoolBytes, maxStepMs, grantedMs }: RequestRules,
-  unread: UnreadResponses | undefined,
-): ByteWriter {
-  const { sqlite } = statement.connection;
-  const encoder = statement.isReadOnly
-    ? readWriter(statement, maxSpoolBytes, request)
-    : rowWriter(statement, maxSpoolBytes, request.form);
-  const cursor = new RowCursor(statement, encoder, maxStepMs, storedValues);
-  // Keep message boundaries independent of timing, because a replay compares these bytes.
-  cursor.splitsByTime = false;
-  const endMs = maxStepMs === 0 || sqlite.countsCpuTime ? Infinity : sqlite.clockCheckedMs + maxStepMs;
-  const rows = new ByteWriter(512);
-  while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {
-    if (rows.offset > maxSpoolBytes) {
-      throw new SqlError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
-    }
-    // The time limit covers all steps together, because other clients are blocked until the last step is done.
-    if (sqlite.clockCheckedMs > endMs) throw stepTimeoutError();
-  }
-  unread?.admit(rows.offset);
-  return rows;
 }
 
 /**

@@ -43,7 +43,7 @@ import type { RecordedStatement, ReplayCheck, TransactionStatement } from './wri
 
 export type ReplayLimits = TimeLimits &
   Pick<EngineOptions, 'maxSpoolBytes' | 'maxRowBytes'> &
-  Pick<RequestRules, 'chooseRowid' | 'changedRows'>;
+  Pick<RequestRules, 'singleRowLimit' | 'chooseRowid' | 'changedRows'>;
 export type EncodedRowsOutcome = StepOutcome<ByteWriter | undefined>;
 
 export interface CheckedOutcome {
@@ -165,6 +165,7 @@ export function runInTransaction(
     grantedMs = maxStepMs,
     timeoutScope,
     maxSpoolBytes,
+    singleRowLimit,
     maxRowBytes,
     chooseRowid,
     changedRows,
@@ -184,6 +185,7 @@ export function runInTransaction(
     inTransaction: isAtomic,
     foreignKeyGuard,
     maxSpoolBytes,
+    singleRowLimit,
     maxStepMs,
     grantedMs,
     timeoutScope,

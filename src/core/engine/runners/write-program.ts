@@ -119,7 +119,7 @@ class WriteProgram {
     maxMs: number,
   ): Omit<WriteResult, 'computedMs' | 'changed'> {
     const { sql, offset, mode, counters, storedValues, foreignKeyGuard } = start;
-    const { exemptsMaintenance, maxSpoolBytes } = this.#settings;
+    const { exemptsMaintenance, maxSpoolBytes, singleRowLimit } = this.#settings;
     const kind = statementKind(sql, offset);
     connection.flags = start.flags;
     const { statement, tail } = compile(connection, start, offset, false);
@@ -136,7 +136,14 @@ class WriteProgram {
     }
     const request = requestOf(start, mode);
     const parameters = parametersAfter(request.parameters, start.usedParameters);
-    const rules = { kind, inTransaction: false, foreignKeyGuard, maxSpoolBytes, maxStepMs: isExempt ? 0 : maxMs };
+    const rules = {
+      kind,
+      inTransaction: false,
+      foreignKeyGuard,
+      maxSpoolBytes,
+      singleRowLimit,
+      maxStepMs: isExempt ? 0 : maxMs,
+    };
     const { result, error } = runRequest(statement, request, parameters, { ...counters, storedValues }, rules);
     return {
       counters: countersOf(connection),

@@ -17,6 +17,7 @@ import type {
   ToWriteRunner,
 } from './write-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
+import { singleRowLimitOf } from '../rows/spool.ts';
 import { allowsLongerLimit } from './time-limit.ts';
 import { main } from './write-program.ts';
 
@@ -43,7 +44,8 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     this.#slot = slot;
     const { maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStatementMs, maxStepMs } = owner.options;
     const { limits, spill, tempUsed } = owner;
-    const options = { limits, spill, maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStepMs };
+    const singleRowLimit = singleRowLimitOf(owner.options);
+    const options = { limits, spill, maxSpoolBytes, singleRowLimit, maxRowBytes, maxSchemaBytes, maxStepMs };
     const exemptsMaintenance = allowsLongerLimit(maxStatementMs);
     this.post({ kind: 'begin', ...options, exemptsMaintenance, control: this.control, tempUsed, slot });
   }

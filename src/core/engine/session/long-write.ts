@@ -8,7 +8,7 @@ import type { SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { notLeader } from '../failure.ts';
 import type { LockOwner } from '../database/write-lock.ts';
-import { RunnerPages } from './runner-pages.ts';
+import { unreadLimitError, RunnerPages } from './runner-pages.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { RunnerWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
@@ -117,7 +117,9 @@ export class LongWrite implements RunnerWrite, LockOwner {
   done(result: WriteResult): void {
     const { changed } = result;
     const isWanted = !this.#hasEnded && changed !== undefined;
-    const rejection = isWanted ? this.#pages.publish(changed, result.rows) : undefined;
+    let rejection: SqlError | undefined;
+    if (isWanted) rejection = this.#pages.publish(changed, result.rows);
+    else if (!this.#hasEnded) rejection = unreadLimitError(this.#client, result.rows);
     this.#pages.release();
     const version = isWanted && rejection === undefined ? this.#client.database.store.newest : 0;
     if (!this.#hasEnded) this.#finish(result, rejection, version);

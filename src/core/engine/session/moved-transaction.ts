@@ -310,13 +310,14 @@ export class MovedTransaction {
     long.close();
     this.#resetTransaction(connection, kind, record!.needsBegin, true);
     connection.statistics.invalidate();
+    const limits = { ...engine.options, singleRowLimit: engine.singleRowLimit };
     const replaySlice = (): void => {
       if (client.record !== record) throw client.abortedError(client.abortCause ?? 'it has ended');
       const startMs = engine.clock.monotonicMs();
       try {
         if (!record!.isComplete) throw new SqlError(SQLITE_FULL, NO_RECORD_MESSAGE);
         for (let next = statements.next(); next.done !== true; next = statements.next()) {
-          replayExactly(connection, next.value, engine.options);
+          replayExactly(connection, next.value, limits);
           if (engine.clock.monotonicMs() - startMs >= SLICE_MS) return this.#yieldToClients(startMs, replaySlice);
         }
         // Start a read, so that the transaction keeps this version even if it has not written and the lock is released.

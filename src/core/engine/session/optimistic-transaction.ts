@@ -153,6 +153,7 @@ export class OptimisticTransaction {
     const chooseRowid = this.#client.usesSequences(part.request)
       ? () => (input.firstRowid = this.#reserveRowids(statement))
       : undefined;
+    // Without `singleRowLimit`, a write that returns a large row takes the lock. Its memory is accounted for there.
     const limits = {
       maxStepMs,
       grantedMs: isReadOnly ? maxFastMs : maxFastWriteMs,

@@ -80,7 +80,7 @@ function tryRunOnMainThread(
 ): EncodedRowsOutcome | 'long' {
   const { client, request, position, movedWrite } = running;
   const { engine, database, inTransaction } = client;
-  const { sqlite, clock, pause, unread } = engine;
+  const { sqlite, clock, pause, unread, singleRowLimit } = engine;
   const { maxStepMs, maxSpoolBytes } = engine.options;
   const grantedMs = mayMove ? movedWrite.mainThreadMs(statement) : maxStepMs;
   if (mayMove && grantedMs === 0) return 'long';
@@ -89,6 +89,7 @@ function tryRunOnMainThread(
     inTransaction,
     foreignKeyGuard: foreignKeyGuardOf(client, request.sql, position.offset),
     maxSpoolBytes,
+    singleRowLimit,
     maxStepMs,
     grantedMs,
     timeoutScope: mayMove ? 'pages' : undefined,

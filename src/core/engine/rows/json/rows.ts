@@ -13,7 +13,13 @@ import { SQLITE_NOMEM } from '../../../../base/lib/sqlite-codes.ts';
 import { TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_TEXT } from '../../../sqlite/index.ts';
 import type { Sqlite, SqlStatement } from '../../../sqlite/index.ts';
 import type { RowWriter } from '../row-encoder.ts';
-import { checkRowSize, rowTooLargeError, UNMEASURED_ROW_BYTES, type EncodedSizes } from '../row-size.ts';
+import {
+  checkRowSize,
+  rowTooLargeError,
+  UNMEASURED_ROW_BYTES,
+  type EncodedSizes,
+  type RowAdmission,
+} from '../row-size.ts';
 
 export interface ResultColumn {
   readonly name: string;
@@ -95,6 +101,7 @@ export class JsonRowWriter implements RowWriter {
   #hasRows = false;
   /** The offset in the writer beyond which the current row must be measured. Infinity once it has been. */
   #unmeasuredEnd = 0;
+  #admit: RowAdmission | undefined = undefined;
 
   constructor(statement: SqlStatement, maxRowBytes: number, style: RowStyle) {
     this.#statement = statement;
@@ -120,11 +127,12 @@ export class JsonRowWriter implements RowWriter {
     if (isLast) writeAscii(writer, this.#style.end);
   }
 
-  writeRow(writer: ByteWriter): void {
+  writeRow(writer: ByteWriter, admit?: RowAdmission): void {
     const { beforeRow, afterRow, betweenRows, isWithoutRows } = this.#style;
     if (isWithoutRows === true) return;
     const start = writer.offset;
     this.#unmeasuredEnd = start + UNMEASURED_ROW_BYTES;
+    this.#admit = admit;
     if (this.#hasRows) writeShortBytes(writer, betweenRows);
     this.#hasRows = true;
     writeShortBytes(writer, beforeRow);
@@ -140,7 +148,7 @@ export class JsonRowWriter implements RowWriter {
   #checkedSize(writer: ByteWriter, column: number): number {
     const size = this.#sqlite.exports.sqlite3_column_bytes(this.#statement.pointer, column);
     if (writer.offset + size > this.#unmeasuredEnd) {
-      checkRowSize(this.#statement, this.#maxRowBytes, JSON_SIZES);
+      checkRowSize(this.#statement, this.#maxRowBytes, JSON_SIZES, this.#admit);
       this.#unmeasuredEnd = Infinity;
     }
     return size;
