@@ -1,14 +1,13 @@
 /** Parses DQLITE_REPLICATE, and maps files to databases and back. */
 
 import { INTERNAL_PREFIX } from '../../base/lib/internal-databases.ts';
-import { readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
+import { canonicalPath } from '../../recovery/source/canonical-path.ts';
+import { readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 
 /** Matches files that are never replicated: SQLite's side files, and files that were moved aside after an import or a deletion. */
 const NEVER_REPLICATED = /-(?:wal|shm|journal)$|\.(?:imported|deleted)-[0-9a-f]{8}$/;
 export const LABELED_ENTRY: RegExp = /^([\w.-]+)=(.+)$/s;
-/** The maximum number of symbolic links to follow, which guards against link loops. */
-const MAX_LINKS = 8;
 
 export interface ReplicatedFile {
   readonly database: string;
@@ -31,31 +30,9 @@ interface Pattern {
   readonly baseName: RegExp;
 }
 
-/** Resolves symbolic links, even dangling ones. A database's link dangles between the import and the first copy. */
-export function canonicalPath(file: string, links = 0): string {
-  try {
-    return realpathSync.native(file);
-  } catch {
-    if (path.dirname(file) === file) return file;
-    const parent = canonicalPath(path.dirname(file), links);
-    const target = links < MAX_LINKS ? linkTarget(file) : undefined;
-    return target === undefined
-      ? path.join(parent, path.basename(file))
-      : canonicalPath(path.resolve(parent, target), links + 1);
-  }
-}
-
 /** Returns a directory's canonical path with a trailing separator, which is the prefix of every `ReplicatedFile` inside it. */
 export const directoryPrefixOf = (directory: string): string =>
   path.join(canonicalPath(path.resolve(directory)), path.sep);
-
-function linkTarget(file: string): string | undefined {
-  try {
-    return readlinkSync(file);
-  } catch {
-    return undefined;
-  }
-}
 
 export const escapeRegExp = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, String.raw`\$&`);
 

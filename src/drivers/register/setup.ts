@@ -8,7 +8,8 @@ import path from 'node:path';
 import { MAX_VARIABLES, type Concern, type MachineSetup, type MachineStatus } from '../../protocol/lease/index.ts';
 import { hashOf, unlessMissing } from './files/disk.ts';
 import { isWithin, type FileGlobs } from './files/globs.ts';
-import { canonicalPath, LABELED_ENTRY, type ReplicatedFiles } from './patterns.ts';
+import { canonicalPath } from '../../recovery/source/canonical-path.ts';
+import { LABELED_ENTRY, type ReplicatedFiles } from './patterns.ts';
 
 const SHELL_VARIABLES = /^(?:_|(?:OLD)?PWD|PATH)$/;
 

@@ -4,9 +4,9 @@ import fs from 'node:fs';
 import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { SyncFile } from '../transfer/wal-overlay.ts';
+import { canonicalPath } from './canonical-path.ts';
+import { isHotJournal, journalBesideLink } from './journals.ts';
 
-/** The first bytes of a rollback journal that SQLite would have to roll back (SQLite file format, section 3). */
-const JOURNAL_MAGIC = 'd9d505f920a163d7';
 const WAL_HEADER_SIZE = 32;
 
 export interface SourceFiles {
@@ -54,8 +54,10 @@ class DescriptorFile implements SyncFile {
 export function openSource(path: string): SourceFiles {
   const main = openFile(path);
   try {
-    rejectHotJournal(path);
-    const walPath = `${path}-wal`;
+    const target = canonicalPath(path);
+    rejectHotJournal(path, `${target}-journal`);
+    rejectJournalBesideLink(path, target);
+    const walPath = `${target}-wal`;
     const wal = fs.existsSync(walPath) ? openFile(walPath) : undefined;
     const walHeader = wal?.header();
     return {
@@ -78,9 +80,11 @@ export function openSource(path: string): SourceFiles {
   }
 }
 
-function openFile(path: string): DescriptorFile {
+const openFile = (path: string): DescriptorFile => withIoError(path, () => new DescriptorFile(path));
+
+function withIoError<T>(path: string, open: () => T): T {
   try {
-    return new DescriptorFile(path);
+    return open();
   } catch (error) {
     if (error instanceof DqliteError) throw error;
     throw new DqliteError('IO', `${path} cannot be opened: ${systemErrorText(error)}`, { cause: error });
@@ -88,14 +92,8 @@ function openFile(path: string): DescriptorFile {
 }
 
 /** Rejects a file with a hot journal: it contains a partial transaction, or another process is writing to it. */
-function rejectHotJournal(path: string): void {
-  const journal = `${path}-journal`;
-  if (!fs.existsSync(journal)) return;
-  const start = new Uint8Array(8);
-  const file = openFile(journal);
-  const size = file.read(start, 0);
-  fs.closeSync(file.descriptor);
-  if (size < start.length || Buffer.from(start).toString('hex') !== JOURNAL_MAGIC) return;
+function rejectHotJournal(path: string, journal: string): void {
+  if (!withIoError(journal, () => isHotJournal(journal))) return;
   throw new DqliteError(
     'CONFIGURATION',
     `${journal} exists: ${path} is being written, or a crash left a transaction unfinished`,
@@ -103,4 +101,13 @@ function rejectHotJournal(path: string): void {
       hint: 'stop the program that is writing to the database. If none is running, open the file once with sqlite3 to roll back the transaction',
     },
   );
+}
+
+/** Rejects a journal beside a symbolic link. It may hold the latest commits, or belong to a file that the link replaced. */
+function rejectJournalBesideLink(path: string, target: string): void {
+  const journal = withIoError(`the journal of ${path}`, () => journalBesideLink(path));
+  if (journal === undefined) return;
+  throw new DqliteError('CONFIGURATION', `${journal} exists, but SQLite ignores it: ${path} is a link to ${target}`, {
+    hint: `if it belongs to this database and is current, move it to ${target}${journal.slice(path.length)}. Otherwise move it elsewhere`,
+  });
 }

@@ -3,7 +3,8 @@
 import { lstatSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { messageOf } from '../../../base/lib/errors.ts';
-import { canonicalPath, escapeRegExp, LABELED_ENTRY, type ReplicatedFiles } from '../patterns.ts';
+import { canonicalPath } from '../../../recovery/source/canonical-path.ts';
+import { escapeRegExp, LABELED_ENTRY, type ReplicatedFiles } from '../patterns.ts';
 
 /** Matches the suffix of a replicated database's SQLite side files, and of its files that were moved aside, but not a date. */
 const SIDE_FILE_SUFFIX = /(?:\.(?:imported|deleted)-(?!20\d\d[01]\d[0-3]\d)[\da-f]{8})?(?:-wal|-shm|-journal)?$/;

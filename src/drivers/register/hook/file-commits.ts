@@ -9,7 +9,7 @@ import { FileGlobs } from '../files/globs.ts';
 import type { HookReply, ServiceSettings } from '../files/service.ts';
 import type { ReadKind } from '../files/staleness.ts';
 import type { FileChange } from '../files/uploader.ts';
-import { canonicalPath } from '../patterns.ts';
+import { canonicalPath } from '../../../recovery/source/canonical-path.ts';
 import { SupervisorLink } from './commit-link.ts';
 import { pathOf, throwIfError, hasTruncateFlag, type CallStyle, type FileFunction } from './file-guard.ts';
 import type { DatabaseFileManager } from './file-manager.ts';
