@@ -6,6 +6,8 @@
 import { writeFile } from 'node:fs/promises';
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import { sqliteCodeName } from '../../base/lib/errors.ts';
+import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
+import { pendingJournalsOf } from '../../recovery/source/journals.ts';
 import type { LockSignal } from './lock-signal.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
 import { assertInvariant } from '../../base/lib/assert.ts';
@@ -151,6 +153,14 @@ export function assertCompleteBackup(bytes: Uint8Array, file: string): void {
   assertInvariant(bytes.length >= pageCount * pageSizeOf(bytes), `a backup has all its pages: ${file}`);
 }
 
+/** Throws SqlFailure if SQLite would apply another database's journal to a copy that is written to `file`. */
+export function checkNoPendingJournal(file: string): void {
+  const [journal] = pendingJournalsOf(file);
+  if (journal === undefined) return;
+  const advice = `Close the programs that use ${file} and open it once with sqlite3, or choose another name`;
+  throw sqliteFailure(SQLITE_CANTOPEN, `cannot write ${file}: SQLite would apply ${journal} to it. ${advice}`);
+}
+
 function pageSizeOf(database: Uint8Array): number {
   const size = new DataView(database.buffer, database.byteOffset).getUint16(16);
   return size === 1 ? 65_536 : size;
@@ -160,6 +170,7 @@ function pageSizeOf(database: Uint8Array): number {
 export async function writeBackup(connection: SyncConnection, schema: string, file: string): Promise<number> {
   const bytes = connection.serialize(schema);
   assertCompleteBackup(bytes, file);
+  checkNoPendingJournal(file);
   await writeFile(file, bytes);
   return bytes.length < 18 ? 0 : bytes.length / pageSizeOf(bytes);
 }

@@ -6,7 +6,8 @@ import path from 'node:path';
 import { retryWhileBusySync } from '../../base/host/index.ts';
 import { firstWords } from '../../base/sql/words.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { SqlFailure, sqliteFailure } from './connection.ts';
+import { canonicalPath } from '../../recovery/source/canonical-path.ts';
+import { checkNoPendingJournal, SqlFailure, sqliteFailure } from './connection.ts';
 import { parseLocation } from './location.ts';
 import { MemoryConnection } from './memory/connection.ts';
 
@@ -30,11 +31,13 @@ export class VacuumTarget {
   constructor(name: unknown, inTransaction: boolean) {
     if (inTransaction) throw sqliteFailure(SQLITE_ERROR, 'cannot VACUUM from within a transaction');
     if (typeof name !== 'string') throw sqliteFailure(SQLITE_ERROR, 'non-text filename');
-    const { file } = parseLocation(name);
+    const { file: given } = parseLocation(name);
+    // As in SQLite, a symbolic link stays, and its target gets the copy.
+    const file = given === undefined ? undefined : canonicalPath(given);
     if (file === undefined || !existsSync(path.dirname(file))) {
       throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database: ${name}`);
     }
-    this.#file = path.resolve(file);
+    this.#file = file;
     this.#checkTargetEmpty();
     this.temporaryFile = path.join(path.dirname(this.#file), `.dqlite-vacuum-${randomUUID()}`);
   }
@@ -42,6 +45,7 @@ export class VacuumTarget {
   #checkTargetEmpty(): void {
     const size = statSync(this.#file, { throwIfNoEntry: false })?.size ?? 0;
     if (size > 0) throw sqliteFailure(SQLITE_ERROR, 'output file already exists');
+    checkNoPendingJournal(this.#file);
   }
 
   finish(): void {

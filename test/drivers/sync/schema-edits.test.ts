@@ -1,12 +1,14 @@
 /** `PRAGMA writable_schema` (design rules, "Schema edits"), and VACUUM INTO. */
 
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { lstatSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { promisify } from 'node:util';
 import { connect } from '../../../src/client/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import Database from '../../../src/drivers/sync/index.ts';
+import sqlite3 from '../../../src/drivers/sync/sqlite3/index.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 
@@ -106,4 +108,31 @@ test('VACUUM INTO writes a compact copy on the machine of the application', t =>
   assert.throws(() => db.exec(`BEGIN; VACUUM INTO '${file}2'`), /within a transaction/);
   db.exec('ROLLBACK');
   assert.deepEqual(readdirSync(directory), ['copy.db']);
+});
+
+test("a copy goes to the target of a symbolic link, but not beside another database's journal", async t => {
+  const db = new Database('linked.db', options).exec(SCHEMA);
+  const source = new sqlite3.Database(':memory:').exec(SCHEMA);
+  const copiers: ((file: string) => Promise<unknown>)[] = [
+    async file => db.prepare('VACUUM INTO ?').run(file),
+    file => db.backup(file),
+    file => {
+      const backup = source.backup(file);
+      return promisify(backup.step.bind(backup))(-1);
+    },
+  ];
+  for (const copyTo of copiers) {
+    const directory = temporaryDirectory(t);
+    const [link, target] = [path.join(directory, 'link.db'), path.join(directory, 'target.db')];
+    symlinkSync('target.db', link);
+    for (const journal of [`${target}-wal`, `${target}-journal`]) {
+      writeFileSync(journal, Buffer.from('d9d505f920a163d7', 'hex'));
+      await assert.rejects(copyTo(link), { code: 'SQLITE_CANTOPEN', message: /would apply .*target\.db-/ });
+      rmSync(journal);
+    }
+    assert.deepEqual(readdirSync(directory), ['link.db']);
+    await copyTo(link);
+    assert.ok(lstatSync(link).isSymbolicLink());
+    assert.equal(new Database(readFileSync(target)).prepare('SELECT kind FROM t').pluck().get(), 'a');
+  }
 });

@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_LOCKED, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
-import { assertCompleteBackup, sqliteFailure } from '../connection.ts';
+import { assertCompleteBackup, checkNoPendingJournal, sqliteFailure } from '../connection.ts';
 import { CallbackReply, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
 import { INTERNALS, type SchedulerOwner } from './scheduler.ts';
@@ -68,6 +68,7 @@ export class Backup extends EventEmitter {
       if (pages === 0 || this.completed) return [null, this.completed];
       const bytes = await connection.serialize();
       assertCompleteBackup(bytes, this.#file);
+      checkNoPendingJournal(this.#file);
       await writeFile(this.#file, bytes).catch((error: unknown) => {
         throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database file: ${messageOf(error)}`);
       });
