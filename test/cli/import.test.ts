@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import Database from '../../src/drivers/sync/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { readContent } from '../support/cluster/content.ts';
 import { copyOf } from '../support/cluster/copies.ts';
@@ -113,6 +114,36 @@ test('import and export copy databases in and out of a cluster', async t => {
     assert.match(unknown.stderr, /has no database "unknown"\n/);
     assert.match((await dqliteNode('export', '-s', address, 'first', source)).stderr, /source\.db already exists/);
     assert.ok(!readdirSync(folder).includes('nothing.db'));
+  });
+
+  await t.test('notes the expression indexes of an older SQLite, and its command repairs them', async () => {
+    const file = path.join(folder, 'expressions.db');
+    const importAs = async (database: string, content: Buffer, version?: number): Promise<string> => {
+      if (version !== undefined) content.writeUInt32BE(version, 96);
+      writeFileSync(file, content);
+      const { code, stdout, stderr } = await dqliteNode('import', '-s', address, database, file);
+      assert.equal(code, 0, stderr);
+      return stdout;
+    };
+    const schema = `CREATE TABLE t (a, virtual AS (a + 1), stored AS (a + 2) STORED); INSERT INTO t VALUES (1);
+      CREATE INDEX on_column ON t (a); CREATE INDEX on_stored ON t (stored)`;
+    const indexes = "CREATE INDEX on_virtual ON t (a, virtual); CREATE INDEX on_expression ON t (a || 'old')";
+    const fileWith = (sql: string): Buffer => new Database(':memory:').exec(sql).serialize();
+    assert.doesNotMatch(await importAs('plain', fileWith(schema), 3_040_001), /note/);
+    assert.doesNotMatch(await importAs('current', fileWith(`${schema}; ${indexes}`)), /note/);
+    const rebuilt = await importAs('rebuilt', fileWith(`PRAGMA page_size = 1024; ${schema}; ${indexes}`), 3_040_001);
+    assert.doesNotMatch(rebuilt, /REINDEX/);
+
+    // Changing the expression makes the index's entries stale.
+    const stale = fileWith(`${schema}; ${indexes}`);
+    stale.write("'new'", stale.indexOf("'old'"));
+    const note = /^note: .* SQLite 3\.40\.1, .*: "on_virtual", "on_expression"\. Repair them with (.*)$/m;
+    const [, repair] = note.exec(await importAs('stale', stale, 3_040_001))!;
+    const lookup = "SELECT count(*) FROM t WHERE a || 'new' = '1new'";
+    const repaired = await dqliteNode('sql', '-s', address, 'stale', `${lookup}; ${repair}; ${lookup}`);
+    assert.equal(repaired.stdout, '0\n1\n', repaired.stderr);
+    assert.equal((await dqliteNode('export', '-s', address, '--force', 'rebuilt', file)).code, 0);
+    assert.doesNotMatch(await importAs('exported', readFileSync(file)), /note/);
   });
 
   await node.stop();
