@@ -10,6 +10,7 @@ import { wordsOf } from '../../base/sql/words.ts';
 import { hasReason } from '../../protocol/wire/index.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import type { ClientHost } from '../host.ts';
+import { isHandoverAbort } from '../transport/failure.ts';
 import type { CallOptions } from '../types.ts';
 import { RECORDS_TABLE } from './history.ts';
 import type { ToolFormat, Migration } from './migration.ts';
@@ -241,7 +242,7 @@ export async function commitWithRetries(
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       if (error.message.includes(`constraint failed: ${RECORDS_TABLE}.`)) return false;
-      const isTransient = TRANSIENT_CODES.has(error.code) || error.sqliteCode === SQLITE_BUSY;
+      const isTransient = TRANSIENT_CODES.has(error.code) || error.sqliteCode === SQLITE_BUSY || isHandoverAbort(error);
       if (!isTransient || call.signal?.aborted === true) throw error;
     }
     await sleep(host.clock, RETRY_DELAY_MS, true);
