@@ -67,6 +67,7 @@ paths:
     post:
       operationId: execute
       summary: Runs a SQL script, committing each statement separately
+      description: If a lock or a leader change stops the script after a statement has committed, the code is OUTCOME_UNKNOWN, with status 400 or 502
       requestBody:
         required: true
         content:

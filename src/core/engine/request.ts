@@ -40,8 +40,11 @@ export interface ResponseSink {
   /** Reports a result without rows. `newRowids` are the rowids that the COMMIT of an optimistic transaction has reassigned. */
   result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void;
   rows(source: RowSource): void;
-  /** `notStarted` is true only if the request's first statement is known not to have started. */
-  failed(error: SqlError, notStarted?: boolean): void;
+  /**
+   * `notStarted` is true only if the request's first statement is known not to have started. `hasPublished` is true if one of its
+   * statements has created a version, which the error does not undo.
+   */
+  failed(error: SqlError, notStarted?: boolean, hasPublished?: boolean): void;
 }
 
 /** The rows of a result, which the client's connection fetches chunk by chunk. */

@@ -2,6 +2,7 @@
 
 import { sqliteCodeName, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
 import {
+  SQLITE_BUSY,
   SQLITE_IOERR_LEADERSHIP_LOST,
   SQLITE_IOERR_NOT_LEADER,
   SQLITE_OK,
@@ -9,6 +10,7 @@ import {
   SQLITE_READONLY,
 } from '../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../core/engine/index.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 
 /** An error in one request. */
 export class HttpFailure extends Error {
@@ -56,6 +58,19 @@ export const clientDisconnected = (): HttpFailure => new HttpFailure('CLOSED', '
 /** Returns the error for a write that may or may not have been committed. */
 export const outcomeUnknownError = (reason: string): HttpFailure =>
   new HttpFailure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
+
+/**
+ * Returns the error for a script that failed after one of its statements committed. Clients retry after a busy or handover error,
+ * which would repeat that statement. The status stays 400, because some clients retry every 5xx response.
+ */
+export function partialScriptError(error: SqlError): SqlError | HttpFailure {
+  const isBusy = (error.code & 0xff) === SQLITE_BUSY;
+  if (!isBusy && !hasReason(error, 'handover')) return error;
+  // Avoid the original message too, because some clients recognize these errors by their text.
+  const cause = isBusy ? 'another client was writing' : 'the leader changed';
+  const message = `the script stopped because ${cause}, but earlier statements may have been committed: check the data before you run it again`;
+  return new HttpFailure('OUTCOME_UNKNOWN', message);
+}
 
 /** The leader failed while processing a forwarded request. */
 export class LeaderLost extends HttpFailure {

@@ -14,6 +14,7 @@ import {
   type Session,
   type StatementDescription,
 } from '../../core/engine/index.ts';
+import { partialScriptError } from './failure.ts';
 
 /** What SQL requests need from the node. */
 export interface SqlHost {
@@ -56,7 +57,7 @@ export const NO_PARAMETERS: Parameters = { positional: [], named: new Map() };
 /** Rows are produced in chunks of about this many bytes. Other clients can run between chunks. */
 const ROW_CHUNK_BYTES = 64 * 1024;
 
-/** Runs one request. Rejects with SqlError, or with the error of `flush`. */
+/** Runs one request. Rejects with SqlError, HttpFailure (`partialScriptError`), or with the error of `flush`. */
 export function runSql(
   session: Session,
   clock: Clock,
@@ -74,7 +75,7 @@ export function runSql(
     const answer: ResponseSink = {
       prepared: () => resolve(effect(false)),
       result: () => resolve(effect(false)),
-      failed: reject,
+      failed: (error, _notStarted, hasPublished) => reject(hasPublished === true ? partialScriptError(error) : error),
       rows: source => {
         writeRows(source, clock, output).then(
           () => {

@@ -140,14 +140,19 @@ const SLOW_ELECTIONS = { ...options, latencyMs: 100 };
 const endlessWrite = (condition: string): string =>
   `INSERT INTO t WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c WHERE ${condition}) SELECT n FROM c WHERE n = 0`;
 
+/** The requests that run `sql` as a script, by route. */
+const scriptRequests = (sql: string): [string, object][] => [
+  ['execute', { sql }],
+  ['v3/pipeline', { requests: [{ type: 'sequence', sql }] }],
+];
+
 test('a script that a handover aborts after its first commit is not repeated', async t => {
   const cluster = await TestCluster.start(t, 3, SLOW_ELECTIONS);
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (a)');
   const address = (await cluster.follower()).node.httpAddress!;
   const sql = `INSERT INTO t VALUES (1); ${endlessWrite('(SELECT count(*) FROM t) = 1')}`;
-  const routes = { execute: { sql }, 'v3/pipeline': { requests: [{ type: 'sequence', sql }] } };
-  for (const [route, request] of Object.entries(routes)) {
+  for (const [route, request] of scriptRequests(sql)) {
     const answer = ask(address, `/app/${route}`, { body: JSON.stringify(request) });
     await until(async () => (await db.query('SELECT a FROM t')).length > 0, 'the first statement has committed');
     await cluster.admin.transfer();
@@ -155,6 +160,54 @@ test('a script that a handover aborts after its first commit is not repeated', a
     assert.deepEqual(await db.query('DELETE FROM t RETURNING a'), [{ a: 1 }]);
     assert.match(text, /OUTCOME_UNKNOWN/);
   }
+});
+
+test("a handover that aborts a script's transaction reports whether the script has committed before", async t => {
+  const cluster = await TestCluster.start(t, 3, SLOW_ELECTIONS);
+  const db = await cluster.client('app');
+  await db.exec('CREATE TABLE t (a)');
+  const transaction = `BEGIN; INSERT INTO t VALUES (2); ${endlessWrite('(SELECT count(*) FROM t) < 3')}; COMMIT`;
+  const cases = [
+    ...scriptRequests(`INSERT INTO t VALUES (1); ${transaction}`).map(request => [request, [{ a: 1 }]] as const),
+    [scriptRequests(transaction)[0]!, []] as const,
+  ];
+  for (const [[route, request], rows] of cases) {
+    const leader = (await cluster.leader()).node.httpAddress!;
+    const answer = ask((await cluster.follower()).node.httpAddress!, `/app/${route}`, {
+      body: JSON.stringify(request),
+    });
+    await until(async () => (await ask(leader, '/running')).text.includes('"progress"'), 'the endless write runs');
+    await cluster.admin.transfer();
+    const { status, text } = await answer;
+    assert.deepEqual(await db.query('DELETE FROM t RETURNING a'), rows);
+    assert.equal(status, route === 'execute' ? 400 : 200);
+    assert.match(text, rows.length > 0 ? /"code":"OUTCOME_UNKNOWN"/ : /"code":"SQLITE_ABORT"/);
+  }
+});
+
+test('a script fails with SQLITE_BUSY only if it has committed nothing', async t => {
+  const cluster = await TestCluster.start(t, 2, { ...options, engine: { busyTimeoutMs: 200 } });
+  const db = await cluster.client('app');
+  await db.exec('CREATE TABLE t (a)');
+  const address = (await cluster.follower()).node.httpAddress!;
+  // The script is long enough for the other client to take the lock in the middle.
+  const sql = `INSERT INTO t VALUES (1); ${'DELETE FROM t WHERE 0;'.repeat(300_000)}`;
+  for (const [route, request] of scriptRequests(sql)) {
+    const answer = ask(address, `/app/${route}`, { body: JSON.stringify(request) });
+    await until(async () => (await db.query('SELECT a FROM t')).length > 0, 'the first statement has committed');
+    const { status, text } = await db.transaction(() => answer);
+    assert.equal(status, route === 'execute' ? 400 : 200);
+    assert.match(text, /"code":"OUTCOME_UNKNOWN"/);
+    assert.doesNotMatch(text, /busy|locked/i);
+    assert.deepEqual(await db.query('DELETE FROM t RETURNING a'), [{ a: 1 }]);
+  }
+  await db.transaction(async () => {
+    for (const [route, request] of scriptRequests('SELECT 1; BEGIN; INSERT INTO t VALUES (1); COMMIT'))
+      assert.match((await ask(address, `/app/${route}`, { body: JSON.stringify(request) })).text, /"SQLITE_BUSY"/);
+    const body = JSON.stringify({ sql: 'INSERT INTO t VALUES (1); INSERT INTO t VALUES (2)' });
+    const keyed = await ask(address, '/app/execute', { body, headers: { 'idempotency-key': 'a' } });
+    assert.match(keyed.text, /"SQLITE_BUSY"/);
+  });
 });
 
 test('a request with an idempotency key that a handover aborts is retried on the next leader', async t => {

@@ -323,14 +323,14 @@ export class PendingResponse implements StreamResponse {
     // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client would
     // get "not leader" instead and retry the statement.
     if (error.code === SQLITE_INTERRUPT && !this.#hasEarlierWrite) this.failNow(error);
-    else this.#send(() => this.#sink.failed(error, this.#hasFailedUnstarted));
+    else this.#send(() => this.#sink.failed(error, this.#hasFailedUnstarted, this.#hasPublished));
   }
 
   failNow(cause: SqlError): void {
     const error = this.#recordFailure(cause);
     this.meter.fail();
     this.end();
-    this.#sink.failed(error, this.#hasFailedUnstarted);
+    this.#sink.failed(error, this.#hasFailedUnstarted, this.#hasPublished);
   }
 
   /** Records how far the request has come, and returns the error for the client (design rules, "Drain"). */
