@@ -17,8 +17,9 @@ const wordsIn = (pages: string[]): number =>
 const INDEX = read('docs/README.md');
 const PAGES = filesIn('docs').filter(file => file.endsWith('.md') && !/^(?:internals|reference\/api)\b/.test(file));
 
-test('the user manual has at most 80,000 words', () => {
-  assert.ok(wordsIn(PAGES) <= 80_000, `${wordsIn(PAGES)} words`);
+test('the pages outside the reference have at most 60,000 words', () => {
+  const words = wordsIn(PAGES.filter(page => !page.startsWith('reference/')));
+  assert.ok(words <= 60_000, `${words} words`);
 });
 
 test('the path to production has five pages, and fewer than 8,000 words', () => {
