@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { test } from 'node:test';
 import type { DqliteError } from '../../src/client/index.ts';
 import { createTestDatabase } from '../../src/node/testing/index.ts';
+import { within } from '../support/wait.ts';
 
 const FROZEN = { sqliteName: 'SQLITE_READONLY_FROZEN' };
 const MANY_ROWS = 'WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT x, zeroblob(10000) FROM c';
@@ -37,7 +38,7 @@ test('an aborted transaction reports the freeze even after an unfreeze', async t
 test('a freeze ends the lease of a lock', async t => {
   const db = await createTestDatabase(t);
   const work = async (signal: AbortSignal): Promise<void> => {
-    await Promise.all([once(signal, 'abort'), db.cluster.freeze(db.database)]);
+    await Promise.all([within(once(signal, 'abort'), 'the lease ends'), db.cluster.freeze(db.database)]);
     signal.throwIfAborted();
   };
   await assert.rejects(db.lock('billing', work, { leaseMs: 5000 }), ({ code, cause }: DqliteError) => {
