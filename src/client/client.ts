@@ -28,6 +28,7 @@ import { ParsedSql, ParsedSqlCache, impliedTransactionStatus, type BoundSql } fr
 import type { OpenedStream } from './query/row-iterator.ts';
 import { requestReadToken, StatementDispatcher } from './query/statement-dispatcher.ts';
 import { eventChannels } from './tracing/events.ts';
+import type { Returned, UnlessGeneric, WithRows } from './transactions/returned-queries.ts';
 import { runTransaction, type TransactionContext } from './transactions/transaction-runner.ts';
 import { Reserved, type Transaction } from './transactions/transaction.ts';
 import type { CollectingCall } from './transport/call.ts';
@@ -339,7 +340,23 @@ export class Client extends Executor implements AsyncDisposable {
    * statements run on the `transaction` argument are part of it. Rejects with the function's error, or with a
    * DqliteError whose `committed` reports the outcome.
    */
+   *
+   * If the function returns an array, the transaction's queries in it that have not started are run in order, and replaced by their rows.
+   *
+   *     const [, [order]] = await db.transaction(tx => [tx.sql`DELETE FROM cart`, tx.sql`INSERT INTO orders DEFAULT VALUES RETURNING id`]);
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
+  transaction<T>(
+    this: UnlessGeneric<T>,
+    work: (transaction: Transaction) => Returned<T>,
+    options?: TransactionOptions,
+  ): Promise<WithRows<T>>;
+  /** An overload for a function that is not async, and returns an array of queries. */
+  transaction<T extends readonly unknown[]>(
+    work: (transaction: Transaction) => T,
+    options?: TransactionOptions,
+  ): Promise<WithRows<T>>;
+  /** An overload for generic wrappers, where `T` is a type parameter. */
+  transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
     return this.#pool.tracer.transaction(trace =>
       this.#pool.run(() => runTransaction(this.#transactionContext, work, options, trace)),
     );
@@ -399,14 +416,20 @@ export class Client extends Executor implements AsyncDisposable {
    *     const order = await db.once(request.headers['idempotency-key'], tx => placeOrder(tx, cart));
    */
   once<T>(
-    key: KeyFor<T>,
-    work: (transaction: Transaction) => Promise<T>,
+    key: KeyFor<WithRows<T>>,
+    work: (transaction: Transaction) => Returned<T>,
     options?: OnceOptions,
-  ): Promise<OnceResult<T>>;
+  ): Promise<OnceResult<WithRows<T>>>;
+  /** An overload for a function that is not async, and returns an array of queries. Their rows are stored, as in `transaction`. */
+  once<T extends readonly unknown[]>(
+    key: string,
+    work: (transaction: Transaction) => T,
+    options?: OnceOptions,
+  ): Promise<OnceResult<WithRows<T>>>;
   /** An overload for generic wrappers, where `T` is a type parameter. The result must survive a JSON round trip. */
   once<T>(key: string, work: (transaction: Transaction) => Promise<T>, options?: OnceOptions): Promise<T>;
   once(key: string, work: (transaction: Transaction) => Promise<unknown>, options?: OnceOptions): Promise<unknown> {
-    return once<Transaction>(this, this.#host, key, work, options);
+    return once<Transaction>(this, this.#host, key, transaction => transaction.runFunction(work), options);
   }
 
   /**

@@ -78,6 +78,37 @@ const compiled = {
     expectType<number | string>()((await db.once('key', tx => tx.exec('INSERT'))).lastInsertId);
   },
 
+  async returnedQueries(db: Client, outer: Transaction): Promise<void> {
+    expectType<[User[], Row[]]>()(await db.transaction(tx => [tx.sql<User>`SELECT 1`, tx.query('DELETE')]));
+    expectType<(User[] | number)[]>()(await db.transaction(async tx => [tx.sql<User>`SELECT 1`, 1], { retries: 1 }));
+    expectType<readonly [User[], 1]>()(await db.transaction(async tx => [tx.sql<User>`SELECT 1`, 1] as const));
+    expectType<User[][]>()(await db.once('key', async tx => [tx.sql<User>`SELECT 1`]));
+    expectType<ReturnType<typeof JSON.parse>>()(await db.transaction(async () => JSON.parse('')));
+    expectType<ReturnType<typeof JSON.parse>[]>()(await db.transaction(async () => [JSON.parse('')]));
+    expectType<Row[][]>()(await db.transaction(tx => [1, 2].map(id => tx.sql`DELETE ${id}`)));
+    expectType<(Row[] | null)[]>()(await db.transaction(tx => [1, 2].map(id => (id > 1 ? tx.sql`DELETE` : null))));
+    expectType<[User[]]>()(await outer.transaction(tx => [tx.sql<User>`SELECT 1`]));
+    expectType<[{ at: string }[]]>()(await db.once('key', tx => [tx.sql<{ at: Date }>`SELECT 1`]));
+
+    // Other arrays keep their types.
+    expectType<(string | number)[]>()(await db.transaction(async tx => [1, tx.server]));
+    expectType<(string | number)[]>()(await db.transaction(async () => [1, 'a']));
+    expectType<(string | number)[]>()(await db.once('key', async tx => [1, tx.server]));
+    expectType<{ at: string[] }>()(await db.transaction(async tx => ({ at: [tx.server] })));
+    expectType<string[][]>()(await db.transaction(async tx => [[tx.server]]));
+    expectType<readonly [1, string]>()(await db.transaction(async tx => [1, tx.server] as const));
+    expectType<Promise<ExecResult>[]>()(await db.transaction(async tx => [tx.exec('DELETE')]));
+    expectType<User[]>()(await db.transaction(tx => tx.sql<User>`SELECT 1`));
+    expectType<User[]>()(await db.transaction<User[]>(async () => []));
+    expectType<unknown[]>()(await db.transaction(async (): Promise<unknown[]> => []));
+    const generic = <T>(work: (tx: Transaction) => Promise<T>): Promise<T> => db.transaction(work);
+    const list = <T>(work: (tx: Transaction) => Promise<T[]>): Promise<T[]> => db.transaction(tx => work(tx));
+    const literal: 'paid'[] = await db.transaction(async tx => (tx.server ? ['paid'] : []));
+    const pair: [number, 'a'] = await db.transaction(async tx => [tx.server.length, 'a']);
+    const state: { is: 'paid' } = await db.transaction(async tx => (tx.server ? { is: 'paid' } : { is: 'paid' }));
+    void [generic, list, literal, pair, state];
+  },
+
   async connecting(db: Client): Promise<void> {
     expectType<Promise<Client>>()(connect({ servers: ['a:1'], database: 'x' }));
     const options = { integers: 'bigint', dates: 'date', timeoutMs: 1, minConnections: 1, maxConnections: 2 } as const;

@@ -35,6 +35,8 @@ export interface ClusterWorldOptions {
   readonly leases?: boolean | undefined;
   /** The nodes use the default timeouts instead of short ones. */
   readonly hasDefaultTimes?: boolean | undefined;
+  /** Default: `SHORT_TIMEOUTS`. */
+  readonly lockTimeouts?: Partial<typeof SHORT_TIMEOUTS> | undefined;
   /**
    * How the leader manages roles. If set, nodes start as in the quick start: always with the list of all nodes, and without
    * ids. By default, they start with ids, are added manually, and keep their roles.
@@ -138,7 +140,7 @@ export class Member {
       roles,
       archive: this.#options.objects && { to: 'archive', autoRestore: this.#options.autoRestore?.() },
       logger: this.#logger(),
-      engine: { ...SHORT_TIMEOUTS, ...onRunners, ...thresholds, divideBytes },
+      engine: { ...(this.#options.lockTimeouts ?? SHORT_TIMEOUTS), ...onRunners, ...thresholds, divideBytes },
       onFailure: error => {
         this.failure = error;
         // A failing disk does not excuse a programming error.

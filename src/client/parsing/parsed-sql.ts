@@ -8,7 +8,7 @@ import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import type { NamedParameters, Parameter } from '../types.ts';
 import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
-import { orderNamedValues } from '../values/parameters.ts';
+import { copyParameter, orderNamedValues } from '../values/parameters.ts';
 import type { RowShape } from '../values/row-decoder.ts';
 import { analyzeConnectionStateUse, type ConnectionStateUse } from './connection-state.ts';
 import { NumberedParameters } from './numbered-parameters.ts';
@@ -83,13 +83,18 @@ export class ParsedSql {
   }
 
   /** Returns the values of a fragment, which are already in parameter index order. Throws DqliteError USAGE. */
-  parametersOf({ parameters }: Fragment): readonly Parameter[] {
-    this.#checkCount(parameters.length);
-    return parameters;
+  parametersOf(fragment: Fragment): readonly Parameter[] {
+    this.#checkCount(fragment.parameters.length);
+    fragment.onEmbedded?.();
+    return fragment.parameters;
   }
 
-  /** Returns the values in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */
+  /** Returns copies of the values, in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */
   orderParameters(parameters: readonly Parameter[] | NamedParameters, bindsByNumber = false): readonly Parameter[] {
+    return this.#order(parameters, bindsByNumber).map(copyParameter);
+  }
+
+  #order(parameters: readonly Parameter[] | NamedParameters, bindsByNumber: boolean): readonly Parameter[] {
     if (Array.isArray(parameters)) {
       if (bindsByNumber && this.#numbered !== undefined) return this.#numbered.order(parameters);
       this.#checkCount(parameters.length);
@@ -184,7 +189,8 @@ export class ParsedSqlCache {
   /** Returns the parsed SQL and the parameters of a tagged template. Throws DqliteError USAGE. */
   ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): BoundSql {
     const cached = this.#byTemplate.get(strings);
-    if (cached !== undefined && values.every(isParameter)) return { plan: cached, parameters: values as Parameter[] };
+    if (cached !== undefined && values.every(isParameter))
+      return { plan: cached, parameters: values.map(copyParameter) };
     const bound = this.ofFragment(buildFragment(strings, values));
     if (values.every(isParameter)) this.#byTemplate.set(strings, bound.plan);
     return bound;
@@ -205,7 +211,7 @@ export class ParsedSqlCache {
   }
 }
 
-function isParameter(value: TemplateValue): boolean {
+function isParameter(value: TemplateValue): value is Parameter {
   return !(value instanceof Fragment) && !Array.isArray(value);
 }
 

@@ -56,7 +56,7 @@ export abstract class Executor {
         const bound = this.#sqlCache.ofTemplate(strings, values);
         return this.#createQuery<R>(bound.plan, bound.parameters, {});
       } catch (error) {
-        return rejectedQuery<R>(error);
+        return rejectedQuery<R>(this, error);
       }
     },
   );
@@ -87,7 +87,7 @@ export abstract class Executor {
       const plan = this.#sqlCache.of(sql);
       return this.#createQuery(plan, plan.orderParameters(parameters, this.defaults.numberedParameters), options);
     } catch (error) {
-      return rejectedQuery(error);
+      return rejectedQuery(this, error);
     }
   }
 

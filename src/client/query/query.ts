@@ -9,6 +9,8 @@ import type { CallOptions, ExecResult, QueryOptions, QueryResult, Row, Value } f
 
 /** Runs queries. Implemented by the client and by transactions. */
 export interface QueryBackend {
+  /** The client or transaction that this backend stands in for. */
+  readonly owner?: QueryBackend;
   collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall>;
   iterate(bound: BoundSql, options: QueryOptions): AsyncIterableIterator<unknown>;
   live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void>;
@@ -20,10 +22,19 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   readonly #bound: BoundSql;
   readonly #options: QueryOptions;
   #rows: Promise<R[]> | undefined = undefined;
+  #hasStarted = false;
+  /** The query whose `with` created this one. */
+  #original: Query<unknown> | undefined = undefined;
+
+  /** Returns whether `value` is a query that nothing has started, and that runs on `backend` if that is given. @internal */
+  static isUnstarted(value: unknown, backend?: QueryBackend): value is Query<unknown> {
+    if (typeof value !== 'object' || value === null || !(#backend in value)) return false;
+    return !value.#hasStarted && (backend === undefined || backend === (value.#backend.owner ?? value.#backend));
+  }
 
   /** @internal */
   constructor(backend: QueryBackend, bound: BoundSql, options: QueryOptions) {
-    super(bound.plan.sql, bound.parameters);
+    super(bound.plan.sql, bound.parameters, true);
     this.#backend = backend;
     this.#bound = bound;
     this.#options = options;
@@ -34,7 +45,29 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   with(options: QueryOptions & { readonly rows: 'object' }): Query<R extends readonly Value[] ? Row : R>;
   with(options: QueryOptions & { readonly rows?: undefined }): Query<R>;
   with(options: QueryOptions): Query<unknown> {
-    return new Query(this.#backend, this.#bound, { ...this.#options, ...options });
+    const copy = new Query(this.#backend, this.#bound, { ...this.#options, ...options });
+    copy.#original = this;
+    return copy;
+  }
+
+  /** A write counts as started, because the other statement runs it. A read can safely run again. @internal */
+  override onEmbedded(): void {
+    if (!this.isRead) this.#markStarted();
+  }
+
+  /** @internal */
+  get isRead(): boolean {
+    return this.#bound.plan.isRead;
+  }
+
+  #markStarted(): void {
+    this.#hasStarted = true;
+    if (this.#original !== undefined) this.#original.#markStarted();
+  }
+
+  #collect(): Promise<CollectingCall> {
+    this.#markStarted();
+    return this.#backend.collect(this.#bound, this.#options);
   }
 
   /** Resolves with all rows. Awaiting again does not resend the query. Rejects with DqliteError, or RangeError (see `Value`). */
@@ -57,7 +90,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   }
 
   async #collectRows(): Promise<R[]> {
-    const { rows } = await this.#backend.collect(this.#bound, this.#options);
+    const { rows } = await this.#collect();
     return rows as R[];
   }
 
@@ -68,7 +101,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
 
   /** Runs the query and returns its rows, columns and change counts. */
   async result(): Promise<QueryResult<R>> {
-    const { rows, columns, result } = await this.#backend.collect(this.#bound, this.#options);
+    const { rows, columns, result } = await this.#collect();
     return Object.assign(result, { columns, rows: rows as R[] });
   }
 
@@ -80,7 +113,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
         sql: this.sql,
       });
     }
-    return (await this.#backend.collect(this.#bound, this.#options)).result;
+    return (await this.#collect()).result;
   }
 
   /**
@@ -90,11 +123,13 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
    *     for await (const rows of db.sql`SELECT * FROM orders WHERE user = ${me}`.live()) render(rows);
    */
   live({ signal = this.#options.signal }: Pick<CallOptions, 'signal'> = {}): AsyncGenerator<R[], void> {
+    this.#markStarted();
     return this.#backend.live(this.#bound, { ...this.#options, signal }) as AsyncGenerator<R[], void>;
   }
 
   /** Streams the rows, with backpressure. Breaking out of the loop cancels the query on the server. */
   [Symbol.asyncIterator](): AsyncIterableIterator<R> {
+    this.#markStarted();
     return this.#backend.iterate(this.#bound, this.#options) as AsyncIterableIterator<R>;
   }
 }
@@ -102,14 +137,14 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
 const PLACEHOLDER_SQL: BoundSql = { plan: new ParsedSql('BEGIN'), parameters: [] };
 
 /** Returns a query that rejects with `error` without being sent, so that usage errors surface like all others. */
-export function rejectedQuery<R>(error: unknown): Query<R> {
+export function rejectedQuery<R>(owner: QueryBackend, error: unknown): Query<R> {
   const fail = async (): Promise<never> => {
     throw error;
   };
   const live = async function* (): AsyncGenerator<never, void> {
     yield await fail();
   };
-  const runner: QueryBackend = { collect: fail, iterate: () => new RowIterator(fail), live };
+  const runner: QueryBackend = { owner, collect: fail, iterate: () => new RowIterator(fail), live };
   // Embedding the query in a template throws the same error.
   return Object.defineProperty(new Query<R>(runner, PLACEHOLDER_SQL, {}), 'sql', {
     get(): never {

@@ -62,7 +62,7 @@ export class Statement<R> {
     try {
       return new Query(this.#backend, this.#bind(parameters), { ...this.#options, ...options });
     } catch (error) {
-      return rejectedQuery(error);
+      return rejectedQuery(this.#backend, error);
     }
   }
 

@@ -87,7 +87,7 @@ async function runAttempt<T>(
 ): Promise<Attempt<T>> {
   const ids = transaction.session.provisionalIds;
   try {
-    const result = await raceCancellation(work(transaction), cancellation, false);
+    const result = await raceCancellation(transaction.runFunction(work), cancellation, false);
     // Keep COMMIT from reassigning rowids, because an unawaited statement may read its rowid after COMMIT is sent.
     if (transaction.isBusy) ids?.pinAll();
     await transaction.waitForStatements();

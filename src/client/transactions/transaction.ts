@@ -20,6 +20,7 @@ import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../t
 import type { Fragment } from '../values/fragment.ts';
 import { combineResults } from '../values/result.ts';
 import { LazyBegin } from './lazy-begin.ts';
+import { runReturnedQueries, type Returned, type UnlessGeneric, type WithRows } from './returned-queries.ts';
 import { StatementQueue } from './statement-queue.ts';
 
 /** How long the server may keep sending rows of a stopped stream before the client closes the connection. */
@@ -291,6 +292,12 @@ export class Transaction extends Executor {
     return combineResults(results, this.defaults.integers);
   }
 
+  /** Calls the application's function, and runs the queries that it returns in an array. @internal */
+  async runFunction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
+    const result = await work(this);
+    return Array.isArray(result) ? await runReturnedQueries(this, result) : result;
+  }
+
   /** Runs `copy`, which reads the rowids of results although the application may never use them. @internal */
   copyRowids<T>(copy: () => T): T {
     const ids = this.session.provisionalIds;
@@ -306,6 +313,9 @@ export class Transaction extends Executor {
    * Runs a function in a savepoint. If it throws, its changes are rolled back and the outer transaction continues.
    * Concurrent calls run one at a time. Until they finish, run statements only on the function's argument.
    */
+  transaction<T>(this: UnlessGeneric<T>, work: (transaction: Transaction) => Returned<T>): Promise<WithRows<T>>;
+  transaction<T extends readonly unknown[]>(work: (transaction: Transaction) => T): Promise<WithRows<T>>;
+  transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T>;
   async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
     const inner = new Transaction(this.#services, this.#sessionSource, this.#cancellation, this);
@@ -329,7 +339,7 @@ export class Transaction extends Executor {
     await run(`SAVEPOINT ${name}`);
     let result: T;
     try {
-      result = await work(inner);
+      result = await inner.runFunction(work);
       await inner.waitForStatements();
     } catch (error) {
       inner.close(error);

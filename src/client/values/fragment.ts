@@ -5,6 +5,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Parameter } from '../types.ts';
+import { copyParameter } from './parameters.ts';
 import { enableCrossBundleInstanceof } from './real.ts';
 
 /** A value or a SQL fragment that can appear in `${}`. */
@@ -15,10 +16,16 @@ export class Fragment {
   readonly sql: string;
   readonly parameters: readonly Parameter[];
 
-  constructor(sql: string, parameters: readonly Parameter[]) {
+  constructor(sql: string, parameters: readonly Parameter[]);
+  /** Takes parameters that are already copies. @internal */
+  constructor(sql: string, parameters: readonly Parameter[], areCopies: true);
+  constructor(sql: string, parameters: readonly Parameter[], areCopies = false) {
     this.sql = sql;
-    this.parameters = parameters;
+    this.parameters = areCopies ? parameters : parameters.map(copyParameter);
   }
+
+  /** Called when the fragment becomes part of another statement or of a batch. @internal */
+  onEmbedded?(): void;
 }
 enableCrossBundleInstanceof(Fragment, 'Fragment');
 
@@ -43,12 +50,13 @@ export function buildFragment(strings: readonly string[], values: readonly Templ
   let sql = strings[0]!;
   const parameters: Parameter[] = [];
   for (let i = 0; i < values.length; i++) sql += placeholderFor(values[i]!, parameters, i) + strings[i + 1]!;
-  return new Fragment(sql, parameters);
+  return new Fragment(sql, parameters, true);
 }
 
 /** Returns the SQL for one value, and appends its parameters to `parameters`. */
 function placeholderFor(value: TemplateValue, parameters: Parameter[], position: number): string {
   if (value instanceof Fragment) {
+    value.onEmbedded?.();
     for (const parameter of value.parameters) parameters.push(parameter);
     return value.sql;
   }
@@ -57,7 +65,7 @@ function placeholderFor(value: TemplateValue, parameters: Parameter[], position:
       hint: 'use ${sql.list(values)} for a comma-separated list of values, or Float32Array.from(values) for a vector',
     });
   }
-  parameters.push(value);
+  parameters.push(copyParameter(value));
   return '?';
 }
 
@@ -78,13 +86,15 @@ const helpers: SqlHelpers = {
         ? `(${value.map(inner => placeholderFor(inner, parameters, i)).join(', ')})`
         : placeholderFor(value as TemplateValue, parameters, i),
     );
-    return new Fragment(texts.join(', '), parameters);
+    return new Fragment(texts.join(', '), parameters, true);
   },
   join(fragments, separator = ', ') {
+    for (const fragment of fragments) fragment.onEmbedded?.();
     const sql = fragments.map(fragment => fragment.sql).join(separator);
     return new Fragment(
       sql,
       fragments.flatMap(fragment => fragment.parameters),
+      true,
     );
   },
   raw: sql => new Fragment(sql, []),

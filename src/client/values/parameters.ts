@@ -1,4 +1,4 @@
-/** Validates and encodes parameters (wire spec sections 2.3, 2.6). */
+/** Copies, validates and encodes parameters (wire spec sections 2.3, 2.6). */
 
 import { isDate, isFloat32Array } from '../../base/host/realm.ts';
 import { isBytes, encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
@@ -16,6 +16,19 @@ export const MAX_SCHEMA_0_PARAMETERS = 255;
 const MAX_PARAMETERS = 32_766;
 const MIN_INT64 = -(2n ** 63n);
 const MAX_INT64 = 2n ** 63n - 1n;
+
+/**
+ * Returns a value that later changes to `value` do not affect. A statement can be sent long after its call, and more than once.
+ * Invalid values are left for `checkParameters` to reject.
+ */
+export function copyParameter(value: Parameter): Parameter {
+  if (typeof value !== 'object' || value === null) return value;
+  // A Buffer's own `slice` does not copy.
+  if (isBytes(value)) return Uint8Array.prototype.slice.call(value);
+  if (isFloat32Array(value)) return value.slice();
+  if (isDate(value)) return new Date(value.getTime());
+  return value instanceof Real ? new Real(value.value) : value;
+}
 
 /** Returns named values in parameter index order. Throws DqliteError USAGE for a missing or unknown name, or an invalid value. */
 export function orderNamedValues(values: NamedParameters, statement: StatementInfo, sql: string): Parameter[] {
