@@ -157,6 +157,7 @@ export class Client extends Executor implements AsyncDisposable {
       onStatementEnd: this.#dispatcher.onStatementEnd,
       tracer: this.#pool.tracer,
       finalize: plan => this.finalize(plan),
+      onAttemptStart: session => this.#pool.functionStarted(session),
       onAttemptEnd: (session, startMs, failure) => {
         if (session !== undefined) {
           this.#replica?.recordWrite(session, failure === undefined);
@@ -339,12 +340,11 @@ export class Client extends Executor implements AsyncDisposable {
    * Runs a function in a transaction, which commits when the function returns and rolls back when it throws. Only
    * statements run on the `transaction` argument are part of it. Rejects with the function's error, or with a
    * DqliteError whose `committed` reports the outcome.
-   */
    *
    * If the function returns an array, the transaction's queries in it that have not started are run in order, and replaced by their rows.
    *
    *     const [, [order]] = await db.transaction(tx => [tx.sql`DELETE FROM cart`, tx.sql`INSERT INTO orders DEFAULT VALUES RETURNING id`]);
-  transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
+   */
   transaction<T>(
     this: UnlessGeneric<T>,
     work: (transaction: Transaction) => Returned<T>,
@@ -357,6 +357,7 @@ export class Client extends Executor implements AsyncDisposable {
   ): Promise<WithRows<T>>;
   /** An overload for generic wrappers, where `T` is a type parameter. */
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
+  transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
     return this.#pool.tracer.transaction(trace =>
       this.#pool.run(() => runTransaction(this.#transactionContext, work, options, trace)),
     );

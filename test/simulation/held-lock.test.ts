@@ -2,12 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Client } from '../../src/client/client.ts';
-import type { ConnectOptions, DqliteError } from '../../src/client/index.ts';
-import { ClusterWorld } from './cluster-world.ts';
+import type { Client, Transaction } from '../../src/client/index.ts';
+import { LockWorld, PROMPT_MS } from './lock-world.ts';
 
 const INSERT = 'INSERT INTO t VALUES (1)';
-const PROMPT_MS = 50;
 const PATIENT = { busyTimeoutMs: 60_000 };
 /** Longer than the default `acquireTimeoutMs`. */
 const MIGRATION_MS = 12_000;
@@ -25,48 +23,6 @@ const WRITES: Record<string, (db: Client) => PromiseLike<unknown>> = {
   concurrent: db => db.transaction(tx => tx.exec(INSERT), { mode: 'concurrent' }),
 };
 
-class LockWorld extends ClusterWorld {
-  static async run(scenario: (world: LockWorld, operator: Client) => Promise<void>): Promise<void> {
-    const storage = { snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20, fileLatencyMs: () => 2 };
-    const world = new LockWorld(
-      { seed: 1, nodes: 1, hasDefaultTimes: true, latencyMs: () => 0.5, ...storage },
-      () => {},
-    );
-    async function live(): Promise<void> {
-      await world.found();
-      await using operator = await world.client({});
-      await operator.exec('CREATE TABLE t (x)');
-      await scenario(world, operator);
-    }
-    await world.scheduler.run(Promise.race([live(), world.violation]));
-  }
-
-  client(options: Partial<ConnectOptions>): Promise<Client> {
-    return Client.connect({ servers: this.addresses, database: 'x.db', ...options }, this.clientHost);
-  }
-
-  /** Starts calls under the lock of `holder`, and returns their errors. Meanwhile `reader` must get prompt responses. */
-  async behindLock(
-    holder: Client,
-    ms: number,
-    start: () => PromiseLike<unknown>[],
-    reader?: Client,
-  ): Promise<DqliteError[]> {
-    await using connection = await holder.reserve();
-    await connection.exec('BEGIN IMMEDIATE');
-    const outcomes = Promise.allSettled(start());
-    for (const endMs = this.scheduler.nowMs + ms; this.scheduler.nowMs < endMs;) {
-      await this.sleep(300);
-      await connection.query('SELECT 1');
-      for (const sql of ['SELECT x FROM t', 'PRAGMA table_info(t)'])
-        await reader?.query(sql, [], { timeoutMs: PROMPT_MS });
-      await reader?.token({ timeoutMs: PROMPT_MS });
-    }
-    await connection.exec('COMMIT');
-    return (await outcomes).flatMap(outcome => (outcome.status === 'rejected' ? [outcome.reason as DqliteError] : []));
-  }
-}
-
 const times = <T>(length: number, call: () => T): T[] => Array.from({ length }, call);
 
 for (const [name, write] of Object.entries(WRITES)) {
@@ -74,7 +30,8 @@ for (const [name, write] of Object.entries(WRITES)) {
     LockWorld.run(async (world, operator) => {
       for (const maxConnections of [2, 3]) {
         await using db = await world.client({ maxConnections, lockTimeoutMs: 5000 });
-        for (const holder of [operator, db])
+        // A holder in the same pool may be awaiting a transaction that begins without the lock.
+        for (const holder of name === 'deferred' || name === 'concurrent' ? [operator] : [operator, db])
           assert.deepEqual(await world.behindLock(holder, 800, () => times(4, () => write(db)), db), []);
       }
     }));
@@ -106,7 +63,7 @@ for (const [name, options, limitMs, advice] of [
   test(`a write behind writers fails after ${name} timeout, blames the lock, and leaves reads alone`, () =>
     LockWorld.run(async (world, operator) => {
       await using db = await world.client({ ...options, maxConnections: 2, lockTimeoutMs: 60_000 });
-      const [error] = await world.behindLock(operator, limitMs + 500, () => times(2, () => db.exec(INSERT)), db);
+      const [error] = await world.behindLock(operator, limitMs + 500, () => times(4, () => db.exec(INSERT)), db);
       assert.deepEqual([error?.code, error?.committed], ['TIMEOUT', false]);
       assert.match(error!.message, new RegExp(`within ${limitMs} ms`));
       assert.match(error!.hint!, new RegExp(`write lock: raise ${advice}`));
@@ -190,4 +147,69 @@ test('an open stream does not use up the connection that writes leave for reads'
       assert.deepEqual(await world.behindLock(operator, 800, () => times(20, () => db.exec(INSERT)), db), []);
       await rows.return!();
     }
+  }));
+
+const SNAPSHOT = (db: Client) => db.transaction(tx => tx.query('SELECT x FROM t'), { mode: 'deferred' });
+const READ_OPTIMISTICALLY = (db: Client) => db.transaction(tx => tx.query('SELECT x FROM t'), { mode: 'concurrent' });
+
+test('lock holders can await read-only transactions while others queue for the lock', () =>
+  LockWorld.run(async world => {
+    for (const maxConnections of [2, 4, 5, 10]) {
+      for (const read of [SNAPSHOT, READ_OPTIMISTICALLY]) {
+        await using db = await world.client({ maxConnections, timeoutMs: 12 * PROMPT_MS });
+        await Promise.all(times(12, () => db.transaction(tx => read(db).then(() => tx.exec(INSERT)))));
+      }
+    }
+  }));
+
+test('a lock holder can await a read-only transaction that was queued before it got the lock', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2, timeoutMs: 500 });
+    const holding = db.transaction(() => reading);
+    const reading = SNAPSHOT(db);
+    await holding;
+  }));
+
+test('a transaction without the lock gets a prompt response to the writes that it awaits', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2 });
+    for (const mode of ['deferred', 'concurrent', 'lazy'] as const) {
+      for (const [name, write] of Object.entries(WRITES)) {
+        // These could also be peers, which would leave no connection for the reads that both may await.
+        const timeoutMs = PROMPT_MS + (name === 'deferred' || name === 'concurrent' ? 200 : 0);
+        await db.transaction(async () => write(db), { mode, timeoutMs });
+      }
+    }
+  }));
+
+test('transactions of every mode can await reads after a pause, while their peers wait for a connection', () =>
+  LockWorld.run(async world => {
+    async function work(tx: Transaction): Promise<void> {
+      await tx.exec(INSERT);
+      await world.sleep(30);
+      await db.query('SELECT x FROM t');
+    }
+    await using db = await world.client({ maxConnections: 3, timeoutMs: 2000 });
+    for (const mode of ['immediate', 'lazy', 'deferred', 'concurrent'] as const)
+      await Promise.all(times(12, () => db.transaction(work, { mode })));
+    for (const mode of ['immediate', 'lazy', 'concurrent'] as const)
+      await Promise.all(
+        Array.from({ length: 12 }, (_, i) => world.sleep(7 * i).then(() => db.transaction(work, { mode }))),
+      );
+  }));
+
+test('a reserved connection that has written only a temporary table can await a write', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2 });
+    await using connection = await db.reserve();
+    await connection.exec('BEGIN; CREATE TEMP TABLE scratch (x)');
+    await db.exec(INSERT, [], { timeoutMs: PROMPT_MS });
+    await connection.exec('INSERT INTO scratch VALUES (1)');
+    await db.exec(INSERT, [], { timeoutMs: PROMPT_MS });
+  }));
+
+test('the only waiting write takes the last connection instead of timing out beside it', () =>
+  LockWorld.run(async (world, operator) => {
+    await using db = await world.client({ maxConnections: 2, acquireTimeoutMs: 1000 });
+    assert.deepEqual(await world.behindLock(operator, 3000, () => times(2, () => db.exec(INSERT))), []);
   }));

@@ -3,8 +3,11 @@
 import { Queue } from '../../base/lib/queue.ts';
 import type { PooledSession } from './pooled-session.ts';
 
-/** `write` is any statement or transaction that may wait for the write lock, and `reserve` is `Client.reserve`. */
-export type ConnectionUse = 'read' | 'write' | 'reserve';
+/**
+ * `write` is a statement or transaction that needs the write lock. `snapshot` is a transaction that begins without the lock, and
+ * may never ask for it. `reserve` is `Client.reserve`.
+ */
+export type ConnectionUse = 'read' | 'write' | 'snapshot' | 'reserve';
 
 interface Waiting {
   readonly sequence: number;
@@ -13,18 +16,30 @@ interface Waiting {
 
 /** A connection that is lent to a call other than a read. */
 interface Loan {
-  /** Whether the borrower may keep the connection for long without the lock, or await another call of this pool. */
+  /** When the transaction's function started, or Infinity. */
+  startMs: number;
+  /** The sequence number of the latest call before that. */
+  sequenceAtStart: number;
+  /** Whether the borrower may keep the connection for long, or await any call of this pool. */
   isLongLived: boolean;
-  /** Whether `reviewLoans` has seen this loan. */
-  isReviewed: boolean;
+  bytesAtLastCheck: number;
 }
 
-const USES: readonly ConnectionUse[] = ['write', 'reserve', 'read'];
+const USES: readonly ConnectionUse[] = ['write', 'snapshot', 'reserve', 'read'];
+/** After this time, a transaction may be awaiting a call that was made before it began. */
+const LONG_LIVED_MS = 200;
 
 export class Admission<Waiter extends Waiting> {
   readonly #maxConnections: number;
   readonly #isLimitExplicit: boolean;
-  readonly #waiters = { read: new Queue<Waiter>(), write: new Queue<Waiter>(), reserve: new Queue<Waiter>() };
+  readonly #waiters: Readonly<Record<ConnectionUse, Queue<Waiter>>> = {
+    read: new Queue(),
+    write: new Queue(),
+    snapshot: new Queue(),
+    reserve: new Queue(),
+  };
+  /** The waiting call that gets the last connection, because a borrower may be awaiting it. */
+  #awaited: Waiter | undefined = undefined;
   readonly #loans = new Map<PooledSession, Loan>();
   /** The connections of open read streams, which last as long as the application wants. */
   readonly #streams = new Set<PooledSession>();
@@ -71,22 +86,50 @@ export class Admission<Waiter extends Waiting> {
     return this.#hasLoan(session => session.isWriting);
   }
 
-  /** Whether a write waits although a connection may be left, which is kept for reads. */
-  get holdsBackWrites(): boolean {
-    if (!this.#isLimitExplicit || this.#maxConnections === 1) return false;
-    return this.#waiters.write.length > 0 && this.#roomFor('reserve') === 1;
+  /** The number of writes and transactions that wait although a connection may be left, which is kept for reads. */
+  get heldBackCount(): number {
+    if (!this.#isLimitExplicit || this.#maxConnections === 1 || this.#roomFor('reserve') !== 1) return 0;
+    return this.#waiters.write.length + this.#waiters.snapshot.length;
   }
 
-  /** Marks the transactions that were already open at the last call, and do not use the lock. */
-  reviewLoans(): void {
-    for (const [{ mayUseLock }, loan] of this.#loans) {
-      loan.isLongLived ||= loan.isReviewed && !mayUseLock;
-      loan.isReviewed = true;
+  /** Admits a call that the borrowers may be awaiting, if they have been idle since the last check. */
+  checkForStall(nowMs: number): void {
+    const idle: Loan[] = [];
+    let holder: Loan | undefined;
+    for (const [session, loan] of this.#loans) {
+      const { receivedBytes } = session.connection;
+      const isIdle = !session.awaitsServer && receivedBytes === loan.bytesAtLastCheck;
+      if (isIdle) idle.push(loan);
+      if (isIdle && session.mayUseLock) holder = loan;
+      loan.bytesAtLastCheck = receivedBytes;
+      loan.isLongLived ||= nowMs - loan.startMs >= LONG_LIVED_MS;
     }
+    if (holder !== undefined) this.#awaited = this.#awaitedBy([holder], 'snapshot');
+    else this.#awaited = idle.length === this.#loans.size ? this.#awaitedBy(idle, 'write') : undefined;
+  }
+
+  /** Prefers the first call since the borrowers' functions started, because older calls are more likely to be their peers. */
+  #awaitedBy(borrowers: readonly Loan[], use: ConnectionUse): Waiter | undefined {
+    const queue = this.#waiters[use];
+    const sequence = Math.max(...borrowers.map(loan => loan.sequenceAtStart));
+    let position = queue.length;
+    while (position > 0 && queue.at(position - 1)!.sequence > sequence) position--;
+    return queue.at(position) ?? (borrowers.every(loan => loan.isLongLived) ? queue.peek() : undefined);
   }
 
   lent(session: PooledSession, use: ConnectionUse): void {
-    if (use !== 'read') this.#loans.set(session, { isLongLived: use === 'reserve', isReviewed: false });
+    if (use === 'read') return;
+    this.#loans.set(session, {
+      startMs: Infinity,
+      sequenceAtStart: Infinity,
+      isLongLived: use === 'reserve',
+      bytesAtLastCheck: 0,
+    });
+  }
+
+  /** Records that a transaction's function starts. `sequence` is that of the latest call so far. */
+  functionStarted(session: PooledSession, sequence: number, nowMs: number): void {
+    this.#loans.set(session, { startMs: nowMs, sequenceAtStart: sequence, isLongLived: false, bytesAtLastCheck: 0 });
   }
 
   streamOpened(session: PooledSession): void {
@@ -104,6 +147,7 @@ export class Admission<Waiter extends Waiting> {
 
   /** Returns false if the call is not waiting. */
   remove(waiter: Waiter): boolean {
+    if (waiter === this.#awaited) this.#awaited = undefined;
     const queue = this.#waiters[waiter.use];
     return queue.peek() === waiter ? queue.shift() !== undefined : queue.remove(waiter);
   }
@@ -111,12 +155,16 @@ export class Admission<Waiter extends Waiting> {
   /** Removes the calls up to this sequence number. */
   *removeThrough(sequence: number): Generator<Waiter> {
     for (const queue of Object.values(this.#waiters)) {
-      while (queue.length > 0 && queue.peek()!.sequence <= sequence) yield queue.shift()!;
+      for (let first = queue.peek(); first !== undefined && first.sequence <= sequence; first = queue.peek()) {
+        this.remove(first);
+        yield first;
+      }
     }
   }
 
   /** The call that has waited longest among those that may take a connection now. */
   get next(): Waiter | undefined {
+    if (this.#awaited !== undefined && this.admits('reserve')) return this.#awaited;
     let oldest: Waiter | undefined;
     for (const use of USES) {
       const first = this.#waiters[use].peek();
@@ -126,15 +174,15 @@ export class Admission<Waiter extends Waiting> {
   }
 
   get waitingCount(): number {
-    const { read, write, reserve } = this.#waiters;
-    return read.length + write.length + reserve.length;
+    const { read, write, snapshot, reserve } = this.#waiters;
+    return read.length + write.length + snapshot.length + reserve.length;
   }
 
   /** The number of waiting calls that may take a connection now. */
   get admittedCount(): number {
-    const { read, write, reserve } = this.#waiters;
-    return (
-      read.length + Math.min(this.#roomFor('reserve'), reserve.length + Math.min(this.#roomFor('write'), write.length))
-    );
+    const { read, write, snapshot, reserve } = this.#waiters;
+    const room = Math.max(this.#roomFor('write'), this.#awaited === undefined ? 0 : 1);
+    const unreserved = Math.min(room, write.length + snapshot.length);
+    return read.length + Math.min(this.#roomFor('reserve'), reserve.length + unreserved);
   }
 }

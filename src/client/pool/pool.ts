@@ -59,8 +59,8 @@ interface Waiter {
 const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 /** Connections opened within this interval share one request for the member list. */
 const MEMBER_LIST_MAX_AGE_MS = 100;
-/** The pool holds back a write for one to two such intervals, before it stops waiting for transactions without the lock. */
-const STALL_CHECK_MS = 200;
+/** While the pool holds back calls, it checks at this interval whether a transaction may be awaiting one of them. */
+const STALL_CHECK_MS = 5;
 
 export class Pool implements LimitedPool {
   #settings: PoolSettings;
@@ -76,6 +76,8 @@ export class Pool implements LimitedPool {
   readonly #prober: SocketProber;
   readonly #admission: Admission<Waiter>;
   #lastWaiterSequence = 0;
+  /** `#lastWaiterSequence` when a wait for a connection last expired. */
+  #sequenceAtLastTimeout = 0;
   #openingCount = 0;
   /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
   #activeCalls = 0;
@@ -149,6 +151,11 @@ export class Pool implements LimitedPool {
     this.grow();
   }
 
+  /** Records that a transaction's function is about to run on a borrowed connection, and may await other calls. */
+  functionStarted(session: PooledSession): void {
+    this.#admission.functionStarted(session, this.#lastWaiterSequence, this.#settings.host.clock.monotonicMs());
+  }
+
   createWaitBudget(): WaitBudget {
     const { host, acquireTimeoutMs, isAcquireTimeoutExplicit, minLockWaitMs } = this.#settings;
     return new WaitBudget(host.clock, acquireTimeoutMs, isAcquireTimeoutExplicit ? 0 : minLockWaitMs);
@@ -194,9 +201,13 @@ export class Pool implements LimitedPool {
         if (admission.remove(waiter)) waiter.reject(error);
       };
       const expire = (): void => {
-        if (admission.hasPendingWrite && admission.isBehindWriters(use)) return leave(this.#writeQueueError(budget));
+        // The last connection could not save several writes, so it then stays with the reads.
+        const isAlone = admission.heldBackCount === 1 && this.#sequenceAtLastTimeout < waiter.sequence;
+        this.#sequenceAtLastTimeout = this.#lastWaiterSequence;
+        if (!isAlone && admission.hasPendingWrite && admission.isBehindWriters(use))
+          return leave(this.#writeQueueError(budget));
         if (admission.admits(use) || !admission.admits('reserve')) return leave(this.#timeoutError(budget));
-        // The open transactions may be awaiting this call, so take the connection that was kept for reads.
+        // Take the connection that was kept for reads, instead of failing beside it.
         admission.remove(waiter);
         end();
         const { host, connectTimeoutMs } = this.#settings;
@@ -414,11 +425,12 @@ export class Pool implements LimitedPool {
   }
 
   #watchForStall(): void {
-    if (this.#hasStallTimer || !this.#admission.holdsBackWrites) return;
+    if (this.#hasStallTimer || this.#admission.heldBackCount === 0) return;
     this.#hasStallTimer = true;
-    this.#settings.host.clock.setTimer(STALL_CHECK_MS, () => {
+    const { clock } = this.#settings.host;
+    clock.setTimer(STALL_CHECK_MS, () => {
       this.#hasStallTimer = false;
-      this.#admission.reviewLoans();
+      if (this.#admission.heldBackCount > 0) this.#admission.checkForStall(clock.monotonicMs());
       this.grow();
     });
   }

@@ -7,7 +7,7 @@ import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import type { RowStream } from '../transport/row-stream.ts';
+import { RowStream } from '../transport/row-stream.ts';
 import { LeaderSession, type SessionConfig } from '../transport/session.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { SingleCallerGuard } from './single-caller.ts';
@@ -48,6 +48,8 @@ export class PooledSession extends LeaderSession {
   silentSinceMs: number = Infinity;
   /** Whether the latest transaction, or the latest statement outside of one, may have asked for the write lock. */
   #hasWritten = false;
+  /** Like `#hasWritten`, but false for writes that may have changed only temporary tables, which take no lock. */
+  #hasLocked = false;
 
   constructor(connection: WireConnection, options: PooledSessionOptions, features: number) {
     super(connection, options, features);
@@ -58,6 +60,11 @@ export class PooledSession extends LeaderSession {
     return this.sharedCallCount > 0;
   }
 
+  /** Whether a request is in flight. A stream does not count, because its loop runs application code meanwhile. */
+  get awaitsServer(): boolean {
+    return this.oldestCall !== undefined && !(this.oldestCall instanceof RowStream);
+  }
+
   /** Whether a write is waiting for the server. */
   get isWriting(): boolean {
     return this.#hasWritten && this.oldestCall !== undefined;
@@ -65,7 +72,7 @@ export class PooledSession extends LeaderSession {
 
   /** Whether the session may hold the write lock or wait for it. An optimistic transaction needs it only to commit. */
   get mayUseLock(): boolean {
-    return this.isWriting || (this.#hasWritten && !this.isIdle && this.provisionalIds === undefined);
+    return this.isWriting || (this.#hasLocked && !this.isIdle && this.provisionalIds === undefined);
   }
 
   override execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<CollectingCall> {
@@ -140,6 +147,10 @@ export class PooledSession extends LeaderSession {
   #recordEffects({ plan, beginsTransaction = false }: BoundSql): void {
     const continuesWrite = this.#hasWritten && (!this.isIdle || this.isWriting);
     this.#hasWritten = continuesWrite || plan.mayTakeLock || beginsTransaction;
+    const mayBeTemporary = this.createdTempObjects.length + plan.stateUse.created.length > 0;
+    const onlyBegins = plan.statements.length === 1 && plan.firstStatement.kind === 'begin';
+    const takesLock = plan.mayTakeLock && (onlyBegins || !mayBeTemporary);
+    this.#hasLocked = (continuesWrite && this.#hasLocked) || takesLock || beginsTransaction;
     this.#options.singleCaller?.recordStatement(this, plan);
     if (!plan.altersConnection) return;
     this.hasAlteredState = true;

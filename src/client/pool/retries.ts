@@ -26,8 +26,8 @@ const MAX_SERVER_FAILURES = 2;
 type SessionWork<T> = (session: PooledSession, pool: Pool) => Promise<T>;
 
 function useOf(plan: ParsedSql): ConnectionUse {
-  // A transaction that begins without the lock can ask for it later.
-  return plan.mayTakeLock || plan === BEGIN.plan ? 'write' : 'read';
+  if (plan === BEGIN.plan) return 'snapshot';
+  return plan.mayTakeLock ? 'write' : 'read';
 }
 
 export class RetryRunner {

@@ -4,12 +4,13 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import type { Pool } from '../pool/pool.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { WaitBudget } from '../pool/wait-budget.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { canRetryOnAnotherServer } from '../transport/failure.ts';
-import { BEGIN } from '../transport/session.ts';
+import { BEGIN_IMMEDIATE } from '../transport/session.ts';
 
 export class LazyBegin {
   /** The session of the latest attempt. If `state` is `failed`, it is back in the pool and must not be used. */
@@ -26,7 +27,8 @@ export class LazyBegin {
 
   /** Calls `send`, which must begin the transaction. If `send` fails and leaves no transaction open, `state` becomes `failed`. */
   async run<T>(send: (session: PooledSession) => Promise<T>, cancellation: Cancellation | undefined): Promise<T> {
-    const attempt = async (session: PooledSession): Promise<{ result: T } | { error: unknown }> => {
+    const attempt = async (session: PooledSession, pool: Pool): Promise<{ result: T } | { error: unknown }> => {
+      if (session !== this.session) pool.functionStarted(session);
       this.session = session;
       try {
         return { result: await send(session) };
@@ -40,7 +42,14 @@ export class LazyBegin {
     };
     let outcome;
     try {
-      outcome = await this.#retries.run(BEGIN.plan, cancellation, attempt, this.#budget, undefined, this.session);
+      outcome = await this.#retries.run(
+        BEGIN_IMMEDIATE.plan,
+        cancellation,
+        attempt,
+        this.#budget,
+        undefined,
+        this.session,
+      );
     } catch (error) {
       this.state = 'failed';
       throw error;
