@@ -19,6 +19,12 @@ export { fencingOptions, requireFencing, sendEpoch } from './transport/fencing.t
 export { ROLES } from './transport/leader.ts';
 export { LeaderAccess } from './admin/leader-access.ts';
 export { plainSql, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED_FORMAT, type LeaderSession } from './transport/session.ts';
-export { AS_STORED, STORED_ROW_OPTIONS } from './values/row-decoder.ts';
+export {
+  AS_STORED,
+  BOOLEAN_FILTER,
+  LARGE_AS_BIGINT,
+  STORED_ROW_OPTIONS,
+  type BooleanFilter,
+} from './values/row-decoder.ts';
 export { RetryPlan } from './transactions/retry-plan.ts';
 export type { AttemptOptions } from './transactions/transaction-runner.ts';

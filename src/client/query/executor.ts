@@ -8,7 +8,13 @@ import { checkCallOptions, type ClientSettings } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import { Query, rejectedQuery } from './query.ts';
-import { AS_STORED, type RowFormat } from '../values/row-decoder.ts';
+import {
+  AS_STORED,
+  BOOLEAN_FILTER,
+  LARGE_AS_BIGINT,
+  type BooleanFilter,
+  type RowFormat,
+} from '../values/row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';
 import { Statement } from './statement.ts';
 import type {
@@ -196,7 +202,7 @@ export abstract class Executor {
   protected abstract checkAllowed(plan: ParsedSql, isInBatch?: boolean): void;
 
   /** @internal */
-  protected rowFormatOf(options: RowOptions): RowFormat {
+  protected rowFormatOf(options: RowOptions & { readonly [BOOLEAN_FILTER]?: BooleanFilter }): RowFormat {
     const { rows, integers, dates, blobs } = options;
     const { defaults } = this;
     return {
@@ -204,7 +210,8 @@ export abstract class Executor {
       integers: integers ?? defaults.integers,
       dates: (dates ?? defaults.dates) === 'date',
       blobs: blobs ?? defaults.blobs,
-      booleans: !(AS_STORED in options),
+      booleans: options[BOOLEAN_FILTER] ?? !(AS_STORED in options),
+      largeAsBigint: defaults.integers === 'bigint' && LARGE_AS_BIGINT in options,
     };
   }
 

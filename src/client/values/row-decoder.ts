@@ -21,9 +21,18 @@ export interface RowFormat {
   readonly dates: boolean;
   readonly blobs: Blobs;
   /** Whether BOOLEAN columns return booleans. Otherwise they return the stored integers. */
-  readonly booleans: boolean;
+  readonly booleans: boolean | BooleanFilter;
+  /** With `integers: 'number'`, whether a value beyond 2^53 is returned as a bigint. Otherwise it throws. */
+  readonly largeAsBigint?: boolean;
 }
 
+/** Returns whether an integer in a BOOLEAN column becomes a boolean. */
+export type BooleanFilter = (column: number, stored: bigint) => boolean;
+
+/** A key in query options, whose value is a `BooleanFilter`. */
+export const BOOLEAN_FILTER: unique symbol = Symbol('boolean filter');
+/** A key in query options that sets `largeAsBigint`, if the client's own option is `integers: 'bigint'`. */
+export const LARGE_AS_BIGINT: unique symbol = Symbol('large as bigint');
 /** A key in query options that makes BOOLEAN columns return their stored integers instead of booleans. */
 export const AS_STORED: unique symbol = Symbol('as stored');
 /** Query options for rows as arrays of stored values, ignoring declared column types. */
@@ -158,7 +167,7 @@ export class RowDecoder {
         return null;
       case valueType.boolean:
         this.#consume(start, WORD_SIZE);
-        if (!this.#format.booleans) return this.#readInteger(start, column);
+        if (!this.#isBoolean(start, column)) return this.#readInteger(start, column);
         return bytes.readUInt32LE(start) !== 0 || bytes.readUInt32LE(start + 4) !== 0;
       case valueType.unixtime: {
         this.#consume(start, WORD_SIZE);
@@ -196,6 +205,11 @@ export class RowDecoder {
     this.#position = start + size;
   }
 
+  #isBoolean(start: number, column: number): boolean {
+    const { booleans } = this.#format;
+    return typeof booleans === 'boolean' ? booleans : booleans(column, this.#bytes.readBigInt64LE(start));
+  }
+
   #readInteger(start: number, column: number): number | bigint | string {
     const { integers } = this.#format;
     if (integers === 'number') return this.#readNumber(start, column);
@@ -203,7 +217,7 @@ export class RowDecoder {
     return integers === 'bigint' ? value : String(value);
   }
 
-  #readNumber(start: number, column: number): number {
+  #readNumber(start: number, column: number): number | bigint {
     const bytes = this.#bytes;
     const high = bytes.readInt32LE(start + 4);
     const low = bytes.readUInt32LE(start);
@@ -212,6 +226,7 @@ export class RowDecoder {
       high < -MAX_SAFE_HIGH_BITS - 1 ||
       (high === -MAX_SAFE_HIGH_BITS - 1 && low === 0)
     ) {
+      if (this.#format.largeAsBigint === true) return bytes.readBigInt64LE(start);
       const name = this.#shape!.names[column];
       throw new RangeError(
         `column "${name}" holds ${bytes.readBigInt64LE(start)}, which a JavaScript number cannot represent ` +

@@ -4,6 +4,7 @@ import type { DrizzleConfig, ExtractTablesWithRelations, RelationalSchemaConfig 
 import type { BatchItem, BatchResponse } from 'drizzle-orm/batch';
 import type { SQLiteTransaction } from 'drizzle-orm/sqlite-core';
 import type { ExecResult } from '../../client/index.ts';
+import { Drizzle0Dialect } from './dialect-0.ts';
 import type { DbClient, TransactionConfig } from './executor.ts';
 import { drizzleExports, type Drizzle0 } from './installed.ts';
 import { Drizzle0Session } from './session-0.ts';
@@ -19,7 +20,7 @@ export class Database0<S extends Schema, C extends DbClient> extends BaseSQLiteD
   readonly #session: Drizzle0Session<S, ExtractTablesWithRelations<S>>;
 
   constructor(client: C, { schema, logger, casing, cache }: DrizzleConfig<S>) {
-    const dialect = new drizzle.SQLiteAsyncDialect(casing === undefined ? {} : { casing });
+    const dialect = new Drizzle0Dialect(casing === undefined ? {} : { casing });
     const relations = schema && relationsOf(schema);
     const session = new Drizzle0Session<S, ExtractTablesWithRelations<S>>(client, {
       dialect,

@@ -2,26 +2,54 @@
 
 import { TextDecoder } from 'node:util';
 import type { Logger, Query } from 'drizzle-orm';
-import { createQuery, runInTransaction, type DbClient, type RowForm, type TransactionConfig } from './executor.ts';
+import { runInTransaction, runStatement, type DbClient, type TransactionConfig } from './executor.ts';
 import { drizzleExports } from './installed.ts';
 import type { LiveQuerySpec } from './live.ts';
+import { RAW_FORMATS, ResultFormat, type SelectedField } from './result-format.ts';
 
 type BaseConstructor = new (...parts: unknown[]) => object;
 type ValueConverter = (value: never) => unknown;
+
+type RowMapper = (rows: unknown[]) => unknown[];
 
 interface PreparedQuery {
   readonly query: Query;
   readonly mode: 'arrays' | 'objects' | 'raw';
   readonly executeMethod: Method | 'values';
   readonly logger: Logger;
-  readonly mapper: ((rows: unknown[]) => unknown[]) | undefined;
+  readonly mapper: RowMapper | undefined;
+}
+
+type PrepareArguments = [
+  query: Query,
+  mode: PreparedQuery['mode'],
+  isKept: boolean,
+  method: unknown,
+  mapper?: RowMapper,
+  ...rest: unknown[],
+];
+
+interface Dialect {
+  mapperGenerators: {
+    readonly rows: (fields: readonly SelectedField[], ...rest: unknown[]) => RowMapper;
+    readonly relationalRows: (config: { readonly selection: readonly SelectedField[] }) => RowMapper;
+  };
+}
+
+interface BatchItem {
+  _prepare(): PreparedQuery;
+}
+
+interface RemoteSession {
+  prepareQuery(...parts: PrepareArguments): PreparedQuery;
+  batch(queries: readonly BatchItem[]): Promise<unknown[]>;
 }
 
 /** The exports of Drizzle 1.0 that this file uses. */
 interface Drizzle1 {
   readonly DefaultLogger: new () => Logger;
-  readonly SQLiteDialect: BaseConstructor;
-  readonly SQLiteRemoteSession: new (...parts: unknown[]) => { prepareQuery(...parts: unknown[]): PreparedQuery };
+  readonly SQLiteDialect: new (config: object) => Dialect;
+  readonly SQLiteRemoteSession: new (...parts: unknown[]) => RemoteSession;
   readonly SQLiteAsyncTransaction: BaseConstructor;
   readonly SqliteRemoteDatabase: BaseConstructor;
   readonly jitCompatCheck: (jit: boolean | undefined) => boolean;
@@ -51,15 +79,16 @@ interface SessionSettings {
 
 const utf8 = new TextDecoder();
 const textOf = (value: Uint8Array | string): string => (typeof value === 'string' ? value : utf8.decode(value));
+const numberUnlessBigint = (value: unknown): number | bigint => (typeof value === 'bigint' ? value : Number(value));
 
 /** Returns the conversions from stored values to column types, which Drizzle 1.0 expects from the driver. */
 function defaultCodecs(): unknown {
   const conversions: Record<string, ValueConverter> = {
-    integer: Number,
+    integer: numberUnlessBigint,
     'integer:boolean': drizzle.booleanFromInteger,
     'integer:timestamp': drizzle.dateFromStoredSeconds,
     'integer:timestamp_ms': drizzle.dateFromStoredMilliseconds,
-    real: Number,
+    real: numberUnlessBigint,
     'text:json': JSON.parse,
     blob: drizzle.bufferFromBinary,
     'blob:json': (value: Uint8Array | string): unknown => JSON.parse(textOf(value)),
@@ -78,39 +107,55 @@ interface BatchQuery {
   readonly sql: string;
   readonly params: unknown[];
   readonly method: Method;
-  readonly rowMode?: RowForm;
 }
 
-async function runQuery(executor: DbClient, { sql, params, method, rowMode = 'object' }: BatchQuery): Promise<unknown> {
-  const result = await createQuery(executor, sql, params, rowMode).result();
+/** The format of the rows that each mapper converts. Drizzle passes a query's mapper to the session, but not its fields. */
+const mapperFormats = new WeakMap<RowMapper, ResultFormat>();
+
+function recordMapperFormats(dialect: Dialect): void {
+  const { rows, relationalRows } = dialect.mapperGenerators;
+  const record = (mapper: RowMapper, fields: readonly SelectedField[]): RowMapper => {
+    mapperFormats.set(mapper, new ResultFormat('array', fields));
+    return mapper;
+  };
+  dialect.mapperGenerators = {
+    ...dialect.mapperGenerators,
+    rows: (fields, ...rest) => record(rows(fields, ...rest), fields),
+    relationalRows: config => record(relationalRows(config), config.selection),
+  };
+}
+
+function formatOf({ mode, mapper }: Pick<PreparedQuery, 'mode' | 'mapper'>): ResultFormat {
+  if (mode !== 'arrays') return RAW_FORMATS.object;
+  return (mapper && mapperFormats.get(mapper)) ?? RAW_FORMATS.array;
+}
+
+async function runQuery(
+  executor: DbClient,
+  { sql, params, method }: BatchQuery,
+  format: ResultFormat,
+): Promise<unknown> {
+  const result = await runStatement(executor, sql, params, method === 'run' ? RAW_FORMATS.object : format);
   if (method === 'run') return result;
   return method === 'get' ? result.rows[0] : result.rows;
 }
 
-/** Returns the functions through which the proxy driver runs statements. */
-function proxyCallbacks(executor: DbClient): object {
+/** Returns the functions through which the proxy driver runs one statement. */
+function proxyCallbacks(executor: DbClient, format: ResultFormat): object {
   const callback =
     (method: Method) =>
-    (sql: string, params: unknown[], rowMode: RowForm = 'object'): Promise<unknown> =>
-      runQuery(executor, { sql, params, method, rowMode });
-  const batch = (queries: readonly BatchQuery[]): Promise<unknown[]> =>
-    executor.transaction(async transaction => {
-      const results: unknown[] = [];
-      for (const query of queries) results.push(await runQuery(transaction, query));
-      return results;
-    });
-  return { all: callback('all'), get: callback('get'), run: callback('run'), batch };
+    (sql: string, params: unknown[]): Promise<unknown> =>
+      runQuery(executor, { sql, params, method }, format);
+  return { all: callback('all'), get: callback('get'), run: callback('run') };
 }
 
-function createLivePlan(
-  executor: DbClient,
-  { query, mode, executeMethod, logger, mapper }: PreparedQuery,
-): LiveQuerySpec {
+function createLivePlan(executor: DbClient, prepared: PreparedQuery): LiveQuerySpec {
+  const { query, executeMethod, logger, mapper } = prepared;
   const map = (rows: unknown[]): unknown => {
     const mapped = mapper === undefined ? rows : mapper(rows);
     return executeMethod === 'get' ? mapped[0] : mapped;
   };
-  return { executor, query, form: mode === 'arrays' ? 'array' : 'object', logger, map };
+  return { executor, query, format: formatOf(prepared), logger, map };
 }
 
 class Drizzle1Session extends drizzle.SQLiteRemoteSession {
@@ -118,14 +163,34 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
   readonly #settings: SessionSettings;
 
   constructor(executor: DbClient, settings: SessionSettings) {
-    super(proxyCallbacks(executor), settings.dialect, settings.relations, settings.options);
+    super({}, settings.dialect, settings.relations, settings.options);
     this.#executor = executor;
     this.#settings = settings;
   }
 
-  override prepareQuery(...parts: unknown[]): PreparedQuery {
-    const prepared = super.prepareQuery(...parts);
+  /** Each query gets a proxy session of its own, because the callbacks receive nothing that identifies its format. */
+  #proxySession(callbacks: object): RemoteSession {
+    const { dialect, relations, options } = this.#settings;
+    return new drizzle.SQLiteRemoteSession(callbacks, dialect, relations, options);
+  }
+
+  override prepareQuery(...parts: PrepareArguments): PreparedQuery {
+    const [, mode, , , mapper] = parts;
+    const callbacks = proxyCallbacks(this.#executor, formatOf({ mode, mapper }));
+    const prepared = this.#proxySession(callbacks).prepareQuery(...parts);
     return Object.assign(prepared, { livePlan: () => createLivePlan(this.#executor, prepared) });
+  }
+
+  override async batch(items: readonly BatchItem[]): Promise<unknown[]> {
+    const prepared = items.map(item => item._prepare());
+    const batch = (queries: readonly BatchQuery[]): Promise<unknown[]> =>
+      this.#executor.transaction(async transaction => {
+        const results: unknown[] = [];
+        for (const [i, query] of queries.entries())
+          results.push(await runQuery(transaction, query, formatOf(prepared[i]!)));
+        return results;
+      });
+    return this.#proxySession({ batch }).batch(prepared.map(query => ({ _prepare: () => query })));
   }
 
   transaction<T>(work: (transaction: object) => Promise<T>, config?: TransactionConfig): Promise<T> {
@@ -141,6 +206,7 @@ export class Database1 extends SqliteRemoteDatabase {
 
   constructor(client: DbClient, { relations = {}, logger, jit, codecs = defaultCodecs(), ...rest }: Config) {
     const dialect = new drizzle.SQLiteDialect({ codecs, useJitMappers: drizzle.jitCompatCheck(jit) });
+    recordMapperFormats(dialect);
     const options = { ...rest, logger: logger === true ? new drizzle.DefaultLogger() : logger || undefined };
     super('async', dialect, new Drizzle1Session(client, { dialect, relations, options }), relations);
     this.$client = client;

@@ -1,25 +1,36 @@
 /** Runs Drizzle's statements and transactions on a client, or in one of its transactions. */
 
 import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
-import type { Client, Parameter, Query, Transaction, TransactionOptions } from '../../client/index.ts';
+import type { Client, Parameter, Query, QueryResult, Transaction, TransactionOptions } from '../../client/index.ts';
 import { isError } from '../../base/lib/errors.ts';
+import type { ResultFormat } from './result-format.ts';
 
 export interface DbClient {
   readonly query: Client['query'];
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
 }
 
-export type RowForm = 'object' | 'array';
-
 /** Drizzle's transaction options, plus the client's `retries` and `mode`. `mode` takes precedence over `behavior`. */
 export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOptions, 'mode' | 'retries'>;
 
-const STORED_VALUE_OPTIONS = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;
+export function createQuery(
+  executor: DbClient,
+  sql: string,
+  parameters: unknown[],
+  { options }: ResultFormat,
+): Query<unknown> {
+  return executor.query<unknown>(sql, parameters as Parameter[], options as object);
+}
 
-export function createQuery(executor: DbClient, sql: string, parameters: unknown[], form: RowForm): Query<unknown> {
-  return form === 'array'
-    ? executor.query(sql, parameters as Parameter[], { ...STORED_VALUE_OPTIONS, rows: 'array' })
-    : executor.query(sql, parameters as Parameter[], STORED_VALUE_OPTIONS);
+export async function runStatement(
+  executor: DbClient,
+  sql: string,
+  parameters: unknown[],
+  format: ResultFormat,
+): Promise<QueryResult<unknown>> {
+  const result = await createQuery(executor, sql, parameters, format).result();
+  format.adapt(result.rows);
+  return result;
 }
 
 /** Runs `work` in a transaction, or in a savepoint if `executor` is already a transaction. */

@@ -3,7 +3,8 @@
 import { fillPlaceholders, type Logger, type Query } from 'drizzle-orm';
 import { DqliteError } from '../../client/index.ts';
 import { mapLive, type LiveOptions } from '../live.ts';
-import { createQuery, type DbClient, type RowForm } from './executor.ts';
+import { createQuery, type DbClient } from './executor.ts';
+import type { ResultFormat } from './result-format.ts';
 
 export interface DrizzleLiveOptions extends LiveOptions {
   /** The values of the query's placeholders. */
@@ -13,7 +14,7 @@ export interface DrizzleLiveOptions extends LiveOptions {
 export interface LiveQuerySpec {
   readonly executor: DbClient;
   readonly query: Query;
-  readonly form: RowForm;
+  readonly format: ResultFormat;
   readonly logger: Logger | undefined;
   readonly map: (rows: unknown[]) => unknown;
 }
@@ -37,10 +38,13 @@ export function live<T>(
   { signal, placeholders = {} }: DrizzleLiveOptions = {},
 ): AsyncGenerator<T, void> {
   return mapLive(async () => {
-    const { executor, query: built, form, logger, map } = findLivePlan(query as QueryInternals | undefined);
+    const { executor, query: built, format, logger, map } = findLivePlan(query as QueryInternals | undefined);
     const parameters = fillPlaceholders(built.params, placeholders);
     logger?.logQuery(built.sql, parameters);
-    return { rows: createQuery(executor, built.sql, parameters, form).live({ signal }), map: rows => map(rows) as T };
+    return {
+      rows: createQuery(executor, built.sql, parameters, format).live({ signal }),
+      map: rows => map(format.adapt(rows)) as T,
+    };
   });
 }
 

@@ -5,9 +5,11 @@ import type { BatchItem } from 'drizzle-orm/batch';
 import type * as core from 'drizzle-orm/sqlite-core';
 import type { PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
 import type { ExecResult } from '../../client/index.ts';
-import { createQuery, runInTransaction, type TransactionConfig, type DbClient, type RowForm } from './executor.ts';
+import type { Drizzle0Dialect } from './dialect-0.ts';
+import { runInTransaction, runStatement, type TransactionConfig, type DbClient } from './executor.ts';
 import { drizzleExports, type Drizzle0 } from './installed.ts';
 import type { LiveQuerySpec } from './live.ts';
+import { RAW_FORMATS, ResultFormat } from './result-format.ts';
 
 const drizzle = drizzleExports<Drizzle0>(0);
 const SQLiteSession: Drizzle0['SQLiteSession'] = drizzle.SQLiteSession;
@@ -16,7 +18,7 @@ const RemotePreparedQuery: Drizzle0['RemotePreparedQuery'] = drizzle.RemotePrepa
 
 /** The settings that all sessions of a database share. */
 export interface SessionSettings<S extends TablesRelationalConfig> {
-  readonly dialect: core.SQLiteAsyncDialect;
+  readonly dialect: Drizzle0Dialect;
   readonly schema: RelationalSchemaConfig<S> | undefined;
   readonly logger: Logger | undefined;
   readonly cache: DrizzleConfig['cache'];
@@ -45,10 +47,11 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
       core.SQLiteSession<'async', ExecResult, F, S>['prepareQuery']
     >
   ): PreparedQuery {
-    const { logger = new drizzle.NoopLogger(), cache } = this.#settings;
+    const { logger = new drizzle.NoopLogger(), cache, dialect } = this.#settings;
     // A query without fields is raw SQL, whose rows are returned as objects.
-    const rows = fields === undefined && mapper === undefined ? 'object' : 'array';
-    return new PreparedQuery(this.#executor, rows, [
+    const isRaw = fields === undefined && mapper === undefined;
+    const format = isRaw ? RAW_FORMATS.object : new ResultFormat('array', fields ?? dialect.relationalFieldsOf(query));
+    return new PreparedQuery(this.#executor, format, [
       query,
       logger,
       cache!, // Drizzle takes undefined for no cache
@@ -65,7 +68,7 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
     if (count.sql === undefined) return undefined;
     const { dialect, logger } = this.#settings;
     const map = (rows: unknown[]): unknown => (rows[0] as unknown[])[0];
-    return { executor: this.#executor, query: dialect.sqlToQuery(count.sql), form: 'array', logger, map };
+    return { executor: this.#executor, query: dialect.sqlToQuery(count.sql), format: RAW_FORMATS.array, logger, map };
   }
 
   batch(queries: readonly BatchItem<'sqlite'>[]): Promise<unknown[]> {
@@ -74,8 +77,8 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
       const results: unknown[] = [];
       for (const statement of prepared) {
         const query = statement.getQuery();
-        // Default to object rows, because raw SQL (`db.all(sql...)`) is not a `PreparedQuery` and has no row form.
-        const result = await runQuery(transaction, statement.rows ?? 'object', query, query.method);
+        // Default to object rows, because raw SQL (`db.all(sql...)`) is not a `PreparedQuery` and has no format.
+        const result = await runQuery(transaction, statement.format ?? RAW_FORMATS.object, query, query.method);
         results.push(statement.mapResult(result, true));
       }
       return results;
@@ -121,13 +124,13 @@ type PreparedQueryArguments =
 
 /** Drizzle's prepared query for proxy drivers, backed by the client. */
 class PreparedQuery extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async' }> {
-  readonly rows: RowForm;
+  readonly format: ResultFormat;
   readonly #executor: DbClient;
   readonly #logger: Logger;
 
-  constructor(executor: DbClient, rows: RowForm, rest: PreparedQueryArguments) {
-    super((sql, parameters, method) => runQuery(executor, rows, { sql, params: parameters }, method), ...rest);
-    this.rows = rows;
+  constructor(executor: DbClient, format: ResultFormat, rest: PreparedQueryArguments) {
+    super((sql, parameters, method) => runQuery(executor, format, { sql, params: parameters }, method), ...rest);
+    this.format = format;
     this.#executor = executor;
     [, this.#logger] = rest;
   }
@@ -135,7 +138,7 @@ class PreparedQuery extends RemotePreparedQuery<PreparedQueryConfig & { type: 'a
   livePlan(): LiveQuerySpec {
     const query = this.getQuery();
     const map = (rows: unknown[]): unknown => this.mapResult({ rows: query.method === 'get' ? rows[0] : rows }, true);
-    return { executor: this.#executor, query, form: this.rows, logger: this.#logger, map };
+    return { executor: this.#executor, query, format: this.format, logger: this.#logger, map };
   }
 }
 
@@ -144,7 +147,12 @@ interface QueryRows {
   readonly rows: unknown[];
 }
 
-async function runQuery(executor: DbClient, form: RowForm, { sql, params }: Query, method: Method): Promise<QueryRows> {
-  const result = await createQuery(executor, sql, params, method === 'values' ? 'array' : form).result();
+async function runQuery(
+  executor: DbClient,
+  format: ResultFormat,
+  { sql, params }: Query,
+  method: Method,
+): Promise<QueryRows> {
+  const result = await runStatement(executor, sql, params, method === 'values' ? RAW_FORMATS.array : format);
   return method === 'get' ? { rows: result.rows[0] as unknown[] } : result;
 }

@@ -161,4 +161,20 @@ await assert.rejects(live(db.delete(book).returning()).next(), { code: 'USAGE', 
 await assert.rejects(live(db.select().from(book).all()).next(), { code: 'USAGE', message: /takes a query/ });
 await db.transaction(tx => assert.rejects(live(tx.select().from(book)).next(), /cannot run in a transaction/));
 assert.equal(await db.$count(book), 2);
+
+// In a BOOLEAN column, mapped columns read the stored integer. Raw SQL and `mode: 'boolean'` read a boolean.
+await client.exec(
+  'CREATE TABLE flag (id INTEGER PRIMARY KEY, a BOOLEAN, b BOOLEAN); INSERT INTO flag VALUES (1, 2, 2)',
+);
+const flag = sqliteTable('flag', { id: integer().primaryKey(), a: integer(), b: integer({ mode: 'boolean' }) });
+const flagConfig = defineRelations ? { relations: defineRelations({ flag }) } : { schema: { flag } };
+for (const flags of [drizzle(client, flagConfig), drizzle(client, { ...flagConfig, jit: true })]) {
+  const fields = { a: flag.a, b: flag.b, raw: sql`a`, mapped: sql`a`.mapWith(flag.a).as('mapped') };
+  assert.deepEqual(await flags.select(fields).from(flag), [{ a: 2, b: true, raw: true, mapped: 2 }]);
+  const found = await flags.query.flag.findFirst({ extras: { raw: sql`a`.as('raw') } });
+  assert.deepEqual(found, { id: 1, a: 2, b: true, raw: true });
+  assert.deepEqual(await flags.values(sql`SELECT a FROM flag`), [[true]]);
+  const results = await flags.batch([flags.all(sql`SELECT a FROM flag`), flags.select({ a: flag.a }).from(flag)]);
+  assert.deepEqual(results, [[{ a: true }], [{ a: 2 }]]);
+}
 await client.close();
