@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import type { ArgScalarType, SqlDriverAdapter, SqlQuery } from '@prisma/driver-adapter-utils';
+import { ColumnTypeEnum, type ArgScalarType, type SqlDriverAdapter, type SqlQuery } from '@prisma/driver-adapter-utils';
 import { DqliteError } from '../../src/client/index.ts';
 import { prismaError } from '../../src/drivers/prisma/errors.ts';
 import { PrismaDqlite } from '../../src/drivers/prisma/index.ts';
@@ -119,4 +119,10 @@ test('stores DateTime as a number for tables written by Prisma before version 7'
   await adapter.executeRaw(query('UPDATE member SET since = ?', [at, 'datetime']));
   assert.deepEqual((await old.queryRaw(read)).rows, [['2026-02-03T04:05:06.789+00:00', 1.5, 'text']]);
   await old.dispose();
+});
+
+test('reports a BOOLEAN column as such, and passes 0 and 1 as numbers, which fields of any numeric type accept', async () => {
+  await adapter.executeScript('CREATE TABLE flag (value BOOLEAN); INSERT INTO flag VALUES (0), (1), (-1), (NULL)');
+  const { columnTypes, rows } = await adapter.queryRaw(query('SELECT value FROM flag'));
+  assert.deepEqual([columnTypes, rows.flat()], [[ColumnTypeEnum.Boolean], [0, 1, true, null]]);
 });

@@ -11,10 +11,11 @@ import type {
   Transaction as PrismaTransaction,
 } from '@prisma/driver-adapter-utils';
 import type { Client, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
+import { BOOLEAN_FILTER, type BooleanFilter } from '../../client/internal.ts';
 import { optionsForBegin, retryTransaction, type RetryOptions } from '../retried-transaction.ts';
 import { TransactionScopes, transactionModeOf } from '../scopes.ts';
 import { commitError, invalidIsolationLevel, prismaError } from './errors.ts';
-import { columnTypesOf, toParameter, toPrismaValue, type TimestampFormat } from './values.ts';
+import { columnTypesOf, needsBoolean, toParameter, toPrismaValue, type TimestampFormat } from './values.ts';
 
 const NAME = 'dqlite-node';
 
@@ -96,8 +97,13 @@ abstract class Queryable implements SqlQueryable {
   protected abstract readonly inTransaction: boolean;
 
   async queryRaw(query: SqlQuery): Promise<SqlResultSet> {
-    const { columns, rows } = await this.#run(query);
-    const columnTypes = columnTypesOf(columns, rows);
+    // Noted here, because C dqlite reports no declared types.
+    const booleanColumns = new Set<number>();
+    const { columns, rows } = await this.#run(query, (column, stored) => {
+      booleanColumns.add(column);
+      return needsBoolean(stored);
+    });
+    const columnTypes = columnTypesOf(columns, rows, booleanColumns);
     return {
       columnNames: columns.map(({ name }) => name),
       columnTypes,
@@ -109,10 +115,16 @@ abstract class Queryable implements SqlQueryable {
     return (await this.#run(query)).rowsAffected;
   }
 
-  #run({ sql, args, argTypes }: SqlQuery): Promise<QueryResult<Value[]>> {
+  #run({ sql, args, argTypes }: SqlQuery, isBoolean?: BooleanFilter): Promise<QueryResult<Value[]>> {
     return withPrismaErrors(this.inTransaction, () => {
       const parameters = args.map((arg, i) => toParameter(arg, argTypes[i]?.scalarType, this.timestampFormat));
-      const options = { rows: 'array', integers: 'bigint', dates: 'stored', blobs: 'bytes' } as const;
+      const options = {
+        rows: 'array',
+        integers: 'bigint',
+        dates: 'stored',
+        blobs: 'bytes',
+        [BOOLEAN_FILTER]: isBoolean,
+      } as const;
       return this.executor.query(sql, parameters, options).result();
     });
   }

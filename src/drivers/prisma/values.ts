@@ -39,9 +39,20 @@ const COLUMN_TYPES: ReadonlyMap<string, ColumnType> = new Map(
   ).flatMap(([type, names]) => names.map(name => [name, type] as const)),
 );
 
+/**
+ * Whether an integer in a BOOLEAN column must be passed as a boolean. Fields of all numeric types accept 0 and 1, but a Boolean
+ * field would read any other integer as false. The adapter does not know the field's type.
+ */
+export const needsBoolean = (stored: bigint): boolean => stored !== 0n && stored !== 1n;
+
 /** Returns the declared type of each column, or else the type of its values. */
-export function columnTypesOf(columns: readonly Column[], rows: readonly Value[][]): ColumnType[] {
+export function columnTypesOf(
+  columns: readonly Column[],
+  rows: readonly Value[][],
+  booleanColumns: ReadonlySet<number>,
+): ColumnType[] {
   return columns.map(({ declaredType }, i) => {
+    if (booleanColumns.has(i)) return ColumnTypeEnum.Boolean;
     const name = declaredType?.replace(/\s*\(.*/, '').toUpperCase();
     const declared = name === undefined ? undefined : COLUMN_TYPES.get(name);
     if (declared !== undefined) return declared;
@@ -57,8 +68,6 @@ function typeOfValue(value: Value | undefined): ColumnType {
       return ColumnTypeEnum.Text;
     case 'bigint':
       return ColumnTypeEnum.Int64;
-    case 'boolean':
-      return ColumnTypeEnum.Boolean;
     case 'number':
       return ColumnTypeEnum.Double;
     case 'object':
