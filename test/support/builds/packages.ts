@@ -26,7 +26,7 @@ export function projectWith(scope: Scope, packages: Readonly<Record<string, stri
   for (const [name, installed] of Object.entries(packages)) {
     symlinkSync(path.join(CLIENTS, 'node_modules', installed), path.join(modules, name));
   }
-  for (const file of files) copyFileSync(path.join(CLIENTS, file), path.join(project, file));
+  for (const file of files) cpSync(path.join(CLIENTS, file), path.join(project, file));
   return project;
 }
 
@@ -71,6 +71,7 @@ export interface Libsql {
   createClient(options: {
     url: string;
     authToken?: string;
+    intMode?: 'bigint';
     fetch?: (request: Request) => Promise<Response>;
   }): LibsqlClient;
 }

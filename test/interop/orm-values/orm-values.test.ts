@@ -1,0 +1,191 @@
+/**
+ * Each ORM on our adapter and on libSQL, over generated tables. Results and stored bytes must be the same, except for the
+ * differences that the ORM guide lists. The gate runs a sample of the cases, and so does `SEED=7 npm run interop -- orm-values`.
+ */
+
+import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { after, before, test, type TestContext } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { inspect } from 'node:util';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { Node } from '../../../src/node/index.ts';
+import { CLIENTS, load, projectWith, type Libsql } from '../../support/builds/packages.ts';
+import { run } from '../../support/child.ts';
+import { fullTest, gateTestIf, IS_GATE } from '../../support/gate.ts';
+import { ROOT } from '../../support/paths.ts';
+import { freePort } from '../../support/ports.ts';
+import { seeds, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
+import { temporaryDirectory, type Scope } from '../../support/temporary.ts';
+import { generateTables, MAPPINGS, type Case, type Orm } from './cases.ts';
+import { DIFFERENCES, explain } from './differences.ts';
+import { describe, observe, type Driver, type Observation, type Storage } from './observe.ts';
+
+interface Installation {
+  readonly orm: Orm;
+  /** The ORM's directory in `clients/node_modules`. */
+  readonly installed: string;
+  readonly isInGate: boolean;
+}
+
+const INSTALLATIONS: readonly Installation[] = [
+  { orm: 'Drizzle', installed: 'drizzle-orm-oldest', isInGate: false },
+  { orm: 'Drizzle', installed: 'drizzle-orm', isInGate: true },
+  { orm: 'Drizzle', installed: 'drizzle-orm-next', isInGate: true },
+  { orm: 'Kysely', installed: 'kysely', isInGate: true },
+  { orm: 'Prisma', installed: '@prisma', isInGate: true },
+];
+
+/** The full set of cases takes minutes. */
+const IS_SAMPLE = IS_GATE || !USES_DEFAULT_SEEDS;
+const MAX_REPORTED_CASES = 10;
+
+let node: Node;
+after(() => node.close());
+const directory = temporaryDirectory({ after });
+before(async () => {
+  node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node') });
+});
+
+const PROGRAMS = ['orm-values/drizzle.mjs', 'orm-values/kysely.mjs', 'orm-values/prisma.mjs'];
+const createProject = (scope: Scope, drizzle: string): string =>
+  projectWith(
+    scope,
+    { '@libsql': '@libsql', '@prisma': '@prisma', kysely: 'kysely', 'drizzle-orm': drizzle },
+    PROGRAMS,
+  );
+const sharedProject = createProject({ after }, 'drizzle-orm');
+
+interface DriverModule {
+  openAdapter(options: object): Promise<Driver>;
+  openReference(options: object): Promise<Driver>;
+}
+
+/** A database, with the ORM on it for each value of the client's option `integers`. */
+interface Side {
+  readonly storage: Storage;
+  readonly drivers: Readonly<Record<Case['integers'], Driver>>;
+}
+
+async function generatePrismaClient(t: TestContext, project: string): Promise<void> {
+  const models = Object.keys(MAPPINGS.Prisma).map(type => `model t_${type} {\n id Int @id\n v ${type}?\n}`);
+  const generator = 'generator client {\n provider = "prisma-client-js"\n output = "orm-values/generated"\n}';
+  const schema = path.join(project, 'schema.prisma');
+  writeFileSync(schema, [generator, 'datasource db {\n provider = "sqlite"\n}', ...models].join('\n'));
+  // Generating needs no schema engine. These variables keep Prisma from downloading it, and from checking for updates.
+  const env = { ...process.env, PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, CHECKPOINT_DISABLE: '1' };
+  const command = [path.join(CLIENTS, 'node_modules/prisma/build/index.js'), 'generate', '--schema', schema];
+  const { code, stderr } = await run(t, process.execPath, command, { cwd: project, env, deadlineMs: 120_000 });
+  assert.equal(code, 0, stderr);
+}
+
+async function loadDrivers(t: TestContext, { orm, installed }: Installation): Promise<DriverModule> {
+  const program = `orm-values/${orm.toLowerCase()}.mjs`;
+  const project = installed.startsWith('drizzle-orm-') ? createProject(t, installed) : sharedProject;
+  if (orm === 'Prisma') await generatePrismaClient(t, project);
+  return (await import(pathToFileURL(path.join(project, program)).href)) as DriverModule;
+}
+
+async function startOurSide(t: TestContext, module: DriverModule, database: string): Promise<Side> {
+  const client = await node.connect(database, { integers: 'bigint' });
+  const open = (integers: string): Promise<Driver> =>
+    module.openAdapter({ servers: [node.address], database, integers });
+  const drivers = { number: await open('number'), bigint: await open('bigint') };
+  t.after(async () => {
+    for (const part of [drivers.number, drivers.bigint, client]) await part.close();
+  });
+  const storage: Storage = {
+    isConcurrent: true,
+    batch: statements => client.batch(statements),
+    query: async sql => client.query(sql, [], { rows: 'array' }),
+  };
+  return { storage, drivers };
+}
+
+async function startReferenceSide(t: TestContext, module: DriverModule, database: string): Promise<Side> {
+  const url = `file:${path.join(directory, database)}`;
+  const client = (await load<Libsql>('@libsql/client')).createClient({ url, intMode: 'bigint' });
+  await client.execute('PRAGMA journal_mode = WAL');
+  const open = (intMode: string): Promise<Driver> => module.openReference({ url, intMode });
+  const drivers = { number: await open('number'), bigint: await open('bigint') };
+  t.after(async () => {
+    for (const part of [drivers.number, drivers.bigint, client]) await part.close();
+  });
+  const storage: Storage = {
+    isConcurrent: false,
+    batch: statements => client.batch(statements, 'write'),
+    query: async sql => (await client.execute(sql)).rows,
+  };
+  return { storage, drivers };
+}
+
+/** Returns the `intMode` of libSQL that corresponds to a case. Our Prisma adapter ignores the client's option. */
+function referenceIntegers(orm: Orm, { integers }: Case, { stored }: Observation): Case['integers'] {
+  if (orm !== 'Drizzle') return orm === 'Prisma' ? 'bigint' : integers;
+  const [storageClass, content] = stored.split(' ');
+  return storageClass === 'integer' && !Number.isSafeInteger(Number(content)) ? integers : 'number';
+}
+
+const subjectsSeen = new Set<string>();
+
+/** Returns a report for each case with an unknown difference. */
+async function compareTable(
+  orm: Orm,
+  ourSide: Side,
+  referenceSide: Side,
+  cases: readonly Case[],
+  random: SeededRandom,
+): Promise<string[]> {
+  const ourSteps = cases.map(item => {
+    const driver = ourSide.drivers[item.integers];
+    // The result of a live query has a lower limit.
+    return { item, driver, readMethod: item.isLarge === true ? 'select' : random.pick(driver.readMethods) };
+  });
+  const ours = await observe(ourSide.storage, ourSteps);
+  const theirs = await observe(
+    referenceSide.storage,
+    ourSteps.map((step, i) => ({
+      ...step,
+      driver: referenceSide.drivers[referenceIntegers(orm, step.item, ours[i]!)],
+    })),
+  );
+  return ourSteps.flatMap(({ item, readMethod }, i) => {
+    const differences = explain(orm, item, ours[i]!, theirs[i]!);
+    for (const { subject } of differences ?? []) subjectsSeen.add(subject);
+    if (differences !== undefined) return [];
+    const source = 'literal' in item.source ? item.source : { input: describe(item.source.input) };
+    return [inspect({ ...item, source, readMethod, ours: ours[i], libSQL: theirs[i] }, { breakLength: 200 })];
+  });
+}
+
+for (const installation of INSTALLATIONS) {
+  const { orm, installed, isInGate } = installation;
+  gateTestIf(isInGate)(`${orm} reads and stores the same values as on libSQL, with ${installed}`, async t => {
+    const module = await loadDrivers(t, installation);
+    const database = `${installed.replace('@', '')}.db`;
+    const ourSide = await startOurSide(t, module, database);
+    const referenceSide = await startReferenceSide(t, module, database);
+    for (const seed of seeds(1)) {
+      const random = new SeededRandom(seed);
+      const tables = generateTables(orm, random, IS_SAMPLE);
+      const reports: string[] = [];
+      for (const cases of tables) reports.push(...(await compareTable(orm, ourSide, referenceSide, cases, random)));
+      const summary = `SEED=${seed}: ${reports.length} of ${tables.flat().length} cases differ`;
+      t.diagnostic(summary);
+      assert.ok(reports.length === 0, [summary, ...reports.slice(0, MAX_REPORTED_CASES)].join('\n'));
+    }
+  });
+}
+
+const SUBJECTS = DIFFERENCES.map(({ subject }) => subject).sort();
+
+if (USES_DEFAULT_SEEDS) {
+  fullTest('each known difference occurs', () => assert.deepEqual([...subjectsSeen].sort(), SUBJECTS));
+}
+
+test('the ORM guide lists exactly the known differences', () => {
+  const [, section] = /^## Values\n([^]*?)^## /m.exec(readFileSync(path.join(ROOT, 'docs/guides/orms.md'), 'utf8'))!;
+  const [_header, _rule, ...subjects] = [...section!.matchAll(/^\| (.*?) \|/gm)].map(([, subject]) => subject!);
+  assert.deepEqual(subjects.sort(), SUBJECTS);
+});
