@@ -26,5 +26,7 @@ export {
   STORED_ROW_OPTIONS,
   type BooleanFilter,
 } from './values/row-decoder.ts';
+export { copyParameter } from './values/parameters.ts';
+export { setBuilderCheck } from './transactions/returned-queries.ts';
 export { RetryPlan } from './transactions/retry-plan.ts';
 export type { AttemptOptions } from './transactions/transaction-runner.ts';

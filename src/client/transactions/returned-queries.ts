@@ -17,14 +17,16 @@ export type UnlessGeneric<T> = WithRows<T> extends infer _Resolved ? unknown : n
 /** What a transaction's function may return. The empty tuple makes the compiler keep the types of an array's positions apart. */
 export type Returned<T> = Promise<T> | [];
 
-/** The key of a method on an ORM's dialect, which returns whether one of its query builders has never run. */
-export const IS_UNSTARTED: unique symbol = Symbol.for('dqlite-node.isUnstarted');
+type BuilderCheck = (thenable: object) => boolean;
 
-interface QueryBuilder {
-  readonly dialect?: { readonly [IS_UNSTARTED]?: (builder: object) => boolean };
+let isUnstartedBuilder: BuilderCheck = () => false;
+/** The process warns once for each class of query. */
+const warnedClasses = new Set<unknown>();
+
+/** Lets an ORM's adapter recognize its query builders that have never run. */
+export function setBuilderCheck(check: BuilderCheck): void {
+  isUnstartedBuilder = check;
 }
-
-let hasWarned = false;
 
 /** Returns `result`, with the unstarted queries of `transaction` replaced by their rows. Rejects if one of them fails. */
 export async function runReturnedQueries<T extends readonly unknown[]>(
@@ -34,7 +36,7 @@ export async function runReturnedQueries<T extends readonly unknown[]>(
   const positions: number[] = [];
   result.forEach((element: unknown, position) => {
     if (Query.isUnstarted(element, transaction)) positions.push(position);
-    else if (!hasWarned && isForgotten(element)) warn(position);
+    else if (isForgotten(element)) warn(element, position);
   });
   if (positions.length === 0) return result;
   const rows = await Promise.all(positions.map(position => (result[position] as Query<unknown>).then()));
@@ -44,14 +46,14 @@ export async function runReturnedQueries<T extends readonly unknown[]>(
 }
 
 /** Whether an element is a statement that will not run in the transaction, although the application probably expects that. */
-function isForgotten(element: unknown): boolean {
+function isForgotten(element: unknown): element is object {
   if (Query.isUnstarted(element)) return !element.isRead;
-  if (typeof element !== 'object' || element === null || !('then' in element)) return false;
-  return (element as QueryBuilder).dialect?.[IS_UNSTARTED]?.(element) === true;
+  return typeof element === 'object' && element !== null && 'then' in element && isUnstartedBuilder(element);
 }
 
-function warn(position: number): void {
-  hasWarned = true;
+function warn({ constructor }: object, position: number): void {
+  if (warnedClasses.has(constructor)) return;
+  warnedClasses.add(constructor);
   process.emitWarning(
     `element ${position + 1} of the array that a transaction's function returned is a query that has not run. ` +
       "Await it in the function: only queries created with that transaction's own sql, query or prepare run when returned",

@@ -8,6 +8,7 @@ import { Drizzle0Dialect } from './dialect-0.ts';
 import type { DbClient, TransactionConfig } from './executor.ts';
 import { drizzleExports, type Drizzle0 } from './installed.ts';
 import { Drizzle0Session } from './session-0.ts';
+import { watchBuilders } from './unstarted.ts';
 
 const drizzle = drizzleExports<Drizzle0>(0);
 const BaseSQLiteDatabase: Drizzle0['BaseSQLiteDatabase'] = drizzle.BaseSQLiteDatabase;
@@ -21,6 +22,7 @@ export class Database0<S extends Schema, C extends DbClient> extends BaseSQLiteD
 
   constructor(client: C, { schema, logger, casing, cache }: DrizzleConfig<S>) {
     const dialect = new Drizzle0Dialect(casing === undefined ? {} : { casing });
+    watchBuilders(dialect);
     const relations = schema && relationsOf(schema);
     const session = new Drizzle0Session<S, ExtractTablesWithRelations<S>>(client, {
       dialect,

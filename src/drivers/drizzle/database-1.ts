@@ -2,10 +2,17 @@
 
 import { TextDecoder } from 'node:util';
 import type { Logger, Query } from 'drizzle-orm';
-import { runInTransaction, runStatement, type DbClient, type TransactionConfig } from './executor.ts';
+import {
+  runInTransaction,
+  runStatement,
+  withCopiedParameters,
+  type DbClient,
+  type TransactionConfig,
+} from './executor.ts';
 import { drizzleExports } from './installed.ts';
 import type { LiveQuerySpec } from './live.ts';
 import { RAW_FORMATS, ResultFormat, type SelectedField } from './result-format.ts';
+import { unstartedQueries, watchBuilders } from './unstarted.ts';
 
 type BaseConstructor = new (...parts: unknown[]) => object;
 type ValueConverter = (value: never) => unknown;
@@ -141,11 +148,13 @@ async function runQuery(
 }
 
 /** Returns the functions through which the proxy driver runs one statement. */
-function proxyCallbacks(executor: DbClient, format: ResultFormat): object {
+function proxyCallbacks(executor: DbClient, format: ResultFormat, onRun: () => void): object {
   const callback =
     (method: Method) =>
-    (sql: string, params: unknown[]): Promise<unknown> =>
-      runQuery(executor, { sql, params, method }, format);
+    (sql: string, params: unknown[]): Promise<unknown> => {
+      onRun();
+      return runQuery(executor, { sql, params, method }, format);
+    };
   return { all: callback('all'), get: callback('get'), run: callback('run') };
 }
 
@@ -176,20 +185,26 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
 
   override prepareQuery(...parts: PrepareArguments): PreparedQuery {
     const [, mode, , , mapper] = parts;
-    const callbacks = proxyCallbacks(this.#executor, formatOf({ mode, mapper }));
-    const prepared = this.#proxySession(callbacks).prepareQuery(...parts);
+    const callbacks = proxyCallbacks(this.#executor, formatOf({ mode, mapper }), () =>
+      unstartedQueries.delete(prepared),
+    );
+    const prepared: PreparedQuery = this.#proxySession(callbacks).prepareQuery(...parts);
+    unstartedQueries.add(prepared);
     return Object.assign(prepared, { livePlan: () => createLivePlan(this.#executor, prepared) });
   }
 
   override async batch(items: readonly BatchItem[]): Promise<unknown[]> {
     const prepared = items.map(item => item._prepare());
-    const batch = (queries: readonly BatchQuery[]): Promise<unknown[]> =>
-      this.#executor.transaction(async transaction => {
+    for (const query of prepared) unstartedQueries.delete(query);
+    const batch = (built: readonly BatchQuery[]): Promise<unknown[]> => {
+      const queries = built.map(withCopiedParameters);
+      return this.#executor.transaction(async transaction => {
         const results: unknown[] = [];
         for (const [i, query] of queries.entries())
           results.push(await runQuery(transaction, query, formatOf(prepared[i]!)));
         return results;
       });
+    };
     return this.#proxySession({ batch }).batch(prepared.map(query => ({ _prepare: () => query })));
   }
 
@@ -207,6 +222,7 @@ export class Database1 extends SqliteRemoteDatabase {
   constructor(client: DbClient, { relations = {}, logger, jit, codecs = defaultCodecs(), ...rest }: Config) {
     const dialect = new drizzle.SQLiteDialect({ codecs, useJitMappers: drizzle.jitCompatCheck(jit) });
     recordMapperFormats(dialect);
+    watchBuilders(dialect);
     const options = { ...rest, logger: logger === true ? new drizzle.DefaultLogger() : logger || undefined };
     super('async', dialect, new Drizzle1Session(client, { dialect, relations, options }), relations);
     this.$client = client;

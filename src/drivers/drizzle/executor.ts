@@ -3,6 +3,7 @@
 import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
 import type { Client, Parameter, Query, QueryResult, Transaction, TransactionOptions } from '../../client/index.ts';
 import { isError } from '../../base/lib/errors.ts';
+import { copyParameter } from '../../client/internal.ts';
 import type { ResultFormat } from './result-format.ts';
 
 export interface DbClient {
@@ -20,6 +21,11 @@ export function createQuery(
   { options }: ResultFormat,
 ): Query<unknown> {
   return executor.query<unknown>(sql, parameters as Parameter[], options as object);
+}
+
+/** Copies the parameters of a query that is sent later. */
+export function withCopiedParameters<Q extends { readonly params: unknown[] }>(query: Q): Q {
+  return { ...query, params: (query.params as Parameter[]).map(copyParameter) };
 }
 
 export async function runStatement(

@@ -6,7 +6,13 @@ import type * as core from 'drizzle-orm/sqlite-core';
 import type { PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
 import type { ExecResult } from '../../client/index.ts';
 import type { Drizzle0Dialect } from './dialect-0.ts';
-import { runInTransaction, runStatement, type TransactionConfig, type DbClient } from './executor.ts';
+import {
+  runInTransaction,
+  runStatement,
+  withCopiedParameters,
+  type TransactionConfig,
+  type DbClient,
+} from './executor.ts';
 import { drizzleExports, type Drizzle0 } from './installed.ts';
 import type { LiveQuerySpec } from './live.ts';
 import { RAW_FORMATS, ResultFormat } from './result-format.ts';
@@ -73,10 +79,11 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
 
   batch(queries: readonly BatchItem<'sqlite'>[]): Promise<unknown[]> {
     const prepared = queries.map(query => (query as unknown as { _prepare(): PreparedQuery })._prepare());
+    const built = prepared.map(statement => withCopiedParameters(statement.getQuery()));
     return this.#executor.transaction(async transaction => {
       const results: unknown[] = [];
-      for (const statement of prepared) {
-        const query = statement.getQuery();
+      for (const [i, statement] of prepared.entries()) {
+        const query = built[i]!;
         // Default to object rows, because raw SQL (`db.all(sql...)`) is not a `PreparedQuery` and has no format.
         const result = await runQuery(transaction, statement.format ?? RAW_FORMATS.object, query, query.method);
         results.push(statement.mapResult(result, true));

@@ -177,4 +177,35 @@ for (const flags of [drizzle(client, flagConfig), drizzle(client, { ...flagConfi
   const results = await flags.batch([flags.all(sql`SELECT a FROM flag`), flags.select({ a: flag.a }).from(flag)]);
   assert.deepEqual(results, [[{ a: true }], [{ a: 2 }]]);
 }
+
+// A batch copies its parameters at the call.
+const cover = Buffer.from([1]);
+const batch = db.batch([
+  db
+    .update(book)
+    .set({ cover })
+    .where(sql`id = 2`)
+    .returning({ cover: book.cover }),
+]);
+cover.fill(2);
+assert.deepEqual(await batch, [[{ cover: Buffer.from([1]) }]]);
+
+// A transaction that returns an unstarted builder causes a warning.
+const warnings = [];
+process.on('warning', ({ name, message }) => name === 'DqliteQueryWarning' && warnings.push(message));
+await db.transaction(async tx => {
+  const started = [tx.delete(flag), tx.run(sql`DELETE FROM flag`), tx.select().from(flag), tx.query.book.findMany()];
+  await Promise.all(started);
+  return [
+    ...started,
+    tx.run(sql`DELETE FROM flag`),
+    tx.delete(flag),
+    tx.insert(flag).values({}),
+    tx.select().from(flag),
+  ];
+});
+assert.deepEqual(
+  warnings.map(message => message.split(' ')[1]),
+  ['5', '6', '7', '8'],
+);
 await client.close();
