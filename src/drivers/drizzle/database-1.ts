@@ -4,7 +4,7 @@ import { TextDecoder } from 'node:util';
 import type { Logger, Query } from 'drizzle-orm';
 import {
   runInTransaction,
-  runStatement,
+  fetchResult,
   withCopiedParameters,
   type DbClient,
   type TransactionConfig,
@@ -142,7 +142,7 @@ async function runQuery(
   { sql, params, method }: BatchQuery,
   format: ResultFormat,
 ): Promise<unknown> {
-  const result = await runStatement(executor, sql, params, method === 'run' ? RAW_FORMATS.object : format);
+  const result = await fetchResult(executor, sql, params, method === 'run' ? RAW_FORMATS.object : format);
   if (method === 'run') return result;
   return method === 'get' ? result.rows[0] : result.rows;
 }

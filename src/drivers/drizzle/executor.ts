@@ -28,7 +28,7 @@ export function withCopiedParameters<Q extends { readonly params: unknown[] }>(q
   return { ...query, params: (query.params as Parameter[]).map(copyParameter) };
 }
 
-export async function runStatement(
+export async function fetchResult(
   executor: DbClient,
   sql: string,
   parameters: unknown[],

@@ -8,7 +8,7 @@ import type { ExecResult } from '../../client/index.ts';
 import type { Drizzle0Dialect } from './dialect-0.ts';
 import {
   runInTransaction,
-  runStatement,
+  fetchResult,
   withCopiedParameters,
   type TransactionConfig,
   type DbClient,
@@ -160,6 +160,6 @@ async function runQuery(
   { sql, params }: Query,
   method: Method,
 ): Promise<QueryRows> {
-  const result = await runStatement(executor, sql, params, method === 'values' ? RAW_FORMATS.array : format);
+  const result = await fetchResult(executor, sql, params, method === 'values' ? RAW_FORMATS.array : format);
   return method === 'get' ? { rows: result.rows[0] as unknown[] } : result;
 }
