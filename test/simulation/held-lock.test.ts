@@ -30,8 +30,9 @@ for (const [name, write] of Object.entries(WRITES)) {
     LockWorld.run(async (world, operator) => {
       for (const maxConnections of [2, 3]) {
         await using db = await world.client({ maxConnections, lockTimeoutMs: 5000 });
-        // A holder in the same pool may be awaiting a transaction that begins without the lock.
-        for (const holder of name === 'deferred' || name === 'concurrent' ? [operator] : [operator, db])
+        // At a limit of 2, nothing shows whether the holder is awaiting a transaction that begins without the lock.
+        const isAmbiguous = maxConnections === 2 && (name === 'deferred' || name === 'concurrent');
+        for (const holder of isAmbiguous ? [operator] : [operator, db])
           assert.deepEqual(await world.behindLock(holder, 800, () => times(4, () => write(db)), db), []);
       }
     }));

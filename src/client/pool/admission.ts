@@ -16,6 +16,7 @@ interface Waiting {
 
 /** A connection that is lent to a call other than a read. */
 interface Loan {
+  readonly use: ConnectionUse;
   /** When the transaction's function started, or Infinity. */
   startMs: number;
   /** The sequence number of the latest call before that. */
@@ -23,11 +24,15 @@ interface Loan {
   /** Whether the borrower may keep the connection for long, or await any call of this pool. */
   isLongLived: boolean;
   bytesAtLastCheck: number;
+  /** The time of the latest check at which the borrower was not idle. */
+  activeMs: number;
 }
 
 const USES: readonly ConnectionUse[] = ['write', 'snapshot', 'reserve', 'read'];
 /** After this time, a transaction may be awaiting a call that was made before it began. */
 const LONG_LIVED_MS = 200;
+/** How long an idle lock holder keeps the last connection for reads, if the waiting transactions seem to be unrelated to it. */
+const PEER_WAIT_MS = 1000;
 
 export class Admission<Waiter extends Waiting> {
   readonly #maxConnections: number;
@@ -100,12 +105,20 @@ export class Admission<Waiter extends Waiting> {
       const { receivedBytes } = session.connection;
       const isIdle = !session.awaitsServer && receivedBytes === loan.bytesAtLastCheck;
       if (isIdle) idle.push(loan);
+      else loan.activeMs = nowMs;
       if (isIdle && session.mayUseLock) holder = loan;
       loan.bytesAtLastCheck = receivedBytes;
       loan.isLongLived ||= nowMs - loan.startMs >= LONG_LIVED_MS;
     }
-    if (holder !== undefined) this.#awaited = this.#awaitedBy([holder], 'snapshot');
-    else this.#awaited = idle.length === this.#loans.size ? this.#awaitedBy(idle, 'write') : undefined;
+    this.#awaited = undefined;
+    if (holder === undefined && idle.length === this.#loans.size) this.#awaited = this.#awaitedBy(idle, 'write');
+    if (holder !== undefined && (!this.#hasPeersBehind(holder) || nowMs - holder.activeMs >= PEER_WAIT_MS))
+      this.#awaited = this.#awaitedBy([holder], 'snapshot');
+  }
+
+  /** Whether several transactions wait beside others of their kind. The next of them would probably wait for the lock too. */
+  #hasPeersBehind(holder: Loan): boolean {
+    return this.#waiters.snapshot.length > 1 && this.#hasLoan((_, loan) => loan !== holder && loan.use === 'snapshot');
   }
 
   /** Prefers the first call since the borrowers' functions started, because older calls are more likely to be their peers. */
@@ -120,16 +133,18 @@ export class Admission<Waiter extends Waiting> {
   lent(session: PooledSession, use: ConnectionUse): void {
     if (use === 'read') return;
     this.#loans.set(session, {
+      use,
       startMs: Infinity,
       sequenceAtStart: Infinity,
       isLongLived: use === 'reserve',
       bytesAtLastCheck: 0,
+      activeMs: 0,
     });
   }
 
   /** Records that a transaction's function starts. `sequence` is that of the latest call so far. */
   functionStarted(session: PooledSession, sequence: number, nowMs: number): void {
-    this.#loans.set(session, { startMs: nowMs, sequenceAtStart: sequence, isLongLived: false, bytesAtLastCheck: 0 });
+    Object.assign(this.#loans.get(session)!, { startMs: nowMs, sequenceAtStart: sequence, isLongLived: false });
   }
 
   streamOpened(session: PooledSession): void {
