@@ -90,6 +90,10 @@ const compiled = {
     expectType<[User[]]>()(await outer.transaction(tx => [tx.sql<User>`SELECT 1`]));
     expectType<[{ at: string }[]]>()(await db.once('key', tx => [tx.sql<{ at: Date }>`SELECT 1`]));
 
+    const either = db as Client | Transaction;
+    expectType<number>()(await either.transaction(async () => 1));
+    expectType<[User[]]>()(await either.transaction(tx => [tx.sql<User>`SELECT 1`]));
+
     // Other arrays keep their types.
     expectType<(string | number)[]>()(await db.transaction(async tx => [1, tx.server]));
     expectType<(string | number)[]>()(await db.transaction(async () => [1, 'a']));

@@ -45,6 +45,11 @@ for (const [where, place] of Object.entries(PLACES)) {
           place(db, async tx => [insert(tx, 1), tx.query(text), insert(tx, 2)]),
           { code },
         );
+      const unawaited = async (tx: Transaction): Promise<unknown[]> => {
+        tx.exec('DELETE FROM missing').catch(() => {});
+        return [insert(tx, 1)];
+      };
+      await assert.rejects(place(db, unawaited), { code: 'SQLITE' });
       assert.deepEqual(await stored(db), []);
     }));
 }
@@ -101,3 +106,15 @@ test('a returned query of the client does not run in the transaction, and causes
     assert.equal(name, 'DqliteQueryWarning');
     assert.match(message, /^element 2 /);
   }));
+
+for (const [what, work, message] of [
+  ['a nested array', tx => [1, [insert(tx, 1)]], /^element 2 .* has not run/],
+  ['a promise after a query', tx => [insert(tx, 1), tx.exec('DELETE FROM t')], /^element 2 .* ran before/],
+] as [string, (tx: Transaction) => unknown[], RegExp][]) {
+  test(`${what} causes a warning`, () =>
+    LockWorld.run(async (_, db) => {
+      const warned = once(process, 'warning');
+      await db.transaction(work);
+      assert.match((await warned)[0].message, message);
+    }));
+}

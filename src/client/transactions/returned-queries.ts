@@ -20,26 +20,34 @@ export type Returned<T> = Promise<T> | [];
 type BuilderCheck = (thenable: object) => boolean;
 
 let isUnstartedBuilder: BuilderCheck = () => false;
-/** The process warns once for each class of query. */
-const warnedClasses = new Set<unknown>();
+/** The process warns once for each problem and class of query. */
+const warned = new Set<string>();
 
 /** Lets an ORM's adapter recognize its query builders that have never run. */
 export function setBuilderCheck(check: BuilderCheck): void {
   isUnstartedBuilder = check;
 }
 
-/** Returns `result`, with the unstarted queries of `transaction` replaced by their rows. Rejects if one of them fails. */
+/**
+ * Returns `result`, with the unstarted queries of `transaction` replaced by their rows. Rejects if one of them fails, or one of
+ * `running`, the statements that the function has not awaited.
+ */
 export async function runReturnedQueries<T extends readonly unknown[]>(
   transaction: QueryBackend,
   result: T,
+  running: readonly Promise<unknown>[],
 ): Promise<T> {
   const positions: number[] = [];
   result.forEach((element: unknown, position) => {
     if (Query.isUnstarted(element, transaction)) positions.push(position);
-    else if (isForgotten(element)) warn(element, position);
+    else if (isForgotten(element) || (Array.isArray(element) && element.some(isForgotten)))
+      warn(element, position, NOT_RUN);
+    else if (positions.length > 0 && running.length > 0 && element instanceof Promise)
+      warn(element, position, RAN_EARLY);
   });
   if (positions.length === 0) return result;
-  const rows = await Promise.all(positions.map(position => (result[position] as Query<unknown>).then()));
+  const queries = positions.map(position => (result[position] as Query<unknown>).then());
+  const rows = await Promise.all([...queries, ...running]);
   const replaced: unknown[] = result.slice();
   for (const [i, position] of positions.entries()) replaced[position] = rows[i];
   return replaced as unknown as T;
@@ -51,12 +59,15 @@ function isForgotten(element: unknown): element is object {
   return typeof element === 'object' && element !== null && 'then' in element && isUnstartedBuilder(element);
 }
 
-function warn({ constructor }: object, position: number): void {
-  if (warnedClasses.has(constructor)) return;
-  warnedClasses.add(constructor);
-  process.emitWarning(
-    `element ${position + 1} of the array that a transaction's function returned is a query that has not run. ` +
-      "Await it in the function: only queries created with that transaction's own sql, query or prepare run when returned",
-    'DqliteQueryWarning',
-  );
+const NOT_RUN =
+  "has a query that has not run. Await it in the function: only that transaction's own queries in a flat array run when returned";
+const RAN_EARLY =
+  'is a promise, whose statement ran before the queries in front of it. Await them in order: exec() and run() start at once';
+
+function warn(element: object, position: number, problem: string): void {
+  const key = `${element.constructor.name} ${problem}`;
+  if (warned.has(key)) return;
+  warned.add(key);
+  const message = `element ${position + 1} of the array that a transaction's function returned ${problem}`;
+  process.emitWarning(message, 'DqliteQueryWarning');
 }

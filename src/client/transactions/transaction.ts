@@ -16,7 +16,7 @@ import type { CallTracer } from '../tracing/traces.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { withOutcome } from '../transport/failure.ts';
-import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';
+import type { BatchStatement, CallOptions, ExecResult, QueryOptions, TransactionOptions } from '../types.ts';
 import type { Fragment } from '../values/fragment.ts';
 import { combineResults } from '../values/result.ts';
 import { LazyBegin } from './lazy-begin.ts';
@@ -295,7 +295,7 @@ export class Transaction extends Executor {
   /** Calls the application's function, and runs the queries that it returns in an array. @internal */
   async runFunction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     const result = await work(this);
-    return Array.isArray(result) ? await runReturnedQueries(this, result) : result;
+    return Array.isArray(result) ? await runReturnedQueries(this, result, [...this.#runningStatements]) : result;
   }
 
   /** Runs `copy`, which reads the rowids of results although the application may never use them. @internal */
@@ -312,10 +312,18 @@ export class Transaction extends Executor {
   /**
    * Runs a function in a savepoint. If it throws, its changes are rolled back and the outer transaction continues.
    * Concurrent calls run one at a time. Until they finish, run statements only on the function's argument.
+   * `options` are ignored. They let one call accept either a client or a transaction.
    */
-  transaction<T>(this: UnlessGeneric<T>, work: (transaction: Transaction) => Returned<T>): Promise<WithRows<T>>;
-  transaction<T extends readonly unknown[]>(work: (transaction: Transaction) => T): Promise<WithRows<T>>;
-  transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T>;
+  transaction<T>(
+    this: UnlessGeneric<T>,
+    work: (transaction: Transaction) => Returned<T>,
+    options?: TransactionOptions,
+  ): Promise<WithRows<T>>;
+  transaction<T extends readonly unknown[]>(
+    work: (transaction: Transaction) => T,
+    options?: TransactionOptions,
+  ): Promise<WithRows<T>>;
+  transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
   async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
     const inner = new Transaction(this.#services, this.#sessionSource, this.#cancellation, this);

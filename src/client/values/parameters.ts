@@ -23,9 +23,8 @@ const MAX_INT64 = 2n ** 63n - 1n;
  */
 export function copyParameter(value: Parameter): Parameter {
   if (typeof value !== 'object' || value === null) return value;
-  // A Buffer's own `slice` does not copy.
-  if (isBytes(value)) return Uint8Array.prototype.slice.call(value);
-  if (isFloat32Array(value)) return value.slice();
+  if (isBytes(value)) return Buffer.isBuffer(value) ? Buffer.from(value) : new Uint8Array(value);
+  if (isFloat32Array(value)) return new Float32Array(value);
   if (isDate(value)) return new Date(value.getTime());
   return value instanceof Real ? new Real(value.value) : value;
 }

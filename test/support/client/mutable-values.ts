@@ -9,6 +9,13 @@ export interface MutableValue {
   readonly change: () => void;
 }
 
+/** Its constructor does not take the length that `slice` would pass. */
+class Identifier extends Uint8Array {
+  constructor(hex: string) {
+    super(Buffer.from(hex, 'hex'));
+  }
+}
+
 function blob(bytes: Uint8Array, value: Uint8Array | Float32Array = bytes): MutableValue {
   const quoted = `X'${Buffer.from(bytes).toString('hex').toUpperCase()}'`;
   return { value, quoted, change: () => bytes.forEach((byte, i) => (bytes[i] = byte ^ 1)) };
@@ -25,6 +32,7 @@ export function randomValue(random: SeededRandom, quoteDate?: (date: Date) => st
     () => blob(filled(Buffer.alloc(length))),
     () => blob(filled(new Uint8Array(length + 8)).subarray(3, 3 + length)),
     () => blob(filled(new Uint8Array(new SharedArrayBuffer(length)))),
+    () => blob(new Identifier('00ff')),
     () => blob(new Uint8Array(vector.buffer), vector),
     () => ({ value: number + 0.5, quoted: `${number}.5`, change: () => {} }),
     () => ({ value: `text ${number}`, quoted: `'text ${number}'`, change: () => {} }),
