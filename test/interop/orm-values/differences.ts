@@ -70,8 +70,9 @@ export const DIFFERENCES: readonly Difference[] = [
     subject: 'A BOOLEAN column',
     explains: ({ orm, type, mapping, isStorage, stored, ours }) => {
       if (isStorage || type.toUpperCase() !== 'BOOLEAN' || !isInteger(stored)) return false;
-      if (orm === 'Kysely') return ours === `boolean ${stored !== 'integer 0'}`;
-      if (/^integer [01]$/.test(stored)) return false;
+      const isZeroOrOne = /^integer [01]$/.test(stored);
+      if (orm === 'Kysely') return isZeroOrOne && ours === `boolean ${stored === 'integer 1'}`;
+      if (isZeroOrOne) return false;
       if (mapping.toLowerCase() === 'boolean' || mapping === 'Json') return ours === 'boolean true';
       return orm === 'Prisma' && ours === THROWS;
     },
