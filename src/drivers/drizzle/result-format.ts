@@ -10,6 +10,10 @@ export type RowForm = 'object' | 'array';
 /** One entry of a query's select list or RETURNING clause. */
 export interface SelectedField {
   readonly field: unknown;
+  /** The fields of a relation, whose rows are nested as JSON. */
+  readonly selection?: readonly SelectedField[];
+  /** The field's name in a relation's rows, in Drizzle 1.0. */
+  readonly key?: string;
 }
 
 /** Timestamp columns need numbers, so a client with `integers: 'bigint'` returns bigints only beyond 2^53. */
@@ -23,13 +27,15 @@ const PARSES_TEXT: ReadonlySet<string> = new Set([
   'SQLiteTextJson',
 ]);
 
-/** Of those, these convert a bigint to a number. */
-const ROUNDS_BIGINTS: ReadonlySet<string> = new Set(['SQLiteNumericNumber', 'SQLiteTextJson']);
+/** These mappings convert a bigint to a number. */
+const ROUNDS_BIGINTS: ReadonlySet<string> = new Set(['SQLiteNumericNumber', 'SQLiteTextJson', 'SQLiteTimestamp']);
+
+type ValueAdapter = (value: unknown) => unknown;
 
 export class ResultFormat {
   readonly options: QueryOptions;
-  /** The column that maps each value of a row. Undefined for raw SQL. */
-  readonly #columns: readonly (Column | undefined)[];
+  /** For each value of a row, the function that prepares it for its mapping, if it needs one. */
+  readonly #adapters: readonly (ValueAdapter | undefined)[];
 
   constructor(rows: RowForm, fields: readonly SelectedField[] = []) {
     const columns = fields.map(({ field }) => columnOf(field));
@@ -37,14 +43,17 @@ export class ResultFormat {
     const isBoolean = (position: number): boolean =>
       columns[position] === undefined || columns[position].columnType === 'SQLiteBoolean';
     this.options = { ...STORED_VALUE_OPTIONS, rows, [BOOLEAN_FILTER]: isBoolean } as QueryOptions;
-    this.#columns = columns;
+    this.#adapters = fields.map((field, position) => adapterFor(field, columns[position]));
   }
 
   /** Prepares rows for their mappings, in place. Throws RangeError if a mapping would round an integer. */
   adapt(rows: unknown[]): unknown[] {
-    for (const [position, column] of this.#columns.entries()) {
-      if (column === undefined || !PARSES_TEXT.has(column.columnType)) continue;
-      for (const row of rows as unknown[][]) row[position] = adaptValue(row[position], column);
+    for (const [position, adapter] of this.#adapters.entries()) {
+      if (adapter === undefined) continue;
+      for (const row of rows as unknown[][]) {
+        const value = adapter(row[position]);
+        if (value !== row[position]) row[position] = value;
+      }
     }
     return rows;
   }
@@ -55,12 +64,52 @@ export const RAW_FORMATS: Readonly<Record<RowForm, ResultFormat>> = {
   array: new ResultFormat('array'),
 };
 
-function adaptValue(value: unknown, { name, columnType }: Column): unknown {
-  if (typeof value === 'bigint' && ROUNDS_BIGINTS.has(columnType)) {
-    const problem = `column "${name}" holds ${value}, which a JavaScript number cannot represent exactly`;
-    throw new RangeError(`${problem}: map it with numeric({ mode: 'bigint' })`);
+function adapterFor({ field, selection = [] }: SelectedField, column: Column | undefined): ValueAdapter | undefined {
+  if (selection.length > 0) {
+    return json => {
+      // An integer beyond 2^53 has at least 16 digits.
+      if (typeof json === 'string' && /\d{16}/.test(json)) checkRelatedRows(json, selection);
+      return json;
+    };
   }
-  return isBytes(value) ? Buffer.from(value.buffer, value.byteOffset, value.length) : value;
+  const { name = 'an expression', columnType = '' } = column ?? {};
+  const rounds = column === undefined ? isMappedToNumber(field) : ROUNDS_BIGINTS.has(columnType);
+  const parsesText = PARSES_TEXT.has(columnType);
+  if (!rounds && !parsesText) return undefined;
+  return value => {
+    if (rounds && typeof value === 'bigint') throw roundingError(name, "map it with numeric({ mode: 'bigint' })");
+    return parsesText && isBytes(value) ? Buffer.from(value.buffer, value.byteOffset, value.length) : value;
+  };
+}
+
+/** Throws RangeError for an integer that Drizzle would round when it parses a relation. Rows are arrays in 0.x, and objects in 1.0. */
+function checkRelatedRows(json: unknown, fields: readonly SelectedField[]): void {
+  const parsed: unknown = typeof json === 'string' ? JSON.parse(json) : json;
+  const isMany = Array.isArray(parsed) && parsed.every(row => typeof row === 'object' && row !== null);
+  for (const row of (isMany ? parsed : [parsed]) as (Record<string, unknown> | null)[]) {
+    for (const [position, { field, key = '', selection = [] }] of fields.entries()) {
+      const value = row?.[Array.isArray(row) ? position : key] ?? null;
+      const column = columnOf(field);
+      if (selection.length > 0) checkRelatedRows(value, selection);
+      else if (
+        typeof value === 'number' &&
+        Math.abs(value) > Number.MAX_SAFE_INTEGER &&
+        column !== undefined &&
+        column.columnType !== 'SQLiteReal'
+      )
+        throw roundingError(column.name, 'read it with a join, or omit it from the relation');
+    }
+  }
+}
+
+function roundingError(name: string, remedy: string): RangeError {
+  return new RangeError(`${name} holds an integer that a JavaScript number cannot represent exactly: ${remedy}`);
+}
+
+/** Whether a field is an expression with `mapWith(Number)`. */
+function isMappedToNumber(field: unknown): boolean {
+  if (is(field, SQL.Aliased)) return isMappedToNumber(field.sql);
+  return (field as { decoder?: { mapFromDriverValue?: unknown } } | undefined)?.decoder?.mapFromDriverValue === Number;
 }
 
 /** Returns the column whose mapping Drizzle applies to a field, also through `mapWith` or a subquery. */

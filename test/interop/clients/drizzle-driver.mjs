@@ -178,6 +178,51 @@ for (const flags of [drizzle(client, flagConfig), drizzle(client, { ...flagConfi
   assert.deepEqual(results, [[{ a: true }], [{ a: 2 }]]);
 }
 
+// Nothing rounds an integer beyond 2^53.
+const exact = await connect({ servers: [process.argv[2]], database: 'exact.db', integers: 'bigint' });
+await exact.exec(`CREATE TABLE part (id INTEGER PRIMARY KEY, parent, weight, label, at);
+  INSERT INTO part VALUES (1, NULL, 0, '', 9007199254740993), (2, 1, 1e20, '[9007199254740993]', 0), (9007199254740993, 2, 0, '', 0)`);
+const part = sqliteTable('part', {
+  id: integer().primaryKey(),
+  parent: integer(),
+  weight: real(),
+  label: text(),
+  at: integer({ mode: 'timestamp' }),
+});
+const partConfig = defineRelations
+  ? {
+      relations: defineRelations({ part }, r => ({
+        part: { parts: r.many.part({ from: r.part.id, to: r.part.parent }) },
+      })),
+    }
+  : {
+      schema: {
+        part,
+        parts: relations(part, ({ one, many }) => ({
+          parts: many(part, { relationName: 'of' }),
+          whole: one(part, { fields: [part.parent], references: [part.id], relationName: 'of' }),
+        })),
+      },
+    };
+const parts = drizzle(exact, partConfig);
+const ROUNDS = { name: 'RangeError', message: /cannot represent exactly/ };
+const rejectsRounding = query =>
+  assert.rejects(
+    query.catch(error => Promise.reject(error.cause ?? error)),
+    ROUNDS,
+  );
+assert.equal(
+  (await parts.query.part.findFirst({ columns: { id: true }, with: { parts: true } })).parts[0].weight,
+  1e20,
+);
+await rejectsRounding(parts.query.part.findMany({ columns: { id: true }, with: { parts: true } }));
+await rejectsRounding(
+  parts.query.part.findFirst({ columns: { id: true }, with: { parts: { with: { parts: true } } } }),
+);
+await rejectsRounding(parts.select({ at: part.at }).from(part));
+await rejectsRounding(parts.select({ id: sql`id`.mapWith(Number) }).from(part));
+await exact.close();
+
 // A batch copies its parameters at the call.
 const cover = Buffer.from([1]);
 const batch = db.batch([

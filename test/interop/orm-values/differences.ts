@@ -82,6 +82,7 @@ export const DIFFERENCES: readonly Difference[] = [
     subject: 'An integer beyond 2^53 in Drizzle',
     explains: ({ mapping, stored, ours, theirs }) => {
       if (!isInteger(stored) || Number.isSafeInteger(Number(contentOf(stored)))) return false;
+      if (mapping.startsWith('timestamp')) return ours === THROWS && theirs === 'Date null';
       if (theirs !== `number ${Number(contentOf(stored))}`) return false;
       if (mapping === 'numericNumber' || mapping === 'textJson') return ours === THROWS;
       return (mapping === 'integer' || mapping === 'real') && ours === `bigint ${contentOf(stored)}`;
