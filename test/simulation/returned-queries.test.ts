@@ -118,3 +118,10 @@ for (const [what, work, message] of [
       assert.match((await warned)[0].message, message);
     }));
 }
+
+test('a query in a returned object causes a warning', () =>
+  LockWorld.run(async (_, db) => {
+    const warned = once(process, 'warning');
+    await db.transaction(async tx => ({ rows: insert(tx, 1) }));
+    assert.match((await warned)[0].message, /"rows" of the object .* has not run/);
+  }));

@@ -41,9 +41,9 @@ export async function runReturnedQueries<T extends readonly unknown[]>(
   result.forEach((element: unknown, position) => {
     if (Query.isUnstarted(element, transaction)) positions.push(position);
     else if (isForgotten(element) || (Array.isArray(element) && element.some(isForgotten)))
-      warn(element, position, NOT_RUN);
+      warn(element, placeOf(position), NOT_RUN);
     else if (positions.length > 0 && running.length > 0 && element instanceof Promise)
-      warn(element, position, RAN_EARLY);
+      warn(element, placeOf(position), RAN_EARLY);
   });
   if (positions.length === 0) return result;
   const queries = positions.map(position => (result[position] as Query<unknown>).then());
@@ -53,21 +53,31 @@ export async function runReturnedQueries<T extends readonly unknown[]>(
   return replaced as unknown as T;
 }
 
+/** Warns if a transaction's result is an object with a query that has not run. Skips getters, because `lastInsertId` has effects. */
+export function warnOfReturnedProperties(result: unknown): void {
+  if (typeof result !== 'object' || result === null || ArrayBuffer.isView(result)) return;
+  for (const [name, { value }] of Object.entries(Object.getOwnPropertyDescriptors(result)))
+    if (isForgotten(value)) warn(value, `the property "${name}" of the object`, IN_OBJECT);
+}
+
 /** Whether an element is a statement that will not run in the transaction, although the application probably expects that. */
 function isForgotten(element: unknown): element is object {
   if (Query.isUnstarted(element)) return !element.isRead;
   return typeof element === 'object' && element !== null && 'then' in element && isUnstartedBuilder(element);
 }
 
+const placeOf = (position: number): string => `element ${position + 1} of the array`;
+
 const NOT_RUN =
   "has a query that has not run. Await it in the function: only that transaction's own queries in a flat array run when returned";
+const IN_OBJECT = 'is a query that has not run. Await it in the function';
 const RAN_EARLY =
-  'is a promise, whose statement ran before the queries in front of it. Await them in order: exec() and run() start at once';
+  'is a promise, whose statement ran before the queries in front of it. Await them in order: exec(), run() and first() start at once';
 
-function warn(element: object, position: number, problem: string): void {
+function warn(element: object, place: string, problem: string): void {
   const key = `${element.constructor.name} ${problem}`;
   if (warned.has(key)) return;
   warned.add(key);
-  const message = `element ${position + 1} of the array that a transaction's function returned ${problem}`;
+  const message = `${place} that a transaction's function returned ${problem}`;
   process.emitWarning(message, 'DqliteQueryWarning');
 }

@@ -20,7 +20,13 @@ import type { BatchStatement, CallOptions, ExecResult, QueryOptions, Transaction
 import type { Fragment } from '../values/fragment.ts';
 import { combineResults } from '../values/result.ts';
 import { LazyBegin } from './lazy-begin.ts';
-import { runReturnedQueries, type Returned, type UnlessGeneric, type WithRows } from './returned-queries.ts';
+import {
+  runReturnedQueries,
+  warnOfReturnedProperties,
+  type Returned,
+  type UnlessGeneric,
+  type WithRows,
+} from './returned-queries.ts';
 import { StatementQueue } from './statement-queue.ts';
 
 /** How long the server may keep sending rows of a stopped stream before the client closes the connection. */
@@ -295,7 +301,9 @@ export class Transaction extends Executor {
   /** Calls the application's function, and runs the queries that it returns in an array. @internal */
   async runFunction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     const result = await work(this);
-    return Array.isArray(result) ? await runReturnedQueries(this, result, [...this.#runningStatements]) : result;
+    if (Array.isArray(result)) return await runReturnedQueries(this, result, [...this.#runningStatements]);
+    warnOfReturnedProperties(result);
+    return result;
   }
 
   /** Runs `copy`, which reads the rowids of results although the application may never use them. @internal */
