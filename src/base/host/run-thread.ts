@@ -15,8 +15,7 @@ import type { ThreadMain } from './types.ts';
 
 /** Runs this thread's program. In a bundle, `bundled` supplies each program's `main` by its original file name. */
 export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): Promise<void> {
-  const port = parentPort;
-  if (port === null) {
+  if (parentPort === null) {
     const { HELPER_ARGUMENT, serveDirectory } = await import('./directory-helper.ts');
     const [, , role, directory] = process.argv;
     if (role === HELPER_ARGUMENT && directory !== undefined) return serveDirectory(directory);
@@ -28,7 +27,7 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
       },
     );
   }
-  const { release, programUrl, isBackground, env, osThreadId, directories } = workerData as ThreadStartData;
+  const { release, programUrl, port, isBackground, env, osThreadId, directories } = workerData as ThreadStartData;
   adoptRelease(release);
   useEnvOf({ env });
   if (directories !== undefined) setDirectoryOpener(useSharedDirectories(directories));

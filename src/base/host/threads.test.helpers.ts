@@ -1,5 +1,6 @@
 /** A test thread that responds, or fails to respond, as each message instructs. */
 
+import { parentPort } from 'node:worker_threads';
 import { processReadPermits } from './thread-pool.ts';
 import type { ThreadMain, ThreadProgram } from './types.ts';
 
@@ -10,6 +11,8 @@ export type Order =
   /** Never returns. */
   | { readonly kind: 'loop'; readonly begun: Int32Array }
   | { readonly kind: 'takePermits' }
+  /** Posts on the default port, as Node.js does in watch mode, then posts the numbers below `count`, and exits. */
+  | { readonly kind: 'finish'; readonly count: number }
   | { readonly kind: 'fail' };
 
 export const main: ThreadMain = (port, host) => message => {
@@ -31,6 +34,10 @@ export const main: ThreadMain = (port, host) => message => {
       port.post(count);
       return;
     }
+    case 'finish':
+      parentPort!.postMessage({ 'watch:import': [] });
+      for (let i = 0; i < order.count; i++) port.post(i);
+      return process.exit();
     case 'fail':
       throw new Error('a planted error');
   }

@@ -104,3 +104,18 @@ test('all threads of a process share the permits for background reads', async t 
   other.post({ kind: 'takePermits' });
   assert.equal(await other.message(), 1);
 });
+
+test("a thread's last messages arrive before its end, and messages on its default port do not", async t => {
+  stayAlive(t);
+  // More than Node.js delivers in one turn of the event loop.
+  const count = 20_000;
+  const events: unknown[] = [];
+  await new Promise<void>(resolve => {
+    const handlers = { received: (message: unknown) => void events.push(message), ended: () => resolve() };
+    nodejsHost().threads.start(PROGRAM, handlers).post({ kind: 'finish', count });
+  });
+  assert.deepEqual(
+    events,
+    Array.from({ length: count }, (_, i) => i),
+  );
+});

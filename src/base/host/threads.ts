@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
-import { MessageChannel, Worker } from 'node:worker_threads';
+import { MessageChannel, receiveMessageOnPort, Worker } from 'node:worker_threads';
 import type { MessagePort, TransferListItem, WorkerOptions } from 'node:worker_threads';
 import { isError, DqliteError, messageOf } from '../lib/errors.ts';
 import type { Environment } from '../lib/environment.ts';
@@ -23,6 +23,8 @@ export interface ThreadStartData {
   readonly release: RunningRelease;
   /** Releases before 0.14.0 do not check `release`. They expect this as `module`, and so fail before they run anything. */
   readonly programUrl: string;
+  /** Carries the program's messages. Node.js and other tools post their own on a worker's default port. */
+  readonly port: MessagePort;
   readonly isBackground: boolean;
   /** The application's variables. A thread inherits those of the process, not those of a test's sandbox. */
   readonly env: Environment;
@@ -72,9 +74,11 @@ export class NodejsThreads implements Threads {
     const osThreadId = new Int32Array(new SharedArrayBuffer(4));
     const open = program.borrowsDirectories === true ? this.#openDirectory : undefined;
     const channel = open && new MessageChannel();
+    const { port1: port, port2: threadPort } = new MessageChannel();
     const workerData: ThreadStartData = {
       release: runningRelease(),
       programUrl: module,
+      port: threadPort,
       isBackground,
       env: { ...applicationEnv() },
       osThreadId,
@@ -83,24 +87,26 @@ export class NodejsThreads implements Threads {
     const worker = newWorker({
       name: 'dqlite-node',
       workerData,
-      transferList: channel && [channel.port2],
+      transferList: channel === undefined ? [threadPort] : [threadPort, channel.port2],
       resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB, ...(hasSmallHeap && SMALL_HEAP_LIMITS) },
     });
     const stopSharing = open && shareDirectories(channel!.port1, open);
     let failure: Error | undefined;
-    worker.on('message', (message: unknown) => handlers.received(message));
+    port.on('message', (message: unknown) => handlers.received(message)).unref();
     worker.on('error', error => {
       failure = threadFailure(error, Atomics.load(osThreadId, 0) !== 0);
     });
     worker.on('exit', () => {
+      // Node.js delivers a thread's last messages before this event only on the default port.
+      for (let last; (last = receiveMessageOnPort(port)) !== undefined;) handlers.received(last.message);
+      port.close();
       stopSharing?.();
       handlers.ended(failure);
     });
-    // Adding a message listener calls `ref()` on the worker, so `unref()` must come last.
     if (!keepsProcess) worker.unref();
     return {
       id: worker.threadId,
-      post: (message, transferred) => worker.postMessage(message, transferred as readonly TransferListItem[]),
+      post: (message, transferred) => port.postMessage(message, transferred as readonly TransferListItem[]),
       stop: () => {
         stopSharing?.();
         void worker.terminate();
@@ -156,6 +162,6 @@ function workerStartError(error: unknown): unknown {
   if (errorCodeOf(error) !== 'ERR_ACCESS_DENIED') return error;
   return new DqliteError('CONFIGURATION', `this process is not allowed to start worker threads: ${messageOf(error)}`, {
     cause: error,
-    hint: 'start Node.js with --allow-worker',
+    hint: 'start Node.js without the permission model, which a node does not support. Other uses need --allow-worker',
   });
 }
