@@ -9,7 +9,7 @@ import type { ReplicaPosition } from '../protocol/read-token.ts';
 import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
-import { findServer, type RaftPeer } from '../core/raft/index.ts';
+import { type Configuration, findServer, type RaftPeer } from '../core/raft/index.ts';
 import { createRoleManager } from './membership.ts';
 import { ConnectionSecurity } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
@@ -34,6 +34,8 @@ export class LocalNode implements RunningNode {
   /** Aborts the attempts to join a cluster. */
   readonly #joinController = new AbortController();
   #joined: Promise<void> = Promise.resolve();
+  /** A removed member does not receive the configuration that omits it, so this one is outdated. */
+  #configurationAtRemoval: Configuration | undefined = undefined;
   #roleManager: RoleManager | undefined = undefined;
   #leaseExpiryTimer: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error. It then does not transfer leadership. */
@@ -120,14 +122,16 @@ export class LocalNode implements RunningNode {
   /** Makes this node a member of its cluster, in the background. */
   #join(joiner: Joiner, failed: (error: unknown) => void): void {
     const { signal } = this.#joinController;
-    this.#joined = joiner.run(signal).catch((error: unknown) => {
+    const onRemoved = (): void => void (this.#configurationAtRemoval = this.#parts.raft.configuration);
+    this.#joined = joiner.run(signal, onRemoved).catch((error: unknown) => {
       if (!signal.aborted) failed(error);
     });
   }
 
   get state(): NodeState {
     const { configuration, leader } = this.#parts.raft;
-    const role = findServer(configuration, this.self.id)?.role;
+    const role =
+      configuration === this.#configurationAtRemoval ? undefined : findServer(configuration, this.self.id)?.role;
     return {
       isLeader: this.#parts.engine.isLeading,
       leader,

@@ -6,9 +6,11 @@ import {
   lazyImport,
   absolutePath,
   checkRuntime,
+  checkSyncAllowed,
   HttpsPort,
   publishUnhandledFailure,
   stderrLogger,
+  withErrField,
 } from '../base/host/index.ts';
 import type { ByteStream, PeerKind, Protection } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
@@ -53,9 +55,10 @@ export class Node {
   static async start(options: NodeOptions): Promise<Node> {
     checkRuntime();
     const { stderrLevel = 'warn', ...given } = withAbsolutePaths(normalizeOptions(options));
+    if (given.host === undefined) checkSyncAllowed();
     const checked = {
       ...given,
-      logger: given.logger ?? stderrLogger(stderrLevel, 'dqlite-node'),
+      logger: given.logger === undefined ? stderrLogger(stderrLevel, 'dqlite-node') : withErrField(given.logger),
       onFailure: given.onFailure ?? publishUnhandledFailure,
     };
     const { server, tls, ...others } = checked;
@@ -117,7 +120,7 @@ export class Node {
     return this.#node.state.leader;
   }
 
-  /** This node's role in the cluster's configuration; undefined if it is not a member. */
+  /** This node's role in the cluster's configuration; undefined if it is not a member. With `join`, a node notices its removal within about 20 s. */
   get role(): ServerRole | undefined {
     return this.#node.state.role;
   }

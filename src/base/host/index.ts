@@ -10,7 +10,7 @@ export {
   type ParsedAddress,
 } from './address.ts';
 export { parseRestorePoint, parseTime, formatLocalTime } from './time-text.ts';
-export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
+export { LOG_LEVELS, stderrLogger, withErrField, type LogLevel } from './stderr-logger.ts';
 export { warnOfLoopbackName } from './loopback-name.ts';
 export { systemErrorText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
@@ -43,7 +43,7 @@ export { isMainThread } from 'node:worker_threads';
 export { NodejsThreads } from './threads.ts';
 export { C_LOCK_NAME, LOCK_NAME, removeExitedThreadLock } from './nodejs-lock.ts';
 export { flushCompileCache } from './compile-cache.ts';
-export { checkRuntime } from './runtime.ts';
+export { checkRuntime, checkSyncAllowed } from './runtime.ts';
 export { CLIENT_CERTIFICATE_OPTIONS } from './tls/client-certificates.ts';
 export { checkServerCertificate } from './tls/server-certificate.ts';
 export { credentialsOf, createClientHost, secretFileOf, withNet } from './tls/protection.ts';

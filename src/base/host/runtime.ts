@@ -1,6 +1,8 @@
 /** Checks which JavaScript runtimes can run a node. */
 
+import { fsyncSync } from 'node:fs';
 import { DqliteError } from '../lib/errors.ts';
+import { errorCodeOf } from './system-text.ts';
 
 const UNSUPPORTED_RUNTIMES = { bun: 'Bun', deno: 'Deno' };
 
@@ -11,6 +13,24 @@ export function checkRuntime(): void {
     if (version === undefined) continue;
     throw new DqliteError('UNSUPPORTED', `a node requires Node.js, but this runtime is ${name} ${version}`, {
       hint: 'run "dqlite-node serve" with Node.js, and connect to it with dqlite-node/client, which supports this runtime',
+    });
+  }
+}
+
+/** A descriptor that is never open. */
+const INVALID_DESCRIPTOR = 2 ** 31 - 1;
+
+/** Throws DqliteError UNSUPPORTED if the permission model disables `fsync`, which depends on the version of Node.js. */
+export function checkSyncAllowed(): void {
+  try {
+    if ('permission' in process) fsyncSync(INVALID_DESCRIPTOR);
+  } catch (cause) {
+    if (errorCodeOf(cause) !== 'ERR_ACCESS_DENIED') return;
+    const message =
+      "a node cannot run under Node.js's permission model, which disables fsync, so commits would not be durable";
+    throw new DqliteError('UNSUPPORTED', message, {
+      cause,
+      hint: 'remove --permission, or run "dqlite-node serve" in another process and connect with dqlite-node/client',
     });
   }
 }

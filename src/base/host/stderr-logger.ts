@@ -19,11 +19,26 @@ export function stderrLogger(level: LogLevel, name?: string): Logger {
     return (fields, message) => {
       let line = `time=${new Date().toISOString()} level=${own}${name === undefined ? '' : ` name=${name}`} msg=${quoteIfNeeded(message)}`;
       for (const [key, value] of Object.entries(fields)) {
-        if (value !== undefined) line += ` ${key}=${quoteIfNeeded(formatValue(value))}`;
+        if (value !== undefined && key !== 'err') line += ` ${key}=${quoteIfNeeded(formatValue(value))}`;
       }
       writeLine(isatty(2) ? escapeControls(line) : line);
     };
   };
+  return {
+    debug: method('debug'),
+    info: method('info'),
+    warn: method('warn'),
+    error: method('error'),
+    fatal: method('fatal'),
+  };
+}
+
+/** Returns a logger that repeats an Error in the field `error` as `err`, the only field in which pino serializes errors. */
+export function withErrField(logger: Logger): Logger {
+  const method =
+    (level: keyof Logger) =>
+    (fields: { readonly error?: unknown }, message: string): void =>
+      logger[level](isError(fields.error) ? { ...fields, err: fields.error } : fields, message);
   return {
     debug: method('debug'),
     info: method('info'),

@@ -108,8 +108,11 @@ export class Joiner {
     });
   }
 
-  /** Retries until the node is a member and has its role. Rejects with DqliteError on an id conflict, or if `signal` aborts. */
-  async run(signal: AbortSignal): Promise<void> {
+  /**
+   * Retries until the node is a member and has its role. Rejects with DqliteError on an id conflict, or if `signal` aborts.
+   * Calls `onRemoved` if the node is removed later.
+   */
+  async run(signal: AbortSignal, onRemoved: () => void): Promise<void> {
     const { host, logger, servers, node } = this.#options;
     if (node.isNew) logger.info({ id: String(node.id), servers: servers.join(',') }, 'asking to become a member');
     this.#startMs = host.clock.monotonicMs();
@@ -121,7 +124,7 @@ export class Joiner {
         if (role !== undefined) {
           logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
           void this.#reportForeignServers(signal);
-          this.#watchForRemoval(signal);
+          this.#watchForRemoval(signal, onRemoved);
           return;
         }
       } catch (error) {
@@ -293,13 +296,14 @@ export class Joiner {
   }
 
   /** Polls for this node's removal and logs it, because the leader does not notify a removed member. */
-  #watchForRemoval(signal: AbortSignal): void {
+  #watchForRemoval(signal: AbortSignal, onRemoved: () => void): void {
     const timer = this.#options.host.clock.setTimer(REMOVAL_CHECK_MS, () => {
       signal.removeEventListener('abort', cancel);
       void this.#askForExclusion(signal);
       void this.#isRemoved(signal).then(isRemoved => {
         if (signal.aborted) return;
-        if (!isRemoved) return this.#watchForRemoval(signal);
+        if (!isRemoved) return this.#watchForRemoval(signal, onRemoved);
+        onRemoved();
         this.#options.logger.warn(
           { id: String(this.#options.node.id) },
           'this node was removed from its cluster: stop it permanently. If it restarts with --join, it rejoins',

@@ -13,6 +13,7 @@ import type { CallTrace } from '../tracing/trace.ts';
 import { CallTracer } from '../tracing/traces.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
+import { EventLoopMonitor } from '../transport/event-loop.ts';
 import { withOutcome } from '../transport/failure.ts';
 import { isAtConnectionLimit, type ServerFinder } from '../transport/leader.ts';
 import { Admission, type ConnectionUse } from './admission.ts';
@@ -74,6 +75,7 @@ export class Pool implements LimitedPool {
   #parkedSession: PooledSession | undefined = undefined;
   readonly #readSharing: ReadSharing;
   readonly #prober: SocketProber;
+  readonly #eventLoop: EventLoopMonitor;
   readonly #admission: Admission<Waiter>;
   #lastWaiterSequence = 0;
   /** `#lastWaiterSequence` when a wait for a connection last expired. */
@@ -96,6 +98,7 @@ export class Pool implements LimitedPool {
     this.#settings = settings;
     this.#readSharing = new ReadSharing(settings.host.clock);
     this.#prober = new SocketProber(settings.host.clock);
+    this.#eventLoop = new EventLoopMonitor(settings.host.clock);
     this.#finder = finder;
     const { maxConnections, isLimitExplicit, limit } = settings;
     const isTotalLimit = limit !== undefined && limit.max <= maxConnections;
@@ -180,8 +183,10 @@ export class Pool implements LimitedPool {
         () => admission.isBehindWriters(use, isAtConnectionLimit(this.#lastOpenError)),
         () => expire(),
       );
+      const eventLoop = this.#eventLoop.watch();
       const end = (): void => {
         unwatch();
+        eventLoop.end();
         if (cancellation !== undefined) cancellation.handler = undefined;
       };
       const waiter: Waiter = {
@@ -205,8 +210,9 @@ export class Pool implements LimitedPool {
         const isAlone = admission.heldBackCount === 1 && this.#sequenceAtLastTimeout < waiter.sequence;
         this.#sequenceAtLastTimeout = this.#lastWaiterSequence;
         if (!isAlone && admission.hasPendingWrite && admission.isBehindWriters(use))
-          return leave(this.#writeQueueError(budget));
-        if (admission.admits(use) || !admission.admits('reserve')) return leave(this.#timeoutError(budget));
+          return leave(eventLoop.explain(this.#writeQueueError(budget)));
+        if (admission.admits(use) || !admission.admits('reserve'))
+          return leave(eventLoop.explain(this.#timeoutError(budget)));
         // Take the connection that was kept for reads, instead of failing beside it.
         admission.remove(waiter);
         end();

@@ -16,6 +16,7 @@ import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index
 import type { ClientHost } from '../host.ts';
 import { eventChannels } from '../tracing/events.ts';
 import { WireConnection } from './connection.ts';
+import { EventLoopMonitor } from './event-loop.ts';
 
 /** How long to wait for the last known leader before also asking the other servers. */
 export const LAST_LEADER_HEAD_START_MS = 250;
@@ -216,17 +217,23 @@ export class LeaderFinder implements ServerFinder {
   ): Promise<T> {
     const { clock } = this.#host;
     const endMs = clock.monotonicMs() + acquireTimeoutMs;
-    for (let retries = 0; ; retries++) {
-      try {
-        return await attempt();
-      } catch (error) {
-        if (!(error instanceof DqliteError) || error.clusterChanged === true) throw error;
-        const isRetryable =
-          error.code === 'NOT_LEADER' ||
-          (error.code === 'NO_LEADER' && (this.#hasAnyResponded || !failsIfAllUnreachable));
-        if (!isRetryable || clock.monotonicMs() > endMs || isCancelled?.() === true) throw error;
-        await sleep(clock, backoffDelayMs(BACKOFF, retries), true);
+    const eventLoop = new EventLoopMonitor(clock).watch();
+    try {
+      for (let retries = 0; ; retries++) {
+        try {
+          return await attempt();
+        } catch (error) {
+          if (!(error instanceof DqliteError) || error.clusterChanged === true) throw error;
+          const isRetryable =
+            error.code === 'NOT_LEADER' ||
+            (error.code === 'NO_LEADER' && (this.#hasAnyResponded || !failsIfAllUnreachable));
+          if (!isRetryable || clock.monotonicMs() > endMs || isCancelled?.() === true)
+            throw error.code === 'NO_LEADER' ? eventLoop.explain(error) : error;
+          await sleep(clock, backoffDelayMs(BACKOFF, retries), true);
+        }
       }
+    } finally {
+      eventLoop.end();
     }
   }
 

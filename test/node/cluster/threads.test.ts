@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
 import { readdirSync, writeFileSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
@@ -11,7 +12,7 @@ import { pathToFileURL } from 'node:url';
 import workerThreads, { Worker } from 'node:worker_threads';
 import { DqliteError } from '../../../src/client/index.ts';
 import { createSecret } from '../../../src/base/host/index.ts';
-import type { Logger } from '../../../src/base/host/types.ts';
+import { silentLogger, type Logger } from '../../../src/base/host/types.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { Child, type Exit } from '../../support/child.ts';
 import { MAIN, ROOT } from '../../support/paths.ts';
@@ -174,4 +175,31 @@ test('an embedded node refuses to start on Bun and Deno', async t => {
     });
     Reflect.deleteProperty(process.versions, key);
   }
+});
+
+test('a call that times out while the event loop is blocked names that cause', async t => {
+  const node = await start(t);
+  const db = await node.connect('app.db', { acquireTimeoutMs: 1000 });
+  const call = db.exec('CREATE TABLE t (a)');
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2000);
+  await assert.rejects(call, { message: /event loop of this process was blocked/, committed: false });
+});
+
+test('a removed node has no role', async t => {
+  const first = await start(t);
+  const second = await start(t, { join: [first.address], stderrLevel: 'silent' });
+  await until(() => second.role !== undefined, 'it has joined', LONG_MS);
+  await (await first.connect('app.db')).cluster.remove(second.id);
+  await until(() => second.role === undefined, 'it has noticed its removal', LONG_MS);
+});
+
+test("the application's logger gets a fatal error in the field that pino serializes", async t => {
+  const records: { error?: Error; err?: Error }[] = [];
+  const logger: Logger = { ...silentLogger, fatal: fields => void records.push(fields) };
+  const created = once(process, 'worker');
+  await start(t, { logger, onFailure() {} });
+  await ((await created) as [Worker])[0].terminate();
+  await until(() => records.length > 0, 'the fatal record');
+  assert.match(records[0]!.err!.message, /thread/);
+  assert.equal(records[0]!.error, records[0]!.err);
 });

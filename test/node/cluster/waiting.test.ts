@@ -33,7 +33,7 @@ async function warningOf(servers: SimulatedServers, isNew = true): Promise<Warni
   const node = { ...self, isNew };
   const joiner = new Joiner({ host: servers.clientHost, logger, servers: servers.addresses, node });
   const aborting = new AbortController();
-  const joined = joiner.run(aborting.signal);
+  const joined = joiner.run(aborting.signal, () => {});
   joined.catch(() => {});
   const warning = await servers.run(waiting, 60_000);
   assert.equal(joiner.failureReason, warning.error);
@@ -107,13 +107,17 @@ test('a running member that was removed from its cluster logs that once', async 
   const host = servers.clientHost;
   const joiner = new Joiner({ host, logger, servers: servers.addresses, node: { ...self, isNew: false } });
   const aborting = new AbortController();
+  let removals = 0;
   const pass = (ms: number): Promise<void> => servers.run(sleep(host.clock, ms, true), 2 * ms);
-  await servers.run(joiner.run(aborting.signal), 60_000);
+  await servers.run(
+    joiner.run(aborting.signal, () => removals++),
+    60_000,
+  );
   await pass(30_000);
-  assert.deepEqual(warnings, []);
+  assert.deepEqual([warnings, removals], [[], 0]);
   known.pop();
   await pass(60_000);
-  assert.equal(warnings.length, 1);
+  assert.deepEqual([warnings.length, removals], [1, 1]);
   assert.match(warnings[0]!, /was removed from its cluster: stop it permanently/);
   aborting.abort();
 });
