@@ -16,6 +16,8 @@ const OPTIONS = {
   'dry-run': flag`print what would be applied (or marked, with --baseline) and change nothing`,
   baseline: flag`mark the migrations as applied without running them`,
   to: text('NAME')`with --baseline, stop after this name or version`,
+  strict: flag`roll back a migration that loses a trigger without DROP TRIGGER`,
+  'strict-except': repeated('NAME')`like --strict, but only warn about this migration; can be repeated`,
   'ignore-history': repeated('TABLE')`ignore another tool's history table (or user_version); can be repeated`,
   'double-quoted-strings': flag`treat a double-quoted name that is not a column as a string`,
   ...MATCH_OPTIONS,
@@ -55,6 +57,7 @@ export async function run(args: string[]): Promise<number> {
     baseline: to ?? baseline,
     dryRun,
     ignoreHistory,
+    strict: strictOf(values),
     applying: name => printText(name),
     warning: message => printNotice(`dqlite-node: warning: ${message}`),
   });
@@ -67,6 +70,9 @@ export async function run(args: string[]): Promise<number> {
   else if (baseline || dryRun) printText(names.join('\n'));
   return 0;
 }
+
+const strictOf = ({ strict, 'strict-except': except }: OptionValues<typeof OPTIONS>): MigrateOptions['strict'] =>
+  except === undefined ? strict : { except };
 
 /** Throws if `name` looks like a pattern without --match. The command would otherwise create a database with that name. */
 async function checkNotPattern(name: string, options: Omit<ConnectOptions, 'database'>): Promise<void> {
@@ -101,7 +107,15 @@ function migrateMatching(
   return runOnMatchingDatabases<string[]>(values, {
     title: 'migrating',
     resumeHint: 'to continue, fix any cause and run the command again',
-    run: each => databases.migrate(directory, { ...each, baseline: to ?? baseline, dryRun, ignoreHistory, warning }),
+    run: each =>
+      databases.migrate(directory, {
+        ...each,
+        baseline: to ?? baseline,
+        dryRun,
+        ignoreHistory,
+        strict: strictOf(values),
+        warning,
+      }),
     formatResult: names => names,
     summary: results => {
       const share = `${results.filter(({ length }) => length > 0).length} of ${countWithNoun(results.length, 'database')}`;

@@ -17,7 +17,7 @@ import type { ConnectOptions } from './types.ts';
 
 export type { ByteStream, CertificateFiles, Dial, KeyPair, Protection } from '../base/host/index.ts';
 export type { LockOptions } from './coordination/index.ts';
-export type { MigrateOptions } from './migrations/migrate.ts';
+export type { MigrateOptions, StrictMigrations } from './migrations/migrate.ts';
 export type { MigrationState, MigrationStatus } from './migrations/plan.ts';
 export type { MigrationStatusOptions } from './migrations/migrate.ts';
 export type { OnceOptions, OnceResult } from './coordination/index.ts';

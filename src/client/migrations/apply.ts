@@ -18,7 +18,7 @@ import { orphanCheckOf } from './orphan-check.ts';
 import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
 import { parseScript, type MigrationScript } from './script.ts';
-import { describeLosses, mayRebuild, readSchemaState, type SchemaState } from './rebuild-losses.ts';
+import { describeLosses, LostTriggerCheck, mayRebuild, readSchemaState, type SchemaState } from './rebuild-losses.ts';
 
 /** A dedicated connection, from `Client.reserve`. */
 export interface MigrationConnection extends StatementExecutor, AsyncDisposable {}
@@ -34,6 +34,8 @@ export interface ApplyContext {
   /** Returns a new client for the same database that treats an unknown double-quoted name as a string. */
   readonly openLenientClient: () => MigrationTarget & AsyncDisposable;
   readonly warn: (message: string) => void;
+  /** Whether a migration must keep the triggers that it does not drop deliberately. */
+  readonly isStrict: (migration: Migration) => boolean;
 }
 
 type ForeignKeysSetting = 'on' | 'off';
@@ -58,11 +60,14 @@ export async function applyMigration(
   const { name } = migration;
   const script = parseScript(migration.sql);
   let before: SchemaState | undefined;
+  let triggerCheck: LostTriggerCheck | undefined;
   try {
     if (mayRebuild(script.statements)) before = await readSchemaState(db, call);
-    if (!(await runWithForeignKeys(context, recorder, migration, script))) return false;
+    if (before !== undefined && context.isStrict(migration))
+      triggerCheck = new LostTriggerCheck(before, script.statements);
+    if (!(await runWithForeignKeys(context, recorder, migration, script, triggerCheck))) return false;
   } catch (error) {
-    throw error instanceof DqliteError ? migrationError(error, migration) : error;
+    throw error instanceof DqliteError ? migrationError(triggerCheck?.explain(error) ?? error, migration) : error;
   }
   if (before !== undefined) {
     const losses = await readSchemaState(db, call).then(
@@ -91,13 +96,14 @@ async function runWithForeignKeys(
   recorder: MigrationRecorder,
   migration: Migration,
   script: MigrationScript,
+  triggerCheck: LostTriggerCheck | undefined,
 ): Promise<boolean> {
   const [first, second] = await chooseForeignKeySettings(context, migration, script);
   const mayReuseKeys = first === 'off' && script.foreignKeys === undefined && (script.mayInsert || script.mayUpdate);
   const check = mayReuseKeys ? await ReusedKeyCheck.of(context.db, script.statements, context.call) : undefined;
   const run = async (keys: ForeignKeysSetting, warning?: string): Promise<boolean> => {
     const checked = keys === 'off' && warning === undefined ? check : undefined;
-    const sql = buildTransaction(recorder, migration, script, keys, checked);
+    const sql = buildTransaction(recorder, migration, script, keys, checked, triggerCheck);
     const isApplied = await runWithQuoteFallback(context, migration, keys, sql);
     if (isApplied && warning !== undefined) context.warn(`the migration ${migration.name} ${warning}`);
     return isApplied;
@@ -166,6 +172,7 @@ function buildTransaction(
   { statements }: MigrationScript,
   keys: ForeignKeysSetting,
   check: ReusedKeyCheck | undefined,
+  triggerCheck: LostTriggerCheck | undefined,
 ): string {
   const recordCondition = `name = ${quoteText(migration.name)}`;
   const orphanCheck = keys === 'off' ? orphanCheckOf(migration, statements) : undefined;
@@ -186,6 +193,7 @@ function buildTransaction(
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     orphanCheck?.afterSql ?? '',
     check?.verifySql ?? '',
+    triggerCheck?.verifySql(recordCondition) ?? '',
     recorder.epilogueSql(migration),
     'COMMIT',
   ].join('\n');

@@ -26,6 +26,8 @@ export interface ToolHistory {
 export interface AppliedHistory {
   /** The checksums in dqlite-node's records, by migration name. */
   readonly records: ReadonlyMap<string, string>;
+  /** When each of those migrations was applied, as text that sorts by time. The resolution is a second. */
+  readonly appliedAt: ReadonlyMap<string, string>;
   readonly tools: readonly ToolHistory[];
   /** Other evidence that migrations have run: nonempty history tables in an unknown format, and `user_version`. */
   readonly unknownSources: readonly string[];
@@ -42,7 +44,7 @@ export async function readHistory(
 ): Promise<AppliedHistory> {
   const read: QueryFunction = sql => db.query(sql, [], { ...call, rows: 'array' });
   const isIgnored = (name: string): boolean => ignored.some(other => foldCase(other) === foldCase(name));
-  let records = await readRecords(read);
+  let own = await readRecords(read);
   for (;;) {
     const tables = (await read("SELECT name FROM sqlite_master WHERE type = 'table'")).map(([name]) => String(name));
     const { tools, unknownSources: unknown } = await readToolHistories(
@@ -52,20 +54,21 @@ export async function readHistory(
     const [[version] = []] = await read('SELECT user_version FROM pragma_user_version');
     if (Number(version) > 0 && !isIgnored('user_version')) unknown.push('user_version');
     // These reads are separate transactions, so start over if another instance applied a migration between them.
-    const before = records;
-    records = await readRecords(read);
-    if (records.size === before.size) return { records, tools, unknownSources: unknown, tables };
+    const before = own;
+    own = await readRecords(read);
+    if (own.records.size === before.records.size) return { ...own, tools, unknownSources: unknown, tables };
   }
 }
 
-async function readRecords(read: QueryFunction): Promise<Map<string, string>> {
-  try {
-    const rows = await read(`SELECT name, checksum FROM ${RECORDS_TABLE}`);
-    return new Map(rows.map(([name, checksum]) => [String(name), String(checksum)]));
-  } catch (error) {
-    if (error instanceof DqliteError && error.message.includes(`no such table: ${RECORDS_TABLE}`)) return new Map();
+async function readRecords(read: QueryFunction): Promise<Pick<AppliedHistory, 'records' | 'appliedAt'>> {
+  const rows = await read(`SELECT name, checksum, at FROM ${RECORDS_TABLE}`).then(undefined, (error: unknown) => {
+    if (error instanceof DqliteError && error.message.includes(`no such table: ${RECORDS_TABLE}`)) return [];
     throw error;
-  }
+  });
+  return {
+    records: new Map(rows.map(([name, checksum]) => [String(name), String(checksum)])),
+    appliedAt: new Map(rows.map(([name, , at]) => [String(name), String(at)])),
+  };
 }
 
 async function readToolHistories(

@@ -18,6 +18,8 @@ export interface MigrationStatusOptions extends CallOptions {
   readonly ignoreHistory?: readonly string[] | undefined;
 }
 
+export type StrictMigrations = boolean | { readonly except: readonly string[] };
+
 export interface MigrateOptions extends MigrationStatusOptions {
   /** Called before each migration that this instance applies. */
   readonly applying?: ((name: string) => void) | undefined;
@@ -27,6 +29,11 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly baseline?: boolean | string | undefined;
   /** Returns the names of the migrations that would be applied, without running them. */
   readonly dryRun?: boolean | undefined;
+  /**
+   * Rolls back a migration that loses a trigger without `DROP TRIGGER`, and rejects with CONFIGURATION. `except` lists the names of
+   * migrations that only cause a warning, as all do by default.
+   */
+  readonly strict?: StrictMigrations | undefined;
 }
 
 export const emitMigrationWarning = (message: string): void =>
@@ -61,7 +68,7 @@ export async function migrate(
   const { warning: warn = emitMigrationWarning } = options;
   const { db } = clients;
   const call = { signal, timeoutMs };
-  const context = { ...clients, host, call, warn };
+  const context = { ...clients, host, call, warn, isStrict: strictnessOf(options.strict) };
   const applied: string[] = [];
   /** The migrations that this call has attempted. They are not retried, even if a stale replica is missing their records. */
   const done = new Set<Migration>();
@@ -71,6 +78,8 @@ export async function migrate(
     const plan = buildPlan(directory, history);
     const skipped = isFirst ? plan.steps.filter(({ state }) => state === 'skipped') : [];
     for (const { name, reason } of skipped) warn(`skipped ${name}, which ${reason}`);
+    for (const { name, state, reason } of isFirst ? plan.steps : [])
+      if (state === 'newer' && reason !== undefined) warn(`the applied migration ${name} ${reason}`);
     const steps = baseline === false ? pendingSteps(plan.steps, done) : baselineSteps(plan.steps, baseline);
     for (const { name, migration } of isFirst && baseline === false ? steps : [])
       if (migration!.warning !== undefined) warn(`the migration ${name} ${migration!.warning}`);
@@ -96,6 +105,14 @@ export async function migrate(
     }
     if (isCurrent) return applied;
   }
+}
+
+/** Returns whether each migration is strict. Throws DqliteError USAGE. */
+function strictnessOf(strict: StrictMigrations = false): (migration: Migration) => boolean {
+  if (typeof strict === 'boolean') return () => strict;
+  if (Array.isArray(strict?.except))
+    return ({ name, file }) => !strict.except.includes(name) && !strict.except.includes(file);
+  throw new DqliteError('USAGE', 'the "strict" option must be true, false or { except: [names of migrations] }');
 }
 
 function throwStepError({ name, reason, hint }: MigrationStep): never {

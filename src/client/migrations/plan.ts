@@ -78,7 +78,7 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
     steps: [
       ...(isUnexplained ? [unexplainedHistoryStep(unrelated[0]!, steps[0]!)] : steps.slice(0, 1)),
       ...steps.slice(1),
-      ...withoutFile,
+      ...(steps.some(({ state }) => state === 'pending') ? withoutFile : withMergedAsNewer(withoutFile, history)),
       ...related.flatMap(({ failed, table }) =>
         failed.map((name): MigrationStep => ({
           name,
@@ -142,6 +142,22 @@ function recordedSteps(
       return { name, state: 'missing', reason: `is missing from ${path}`, hint: RESTORE_HINT };
     });
   return { withFile, withoutFile };
+}
+
+/**
+ * A later version of the application may have merged a migration whose name sorts before existing ones. Its record then looks like
+ * that of a deleted file, except that no file was applied after it. Call this only if nothing is pending, because a pending file
+ * may be that migration under another name.
+ */
+function withMergedAsNewer(withoutFile: readonly MigrationStep[], { appliedAt }: AppliedHistory): MigrationStep[] {
+  const names = new Set(withoutFile.map(({ name }) => name));
+  const fileTimes = [...appliedAt].filter(([name]) => !names.has(name)).map(([, at]) => at);
+  return withoutFile.map(step => {
+    if (step.state !== 'missing' || fileTimes.some(at => at > appliedAt.get(step.name)!)) return step;
+    const reason =
+      'has no file in this directory. No file was applied after it, so it probably belongs to a later version';
+    return { name: step.name, state: 'newer', reason };
+  });
 }
 
 function stepFromToolHistory(migration: Migration, histories: readonly (ToolHistory & ToolMatches)[]): MigrationStep {

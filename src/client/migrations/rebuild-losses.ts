@@ -1,9 +1,11 @@
 /** Finds the triggers and AUTOINCREMENT counters that a migration loses by rebuilding a table, by comparing the schema. */
 
-import { foldCase } from '../../base/sql/quote.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { foldCase, quoteText } from '../../base/sql/quote.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
 import { effectsOf, type SqlEffect } from './effects.ts';
+import { RECORDS_TABLE } from './history.ts';
 import type { MigrationStatement } from './script.ts';
 
 /** The keys and `tables` are case-folded. */
@@ -15,6 +17,7 @@ export interface SchemaState {
 }
 
 const DROPS_TABLE = /^DROP (?:TABLE|VIEW)\b/;
+const LOST_MARKER = 'dqlite_lost_triggers';
 const OBJECTS_SQL = `SELECT type, name, tbl_name FROM sqlite_master WHERE type <> 'index'`;
 const COUNTERS_SQL = `SELECT name, printf('%d', seq) FROM sqlite_sequence WHERE typeof(name) = 'text'`;
 
@@ -34,12 +37,15 @@ export async function readSchemaState(db: StatementExecutor, call: CallOptions):
   return { tables, triggers, counters: new Map(counters.map(([name, value]) => [foldCase(name!), BigInt(value!)])) };
 }
 
-/** Describes each loss, to follow "the migration NAME". DROP TRIGGER and a table that stays dropped are deliberate. */
-export function describeLosses(
-  before: SchemaState,
-  after: SchemaState,
-  statements: readonly MigrationStatement[],
-): string[] {
+/** What the statements of a migration do to a schema's tables and triggers. */
+interface Rebuilds {
+  /** Returns the case-folded names that a dropped or renamed table may have afterwards. */
+  readonly successorsOf: (table: string) => string[];
+  /** The triggers of such tables, unless DROP TRIGGER removes them deliberately. */
+  readonly triggers: readonly { readonly name: string; readonly table: string }[];
+}
+
+function rebuildsOf(before: SchemaState, statements: readonly MigrationStatement[]): Rebuilds {
   const effects = (pattern: RegExp): SqlEffect[] =>
     statements.flatMap(({ head, text }) => (pattern.test(head) ? effectsOf(text) : []));
   const droppedTriggers = new Set(effects(/^DROP TRIGGER\b/).map(({ target }) => target));
@@ -47,14 +53,62 @@ export function describeLosses(
     ({ rest }) => rest[0]?.keyword === 'rename' && rest[1]?.keyword === 'to',
   );
   const replacedTables = new Set([...effects(DROPS_TABLE), ...renames].map(({ target }) => target));
-  const successorOf = (table: string): string | undefined => {
-    if (!replacedTables.has(table)) return undefined;
-    const renamed = renames.reduce((name, { target, rest }) => (target === name ? rest[2]!.name : name), table);
-    return [table, renamed].find(name => after.tables.has(name));
+  const successorsOf = (table: string): string[] => {
+    if (!replacedTables.has(table)) return [];
+    return [table, renames.reduce((name, { target, rest }) => (target === name ? rest[2]!.name : name), table)];
   };
+  const triggers = [...before.triggers.values()].filter(
+    ({ name, table }) => !droppedTriggers.has(foldCase(name)) && replacedTables.has(foldCase(table)),
+  );
+  return { successorsOf, triggers };
+}
+
+/** Makes a migration's transaction fail if it has lost a trigger. */
+export class LostTriggerCheck {
+  readonly #rebuilds: Rebuilds;
+
+  constructor(before: SchemaState, statements: readonly MigrationStatement[]) {
+    this.#rebuilds = rebuildsOf(before, statements);
+  }
+
+  /** An invalid JSON path raises an error that contains the path, which here lists the positions of the lost triggers. */
+  verifySql(recordCondition: string): string {
+    const { triggers, successorsOf } = this.#rebuilds;
+    const exists = (types: string, names: readonly string[]): string =>
+      `EXISTS (SELECT 1 FROM sqlite_master WHERE type IN (${types}) AND lower(name) IN (${names.map(quoteText).join()}))`;
+    const rows = triggers.map(({ name, table }, position) => {
+      const hasTable = exists("'table', 'view'", successorsOf(foldCase(table)));
+      return `(${position}, ${hasTable} AND NOT ${exists("'trigger'", [foldCase(name)])})`;
+    });
+    if (rows.length === 0) return '';
+    const path = `'${LOST_MARKER} ' || (SELECT group_concat(column1) FROM (VALUES ${rows.join()}) WHERE column2)`;
+    return `UPDATE ${RECORDS_TABLE} SET at = coalesce(json_extract('{}', ${path}), at) WHERE ${recordCondition};`;
+  }
+
+  /** Returns the error to report, if this check caused `error`. */
+  explain(error: DqliteError): DqliteError | undefined {
+    const positions = new RegExp(`${LOST_MARKER} ([\\d,]+)`).exec(error.message)?.[1]?.split(',');
+    if (positions === undefined) return undefined;
+    const lost = positions.map(position => this.#rebuilds.triggers[Number(position)]!);
+    const list = lost.map(({ name, table }) => `${name} on ${table}`).join(', ');
+    return new DqliteError('CONFIGURATION', `its rebuild loses triggers (${list}), so it was rolled back`, {
+      hint: 'create them again at the end of the file, or drop them with DROP TRIGGER. If the file is already applied elsewhere, list it in strict.except (--strict-except)',
+      committed: false,
+    });
+  }
+}
+
+/** Describes each loss, to follow "the migration NAME". DROP TRIGGER and a table that stays dropped are deliberate. */
+export function describeLosses(
+  before: SchemaState,
+  after: SchemaState,
+  statements: readonly MigrationStatement[],
+): string[] {
+  const { successorsOf, triggers } = rebuildsOf(before, statements);
+  const successorOf = (table: string): string | undefined => successorsOf(table).find(name => after.tables.has(name));
   const losses: string[] = [];
-  for (const [key, { name, table }] of before.triggers) {
-    if (after.triggers.has(key) || droppedTriggers.has(key) || successorOf(foldCase(table)) === undefined) continue;
+  for (const { name, table } of triggers) {
+    if (after.triggers.has(foldCase(name)) || successorOf(foldCase(table)) === undefined) continue;
     losses.push(
       `rebuilt ${table} and lost its trigger ${name}: create the trigger again, unless a later migration does`,
     );

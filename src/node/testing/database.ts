@@ -2,7 +2,7 @@
 
 import { readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { Client } from '../../client/index.ts';
+import { Client, type StrictMigrations } from '../../client/index.ts';
 import { LeaderAccess, requestFork } from '../../client/internal.ts';
 import { checkRuntime } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -19,6 +19,8 @@ export type TestClientOptions = Omit<OwnClientOptions, 'reads' | 'maxStalenessMs
 export interface TestDatabaseOptions extends TestClientOptions {
   /** A directory for `db.migrate`. It is applied once to a template, of which each database is an instant fork. */
   readonly migrations?: string | undefined;
+  /** The option of `db.migrate`, for `migrations`. */
+  readonly strict?: StrictMigrations | undefined;
   /** An open test database. The new one starts as an instant fork of its committed state. */
   readonly template?: TestDatabase | undefined;
 }
@@ -64,7 +66,7 @@ export async function createTestDatabase(
 }
 
 async function createDatabase(test: TestContext | undefined, given: TestDatabaseOptions): Promise<TestDatabase> {
-  const { migrations, template, ...options } = given;
+  const { migrations, strict: _strict, template, ...options } = given;
   checkTemplateOptions(given);
   checkClientOptions(options);
   throwIfCrashedSince(reportedCrashes);
@@ -72,7 +74,7 @@ async function createDatabase(test: TestContext | undefined, given: TestDatabase
   await ensureStarted();
   const database = newDatabaseName();
   const client = createClient(database, options);
-  const source = migrations === undefined ? template?.database : await migratedTemplate(migrations, options);
+  const source = migrations === undefined ? template?.database : await migratedTemplate(migrations, given);
   if (source !== undefined) await fork(source, database);
   const port = await openPort(connection => machine.accept(connection));
   const closeClient = client.close.bind(client);
@@ -112,7 +114,9 @@ function throwIfCrashedSince(earlierCrashes: number): void {
   throw crash;
 }
 
-function checkTemplateOptions({ migrations, template }: TestDatabaseOptions): void {
+function checkTemplateOptions({ migrations, strict, template }: TestDatabaseOptions): void {
+  if (strict !== undefined && migrations === undefined)
+    throw new DqliteError('USAGE', 'the "strict" option requires the "migrations" option');
   if (migrations !== undefined && template !== undefined)
     throw new DqliteError('USAGE', 'the options "migrations" and "template" are mutually exclusive');
   if (migrations !== undefined && typeof migrations !== 'string')
@@ -175,12 +179,17 @@ async function fork(source: string, target: string): Promise<void> {
 }
 
 /** Returns the name of a database to which the migrations were applied. */
-function migratedTemplate(directory: string, { doubleQuotedStrings = false }: TestClientOptions): Promise<string> {
-  const key = `${doubleQuotedStrings} ${directoryFingerprint(path.resolve(directory))}`;
+function migratedTemplate(
+  directory: string,
+  { doubleQuotedStrings = false, strict = false }: TestDatabaseOptions,
+): Promise<string> {
+  const key = `${doubleQuotedStrings} ${JSON.stringify(strict)} ${directoryFingerprint(path.resolve(directory))}`;
   let template = templates.get(key);
   if (template === undefined) {
     const name = newDatabaseName();
-    template = withClient(name, { doubleQuotedStrings }, client => client.migrate(directory)).then(() => name);
+    template = withClient(name, { doubleQuotedStrings }, client => client.migrate(directory, { strict })).then(
+      () => name,
+    );
     templates.set(key, template);
   }
   return template;

@@ -2,9 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { StrictMigrations } from '../../../src/client/index.ts';
+import { createTestDatabase } from '../../../src/node/testing/index.ts';
+import { dqliteNode } from '../../support/cluster/serve.ts';
 import { workspace } from '../../support/client/migrations.ts';
 
-const { database, directory } = workspace();
+const { address, database, directory } = workspace();
 const table = (name: string): string => `CREATE TABLE ${name} (id INTEGER PRIMARY KEY AUTOINCREMENT);`;
 const TRIGGER = 'CREATE TRIGGER Added AFTER INSERT ON Ticket BEGIN SELECT 1; END;';
 const VIEW = 'CREATE VIEW recent AS SELECT 1;';
@@ -38,4 +41,35 @@ for (const [name, [sql, losses]] of Object.entries(CASES)) {
     const found = mock.calls.map(call => /trigger \w+|counter from \d+ to \d+/.exec(String(call.arguments[0]))?.[0]);
     assert.deepEqual(found, losses);
   });
+
+  const trigger = losses.find(loss => loss.startsWith('trigger'))?.split(' ')[1];
+  test(`with strict, migrate ${trigger === undefined ? 'applies' : 'rolls back'} ${name}`, async () => {
+    await using db = await database(SCHEMA);
+    const folder = directory({ '1_change.sql': sql });
+    const schema = () => db.query("SELECT * FROM sqlite_master WHERE name <> 'dqlite_migration' ORDER BY name");
+    const before = await schema();
+    const warnings: string[] = [];
+    const migrate = (strict: StrictMigrations) => db.migrate(folder, { strict, warning: text => warnings.push(text) });
+    if (trigger !== undefined) {
+      const message = new RegExp(`1_change.sql failed: its rebuild loses triggers \\(${trigger} on \\w+\\)`);
+      for (const strict of [true, { except: ['0_other.sql'] }])
+        await assert.rejects(migrate(strict), { code: 'CONFIGURATION', committed: false, message });
+      assert.deepEqual(await schema(), before);
+    }
+    assert.deepEqual(await migrate(trigger === undefined || { except: ['1_change.sql'] }), ['1_change.sql']);
+    assert.equal(warnings.length, losses.length);
+  });
 }
+
+test('test databases and the command take the strict option', async t => {
+  const migrations = directory({ '1_start.sql': SCHEMA, '2_change.sql': rebuild('ticket') });
+  t.mock.method(process, 'emitWarning', () => {});
+  await createTestDatabase(t, { migrations });
+  await assert.rejects(createTestDatabase(t, { migrations, strict: true }), /loses triggers/);
+  await createTestDatabase(t, { migrations, strict: { except: ['2_change.sql'] } });
+  await assert.rejects(createTestDatabase(t, { migrations, strict: ['2_change.sql'] as never }), { code: 'USAGE' });
+  const command = (...flags: string[]) => dqliteNode(t, 'migrate', '-s', address(), 'command.db', migrations, ...flags);
+  assert.match((await command('--strict')).stderr, /loses triggers/);
+  assert.equal((await command('--strict-except', '1_start.sql')).code, 1);
+  assert.equal((await command('--strict-except', '2_change.sql')).code, 0);
+});

@@ -54,6 +54,7 @@ test('a changed or missing migration file is an error, but a record of a newer m
     code: 'CONFIGURATION',
     message: /2_b.sql has changed/,
   });
+  await db.exec("UPDATE dqlite_migration SET at = datetime(at, '+1 second') WHERE name = '10_c.sql'");
   await assert.rejects(db.migrate(directory({ '1_a.sql': ONE, '10_c.sql': THREE })), /2_b.sql is missing/);
   const older = directory({ '1_a.sql': ONE, '2_b.sql': `${TWO}\r\n` });
   assert.deepEqual(await db.migrate(older), []);
@@ -129,3 +130,26 @@ test('a baseline rejects two migration files with the same name', async () => {
     message: 'the migration V1__a.sql is defined twice: a/V1__a.sql and b/V1__a.sql',
   });
 });
+
+for (const [when, offset] of [
+  ['later', '+1 day'],
+  ['in the same second', '+0 days'],
+]) {
+  test(`the previous version starts after a merged migration with an older name was applied ${when}`, async () => {
+    const db = await database();
+    const previous = { '1_a.sql': ONE, '10_c.sql': THREE };
+    await db.migrate(directory(previous));
+    await db.migrate(directory(NUMBERED));
+    await db.exec("UPDATE dqlite_migration SET at = datetime('2027-01-01', iif(name = '2_b.sql', ?, '+0 days'))", [
+      offset!,
+    ]);
+    const warnings: string[] = [];
+    assert.deepEqual(await db.migrate(directory(previous), { warning: message => warnings.push(message) }), []);
+    assert.match(warnings.join('\n'), /^the applied migration 2_b.sql has no file[^\n]*$/);
+    assert.equal((await statesOf(db, directory(previous)))['2_b.sql'], 'newer');
+    // The pending file could be the same migration, renamed and edited.
+    const renamed = directory({ ...previous, '11_b.sql': `-- renamed\n${TWO}` });
+    await assert.rejects(db.migrate(renamed), /2_b.sql is missing/);
+    assert.deepEqual(await logOf(db), [1, 3, 2]);
+  });
+}
