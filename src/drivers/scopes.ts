@@ -29,6 +29,12 @@ export class TransactionScopes {
     this.#openScopes.push({ name: '', transaction, commit, rollBack });
   }
 
+  /** Uses a transaction that its owner commits or rolls back. Without one, the ORM's transaction is empty. */
+  borrowTransaction(transaction: Transaction | undefined): void {
+    const leaveOpen = async (): Promise<void> => {};
+    if (transaction !== undefined) this.adoptTransaction(transaction, leaveOpen, leaveOpen);
+  }
+
   savepoint(name: string): Promise<void> {
     const transaction = this.current!;
     return this.begin(work => transaction.transaction(work), name);

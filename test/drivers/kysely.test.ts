@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Kysely, sql, type Generated } from 'kysely';
 import { connect, DqliteError, type Client } from '../../src/client/index.ts';
-import { DqliteDialect } from '../../src/drivers/kysely/index.ts';
+import { DqliteDialect, once } from '../../src/drivers/kysely/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -237,4 +237,40 @@ test("a callback's error is replaced only if the leader does not confirm the ROL
     failAfter(() => other.close()),
     { code: 'CONNECTION', committed: false },
   );
+});
+
+test('once commits a Kysely transaction once for each key, also after a lost connection', async () => {
+  let runs = 0;
+  const adopt = (name: string) =>
+    once(db, 'adopt', async tx => {
+      const pet = await tx.insertInto('pet').values({ name }).returning('name').executeTakeFirstOrThrow();
+      if (++runs === 1) {
+        await node.close();
+        node = await Node.start({ address: node.address, directory });
+      }
+      await tx.updateTable('pet').set({ age: 1 }).where('name', '=', name).execute();
+      return { ...pet, at: new Date(0) };
+    });
+  const expected: { name: string; at: string } = { name: 'adopted', at: '1970-01-01T00:00:00.000Z' };
+  const results: (typeof expected)[] = [await adopt('adopted'), await adopt('adopted again')];
+  assert.deepEqual([results, runs], [[expected, expected], 2]);
+  assert.deepEqual(
+    (await names()).filter(name => name.startsWith('adopted')),
+    ['adopted'],
+  );
+});
+
+test('once rolls back and rethrows the error of its function, whose other transactions are separate', async () => {
+  const failure = new Error('declined');
+  const declined = once(db, 'declined', async tx => {
+    await db.transaction().execute(other => other.insertInto('pet').values({ name: 'separate' }).execute());
+    await tx.insertInto('pet').values({ name: 'declined' }).execute();
+    throw failure;
+  });
+  await assert.rejects(declined, error => error === failure);
+  assert.deepEqual(
+    (await names()).filter(name => ['separate', 'declined'].includes(name)),
+    ['separate'],
+  );
+  assert.equal(await once(db, 'declined', async () => 1), 1);
 });

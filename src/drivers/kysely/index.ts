@@ -22,6 +22,8 @@ import { isTransactionControl } from '../../base/sql/statements.ts';
 import {
   DqliteError,
   type Client,
+  type OnceOptions,
+  type OnceResult,
   type Parameter,
   type QueryOptions,
   type QueryResult as ClientResult,
@@ -29,6 +31,7 @@ import {
   type Transaction,
 } from '../../client/index.ts';
 import { BOOLEAN_FILTER, ParsedSqlCache, holdLock, type HeldLock, type ParsedSql } from '../../client/internal.ts';
+import { onceInOrm, takeHandover } from '../once.ts';
 import { optionsForBegin, retryTransaction, type RetryOptions } from '../retried-transaction.ts';
 import { TransactionScopes, transactionModeOf, type TransactionMode } from '../scopes.ts';
 import { interceptors } from './live.ts';
@@ -87,6 +90,20 @@ export function transaction<DB, T>(
   options: RetryOptions = {},
 ): Promise<T> {
   return retryTransaction(attempt => db.transaction().execute(attempt), work, options);
+}
+
+/**
+ * Like `Client.once`, but `work` gets a Kysely transaction. The result passes through JSON.
+ *
+ *     const order = await once(db, key, tx => tx.insertInto('orders').values(values).returningAll().executeTakeFirstOrThrow());
+ */
+export function once<DB, T>(
+  db: Kysely<DB>,
+  key: string,
+  work: (transaction: KyselyTransaction<DB>) => Promise<T>,
+  options?: OnceOptions,
+): Promise<OnceResult<T>> {
+  return onceInOrm(attempt => db.transaction().execute(attempt), key, work, options) as Promise<OnceResult<T>>;
 }
 
 /**
@@ -240,6 +257,11 @@ class KyselyConnection implements DatabaseConnection {
   async begin(isReadOnly: boolean, preferred: TransactionMode): Promise<void> {
     const reserved = this.#reserved;
     this.#isReadOnly = isReadOnly;
+    const handover = takeHandover(this.#client);
+    if (handover !== undefined) {
+      this.#isOptimistic = handover.transaction?.session.provisionalIds !== undefined;
+      return this.scopes.borrowTransaction(handover.transaction);
+    }
     // Ignore `preferred` in migrations, which Kysely never retries, and on a reserved connection, which needs a real BEGIN.
     const isPlain = reserved === undefined && this.lock === undefined;
     const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';

@@ -10,8 +10,9 @@ import type {
   SqlResultSet,
   Transaction as PrismaTransaction,
 } from '@prisma/driver-adapter-utils';
-import type { Client, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
+import type { Client, OnceOptions, OnceResult, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
 import { BOOLEAN_FILTER, type BooleanFilter } from '../../client/internal.ts';
+import { onceInOrm, takeHandover } from '../once.ts';
 import { optionsForBegin, retryTransaction, type RetryOptions } from '../retried-transaction.ts';
 import { TransactionScopes, transactionModeOf } from '../scopes.ts';
 import { commitError, invalidIsolationLevel, prismaError } from './errors.ts';
@@ -74,6 +75,23 @@ export function transaction<Tx, T>(
   { mode, retries, ...limits }: PrismaTransactionOptions = {},
 ): Promise<T> {
   return retryTransaction(attempt => prisma.$transaction(attempt, limits) as Promise<T>, work, { mode, retries });
+}
+
+/**
+ * Like `Client.once`, but `work` gets a Prisma transaction. The result passes through JSON. `maxWait` and `timeout` are Prisma's
+ * limits for each attempt.
+ *
+ *     const order = await once(prisma, key, tx => tx.order.create({ data }));
+ */
+export function once<Tx, T>(
+  prisma: { $transaction(work: (transaction: Tx) => Promise<unknown>, options?: object): Promise<unknown> },
+  key: string,
+  work: (transaction: Tx) => Promise<T>,
+  { keepMs, signal, timeoutMs, ...limits }: OnceOptions & Pick<PrismaTransactionOptions, 'maxWait' | 'timeout'> = {},
+): Promise<OnceResult<T>> {
+  const run = (attempt: (transaction: Tx) => Promise<unknown>): Promise<unknown> =>
+    prisma.$transaction(attempt, limits);
+  return onceInOrm(run, key, work, { keepMs, signal, timeoutMs }) as Promise<OnceResult<T>>;
 }
 
 async function withPrismaErrors<T>(inTransaction: boolean, work: () => Promise<T>): Promise<T> {
@@ -149,9 +167,12 @@ class Adapter extends Queryable implements SqlDriverAdapter {
   async startTransaction(isolationLevel?: IsolationLevel): Promise<PrismaTransaction> {
     if (isolationLevel !== undefined && isolationLevel !== 'SERIALIZABLE') throw invalidIsolationLevel(isolationLevel);
     const scopes = new TransactionScopes();
-    await withPrismaErrors(false, () =>
-      scopes.begin(work => this.executor.transaction(work, optionsForBegin(this.#mode))),
-    );
+    const handover = takeHandover(this.executor);
+    if (handover === undefined)
+      await withPrismaErrors(false, () =>
+        scopes.begin(work => this.executor.transaction(work, optionsForBegin(this.#mode))),
+      );
+    else scopes.borrowTransaction(handover.transaction);
     return new AdapterTransaction(scopes, this.timestampFormat);
   }
 

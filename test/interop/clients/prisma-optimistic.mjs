@@ -4,8 +4,8 @@
  */
 
 import assert from 'node:assert/strict';
-import { connect } from 'dqlite-node/client';
-import { PrismaDqlite, transaction } from 'dqlite-node/prisma';
+import { connect, connectMany } from 'dqlite-node/client';
+import { once, PrismaDqlite, transaction } from 'dqlite-node/prisma';
 import generated from './generated/index.js';
 import { TABLES } from './prisma-work.mjs';
 
@@ -55,6 +55,30 @@ if (expected === 'optimistic') {
     users.map(({ id }) => id),
     [3, 4],
   );
+}
+
+// Concurrent calls commit once for each key, and conflicts between keys are retried.
+await prisma.user.update({ where: { id: 2 }, data: { name: '' } });
+const results = await Promise.all(
+  'aabbcc'.split('').map(key => once(prisma, key, async tx => (await append(tx, 2, key)).name)),
+);
+assert.match(await nameOf(prisma, 2), /^(?:abc|acb|bac|bca|cab|cba)$/);
+assert.deepEqual([results[0], results[2], results[4]], [results[1], results[3], results[5]]);
+await assert.rejects(
+  once(prisma, 'failed', async tx => [await create('undone')(tx), await create('ada')(tx)]),
+  { code: 'P2002' },
+);
+assert.equal(await prisma.user.count({ where: { email: 'undone' } }), 0);
+
+// The guide shows how to recognize a missing database.
+if (expected === 'optimistic') {
+  const tenants = await connectMany({ servers, create: false });
+  const missing = new PrismaClient({ adapter: new PrismaDqlite(async () => tenants.get('missing')) });
+  await assert.rejects(missing.user.count(), ({ code, meta }) => {
+    assert.deepEqual([code, meta.driverAdapterError.cause.originalCode], ['P2039', 'SQLITE_CANTOPEN']);
+    return true;
+  });
+  await tenants.close();
 }
 
 await Promise.all([prisma.$disconnect(), optimistic.$disconnect(), client.close()]);
