@@ -2,10 +2,14 @@
 # Restarts the nodes of a cluster one at a time, waiting after each until it is safe to continue
 # (docs/operations/running-a-cluster.md, "Rolling restart and upgrade").
 #
-#   rolling-restart.sh STATUS RESTART NODE...
+#   rolling-restart.sh [--health HEALTH] STATUS RESTART NODE...
 #
 # STATUS is a "dqlite-node status" command. RESTART is a command that restarts $node, and returns after the old process
 # has exited. The script gives up if the cluster is not ready after WAIT_SECONDS (default 3600).
+#
+# If an application embeds the nodes, pass HEALTH: a command that succeeds while the application on $node is serving.
+# It must succeed for every NODE before the next one restarts, so a release that cannot start reaches only one machine
+# (docs/guides/embedding.md, "Deploy and roll back").
 #
 # For an upgrade, RESTART stops the node, installs the release, and starts the node, in that order. Do not install on all
 # machines first: a running node cannot start threads from another release's files.
@@ -14,8 +18,13 @@
 #     'ssh $node "systemctl stop dqlite-node && npm install --prefix /opt/dqlite-node PACKAGE && systemctl start dqlite-node"' NODE...
 set -eu
 
+health=
+if [ "${1:-}" = --health ] && [ $# -ge 2 ]; then
+  health=$2
+  shift 2
+fi
 if [ $# -lt 3 ]; then
-  echo "usage: $0 'dqlite-node status -s LIST --secret-file FILE' 'ssh \$node systemctl restart dqlite-node' NODE..." >&2
+  echo "usage: $0 [--health 'curl -fsS http://\$node:8080/health'] 'dqlite-node status -s LIST --secret-file FILE' 'ssh \$node systemctl restart dqlite-node' NODE..." >&2
   echo 'To upgrade, the second command must stop the node, install the release, and start the node.' >&2
   exit 2
 fi
@@ -23,12 +32,20 @@ status=$1
 restart=$2
 shift 2
 
+check() {
+  sh -c "$status --restart-check" || return
+  [ -n "$health" ] || return 0
+  for instance in "$@"; do
+    node=$instance sh -c "$health" > /dev/null || { echo "the application on $instance is not healthy"; return 1; }
+  done
+}
+
 wait_until_ready() {
   deadline=$(($(date +%s) + ${WAIT_SECONDS:-3600}))
   shown=
   while :; do
     code=0
-    output=$(sh -c "$status --restart-check" 2>&1) || code=$?
+    output=$(check "$@" 2>&1) || code=$?
     [ "$output" = "$shown" ] || printf '%s\n' "$output"
     shown=$output
     [ "$code" -ne 0 ] || return 0
@@ -41,9 +58,9 @@ wait_until_ready() {
   done
 }
 
-wait_until_ready
+wait_until_ready "$@"
 for node in "$@"; do
   echo "restarting $node"
   node=$node sh -c "$restart"
-  wait_until_ready
+  wait_until_ready "$@"
 done

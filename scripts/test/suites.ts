@@ -2,7 +2,7 @@
  * Assigns test files to suites. Paths are relative to the repository root. Each file is in one of the first four:
  *
  *   unit     quick, with a sample of everything
- *   system   the other files that need only sqlite3, openssl and git: clusters, processes, long simulations
+ *   system   the other files that need only sqlite3, openssl, curl and git: clusters, processes, long simulations
  *   interop  against other software: test/interop
  *   stress   long runs, mutation tests and earlier releases: test/stress
  *   gate     what `.ci/run` runs in addition to `unit`

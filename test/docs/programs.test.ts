@@ -1,7 +1,7 @@
 /** The programs in docs/guides/embedding.md work as printed. */
 
 import assert from 'node:assert/strict';
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -65,6 +65,8 @@ test('the example service with three embedded nodes bootstraps and survives a ro
   const ports = [await freePort(), await freePort(), await freePort()];
   const replaced = { "'10.0.0.1:9001', '10.0.0.2:9001', '10.0.0.3:9001'": addresses.map(to => `'${to}'`).join(', ') };
   const file = program(t, 'service.mjs', { ...replaced, 'server.listen(8080);': 'server.listen(process.env.PORT);' });
+  mkdirSync(path.join(path.dirname(file), 'migrations'));
+  writeFileSync(path.join(path.dirname(file), 'migrations/1_visit.sql'), 'CREATE TABLE visit (path TEXT)');
   const secret = createSecret();
   const start = (position: number, cwd: string): Child =>
     new Child(t, process.execPath, [file], {

@@ -1,0 +1,189 @@
+/** Runs the embedding guide's deployment recipe on three instances under load: a good release, one that crashes, and the rollback. */
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { mkdirSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs';
+import http from 'node:http';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { createSecret } from '../../src/base/host/index.ts';
+import { connect } from '../../src/client/index.ts';
+import { Child, run } from '../support/child.ts';
+import { blocksOf } from '../support/docs/readme.ts';
+import { MAIN, ROOT } from '../support/paths.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
+
+const DEADLINE_MS = 180_000;
+const RESTART_DELAY_MS = 1000;
+const ROUND_MS = 100;
+const HOSTS = ['127.0.0.1', '127.0.0.2', '127.0.0.3'];
+const [NODE_PORT, HTTP_PORT] = [await freePort(), await freePort()];
+
+/** Returns a file of the guide, with loopback addresses and free ports. */
+function fileOfGuide(firstLine: string): string {
+  const { text } = blocksOf('docs/guides/embedding.md').find(block => block.text.startsWith(firstLine))!;
+  return text
+    .replaceAll('10.0.0.', '127.0.0.')
+    .replace(/9001|8080/g, port => String(port === '9001' ? NODE_PORT : HTTP_PORT))
+    .replace(`listen(${HTTP_PORT})`, `listen(${HTTP_PORT}, process.env.HOST)`)
+    .replace('npx dqlite-node', `${process.execPath} ${MAIN}`);
+}
+
+const SERVICE = fileOfGuide('// service.mjs');
+const FIRST = { '20270101_visit.sql': 'CREATE TABLE visit (path TEXT)' };
+const SECOND = { ...FIRST, '20270310_index.sql': 'CREATE INDEX by_path ON visit (path)' };
+const RELEASES = {
+  first: { service: SERVICE, migrations: FIRST },
+  good: { service: SERVICE, migrations: SECOND },
+  // It applies a migration from a merged branch before it crashes.
+  bad: {
+    service: SERVICE.replace('const server =', "throw new Error('a dependency is missing');\n$&"),
+    migrations: { ...SECOND, '20270309_coupon.sql': 'CREATE TABLE coupon (code TEXT)' },
+  },
+};
+
+function write(file: string, text: string): void {
+  mkdirSync(path.dirname(file), { recursive: true });
+  writeFileSync(file, text, { mode: 0o700 });
+}
+
+/** Stands for a machine's service manager, which restarts the application after a failure. */
+class Machine {
+  readonly #t: TestContext;
+  readonly #host: string;
+  readonly directory: string;
+  #child: Child | undefined = undefined;
+  crashes = 0;
+
+  constructor(t: TestContext, host: string, directory: string) {
+    this.#t = t;
+    this.#host = host;
+    this.directory = directory;
+    for (const [name, { service, migrations }] of Object.entries(RELEASES)) {
+      write(path.join(directory, 'releases', name, 'service.mjs'), service);
+      for (const [file, sql] of Object.entries(migrations))
+        write(path.join(directory, 'releases', name, 'migrations', file), sql);
+    }
+    symlinkSync('releases/first', path.join(directory, 'current'));
+  }
+
+  get release(): string {
+    return path.basename(readlinkSync(path.join(this.directory, 'current')));
+  }
+
+  start(): void {
+    const env = { ...process.env, HOST: this.#host, NODE_ADDRESS: `${this.#host}:${NODE_PORT}` };
+    const options = { cwd: this.directory, env, mayCrash: this.release === 'bad' };
+    const child = (this.#child = new Child(this.#t, process.execPath, ['current/service.mjs'], options));
+    void child.exited.then(async ({ code }) => {
+      if (code === 0) return;
+      this.crashes++;
+      await sleep(RESTART_DELAY_MS);
+      if (this.#child === child) this.start();
+    });
+  }
+
+  async stop(): Promise<void> {
+    const child = this.#child;
+    this.#child = undefined;
+    child?.signal('SIGTERM');
+    await child?.end(DEADLINE_MS);
+  }
+}
+
+/** Sends a write to every instance in each round. */
+class Load {
+  readonly acknowledged: string[] = [];
+  /** The rounds in which fewer than two instances succeeded. */
+  readonly outages: string[][] = [];
+  readonly #stopping = new AbortController();
+  readonly #finished = this.#run();
+
+  async #run(): Promise<void> {
+    for (let round = 0; !this.#stopping.signal.aborted; round++) {
+      const [outcomes] = await Promise.all([Promise.all(HOSTS.map(host => this.#write(host, round))), sleep(ROUND_MS)]);
+      if (outcomes.filter(outcome => outcome === 'ok').length < 2) this.outages.push(outcomes);
+    }
+  }
+
+  async #write(host: string, round: number): Promise<string> {
+    const key = `/${host}/${round}`;
+    try {
+      const response = await fetch(`http://${host}:${HTTP_PORT}${key}`);
+      const text = await response.text();
+      if (!response.ok) return text;
+      this.acknowledged.push(key);
+      return 'ok';
+    } catch (error) {
+      return String((error as Error).cause);
+    }
+  }
+
+  stop(): Promise<void> {
+    this.#stopping.abort();
+    return this.#finished;
+  }
+}
+
+async function areHealthy(): Promise<boolean> {
+  const responses = await Promise.allSettled(HOSTS.map(host => fetch(`http://${host}:${HTTP_PORT}/health`)));
+  return responses.every(response => response.status === 'fulfilled' && response.value.ok);
+}
+
+test('a bad release stops at the first instance and is rolled back, while two instances keep serving', async t => {
+  const machines: Machine[] = [];
+  t.after(() => Promise.all(machines.map(machine => machine.stop())));
+  const root = temporaryDirectory(t);
+  const secret = createSecret();
+  mkdirSync(path.join(root, 'node_modules'));
+  symlinkSync(ROOT, path.join(root, 'node_modules/dqlite-node'));
+  for (const directory of ['.', ...HOSTS]) write(path.join(root, directory, 'cluster.secret'), secret);
+  machines.push(...HOSTS.map(host => new Machine(t, host, path.join(root, host))));
+
+  // The recipe reaches the service managers through these replacements for ssh and systemctl.
+  const control = http.createServer((request, response) => {
+    const [, verb, host] = request.url!.split('/') as ['', 'start' | 'stop', string];
+    void Promise.resolve(machines[HOSTS.indexOf(host)]![verb]()).then(() => response.end());
+  });
+  t.after(() => control.close());
+  const controlPort = await freePort();
+  await once(control.listen(controlPort, '127.0.0.1'), 'listening');
+  write(path.join(root, 'bin/ssh'), `#!/bin/sh\nHOST=$1 sh -c "$(echo "$2" | sed "s#/srv/app#${root}/$1#g")"\n`);
+  write(path.join(root, 'bin/systemctl'), `#!/bin/sh\ncurl -fsS http://127.0.0.1:${controlPort}/$1/$HOST\n`);
+  write(path.join(root, 'deploy.sh'), fileOfGuide('#!/bin/sh'));
+  const deploy = (args: string[], variables = {}) => {
+    const env = { ...process.env, PATH: `${root}/bin:${process.env['PATH']}`, no_proxy: '*', ...variables };
+    return run(t, 'sh', ['deploy.sh', ...args], { cwd: root, env, deadlineMs: DEADLINE_MS });
+  };
+  const releases = (): string[] => machines.map(({ release }) => release);
+
+  for (const machine of machines) machine.start();
+  await until(areHealthy, 'the first release serves', DEADLINE_MS);
+  const load = new Load();
+  t.after(() => load.stop());
+
+  const good = await deploy(['good']);
+  assert.deepEqual([good.code, releases()], [0, ['good', 'good', 'good']], good.stdout + good.stderr);
+
+  const bad = await deploy(['bad'], { WAIT_SECONDS: '10' });
+  assert.deepEqual([bad.code, releases()], [1, ['bad', 'good', 'good']], bad.stdout + bad.stderr);
+  await until(() => machines[0]!.crashes > 0, 'the bad release has crashed', DEADLINE_MS);
+
+  assert.equal((await deploy(['good', HOSTS[0]!])).code, 0);
+  await until(areHealthy, 'the previous release serves again', DEADLINE_MS);
+  assert.deepEqual(releases(), ['good', 'good', 'good']);
+
+  await load.stop();
+  assert.deepEqual(load.outages, []);
+  await using db = await connect({ servers: HOSTS.map(host => `${host}:${NODE_PORT}`), database: 'app.db', secret });
+  assert.deepEqual(await db.query('SELECT * FROM coupon'), [], 'the bad release applied its migration');
+  const stored = await db.query<{ path: string; n: number }>('SELECT path, count(*) AS n FROM visit GROUP BY path');
+  const counts = new Map(stored.map(row => [row.path, row.n]));
+  assert.deepEqual(
+    load.acknowledged.filter(key => counts.get(key) !== 1),
+    [],
+  );
+});
