@@ -32,7 +32,7 @@ export function parseS3Url(url: string): S3Url {
   }
   const [, bucket, path = '', query] = /^s3:\/\/([^/?]+)(?:\/(.*?))?(?:\?([\w-]+=.*))?$/s.exec(url) ?? [];
   if (bucket === undefined) throw configurationError(`${url} does not specify a bucket`, 'use s3://bucket/path');
-  if (/:\d+$|\.amazonaws\.com$/.test(bucket)) {
+  if (/:\d+$/.test(bucket) || isAmazonHost(bucket)) {
     throw configurationError(
       `${url} has a host name in place of the bucket name`,
       'use s3://bucket/path, and pass the host as the endpoint',
@@ -74,7 +74,14 @@ export function endpointUrl(endpoint: string, service: string): URL {
 }
 
 export const amazonEndpoint = (service: string, region: string): string =>
-  `https://${service}.${region}.amazonaws.com${region.startsWith('cn-') ? '.cn' : ''}`;
+  `https://${service}.${region}.${amazonDomain(region)}`;
+
+function amazonDomain(region: string): string {
+  if (region.startsWith('cn-')) return 'amazonaws.com.cn';
+  return region.startsWith('eusc-') ? 'amazonaws.eu' : 'amazonaws.com';
+}
+
+export const isAmazonHost = (host: string): boolean => /\.amazonaws\.(?:com|com\.cn|eu)$/.test(host);
 
 /** Resolves the bucket URL, prefix and region. Options override URL parameters. Throws DqliteError CONFIGURATION. */
 export function resolveS3Address(location: EndpointSettings & Pick<S3Location, 'url'>): S3Address {

@@ -132,7 +132,11 @@ export class S3Client {
         response = await sendHttpRequest(signedRequest(this.address, operation, digests, keys), signal);
         const result = parse(response);
         if (result !== undefined) return result;
-        failure = this.operationError(pastTense, errorText(response), hintFor(response, this.address.region));
+        failure = this.operationError(
+          pastTense,
+          errorText(response),
+          hintFor(operation, response, this.address.region),
+        );
       } catch (error) {
         signal.throwIfAborted();
         response = undefined;
@@ -172,12 +176,15 @@ function isTransient(response: HttpResponse): boolean {
 const rejectsCredentials = (response: HttpResponse): boolean =>
   response.status === 401 || response.status === 403 || EXPIRED_TOKEN_CODES.test(errorField(response, 'Code') ?? '');
 
-function hintFor(response: HttpResponse, region: string): string | undefined {
+function hintFor({ key }: S3Request, response: HttpResponse, region: string): string | undefined {
   const actual = response.headers['x-amz-bucket-region'] ?? errorField(response, 'Region');
   if (typeof actual === 'string' && /^[\w-]+$/.test(actual) && actual !== region && response.status <= 400) {
     return `the bucket is in region ${actual}, not ${region}: correct the region setting`;
   }
   const code = errorField(response, 'Code');
+  // The server has taken the bucket's name for an object's key.
+  if (code === 'NoSuchKey' && key === undefined)
+    return "if the endpoint includes the bucket's name, remove the name there: it belongs only in the s3:// URL";
   if (code !== undefined) return Object.hasOwn(HINT_BY_CODE, code) ? HINT_BY_CODE[code] : undefined;
   return response.status < 500
     ? 'this is not an S3 response: check the endpoint, its protocol, and any proxy in front of it'

@@ -12,6 +12,8 @@ const RECHECK_MS = 10_000;
 /** The minimum interval between renewals that are triggered by the server rejecting the credentials. */
 const MIN_RENEWAL_GAP_MS = 1000;
 const CALLBACK_TIMEOUT_MS = 30_000;
+/** Amazon's temporary access keys. The length matters, because users of other servers choose their own keys. */
+const TEMPORARY_KEY = /^ASIA[A-Z0-9]{16}$/;
 
 /** Validates credentials. Accepts the AWS SDK's field names too. Throws DqliteError CONFIGURATION, never quoting a key. */
 export function validateCredentials(value: unknown, origin: string): S3Keys {
@@ -25,6 +27,11 @@ export function validateCredentials(value: unknown, origin: string): S3Keys {
       'CONFIGURATION',
       `${origin}: expected an access key and a secret key for S3, in ASCII without spaces`,
     );
+  }
+  if (session === undefined && TEMPORARY_KEY.test(id)) {
+    throw new DqliteError('CONFIGURATION', `${origin}: the S3 access key is temporary, but has no session token`, {
+      hint: 'add the token that was issued with the key: AWS_SESSION_TOKEN, aws_session_token in a file, or session in the API',
+    });
   }
   if (expires === undefined) return { id, secret, session };
   if (isDate(expires) && !Number.isNaN(expires.getTime())) return { id, secret, session, expires };

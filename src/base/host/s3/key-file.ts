@@ -27,7 +27,8 @@ export function readKeyFile(
 ): S3Keys {
   const text = read(file);
   const lines = parseValueLines(text).map(line => line.text);
-  const settings = text.trimStart().startsWith('{')
+  const isJson = text.trimStart().startsWith('{');
+  const settings = isJson
     ? jsonSettings(file, text)
     : (csvSettings(lines) ?? profileLines(file, lines, profile).map(parseSetting));
   const found: Partial<Record<CredentialField, string>> = {};
@@ -39,7 +40,9 @@ export function readKeyFile(
       hint: 'keep one set of credentials in the file, or put each set in its own [profile]',
     });
   }
-  if (found.id !== undefined && found.secret !== undefined) return validateCredentials(found, file);
+  // EC2 and ECS roles call the session token "Token". In other formats, that name may belong to another program.
+  const session = found.session ?? (isJson ? settings.find(([name]) => name === 'Token')?.[1] : undefined);
+  if (found.id !== undefined && found.secret !== undefined) return validateCredentials({ ...found, session }, file);
   const [id = '', secret = ''] = lines.map(withoutQuotes);
   // Accept the two-line format (key id, then secret) only if the first line does not look like a setting.
   const isBare =

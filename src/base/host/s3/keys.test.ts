@@ -54,6 +54,15 @@ test('reads credentials files as Amazon and other tools write them', t => {
   });
 });
 
+test("reads the session token of a role's credentials, and rejects a temporary key without one", t => {
+  const sessionIn = (content: string): string | undefined => selectKeySource(fileWith(t, content)).keys().session;
+  const role = { AccessKeyId: 'ASIAMADEUPMADEUP0000', SecretAccessKey: 'secret' };
+  assert.equal(sessionIn(JSON.stringify({ ...role, Token: 'role' })), 'role');
+  assert.equal(sessionIn(JSON.stringify({ ...role, Token: 'other', SessionToken: 'session' })), 'session');
+  assert.equal(sessionIn('AWS_ACCESS_KEY_ID=ASIAPACIFIC\nAWS_SECRET_ACCESS_KEY=secret\nToken=other\n'), undefined);
+  assert.throws(() => sessionIn(JSON.stringify(role)), { code: 'CONFIGURATION', message: /has no session token/ });
+});
+
 test('rejects a file without exactly one pair of keys, and never quotes it', t => {
   for (const content of [
     'hush\n',
@@ -166,6 +175,8 @@ test('selects the credentials source and the STS endpoint without a network requ
   process.env['AWS_WEB_IDENTITY_TOKEN_FILE'] = 'token';
   assert.throws(() => webIdentityOf(place, {}), /needs a role/);
   assert.equal(webIdentityOf(place, { role: 'arn' })!.endpoint.href, 'https://sts.eu-west-1.amazonaws.com/');
+  const sovereign = webIdentityOf({ ...place, region: 'eusc-de-east-1' }, { role: 'arn' })!;
+  assert.equal(sovereign.endpoint.href, 'https://sts.eusc-de-east-1.amazonaws.eu/');
   assert.throws(
     () => webIdentityOf({ ...place, endpoint: 'https://s3.example' }, { role: 'arn' }),
     /needs the STS endpoint/,

@@ -8,7 +8,7 @@ import path from 'node:path';
 import { applicationEnv } from '../application-env.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { withoutQuotes } from '../../lib/user-text.ts';
-import { resolveS3Address, amazonEndpoint, endpointUrl, parseS3Url } from './address.ts';
+import { resolveS3Address, amazonEndpoint, endpointUrl, isAmazonHost, parseS3Url } from './address.ts';
 import { validateCredentials } from './credentials.ts';
 import { readKeyFile, readToken } from './key-file.ts';
 import { reloadCredentials, type CredentialReader } from '../tls/secret-file.ts';
@@ -111,7 +111,7 @@ export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Option
   let endpoint = options.stsEndpoint ?? readEnvVariable('AWS_ENDPOINT_URL_STS') ?? readEnvVariable('AWS_ENDPOINT_URL');
   if (endpoint === undefined) {
     // Never guess the STS endpoint of another provider, because the token could be sent to the wrong party.
-    if (!/\.amazonaws\.com(?:\.cn)?$/.test(bucket.hostname)) {
+    if (!isAmazonHost(bucket.hostname)) {
       throw missing(`the STS endpoint of ${bucket.host}`, 'set --s3-sts-endpoint or AWS_ENDPOINT_URL_STS');
     }
     if (role === undefined) throw missing('a role', 'set --s3-role or AWS_ROLE_ARN');

@@ -134,6 +134,12 @@ test('sends checksums with each body, and signs no Content-Length', async t => {
   assert.deepEqual([put!['content-length'], list!['content-length']], ['600000', undefined]);
 });
 
+test('points to the endpoint if a listing fails with NoSuchKey', async t => {
+  const [objects] = await bucket(t, s3Error(404, 'NoSuchKey'));
+  await assert.rejects(objects.list(''), { hint: /endpoint includes the bucket's name/ });
+  await assert.rejects(objects.write('a', new Uint8Array(1)), { hint: undefined });
+});
+
 /** Nothing is sent. */
 function urlOf(location: Parameters<typeof resolveS3Address>[0]): string {
   const address = resolveS3Address(location);
@@ -147,6 +153,7 @@ test('chooses the host and path of a request', () => {
   for (const [location, expected] of [
     [{ url: 's3://bucket' }, 'https://bucket.s3.us-east-1.amazonaws.com/x'],
     [{ url: 's3://bucket/a/', region: 'cn-north-1' }, 'https://bucket.s3.cn-north-1.amazonaws.com.cn/a/x'],
+    [{ url: 's3://bucket', region: 'eusc-de-east-1' }, 'https://bucket.s3.eusc-de-east-1.amazonaws.eu/x'],
     [{ url: 's3://my.bucket?region=eu-west-1' }, 'https://s3.eu-west-1.amazonaws.com/my.bucket/x'],
     [{ url: 's3://bucket/a?forcePathStyle=true' }, 'https://s3.us-east-1.amazonaws.com/bucket/a/x'],
     [{ url: 's3://bucket/a', endpoint }, 'https://s3.example:9000/base/bucket/a/x'],
@@ -170,6 +177,7 @@ test('rejects misleading S3 URLs without including credentials in the error', ()
     [{ url: 's3://bucket?secretKey=hush' }, /^the s3:\/\/ URL has the unsupported parameter "secretKey"$/],
     [{ url: 's3://bucket', endpoint: 'https://id:hush@s3.example' }, /^the S3 endpoint contains credentials$/],
     [{ url: 's3://s3.example:9000/bucket' }, /has a host name in place of the bucket name/],
+    [{ url: 's3://bucket.s3.eusc-de-east-1.amazonaws.eu/a' }, /has a host name in place of the bucket name/],
     [{ url: 's3://bucket.s3.amazonaws.com/a' }, /has a host name in place of the bucket name/],
     [{ url: 's3://bucket--use1-az4--x-s3' }, /directory bucket/],
     [{ url: 's3://bucket?endpoint=s3.example:9000' }, /invalid S3 endpoint/],
