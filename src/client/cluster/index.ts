@@ -26,5 +26,6 @@ export { parseNodeReport, REPLACE_AFTER_MS } from '../../protocol/report.ts';
 export { fetchReport } from './recovery-check.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
 export { RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
+export { pendingPromotion } from './roles.ts';
 export { removeMember, type DamagedNode } from './removal.ts';
 export { FeedRetentionNotifier } from './retain-notifier.ts';

@@ -89,6 +89,7 @@ export class Joiner {
   #lastReportMs = -Infinity;
   /** A fatal error, which ends the retries. */
   #fatalError: DqliteError | undefined = undefined;
+  #isDone = false;
 
   /** Throws DqliteError USAGE if `servers` is not a list of addresses. */
   constructor(options: JoinerOptions) {
@@ -122,6 +123,7 @@ export class Joiner {
         const role = await this.#advanceJoin(signal);
         [this.#lastFailure, this.#isLeaderless] = [undefined, false];
         if (role !== undefined) {
+          this.#isDone = true;
           logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
           void this.#reportForeignServers(signal);
           this.#watchForRemoval(signal, onRemoved);
@@ -142,6 +144,11 @@ export class Joiner {
         );
       }
     }
+  }
+
+  /** Whether the node is a member, and requests no further role. */
+  get isDone(): boolean {
+    return this.#isDone;
   }
 
   /** Why the last attempt failed; undefined if it succeeded. */

@@ -65,6 +65,24 @@ export function roleChangeForJoiner(self: bigint, members: readonly RoleMember[]
   return promoteMissingVoter(members, {}) ?? standbyChange(others, {});
 }
 
+/** Returns the higher role that the pending changes give to a member, if any. */
+export function pendingPromotion(
+  self: bigint,
+  members: readonly RoleMember[],
+  leader: bigint,
+  targets: RoleTargets,
+): ServerRole | undefined {
+  const change = nextRoleChange(members, leader, targets);
+  if (change?.role === undefined) return undefined;
+  const { id, role } = change;
+  if (id === self) {
+    const isSpare = membersWithRole(members, 'spare').some(member => member.id === self);
+    return isSpare || role === 'voter' ? role : undefined;
+  }
+  const changed = members.map(member => (member.id === id ? { ...member, role } : member));
+  return pendingPromotion(self, changed, leader, targets);
+}
+
 /** Returns the standby that should replace a stopping voter, or undefined if none is available or needed. */
 export function successorOf(self: bigint, members: readonly RoleMember[]): bigint | undefined {
   const voters = membersWithRole(members, 'voter');
