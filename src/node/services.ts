@@ -114,6 +114,8 @@ export async function createServices(
       addressOf: id => findServer(raft.configuration, id)?.address,
       metrics: process => metricsText(reporter, durations, process),
       status: () => reporter.statusViews(),
+      survey: () => reporter.survey(),
+      isJoining: () => joiner?.isDone === false,
       knowsPermissions: () => receivesLog(raft, raft.id) || !parts.encryption.report.isOn,
       metricHistory: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
       events: after => (logger instanceof EventJournal ? logger.eventsAfter(after) : '[]'),
@@ -130,12 +132,17 @@ export async function createServices(
   const reporter: Reporter = new Reporter({ ...parts, ...reported, connectionCount: () => acceptor.connectionCount });
   const gateway = Object.assign(asGatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = createAcceptor(parts, gateway);
-  rehearseStart(tasks, parts);
-  rehearseCertificate(tasks, host.clock, 'its certificate', () => parts.encryption.protection.tls?.cert);
-  rehearseCertificate(tasks, host.clock, 'its HTTP certificate', () => http.certificate);
+  rehearseRestart(tasks, parts, http);
   leadership.start(archiver);
   const services = { replica, httpReadWaiters, feeds, acceptor, events, followers, joiner, reporter, storage, http };
   return { ...services, tasks, archiver, history, historyThread };
+}
+
+function rehearseRestart(tasks: BackgroundTasks, parts: NodeParts, http: HttpEndpoint): void {
+  const { host } = parts;
+  rehearseStart(tasks, parts);
+  rehearseCertificate(tasks, host.clock, 'its certificate', () => parts.encryption.protection.tls?.cert);
+  rehearseCertificate(tasks, host.clock, 'its HTTP certificate', () => http.certificate);
 }
 
 function recordDurations({ options, logger, engine }: NodeParts): DurationRecorder {

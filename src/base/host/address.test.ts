@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isSameAddress, knownSpelling } from '../lib/address-text.ts';
-import { isLoopback, parseAddress, parseServerAddress, validateServerAddresses } from './address.ts';
+import { isLoopback, listenHost, parseAddress, parseServerAddress, validateServerAddresses } from './address.ts';
 
 test('trims whitespace around server addresses', () => {
   const written = [' a:9001', 'b:9001 ', '\tc', '@name', '[::1]:9001\r\n', '127.0.0.1', '0:9001'];
@@ -40,4 +40,8 @@ test('different spellings of the same address compare as equal', () => {
     assert.ok(!isLoopback(address), address);
   assert.equal(knownSpelling('DB:1', [undefined, { address: 'db:1' }]), 'db:1');
   assert.equal(knownSpelling('DB:1', [{ address: 'db:1' }, { address: 'DB:1' }]), 'DB:1');
+});
+
+test('only the IPv6 wildcard lets Node.js choose the address family to listen on', () => {
+  assert.deepEqual(['::', '::1', '0.0.0.0'].map(listenHost), [undefined, '::1', '0.0.0.0']);
 });

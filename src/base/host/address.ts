@@ -47,6 +47,11 @@ export function validateServerAddresses(texts: readonly string[]): string[] {
   return addresses;
 }
 
+/** Returns the host for `server.listen`. Without one, Node.js listens on `::`, or on 0.0.0.0 if the kernel has no IPv6. */
+export function listenHost(host: string | undefined): string | undefined {
+  return host === '::' ? undefined : host;
+}
+
 /** Returns whether this is the name of an SRV record, such as `_dqlite._tcp.db.example.com`. */
 export function isSrvName(address: string): boolean {
   return address.startsWith('_');

@@ -5,6 +5,7 @@ export {
   isLoopback,
   isSrvName,
   isWildcard,
+  listenHost,
   parseAddress,
   validateServerAddresses,
   type ParsedAddress,

@@ -2,7 +2,7 @@
 
 import net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
-import { parseAddress, parseServerAddress, isSrvName } from './address.ts';
+import { listenHost, parseAddress, parseServerAddress, isSrvName } from './address.ts';
 import { lookUpHost, lookUpService, socketLookup, type LookupLimits } from './name-lookup.ts';
 import { NodejsConnection } from './nodejs-connection.ts';
 import { Outbox } from './outbox.ts';
@@ -35,7 +35,7 @@ export function listenOn(server: net.Server, target: net.ListenOptions, address:
   };
   return new Promise((resolve, reject) => {
     server.once('error', error => reject(listenError(address, error)));
-    server.listen({ ...target, backlog: BACKLOG }, () => {
+    server.listen({ ...target, host: listenHost(target.host), backlog: BACKLOG }, () => {
       server.removeAllListeners('error');
       server.on('error', () => {}); // one accept failed; the server keeps running
       resolve({ address: boundAddress(server), close, unref: () => void server.unref() });

@@ -5,7 +5,7 @@ import type { Duplex } from 'node:stream';
 import { realClock } from '../../base/host/index.ts';
 import type { ByteWriter } from '../../base/lib/bytes.ts';
 import type { UnreadResponse } from '../../core/engine/index.ts';
-import { type HttpFailure, clientDisconnected } from './failure.ts';
+import { type HttpFailure, clientDisconnected, invalidRequest } from './failure.ts';
 import { LOST_PRAGMA_HEADER, type LostPragma } from './lost-pragmas.ts';
 
 /** After an error, how long to wait for the client to finish sending its request before the response is ended. */
@@ -34,6 +34,20 @@ export const READ_TOKEN_HEADER = 'dqlite-seen';
 
 export const searchParamsOf = ({ request }: HttpExchange): URLSearchParams =>
   new URLSearchParams(request.url?.split('?')[1]);
+
+/** Returns the decoded parts of a path. Throws HttpFailure. */
+export function pathSegments(url: string): string[] {
+  const [path = ''] = url.split('?', 1);
+  try {
+    // Skip empty segments, because the Go client appends a slash even to a URL that ends in one.
+    return path
+      .split('/')
+      .filter(part => part !== '')
+      .map(decodeURIComponent);
+  } catch {
+    throw invalidRequest(`the path ${path} has invalid percent-encoding`);
+  }
+}
 
 export function sendText({ response }: HttpExchange, status: number, text: string, type = 'text/plain'): void {
   response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);

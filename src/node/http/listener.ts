@@ -8,6 +8,7 @@ import {
   CLIENT_CERTIFICATE_OPTIONS,
   repeatEvery,
   isLoopback,
+  listenHost,
   nextTurn,
   parseAddress,
   realClock,
@@ -18,8 +19,9 @@ import { EVERYBODY } from '../../core/engine/index.ts';
 import { HttpAuthenticator } from './access.ts';
 import { consoleFile, consoleFileName } from '../console/index.ts';
 import { rejectUpgrade, READ_TOKEN_HEADER, sendFailure } from './exchange.ts';
-import { HttpFailure, failureOf } from './failure.ts';
+import { failureOf } from './failure.ts';
 import type { HttpOptions } from './options.ts';
+import { hasProbePath, notReady, probeOf } from './probes.ts';
 import type { HttpService } from './service.ts';
 
 const HEADERS_TIMEOUT_MS = 5000;
@@ -47,8 +49,12 @@ const FIRST_REQUEST_GRACE_MS = 300;
 const CLOSE_GRACE_MS = 5000;
 const POLL_MS = 20;
 
-/** The health check paths. They need no token and accept any Host header, because Kubernetes sends an IP address. */
-const HEALTH_PATHS = ['/health', '/ready'];
+/** Whether a request is a CORS preflight. A probe can have the same method, and an Origin header too. */
+function isPreflight(request: IncomingMessage): boolean {
+  const { method, headers } = request;
+  if (method !== 'OPTIONS' || headers.origin === undefined) return false;
+  return headers['access-control-request-method'] !== undefined || probeOf(request) === undefined;
+}
 
 /** The response to a CORS preflight request. */
 const preflightHeaders = ({ headers }: IncomingMessage): OutgoingHttpHeaders => ({
@@ -57,7 +63,22 @@ const preflightHeaders = ({ headers }: IncomingMessage): OutgoingHttpHeaders => 
   'access-control-max-age': '86400',
 });
 
+/** Does the work of `shouldUpgradeCallback` where Node.js ignores that option. Its server sets `upgrade`, then reads it. */
+class WebSocketOnlyRequest extends http.IncomingMessage {
+  /** Not a private field, because the base class's constructor sets it. */
+  declare offersUpgrade: boolean;
+
+  get upgrade(): boolean {
+    return this.offersUpgrade && (this.method === 'CONNECT' || isWebSocket(this));
+  }
+
+  set upgrade(value: boolean) {
+    this.offersUpgrade = value;
+  }
+}
+
 const SERVER_OPTIONS = {
+  IncomingMessage: WebSocketOnlyRequest as typeof IncomingMessage,
   // Java's client always requests an HTTP/2 upgrade. On Node.js 24.9 and later, this option serves it over HTTP/1.1 instead.
   shouldUpgradeCallback: (request: IncomingMessage) => isWebSocket(request),
   headersTimeout: HEADERS_TIMEOUT_MS,
@@ -130,12 +151,12 @@ export class HttpListener {
         // Any origin is safe, because clients authenticate with a token that browsers never send automatically.
         response.setHeader('access-control-allow-origin', '*');
         response.setHeader('access-control-expose-headers', READ_TOKEN_HEADER);
-        if (request.method === 'OPTIONS') return void response.writeHead(204, preflightHeaders(request)).end();
       }
-      if (this.#isStopping && request.url === '/ready')
-        throw new HttpFailure('NOT_READY', 'this node is shutting down', 503);
+      if (this.#isStopping && probeOf(request) !== undefined) throw notReady('this node is shutting down');
+      if (this.#authenticator.hasTokens && isPreflight(request))
+        return void response.writeHead(204, preflightHeaders(request)).end();
       // Health checks are unauthenticated, so do not keep their connections open.
-      if (HEALTH_PATHS.includes(request.url ?? '')) response.setHeader('connection', 'close');
+      if (hasProbePath(request)) response.setHeader('connection', 'close');
       else user = this.#authenticator.authenticate(request);
     } catch (error) {
       return sendFailure({ request, response }, failureOf(error));
@@ -147,7 +168,6 @@ export class HttpListener {
     socket.on('error', () => {}); // A 'close' event follows.
     normalizeAbsoluteUrl(request);
     try {
-      if (!isWebSocket(request)) throw new HttpFailure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
       this.#authenticator.authenticate(request, true);
     } catch (error) {
       return rejectUpgrade(socket, failureOf(error));
@@ -276,7 +296,7 @@ function listenOn(server: http.Server, address: string): Promise<string> {
     server.once('error', error => {
       reject(new DqliteError('CONFIGURATION', `HTTP cannot listen on ${address}: ${messageOf(error)}`));
     });
-    server.listen(port, host, () => {
+    server.listen(port, listenHost(host), () => {
       const bound = server.address();
       const boundPort = typeof bound === 'object' && bound !== null ? bound.port : port;
       resolve(`${host.includes(':') ? `[${host}]` : host}:${boundPort}`);

@@ -11,13 +11,22 @@ import { nameError, noDatabaseError } from '../../core/engine/index.ts';
 import type { ChangeFeeds } from '../../core/feed/index.ts';
 import type { Connection, Logger } from '../../base/host/types.ts';
 import type { ProtocolHandler } from '../../core/server/index.ts';
+import { CatchUpCheck, type CheckedNode } from '../report/catch-up.ts';
 import { mayReadDetails } from '../report/redaction.ts';
 import { forwardedUser, peerOf, type HttpAuthenticator } from './access.ts';
 import { withJsonBody, HttpMemoryBudget } from './body.ts';
 import { BufferedOutput } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
-import { rejectUpgrade, sendFailure, sendJson, sendText, trackLostPragma, type HttpExchange } from './exchange.ts';
-import { HttpFailure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported, invalidRequest } from './failure.ts';
+import {
+  pathSegments,
+  rejectUpgrade,
+  sendFailure,
+  sendJson,
+  sendText,
+  trackLostPragma,
+  type HttpExchange,
+} from './exchange.ts';
+import { HttpFailure, failureOf, LeaderLost, MisdirectedRequest } from './failure.ts';
 import { receiveFile, sendFile } from './admin/files.ts';
 import { serveCursor, servePipeline, singleRequestHandler, type StreamHolder } from './hrana/pipeline.ts';
 import { HranaStream, databaseKey } from './hrana/requests.ts';
@@ -38,6 +47,7 @@ import {
   runsSql,
 } from './forwarding/repeatable.ts';
 import { allowsWrites, streamRows } from './plain/rows.ts';
+import { probeOf, Probes, type ProbedNode } from './probes.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
 import { batonNodeId, remoteStreamLoss, StreamRegistry, type IssuedBaton } from './hrana/streams.ts';
@@ -45,7 +55,7 @@ import type { SqlHost } from './statement.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 /** What the HTTP endpoint needs from the node. */
-export interface HttpNode extends AdminNode, FollowerNode {
+export interface HttpNode extends AdminNode, FollowerNode, ProbedNode, CheckedNode {
   readonly logger: Logger;
   /** Runs historical queries. Undefined if the node has no archive. */
   readonly historyReader: HistoryReader | undefined;
@@ -56,10 +66,8 @@ export interface HttpNode extends AdminNode, FollowerNode {
   /** False if the cluster may have permissions that this node does not receive, because it is a spare. */
   knowsPermissions(): boolean;
   readonly feeds: ChangeFeeds;
-  readonly disk: { readonly isHung: boolean };
 }
 
-const READY_TIMEOUT_MS = 2000;
 const HRANA_VERSIONS = ['v2', 'v3'];
 
 /** Whether the cluster is known not to enforce permissions. */
@@ -77,6 +85,7 @@ export class HttpService {
   readonly #forwardedStreams = new Set<ConnectionStream>();
   readonly #feedClients = new Set<HttpExchange>();
   readonly #adminRoutes: AdminRoutes;
+  readonly #probes: Probes;
   readonly #fetchStatus: HttpNode['status'];
   readonly #followerReads: FollowerReads;
   readonly #lostPragmas: LostPragmas;
@@ -90,6 +99,12 @@ export class HttpService {
     this.#memory = new HttpMemoryBudget(node.clock);
     this.#router = new LeaderRouter(node);
     this.#adminRoutes = new AdminRoutes(node, this.#router, this.#memory);
+    const catchUp = new CatchUpCheck(node);
+    this.#probes = new Probes(
+      node,
+      this.#router,
+      coalesceCalls(() => catchUp.run()),
+    );
     this.#fetchStatus = coalesceCalls(() => node.status());
     this.#followerReads = new FollowerReads(node);
     this.#lostPragmas = new LostPragmas(node.clock);
@@ -170,6 +185,8 @@ export class HttpService {
   }
 
   async #route(exchange: HttpExchange): Promise<void> {
+    const probe = probeOf(exchange.request);
+    if (probe !== undefined) return this.#probes.serve(exchange, probe);
     const { method: sent = '', url = '/' } = exchange.request;
     // Route HEAD like GET. Node.js omits the response body.
     const method = sent === 'HEAD' ? 'GET' : sent;
@@ -232,18 +249,6 @@ export class HttpService {
     if (adminResponse !== undefined || method !== 'GET') return adminResponse;
     const send = async (text: string, type?: string): Promise<void> => sendText(exchange, 200, text, type);
     switch (name) {
-      case 'health':
-        return send('ok\n');
-      case 'ready': {
-        if (this.#node.disk.isHung)
-          throw new HttpFailure('NOT_READY', "this node's disk is not responding, or its thread pool is busy", 503);
-        const runLocally = (): Promise<void> => this.#serveReady(exchange);
-        return this.#router
-          .run(exchange, { ...NO_BODY, runLocally, limitMs: READY_TIMEOUT_MS })
-          .catch((error: unknown) => {
-            throw error instanceof HttpUnsupported ? new HttpFailure('NOT_READY', error.message, 503) : error;
-          });
-      }
       case 'metrics':
         return this.#node.metrics(processMetrics()).then(text => send(text, 'text/plain; version=0.0.4'));
       case 'status':
@@ -273,23 +278,6 @@ export class HttpService {
         );
       await handleHistory(exchange, engine, historyReader, database, fields);
     });
-  }
-
-  /** Reports whether a write would succeed now. */
-  async #serveReady(exchange: HttpExchange): Promise<void> {
-    const { engine, clock } = this.#node;
-    const rejection = engine.writeRejection();
-    if (rejection !== undefined) throw new HttpFailure('NOT_READY', rejection.message, 503);
-    await new Promise<void>((resolve, reject) => {
-      const late = new HttpFailure('NOT_READY', 'a majority of the voters is not responding', 503);
-      const timer = clock.setTimer(READY_TIMEOUT_MS, () => reject(late));
-      engine.whenSendable(error => {
-        timer.cancel();
-        if (error === undefined) resolve();
-        else reject(new HttpFailure('NOT_READY', error.message, 503));
-      });
-    });
-    sendText(exchange, 200, 'ready\n');
   }
 
   // --- Hrana ----------------------------------------------------------------------------------------------------
@@ -443,20 +431,6 @@ export class HttpService {
       const isRetryable = (): boolean => isReader || key !== undefined || isReadOnlyRequest(fields);
       await this.#router.run(exchange, { body, runLocally: () => run(false), isRetryable, hasKey: key !== undefined });
     });
-  }
-}
-
-/** Returns the decoded parts of a path. Throws HttpFailure. */
-function pathSegments(url: string): string[] {
-  const [path = ''] = url.split('?', 1);
-  try {
-    // Skip empty segments, because the Go client appends a slash even to a URL that ends in one.
-    return path
-      .split('/')
-      .filter(part => part !== '')
-      .map(decodeURIComponent);
-  } catch {
-    throw invalidRequest(`the path ${path} has invalid percent-encoding`);
   }
 }
 

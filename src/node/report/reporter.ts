@@ -2,7 +2,7 @@
 
 import { formatBytes } from '../../base/lib/bytes-text.ts';
 import type { Finding } from '../../base/lib/finding.ts';
-import { clusterStatus, deriveStatus, surveyCluster } from '../../client/cluster/index.ts';
+import { clusterStatus, deriveStatus, surveyCluster, type SurveyReply } from '../../client/cluster/index.ts';
 import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
 import { VERSION } from '../../base/lib/version.ts';
@@ -83,9 +83,14 @@ export class Reporter {
     return clusterStatus(this.#node.host, this.#node.options.join ?? [], this.report());
   }
 
+  /** Like `status`, but resolves with the servers' replies. */
+  survey(): Promise<readonly SurveyReply[]> {
+    return surveyCluster(this.#node.host, this.#node.options.join ?? [], this.report());
+  }
+
   /** Like `status`, with a second version for clients that may not read all databases. */
   async statusViews(): Promise<{ readonly full: ClusterStatus; readonly redacted: ClusterStatus }> {
-    const replies = await surveyCluster(this.#node.host, this.#node.options.join ?? [], this.report());
+    const replies = await this.survey();
     const redacted = replies.map(reply => (reply.report ? { ...reply, report: redactReport(reply.report) } : reply));
     return { full: deriveStatus(replies), redacted: deriveStatus(redacted) };
   }
