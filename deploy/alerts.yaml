@@ -1,5 +1,6 @@
 # Prometheus alerting rules. Add this file to rule_files in prometheus.yml. docs/operations/monitoring.md describes each alert.
-# The rules assume a scrape job named `dqlite`. For several clusters, use one job per cluster and adjust the first expression.
+# The rules assume a scrape job named `dqlite`. For several clusters, use one job per cluster, adjust the first expression,
+# and copy the second rule for each job.
 groups:
   - name: dqlite
     rules:
@@ -10,6 +11,15 @@ groups:
         annotations:
           summary: 'The node at {{ $labels.instance }} is not responding.'
           description: 'Check that its process is running. With three voters, one more failure stops all writes.'
+
+      # The rules below need metrics from the nodes, so they cannot fire when no node is left.
+      - alert: DqliteAllNodesDown
+        expr: absent(up{job="dqlite"} == 1)
+        for: 1m
+        labels: { severity: critical, job: dqlite }
+        annotations:
+          summary: 'No node of dqlite is responding.'
+          description: 'Check that the nodes are running, and that Prometheus discovers and reaches them.'
 
       - alert: DqliteNoLeader
         expr: max by (job) (dqlite_leader) == 0

@@ -1,4 +1,4 @@
-# A three-node cluster, spread across hosts. Create the Secret "dqlite" first (docs/operations/deployment.md).
+# A three-node cluster, which needs three hosts. Create the Secret "dqlite" first (docs/operations/deployment.md).
 apiVersion: v1
 kind: Service
 metadata:
@@ -31,7 +31,7 @@ spec:
   replicas: 3
   # Start all pods at once, because the first cannot become ready without the others.
   podManagementPolicy: Parallel
-  # During a rolling update, this is how long a restarted member has to catch up before the next one stops.
+  # A margin for rolling updates. Node drains ignore it, and so does Kubernetes before 1.34 with parallel pods.
   minReadySeconds: 15
   selector:
     matchLabels: { app: dqlite }
@@ -46,24 +46,32 @@ spec:
         runAsGroup: 1000
         fsGroup: 1000
         seccompProfile: { type: RuntimeDefault }
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector:
-            matchLabels: { app: dqlite }
+      affinity:
+        podAntiAffinity:
+          # A host with two voters would take the quorum with it. To try this manifest on fewer hosts, delete this rule.
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: dqlite }
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: { app: dqlite }
       containers:
         - name: dqlite
           image: dqlite-node:1.0.0-rc.1
           args:
             - serve
             - --address=$(POD).dqlite.$(NAMESPACE).svc:9001
-            - --bind=0.0.0.0:9001
+            # [::] accepts both IPv4 and IPv6.
+            - --bind=[::]:9001
             - --join=dqlite-0.dqlite.$(NAMESPACE).svc:9001,dqlite-1.dqlite.$(NAMESPACE).svc:9001,dqlite-2.dqlite.$(NAMESPACE).svc:9001
             # Use a subdirectory, because the root of the volume can contain "lost+found".
             - --dir=/data/dqlite
             - --secret-file=/secret/cluster.secret
-            - --http=0.0.0.0:8081
+            - --http=[::]:8081
             - --http-token-file=/secret/http.token
             # The backup. Put the bucket's credentials into the Secret "dqlite-s3" (docs/operations/backup.md).
             # - --archive=s3://BUCKET/PATH
@@ -89,10 +97,11 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Drains and rolling updates stop the next pod once this one is ready, so it must have its data and its role.
           readinessProbe:
-            httpGet: { path: /ready, port: http }
+            httpGet: { path: /caught-up, port: http }
             periodSeconds: 5
-            timeoutSeconds: 5
+            timeoutSeconds: 10
           # The node sizes its page cache from this limit, and the databases can be larger (docs/reference/limits.md).
           resources:
             requests: { cpu: 500m, memory: 2Gi }

@@ -62,6 +62,20 @@ test('the deployment files give a node an hour to load its databases before trea
   assert.match(readFileSync(path.join(ROOT, 'deploy/compose.yaml'), 'utf8'), /^ +start_period: 1h$/m);
 });
 
+test('the manifest keeps its pods on separate hosts, waits until they have caught up, and listens on IPv6 too', () => {
+  const text = readFileSync(path.join(ROOT, 'deploy/kubernetes.yaml'), 'utf8');
+  assert.match(text, /podAntiAffinity:\s+(?:#.*\s+)*required\w+:\s+- topologyKey: kubernetes\.io\/hostname\n/);
+  assert.match(text, /readinessProbe:\s+httpGet: \{ path: \/caught-up,/);
+  for (const option of ['--bind=[::]:9001', '--http=[::]:8081']) assert.ok(text.includes(`- ${option}\n`), option);
+});
+
+test("the manual's service command runs the package's script, because pnpm puts a shell script in .bin", () => {
+  const read = (file: string): string => readFileSync(path.join(ROOT, file), 'utf8');
+  const { bin } = JSON.parse(read('package.json')) as { bin: Record<string, string> };
+  const [, script] = /Run `node [^`]*?(\S+)` directly/.exec(read('docs/operations/deployment.md'))!;
+  assert.equal(script, `node_modules/dqlite-node/${bin['dqlite-node']}`);
+});
+
 test('all deployment files specify the same minimum memory, with room for the page cache', () => {
   const read = (file: string): string => readFileSync(path.join(ROOT, file), 'utf8');
   const minimumIn = (file: string): number => {
