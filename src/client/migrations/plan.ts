@@ -155,7 +155,7 @@ function withMergedAsNewer(withoutFile: readonly MigrationStep[], { appliedAt }:
   return withoutFile.map(step => {
     if (step.state !== 'missing' || fileTimes.some(at => at > appliedAt.get(step.name)!)) return step;
     const reason =
-      'has no file in this directory. No file was applied after it, so it probably belongs to a later version';
+      'has no file in this directory. No file was applied after it, so it belongs to a later version, or its file was deleted';
     return { name: step.name, state: 'newer', reason };
   });
 }

@@ -21,8 +21,16 @@ const LOST_MARKER = 'dqlite_lost_triggers';
 const OBJECTS_SQL = `SELECT type, name, tbl_name FROM sqlite_master WHERE type <> 'index'`;
 const COUNTERS_SQL = `SELECT name, printf('%d', seq) FROM sqlite_sequence WHERE typeof(name) = 'text'`;
 
+const effectsMatching = (statements: readonly MigrationStatement[], pattern: RegExp): SqlEffect[] =>
+  statements.flatMap(({ head, text }) => (pattern.test(head) ? effectsOf(text) : []));
+
+const tableRenames = (statements: readonly MigrationStatement[]): SqlEffect[] =>
+  effectsMatching(statements, /^ALTER TABLE\b/).filter(
+    ({ rest }) => rest[0]?.keyword === 'rename' && rest[1]?.keyword === 'to',
+  );
+
 export const mayRebuild = (statements: readonly MigrationStatement[]): boolean =>
-  statements.some(({ head }) => DROPS_TABLE.test(head));
+  statements.some(({ head }) => DROPS_TABLE.test(head)) || tableRenames(statements).length > 0;
 
 export async function readSchemaState(db: StatementExecutor, call: CallOptions): Promise<SchemaState> {
   const read = async (sql: string): Promise<string[][]> =>
@@ -41,26 +49,29 @@ export async function readSchemaState(db: StatementExecutor, call: CallOptions):
 interface Rebuilds {
   /** Returns the case-folded names that a dropped or renamed table may have afterwards. */
   readonly successorsOf: (table: string) => string[];
-  /** The triggers of such tables, unless DROP TRIGGER removes them deliberately. */
+  /** The triggers of such tables, including those that the statements create, unless DROP TRIGGER removes them deliberately. */
   readonly triggers: readonly { readonly name: string; readonly table: string }[];
 }
 
 function rebuildsOf(before: SchemaState, statements: readonly MigrationStatement[]): Rebuilds {
-  const effects = (pattern: RegExp): SqlEffect[] =>
-    statements.flatMap(({ head, text }) => (pattern.test(head) ? effectsOf(text) : []));
-  const droppedTriggers = new Set(effects(/^DROP TRIGGER\b/).map(({ target }) => target));
-  const renames = effects(/^ALTER TABLE\b/).filter(
-    ({ rest }) => rest[0]?.keyword === 'rename' && rest[1]?.keyword === 'to',
-  );
-  const replacedTables = new Set([...effects(DROPS_TABLE), ...renames].map(({ target }) => target));
+  const renames = tableRenames(statements);
+  const replacedTables = new Set([...effectsMatching(statements, DROPS_TABLE), ...renames].map(({ target }) => target));
   const successorsOf = (table: string): string[] => {
     if (!replacedTables.has(table)) return [];
     return [table, renames.reduce((name, { target, rest }) => (target === name ? rest[2]!.name : name), table)];
   };
-  const triggers = [...before.triggers.values()].filter(
-    ({ name, table }) => !droppedTriggers.has(foldCase(name)) && replacedTables.has(foldCase(table)),
-  );
+  const expected = new Map(before.triggers);
+  for (const { verb, target = '', rest } of effectsMatching(statements, /^(?:CREATE|DROP) TRIGGER\b/)) {
+    if (verb === 'drop') expected.delete(target);
+    else if (!expected.has(target)) expected.set(target, { name: target, table: triggerTable(rest) });
+  }
+  const triggers = [...expected.values()].filter(({ table }) => replacedTables.has(foldCase(table)));
   return { successorsOf, triggers };
+}
+
+function triggerTable(words: SqlEffect['rest']): string {
+  const at = words.findIndex(({ keyword }) => keyword === 'on') + 1;
+  return words[words[at + 1]?.keyword === '.' ? at + 2 : at]?.name ?? '';
 }
 
 /** Makes a migration's transaction fail if it has lost a trigger. */
@@ -74,11 +85,14 @@ export class LostTriggerCheck {
   /** An invalid JSON path raises an error that contains the path, which here lists the positions of the lost triggers. */
   verifySql(recordCondition: string): string {
     const { triggers, successorsOf } = this.#rebuilds;
-    const exists = (types: string, names: readonly string[]): string =>
-      `EXISTS (SELECT 1 FROM sqlite_master WHERE type IN (${types}) AND lower(name) IN (${names.map(quoteText).join()}))`;
-    const rows = triggers.map(({ name, table }, position) => {
-      const hasTable = exists("'table', 'view'", successorsOf(foldCase(table)));
-      return `(${position}, ${hasTable} AND NOT ${exists("'trigger'", [foldCase(name)])})`;
+    const hasTable = (names: readonly string[]): string =>
+      `EXISTS (SELECT 1 FROM sqlite_master WHERE type IN ('table', 'view') AND lower(name) IN (${names.map(quoteText).join()}))`;
+    const rows = triggers.map((trigger, position) => {
+      const [name, table] = [foldCase(trigger.name), foldCase(trigger.table)];
+      const owner = `(SELECT lower(tbl_name) FROM sqlite_master WHERE type = 'trigger' AND lower(name) = ${quoteText(name)})`;
+      // The comparison is NULL if the trigger is gone, and true if it has followed a renamed table.
+      const isLost = `CASE ${owner} <> ${quoteText(table)} WHEN 0 THEN 0 WHEN 1 THEN ${hasTable([table])} ELSE ${hasTable(successorsOf(table))} END`;
+      return `(${position}, ${isLost})`;
     });
     if (rows.length === 0) return '';
     const path = `'${LOST_MARKER} ' || (SELECT group_concat(column1) FROM (VALUES ${rows.join()}) WHERE column2)`;
@@ -108,7 +122,12 @@ export function describeLosses(
   const successorOf = (table: string): string | undefined => successorsOf(table).find(name => after.tables.has(name));
   const losses: string[] = [];
   for (const { name, table } of triggers) {
-    if (after.triggers.has(foldCase(name)) || successorOf(foldCase(table)) === undefined) continue;
+    const owner = after.triggers.get(foldCase(name))?.table;
+    const isLost =
+      owner === undefined
+        ? successorOf(foldCase(table)) !== undefined
+        : foldCase(owner) !== foldCase(table) && after.tables.has(foldCase(table));
+    if (!isLost) continue;
     losses.push(
       `rebuilt ${table} and lost its trigger ${name}: create the trigger again, unless a later migration does`,
     );

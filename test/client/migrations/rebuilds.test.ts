@@ -24,6 +24,19 @@ const CASES: Readonly<Record<string, readonly [sql: string, losses: readonly str
     `ALTER TABLE ticket RENAME TO old; ${table('ticket')} INSERT INTO ticket SELECT * FROM old; DROP TABLE old;`,
     BOTH,
   ],
+  'a rebuild that keeps the old table': [
+    `ALTER TABLE ticket RENAME TO old; ${table('ticket')} INSERT INTO ticket SELECT * FROM old;`,
+    BOTH,
+  ],
+  'a rebuild after its own CREATE TRIGGER': [
+    `DROP TRIGGER added; ${TRIGGER.replace('Ticket', 'main."Ticket"')} ${rebuild('ticket')}`,
+    ['trigger added', 'counter from 2 to 1'],
+  ],
+  'a rebuild that creates the trigger on the new table': [
+    `DROP TRIGGER added; ${rebuild('ticket').replace('DROP', `${TRIGGER.replace('Ticket', 'next')} DROP`)}`,
+    ['counter from 2 to 1'],
+  ],
+  'a renamed table': ['ALTER TABLE ticket RENAME TO issue;', []],
   'a replaced view': [`DROP VIEW recent; ${VIEW}`, ['trigger edited']],
   'a rebuild after DROP TRIGGER': [
     `DROP TRIGGER IF EXISTS main."ADDED"; ${rebuild('ticket')}`,
