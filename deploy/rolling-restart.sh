@@ -8,7 +8,8 @@
 # has exited. The script gives up if the cluster is not ready after WAIT_SECONDS (default 3600).
 #
 # If an application embeds the nodes, pass HEALTH: a command that succeeds while the application on $node is serving.
-# It must succeed for every NODE before the next one restarts, so a release that cannot start reaches only one machine
+# After each restart, it must succeed for every NODE for SETTLE_SECONDS (default 30) without interruption, so a release
+# that cannot start, or crashes soon, reaches only one machine
 # (docs/guides/embedding.md, "Deploy and roll back").
 #
 # For an upgrade, RESTART stops the node, installs the release, and starts the node, in that order. Do not install on all
@@ -43,24 +44,35 @@ check() {
 wait_until_ready() {
   deadline=$(($(date +%s) + ${WAIT_SECONDS:-3600}))
   shown=
+  healthy_since=
   while :; do
     code=0
     output=$(check "$@" 2>&1) || code=$?
     [ "$output" = "$shown" ] || printf '%s\n' "$output"
     shown=$output
-    [ "$code" -ne 0 ] || return 0
+    now=$(date +%s)
+    if [ "$code" -eq 0 ]; then
+      healthy_since=${healthy_since:-$now}
+      [ $((now - healthy_since)) -lt "$settle_seconds" ] || return 0
     # 2: the command line is invalid. 127: the command does not exist.
-    if [ "$code" -eq 2 ] || [ "$code" -eq 127 ] || [ "$(date +%s)" -ge "$deadline" ]; then
+    elif [ "$code" -eq 2 ] || [ "$code" -eq 127 ] || [ "$now" -ge "$deadline" ]; then
       echo 'The cluster is not ready: no further node is restarted.' >&2
+      [ -z "$restarted" ] || echo "Restarted so far:$restarted. To roll back, start with the last of them." >&2
       exit 1
+    else
+      healthy_since=
     fi
     sleep 1
   done
 }
 
+restarted=
+settle_seconds=0
 wait_until_ready "$@"
+[ -z "$health" ] || settle_seconds=${SETTLE_SECONDS:-30}
 for node in "$@"; do
   echo "restarting $node"
   node=$node sh -c "$restart"
+  restarted="$restarted $node"
   wait_until_ready "$@"
 done

@@ -17,7 +17,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 180_000;
-const RESTART_DELAY_MS = 1000;
+const RESTART_DELAY_MS = 2000;
 const ROUND_MS = 100;
 const HOSTS = ['127.0.0.1', '127.0.0.2', '127.0.0.3'];
 const [NODE_PORT, HTTP_PORT] = [await freePort(), await freePort()];
@@ -38,9 +38,9 @@ const SECOND = { ...FIRST, '20270310_index.sql': 'CREATE INDEX by_path ON visit 
 const RELEASES = {
   first: { service: SERVICE, migrations: FIRST },
   good: { service: SERVICE, migrations: SECOND },
-  // It applies a migration from a merged branch before it crashes.
+  // It applies a migration from a merged branch, and serves for a moment before it crashes.
   bad: {
-    service: SERVICE.replace('const server =', "throw new Error('a dependency is missing');\n$&"),
+    service: `${SERVICE}\nawait setTimeout(2000);\nthrow new Error('a dependency is missing');`,
     migrations: { ...SECOND, '20270309_coupon.sql': 'CREATE TABLE coupon (code TEXT)' },
   },
 };
@@ -155,7 +155,13 @@ test('a bad release stops at the first instance and is rolled back, while two in
   write(path.join(root, 'bin/systemctl'), `#!/bin/sh\ncurl -fsS http://127.0.0.1:${controlPort}/$1/$HOST\n`);
   write(path.join(root, 'deploy.sh'), fileOfGuide('#!/bin/sh'));
   const deploy = (args: string[], variables = {}) => {
-    const env = { ...process.env, PATH: `${root}/bin:${process.env['PATH']}`, no_proxy: '*', ...variables };
+    const env = {
+      ...process.env,
+      PATH: `${root}/bin:${process.env['PATH']}`,
+      no_proxy: '*',
+      SETTLE_SECONDS: '1',
+      ...variables,
+    };
     return run(t, 'sh', ['deploy.sh', ...args], { cwd: root, env, deadlineMs: DEADLINE_MS });
   };
   const releases = (): string[] => machines.map(({ release }) => release);
@@ -168,8 +174,9 @@ test('a bad release stops at the first instance and is rolled back, while two in
   const good = await deploy(['good']);
   assert.deepEqual([good.code, releases()], [0, ['good', 'good', 'good']], good.stdout + good.stderr);
 
-  const bad = await deploy(['bad'], { WAIT_SECONDS: '10' });
+  const bad = await deploy(['bad'], { WAIT_SECONDS: '10', SETTLE_SECONDS: '8' });
   assert.deepEqual([bad.code, releases()], [1, ['bad', 'good', 'good']], bad.stdout + bad.stderr);
+  assert.match(bad.stderr, /Restarted so far: 127\.0\.0\.1\./);
   await until(() => machines[0]!.crashes > 0, 'the bad release has crashed', DEADLINE_MS);
 
   assert.equal((await deploy(['good', HOSTS[0]!])).code, 0);
