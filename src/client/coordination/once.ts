@@ -73,10 +73,12 @@ class OnceCall<Transaction extends OnceTransaction> {
   async run(work: (transaction: Transaction) => Promise<unknown>): Promise<StoredResult> {
     const attempt = (): Promise<StoredResult> =>
       this.#db.transaction(transaction => this.#attempt(transaction, work), { ...this.#options, retries: MAX_RETRIES });
+    // A transaction waits for the write lock, which a script on C dqlite cannot, and never leaves the table without its index.
+    const creator = { exec: (sql: string) => this.#db.transaction(transaction => transaction.exec(sql), {}) };
     for (;;) {
       this.#isCommitting = false;
       try {
-        return await withHelperTable(this.#db, ONCE_SQL.table, ONCE_SQL.definition, attempt);
+        return await withHelperTable(creator, ONCE_SQL.table, ONCE_SQL.definition, attempt);
       } catch (error) {
         if (isReturningRejected(error) && this.#usesReturning) {
           this.#usesReturning = false;

@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { before, after, test } from 'node:test';
+import { before, after, mock, test } from 'node:test';
+import { setTimeout as delay } from 'node:timers/promises';
 import {
   connect,
   DqliteError,
@@ -720,6 +721,24 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     finish();
     await held;
     assert.deepEqual(await values(client), [1]);
+  });
+
+  suiteTest('the first once() waits for the write lock to create its table', async () => {
+    await using client = await fresh();
+    await using holder = await client.reserve();
+    const transaction = client.transaction.bind(client);
+    let released!: Promise<unknown>;
+    // Another connection takes the lock as soon as the first attempt has found that the table is missing.
+    const attempt = async (...args: Parameters<typeof transaction>) => {
+      try {
+        return await transaction(...args);
+      } finally {
+        await holder.exec('BEGIN IMMEDIATE');
+        released = delay(200).then(() => holder.exec('COMMIT'));
+      }
+    };
+    mock.method(client, 'transaction', attempt, { times: 1 });
+    assert.equal(await client.once('key', async () => 1).finally(() => released), 1);
   });
 
   suiteTest('reserve() provides a dedicated connection for temporary tables and manual transactions', async () => {
