@@ -30,6 +30,9 @@ const PARSES_TEXT: ReadonlySet<string> = new Set([
 /** These mappings convert a bigint to a number. */
 const ROUNDS_BIGINTS: ReadonlySet<string> = new Set(['SQLiteNumericNumber', 'SQLiteTextJson', 'SQLiteTimestamp']);
 
+/** An integer beyond 2^53 has at least 16 digits. SQLite prints a REAL with a decimal point. */
+const LONG_INTEGERS = /(?<![.\d])\d{16,}(?![.\d])/g;
+
 type ValueAdapter = (value: unknown) => unknown;
 
 export class ResultFormat {
@@ -67,8 +70,8 @@ export const RAW_FORMATS: Readonly<Record<RowForm, ResultFormat>> = {
 function adapterFor({ field, selection = [] }: SelectedField, column: Column | undefined): ValueAdapter | undefined {
   if (selection.length > 0) {
     return json => {
-      // An integer beyond 2^53 has at least 16 digits.
-      if (typeof json === 'string' && /\d{16}/.test(json)) checkRelatedRows(json, selection);
+      const integers = typeof json === 'string' ? json.match(LONG_INTEGERS) : null;
+      if (integers !== null) checkRelatedRows(json, selection, new Set(integers.map(Number)));
       return json;
     };
   }
@@ -83,17 +86,18 @@ function adapterFor({ field, selection = [] }: SelectedField, column: Column | u
 }
 
 /** Throws RangeError for an integer that Drizzle would round when it parses a relation. Rows are arrays in 0.x, and objects in 1.0. */
-function checkRelatedRows(json: unknown, fields: readonly SelectedField[]): void {
+function checkRelatedRows(json: unknown, fields: readonly SelectedField[], integers: ReadonlySet<number>): void {
   const parsed: unknown = typeof json === 'string' ? JSON.parse(json) : json;
   const isMany = Array.isArray(parsed) && parsed.every(row => typeof row === 'object' && row !== null);
   for (const row of (isMany ? parsed : [parsed]) as (Record<string, unknown> | null)[]) {
     for (const [position, { field, key = '', selection = [] }] of fields.entries()) {
       const value = row?.[Array.isArray(row) ? position : key] ?? null;
       const column = columnOf(field);
-      if (selection.length > 0) checkRelatedRows(value, selection);
+      if (selection.length > 0) checkRelatedRows(value, selection, integers);
       else if (
         typeof value === 'number' &&
         Math.abs(value) > Number.MAX_SAFE_INTEGER &&
+        integers.has(Math.abs(value)) &&
         column !== undefined &&
         column.columnType !== 'SQLiteReal'
       )

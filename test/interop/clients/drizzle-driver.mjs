@@ -185,7 +185,7 @@ await exact.exec(`CREATE TABLE part (id INTEGER PRIMARY KEY, parent, weight, lab
 const part = sqliteTable('part', {
   id: integer().primaryKey(),
   parent: integer(),
-  weight: real(),
+  weight: numeric({ mode: 'number' }),
   label: text(),
   at: integer({ mode: 'timestamp' }),
 });
