@@ -13,12 +13,13 @@ interface Handover {
 
 const handovers = new AsyncLocalStorage<Handover>();
 
-/** Runs `work` through `run`, which must wrap it in exactly one transaction of the ORM. */
+/** Runs `work` through `run`, which must wrap it in exactly one transaction of the ORM. `convert` gets the errors that `work` did not throw. */
 export async function onceInOrm<Tx>(
   run: (work: (transaction: Tx) => Promise<unknown>) => Promise<unknown>,
   key: string,
   work: (transaction: Tx) => Promise<unknown>,
   options: OnceOptions | undefined,
+  convert = (error: unknown): unknown => error,
 ): Promise<unknown> {
   const runWith = (handover: Handover, body: typeof work): Promise<unknown> =>
     handovers.run(handover, () =>
@@ -46,7 +47,7 @@ export async function onceInOrm<Tx>(
   try {
     return await probe.client.once(key, attempt, options);
   } catch (error) {
-    throw error === wrapped ? failure : error;
+    throw error === wrapped ? failure : convert(error);
   }
 }
 

@@ -274,3 +274,12 @@ test('once rolls back and rethrows the error of its function, whose other transa
   );
   assert.equal(await once(db, 'declined', async () => 1), 1);
 });
+
+test('once rejects a connection whose settings it would ignore', () =>
+  db.connection().execute(async connection => {
+    await sql`PRAGMA foreign_keys = OFF`.execute(connection);
+    await assert.rejects(
+      once(connection, 'reserved', async () => 1),
+      { code: 'USAGE', message: /own settings/ },
+    );
+  }));

@@ -259,6 +259,10 @@ class KyselyConnection implements DatabaseConnection {
     this.#isReadOnly = isReadOnly;
     const handover = takeHandover(this.#client);
     if (handover !== undefined) {
+      if (reserved !== undefined)
+        throw new DqliteError('USAGE', 'once() cannot run on a connection that has its own settings or transaction', {
+          hint: 'pass the Kysely instance itself, outside db.connection()',
+        });
       this.#isOptimistic = handover.transaction?.session.provisionalIds !== undefined;
       return this.scopes.borrowTransaction(handover.transaction);
     }

@@ -10,7 +10,15 @@ import type {
   SqlResultSet,
   Transaction as PrismaTransaction,
 } from '@prisma/driver-adapter-utils';
-import type { Client, OnceOptions, OnceResult, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
+import {
+  DqliteError,
+  type Client,
+  type OnceOptions,
+  type OnceResult,
+  type QueryResult,
+  type TransactionOptions,
+  type Value,
+} from '../../client/index.ts';
 import { BOOLEAN_FILTER, type BooleanFilter } from '../../client/internal.ts';
 import { onceInOrm, takeHandover } from '../once.ts';
 import { optionsForBegin, retryTransaction, type RetryOptions } from '../retried-transaction.ts';
@@ -91,7 +99,13 @@ export function once<Tx, T>(
 ): Promise<OnceResult<T>> {
   const run = (attempt: (transaction: Tx) => Promise<unknown>): Promise<unknown> =>
     prisma.$transaction(attempt, limits);
-  return onceInOrm(run, key, work, { keepMs, signal, timeoutMs }) as Promise<OnceResult<T>>;
+  return onceInOrm(run, key, work, { keepMs, signal, timeoutMs }, onceError) as Promise<OnceResult<T>>;
+}
+
+/** A deferred constraint fails at COMMIT, and gets the same code as in `$transaction`. */
+function onceError(error: unknown): unknown {
+  const isConstraint = error instanceof DqliteError && error.sqliteName?.startsWith('SQLITE_CONSTRAINT') === true;
+  return isConstraint ? commitError(error) : error;
 }
 
 async function withPrismaErrors<T>(inTransaction: boolean, work: () => Promise<T>): Promise<T> {

@@ -69,6 +69,11 @@ await assert.rejects(
   { code: 'P2002' },
 );
 assert.equal(await prisma.user.count({ where: { email: 'undone' } }), 0);
+await client.exec('CREATE TABLE note (user REFERENCES User DEFERRABLE INITIALLY DEFERRED)');
+await assert.rejects(
+  once(prisma, 'deferred', tx => tx.$executeRaw`INSERT INTO note VALUES (99)`),
+  { code: 'P2003' },
+);
 
 // The guide shows how to recognize a missing database.
 if (expected === 'optimistic') {
