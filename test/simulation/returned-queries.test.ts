@@ -50,6 +50,10 @@ for (const [where, place] of Object.entries(PLACES)) {
         return [insert(tx, 1)];
       };
       await assert.rejects(place(db, unawaited), { code: 'SQLITE' });
+      await assert.rejects(
+        place(db, async tx => [tx.exec('DELETE FROM missing'), insert(tx, 1)]),
+        { code: 'SQLITE' },
+      );
       assert.deepEqual(await stored(db), []);
     }));
 }

@@ -19,6 +19,9 @@ export type Returned<T> = Promise<T> | [];
 
 type BuilderCheck = (thenable: object) => boolean;
 
+/** A larger object is data, and the transaction holds its lock during the check. */
+const MAX_CHECKED_PROPERTIES = 100;
+
 let isUnstartedBuilder: BuilderCheck = () => false;
 /** The process warns once for each problem and class of query. */
 const warned = new Set<string>();
@@ -47,7 +50,11 @@ export async function runReturnedQueries<T extends readonly unknown[]>(
   });
   if (positions.length === 0) return result;
   const queries = positions.map(position => (result[position] as Query<unknown>).then());
-  const rows = await Promise.all([...queries, ...running]);
+  const rows = await Promise.all([...queries, ...running]).catch((error: unknown) => {
+    // The caller never gets the array, so it cannot handle the rejections of its promises.
+    for (const element of result) if (element instanceof Promise) element.catch(() => {});
+    throw error;
+  });
   const replaced: unknown[] = result.slice();
   for (const [i, position] of positions.entries()) replaced[position] = rows[i];
   return replaced as unknown as T;
@@ -56,8 +63,10 @@ export async function runReturnedQueries<T extends readonly unknown[]>(
 /** Warns if a transaction's result is an object with a query that has not run. Skips getters, because `lastInsertId` has effects. */
 export function warnOfReturnedProperties(result: unknown): void {
   if (typeof result !== 'object' || result === null || ArrayBuffer.isView(result)) return;
-  for (const [name, { value }] of Object.entries(Object.getOwnPropertyDescriptors(result)))
+  for (const name of Object.keys(result).slice(0, MAX_CHECKED_PROPERTIES)) {
+    const value: unknown = Object.getOwnPropertyDescriptor(result, name)?.value;
     if (isForgotten(value)) warn(value, `the property "${name}" of the object`, IN_OBJECT);
+  }
 }
 
 /** Whether an element is a statement that will not run in the transaction, although the application probably expects that. */
