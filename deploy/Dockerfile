@@ -13,6 +13,9 @@ RUN npm install --global /tmp/dqlite-node-*.tgz \
 # The "node" user. The ID is numeric so that Kubernetes can verify that it is not root.
 USER 1000:1000
 
+# glibc otherwise keeps freed memory in a separate arena for each thread.
+ENV MALLOC_ARENA_MAX=2
+
 # Set `docker run --memory` to at least 512 MiB (640 with an archive). The node sizes its page cache from that limit
 # (docs/reference/limits.md).
 # Run node directly, because a shell or npx would not forward SIGTERM.
