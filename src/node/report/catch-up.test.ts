@@ -88,10 +88,12 @@ test('a member must catch up again under a new leader, and in a new role', async
 
 test('a member fails while it may be promoted, and passes in its final role', async () => {
   const witness = { location: 's3://bucket' } as NodeReport['witness'];
+  const findings = [{ kind: 'witness-missing', severity: 'problem', message: 'not set up' }] as const;
   const cases: [roles: readonly ServerRole[], report: Partial<NodeReport>, isFinal: boolean][] = [
     [['voter', 'standby'], { roles: {} }, true],
     [['voter', 'standby'], { roles: {}, witness }, false],
     [['voter', 'standby'], { roles: { voters: 1 }, witness }, true],
+    [['voter', 'standby'], { roles: {}, findings }, false],
     [['voter', 'voter', 'spare'], { roles: {} }, false],
     [['voter', 'voter', 'standby'], { roles: {} }, false],
     // Another member is promoted first.
@@ -105,6 +107,15 @@ test('a member fails while it may be promoted, and passes in its final role', as
   ];
   for (const [i, [roles, report, isFinal]] of cases.entries())
     assert.match(await new Member(roles, report).check(), isFinal ? /passes/ : /waiting for its role/, `case ${i}`);
+});
+
+test('the second voter of a witness cluster fails until it can take over', async () => {
+  const check = (protection: string) => {
+    const witness = { location: 's3://bucket', protection } as NodeReport['witness'];
+    return new Member(['voter', 'voter'], { roles: {}, witness }).check();
+  };
+  assert.match(await check('noFailover'), /witness/);
+  assert.equal(await check('protected'), 'passes');
 });
 
 test('a joining node fails until it has requested its role, even if the leader manages no roles', async () => {

@@ -50,6 +50,8 @@ export class CatchUpCheck {
     if (role !== 'voter' && (isJoining || awaitsPromotion(id, leader.id, status)))
       return { reason: `this node is still a ${role}, and is waiting for its role` };
     if (role === 'spare') return { leader };
+    if (role === 'voter' && status.witness?.state === 'noFailover')
+      return { reason: 'the witness does not allow a failover yet' };
 
     if (this.#target?.term !== metrics.term || this.#target.role !== role)
       this.#target = { term: metrics.term, role, index: metrics.lastIndex };
@@ -61,8 +63,10 @@ export class CatchUpCheck {
 }
 
 /** Returns whether the leader may promote a standby or a spare. */
-function awaitsPromotion(self: bigint, leader: bigint, { members, roles, witness }: ClusterStatus): boolean {
-  if (witness?.state === 'oneCopy' && roles?.voters !== 1) return true;
+function awaitsPromotion(self: bigint, leader: bigint, { members, roles, witness, findings }: ClusterStatus): boolean {
+  const hasOneVoter = members.filter(({ role }) => role === 'voter').length === 1;
+  const expectsWitness = witness !== undefined || findings.some(({ kind }) => kind === 'witness-missing');
+  if (hasOneVoter && expectsWitness && roles?.voters !== 1) return true;
   if (roles === undefined) return false;
   // Reports include neither failure domains nor weights, so assume that this member wins every tie.
   const candidates = members.map(({ id, role, state }, position) => ({
