@@ -29,6 +29,11 @@ if [ $# -lt 3 ]; then
   echo 'To upgrade, the second command must stop the node, install the release, and start the node.' >&2
   exit 2
 fi
+for seconds in "${WAIT_SECONDS:-0}" "${SETTLE_SECONDS:-0}"; do
+  case $seconds in
+    *[!0-9]* | 0?*) echo "WAIT_SECONDS and SETTLE_SECONDS must be whole numbers, such as 30, not $seconds" >&2; exit 2 ;;
+  esac
+done
 status=$1
 restart=$2
 shift 2
@@ -39,6 +44,12 @@ check() {
   for instance in "$@"; do
     node=$instance sh -c "$health" > /dev/null || { echo "the application on $instance is not healthy"; return 1; }
   done
+}
+
+give_up() {
+  echo "$1: no further node is restarted." >&2
+  [ -z "$restarted" ] || echo "Restarted so far:$restarted. To roll back, start with the last of them." >&2
+  exit "$2"
 }
 
 wait_until_ready() {
@@ -56,9 +67,7 @@ wait_until_ready() {
       [ $((now - healthy_since)) -lt "$settle_seconds" ] || return 0
     # 2: the command line is invalid. 127: the command does not exist.
     elif [ "$code" -eq 2 ] || [ "$code" -eq 127 ] || [ "$now" -ge "$deadline" ]; then
-      echo 'The cluster is not ready: no further node is restarted.' >&2
-      [ -z "$restarted" ] || echo "Restarted so far:$restarted. To roll back, start with the last of them." >&2
-      exit 1
+      give_up 'The cluster is not ready' 1
     else
       healthy_since=
     fi
@@ -72,7 +81,7 @@ wait_until_ready "$@"
 [ -z "$health" ] || settle_seconds=${SETTLE_SECONDS:-30}
 for node in "$@"; do
   echo "restarting $node"
-  node=$node sh -c "$restart"
   restarted="$restarted $node"
+  node=$node sh -c "$restart" || give_up "The restart of $node failed" $?
   wait_until_ready "$@"
 done

@@ -194,3 +194,14 @@ test('a bad release stops at the first instance and is rolled back, while two in
     [],
   );
 });
+
+test('the rolling restart rejects an invalid duration, and names a node whose restart fails', async t => {
+  const command = [path.join(ROOT, 'deploy/rolling-restart.sh'), '--health', 'true', 'true', '[ $node = a ] || exit 5'];
+  const roll = (SETTLE_SECONDS: string) =>
+    run(t, 'sh', [...command, 'a', 'b', 'c'], { env: { ...process.env, SETTLE_SECONDS } });
+  const invalid = await roll('30s');
+  assert.deepEqual([invalid.code, invalid.stdout], [2, '']);
+  const failed = await roll('0');
+  assert.equal(failed.code, 5);
+  assert.match(failed.stderr, /restart of b failed.*\nRestarted so far: a b\./);
+});
