@@ -10,8 +10,8 @@ import type { MigrationStatement } from './script.ts';
 
 /** The keys and `tables` are case-folded. */
 export interface SchemaState {
-  /** Includes views, which can have triggers too. */
-  readonly tables: ReadonlySet<string>;
+  /** The type of each table and view, because views can have triggers too. */
+  readonly tables: ReadonlyMap<string, string>;
   readonly triggers: ReadonlyMap<string, { readonly name: string; readonly table: string }>;
   readonly counters: ReadonlyMap<string, bigint>;
 }
@@ -35,11 +35,11 @@ export const mayRebuild = (statements: readonly MigrationStatement[]): boolean =
 export async function readSchemaState(db: StatementExecutor, call: CallOptions): Promise<SchemaState> {
   const read = async (sql: string): Promise<string[][]> =>
     (await db.query(sql, [], { ...call, rows: 'array' })).map(row => row.map(String));
-  const tables = new Set<string>();
+  const tables = new Map<string, string>();
   const triggers = new Map<string, { name: string; table: string }>();
-  for (const [type, name = '', table = ''] of await read(OBJECTS_SQL)) {
+  for (const [type = '', name = '', table = ''] of await read(OBJECTS_SQL)) {
     if (type === 'trigger') triggers.set(foldCase(name), { name, table });
-    else tables.add(foldCase(name));
+    else tables.set(foldCase(name), type);
   }
   const counters = tables.has('sqlite_sequence') ? await read(COUNTERS_SQL) : [];
   return { tables, triggers, counters: new Map(counters.map(([name, value]) => [foldCase(name!), BigInt(value!)])) };
@@ -63,7 +63,7 @@ function rebuildsOf(before: SchemaState, statements: readonly MigrationStatement
   const expected = new Map(before.triggers);
   for (const { verb, target = '', rest } of effectsMatching(statements, /^(?:CREATE|DROP) TRIGGER\b/)) {
     if (verb === 'drop') expected.delete(target);
-    else if (!expected.has(target)) expected.set(target, { name: target, table: triggerTable(rest) });
+    else expected.set(target, { name: target, table: triggerTable(rest) });
   }
   const triggers = [...expected.values()].filter(({ table }) => replacedTables.has(foldCase(table)));
   return { successorsOf, triggers };
@@ -85,13 +85,15 @@ export class LostTriggerCheck {
   /** An invalid JSON path raises an error that contains the path, which here lists the positions of the lost triggers. */
   verifySql(recordCondition: string): string {
     const { triggers, successorsOf } = this.#rebuilds;
-    const hasTable = (names: readonly string[]): string =>
-      `EXISTS (SELECT 1 FROM sqlite_master WHERE type IN ('table', 'view') AND lower(name) IN (${names.map(quoteText).join()}))`;
+    const exists = (types: string, names: readonly string[]): string =>
+      `EXISTS (SELECT 1 FROM sqlite_master WHERE type IN (${types}) AND lower(name) IN (${names.map(quoteText).join()}))`;
     const rows = triggers.map((trigger, position) => {
       const [name, table] = [foldCase(trigger.name), foldCase(trigger.table)];
       const owner = `(SELECT lower(tbl_name) FROM sqlite_master WHERE type = 'trigger' AND lower(name) = ${quoteText(name)})`;
+      const isReplaced = exists("'table'", [table]);
+      const hasSuccessor = exists("'table', 'view'", successorsOf(table));
       // The comparison is NULL if the trigger is gone, and true if it has followed a renamed table.
-      const isLost = `CASE ${owner} <> ${quoteText(table)} WHEN 0 THEN 0 WHEN 1 THEN ${hasTable([table])} ELSE ${hasTable(successorsOf(table))} END`;
+      const isLost = `CASE ${owner} <> ${quoteText(table)} WHEN 0 THEN 0 WHEN 1 THEN ${isReplaced} ELSE ${hasSuccessor} END`;
       return `(${position}, ${isLost})`;
     });
     if (rows.length === 0) return '';
@@ -106,7 +108,7 @@ export class LostTriggerCheck {
     const lost = positions.map(position => this.#rebuilds.triggers[Number(position)]!);
     const list = lost.map(({ name, table }) => `${name} on ${table}`).join(', ');
     return new DqliteError('CONFIGURATION', `its rebuild loses triggers (${list}), so it was rolled back`, {
-      hint: 'create them again at the end of the file, or drop them with DROP TRIGGER. If the file is already applied elsewhere, list it in strict.except (--strict-except)',
+      hint: 'drop them with DROP TRIGGER, also if they have followed a renamed table, and create those that you need at the end of the file. If the file is already applied elsewhere, list it in strict.except (--strict-except)',
       committed: false,
     });
   }
@@ -126,14 +128,14 @@ export function describeLosses(
     const isLost =
       owner === undefined
         ? successorOf(foldCase(table)) !== undefined
-        : foldCase(owner) !== foldCase(table) && after.tables.has(foldCase(table));
+        : foldCase(owner) !== foldCase(table) && after.tables.get(foldCase(table)) === 'table';
     if (!isLost) continue;
     losses.push(
       `rebuilt ${table} and lost its trigger ${name}: create the trigger again, unless a later migration does`,
     );
   }
   for (const [table, previous] of before.counters) {
-    const successor = successorOf(table);
+    const successor = successorsOf(table).find(name => after.tables.get(name) === 'table');
     if (successor === undefined) continue;
     const current = after.counters.get(successor) ?? 0n;
     if (current >= previous) continue;

@@ -37,6 +37,18 @@ const CASES: Readonly<Record<string, readonly [sql: string, losses: readonly str
     ['counter from 2 to 1'],
   ],
   'a renamed table': ['ALTER TABLE ticket RENAME TO issue;', []],
+  'a renamed table behind a view': [
+    'ALTER TABLE ticket RENAME TO issue; CREATE VIEW ticket AS SELECT * FROM issue;',
+    [],
+  ],
+  'a rebuild that moves a trigger': [
+    `${rebuild('ticket')} CREATE TABLE other (a); ${TRIGGER.replace('Ticket', 'other')}`,
+    ['counter from 2 to 1'],
+  ],
+  'a rebuild whose CREATE TRIGGER has no effect': [
+    `ALTER TABLE ticket RENAME TO old; ${table('ticket')} ${TRIGGER.replace('Added', 'IF NOT EXISTS Added')} DROP TABLE old;`,
+    ['trigger added', 'counter from 2 to 0'],
+  ],
   'a replaced view': [`DROP VIEW recent; ${VIEW}`, ['trigger edited']],
   'a rebuild after DROP TRIGGER': [
     `DROP TRIGGER IF EXISTS main."ADDED"; ${rebuild('ticket')}`,
