@@ -202,6 +202,9 @@ function assertUnmarked(responses: readonly string[]): void {
   );
 }
 
+/** A periodic message, with its header and padding, which can arrive together with a watch's first event. */
+const WATCH_HEARTBEAT = /.{8}\{"changed":\[\],"deleted":\[\],"reset":false,"position":"[\w-]+"\}\W{1,8}$/s;
+
 /** Checks the responses for each name. Those for an existing database must not differ from those for a missing one. */
 async function assertIsolated(responsesFor: (database: string) => Promise<string[]>): Promise<void> {
   const byName = new Map<string, string[]>();
@@ -212,6 +215,7 @@ async function assertIsolated(responsesFor: (database: string) => Promise<string
     byName
       .get(name)!
       .filter(text => !/^(report|prove):/.test(text))
+      .map(text => text.replace(WATCH_HEARTBEAT, ''))
       .map(text => text.replaceAll(MISSING, PRESENT).replace(/"(date|baton)":"[^"]*"/g, ''));
   assert.deepEqual(comparable(PRESENT), comparable(MISSING));
 }
