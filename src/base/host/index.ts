@@ -11,7 +11,7 @@ export {
   type ParsedAddress,
 } from './address.ts';
 export { parseRestorePoint, parseTime, formatLocalTime } from './time-text.ts';
-export { LOG_LEVELS, stderrLogger, withErrField, type LogLevel } from './stderr-logger.ts';
+export { createLogger, LOG_LEVELS, stderrLogger, withErrField, type LogLevel } from './stderr-logger.ts';
 export { warnOfLoopbackName } from './loopback-name.ts';
 export { systemErrorText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';

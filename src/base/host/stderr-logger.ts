@@ -11,6 +11,17 @@ import type { Logger } from './types.ts';
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
+/** Creates a logger from a function that returns the method for each level. */
+export function createLogger(method: (level: keyof Logger) => Logger[keyof Logger]): Logger {
+  return {
+    debug: method('debug'),
+    info: method('info'),
+    warn: method('warn'),
+    error: method('error'),
+    fatal: method('fatal'),
+  };
+}
+
 /** Creates a logger. `name` is added to each line, to identify a node that is embedded in an application. */
 export function stderrLogger(level: LogLevel, name?: string): Logger {
   const minLevel = LOG_LEVELS.indexOf(level);
@@ -24,13 +35,7 @@ export function stderrLogger(level: LogLevel, name?: string): Logger {
       writeLine(isatty(2) ? escapeControls(line) : line);
     };
   };
-  return {
-    debug: method('debug'),
-    info: method('info'),
-    warn: method('warn'),
-    error: method('error'),
-    fatal: method('fatal'),
-  };
+  return createLogger(method);
 }
 
 /** Returns a logger that repeats an Error in the field `error` as `err`, the only field in which pino serializes errors. */
@@ -39,13 +44,7 @@ export function withErrField(logger: Logger): Logger {
     (level: keyof Logger) =>
     (fields: { readonly error?: unknown }, message: string): void =>
       logger[level](isError(fields.error) ? { ...fields, err: fields.error } : fields, message);
-  return {
-    debug: method('debug'),
-    info: method('info'),
-    warn: method('warn'),
-    error: method('error'),
-    fatal: method('fatal'),
-  };
+  return createLogger(method);
 }
 
 /** Writes a line to stderr. Unlike `process.stderr.write`, this does not crash the process if stderr is a closed pipe. */

@@ -1,6 +1,7 @@
 /** The entry point of a node's worker thread. It exchanges the messages in `messages.ts` with `remote-node.ts`. */
 
 import {
+  createLogger,
   StreamProxy,
   Rpc,
   type ByteStream,
@@ -169,7 +170,7 @@ class HostedNode {
         lost = 0;
         send(level, fields, message);
       };
-    return { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error'), fatal: at('fatal') };
+    return createLogger(at);
   }
 
   readonly #dial: Dial = (address, signal) => {
