@@ -73,8 +73,8 @@ class OnceCall<Transaction extends OnceTransaction> {
   async run(work: (transaction: Transaction) => Promise<unknown>): Promise<StoredResult> {
     const attempt = (): Promise<StoredResult> =>
       this.#db.transaction(transaction => this.#attempt(transaction, work), { ...this.#options, retries: MAX_RETRIES });
-    // A transaction waits for the write lock, which a script on C dqlite cannot, and never leaves the table without its index.
-    const creator = { exec: (sql: string) => this.#db.transaction(transaction => transaction.exec(sql), {}) };
+    // Create the table and its index in one transaction. On C dqlite, a script would fail instead of waiting for the write lock.
+    const creator = { exec: (sql: string) => this.#db.transaction(transaction => transaction.exec(sql)) };
     for (;;) {
       this.#isCommitting = false;
       try {

@@ -8,7 +8,7 @@ import { effectsOf, type SqlEffect } from './effects.ts';
 import { RECORDS_TABLE } from './history.ts';
 import type { MigrationStatement } from './script.ts';
 
-/** The keys and `tables` are case-folded. */
+/** The keys are case-folded. */
 export interface SchemaState {
   /** The type of each table and view, because views can have triggers too. */
   readonly tables: ReadonlyMap<string, string>;
@@ -121,13 +121,12 @@ export function describeLosses(
   statements: readonly MigrationStatement[],
 ): string[] {
   const { successorsOf, triggers } = rebuildsOf(before, statements);
-  const successorOf = (table: string): string | undefined => successorsOf(table).find(name => after.tables.has(name));
   const losses: string[] = [];
   for (const { name, table } of triggers) {
     const owner = after.triggers.get(foldCase(name))?.table;
     const isLost =
       owner === undefined
-        ? successorOf(foldCase(table)) !== undefined
+        ? successorsOf(foldCase(table)).some(successor => after.tables.has(successor))
         : foldCase(owner) !== foldCase(table) && after.tables.get(foldCase(table)) === 'table';
     if (!isLost) continue;
     losses.push(
