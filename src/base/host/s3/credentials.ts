@@ -30,7 +30,7 @@ export function validateCredentials(value: unknown, origin: string): S3Keys {
   }
   if (session === undefined && TEMPORARY_KEY.test(id)) {
     throw new DqliteError('CONFIGURATION', `${origin}: the S3 access key is temporary, but has no session token`, {
-      hint: 'add the token that was issued with the key: AWS_SESSION_TOKEN, aws_session_token in a file, or session in the API',
+      hint: "put the key's token where the key is: aws_session_token in a file, AWS_SESSION_TOKEN in the environment, or session in the API",
     });
   }
   if (expires === undefined) return { id, secret, session };

@@ -27,8 +27,7 @@ export function readKeyFile(
 ): S3Keys {
   const text = read(file);
   const lines = parseValueLines(text).map(line => line.text);
-  const isJson = text.trimStart().startsWith('{');
-  const settings = isJson
+  const settings = text.trimStart().startsWith('{')
     ? jsonSettings(file, text)
     : (csvSettings(lines) ?? profileLines(file, lines, profile).map(parseSetting));
   const found: Partial<Record<CredentialField, string>> = {};
@@ -40,9 +39,7 @@ export function readKeyFile(
       hint: 'keep one set of credentials in the file, or put each set in its own [profile]',
     });
   }
-  // EC2 and ECS roles call the session token "Token". In other formats, that name may belong to another program.
-  const session = found.session ?? (isJson ? settings.find(([name]) => name === 'Token')?.[1] : undefined);
-  if (found.id !== undefined && found.secret !== undefined) return validateCredentials({ ...found, session }, file);
+  if (found.id !== undefined && found.secret !== undefined) return validateCredentials(found, file);
   const [id = '', secret = ''] = lines.map(withoutQuotes);
   // Accept the two-line format (key id, then secret) only if the first line does not look like a setting.
   const isBare =
@@ -70,12 +67,22 @@ export function readToken(file: string, read: CredentialReader = readCredentialF
 function jsonSettings(file: string, text: string): Setting[] {
   const settings: Setting[] = [];
   try {
-    JSON.parse(text, (name, value: unknown) => void (typeof value === 'string' && settings.push([name, value.trim()])));
+    JSON.parse(text, function (this: object, name, value: unknown) {
+      if (typeof value !== 'string') return value;
+      settings.push([name === 'Token' && isRoleCredentials(this) ? 'SessionToken' : name, value.trim()]);
+      return value;
+    });
   } catch {
     // Omit the parser's error, because its message could quote a key from the file.
     throw new DqliteError('CONFIGURATION', `${file} is not valid JSON`);
   }
   return settings;
+}
+
+/** EC2 and ECS roles call the session token "Token". Away from the access key, that name may belong to another program. */
+function isRoleCredentials(object: object): boolean {
+  const fields = Object.keys(object).map(fieldOf);
+  return fields.includes('id') && !fields.includes('session');
 }
 
 /** Parses the CSV file that the AWS console exports, even if a spreadsheet has saved it again. */

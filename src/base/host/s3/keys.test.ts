@@ -60,6 +60,9 @@ test("reads the session token of a role's credentials, and rejects a temporary k
   assert.equal(sessionIn(JSON.stringify({ ...role, Token: 'role' })), 'role');
   assert.equal(sessionIn(JSON.stringify({ ...role, Token: 'other', SessionToken: 'session' })), 'session');
   assert.equal(sessionIn('AWS_ACCESS_KEY_ID=ASIAPACIFIC\nAWS_SECRET_ACCESS_KEY=secret\nToken=other\n'), undefined);
+  const Vault = { Token: 'other' };
+  assert.equal(sessionIn(JSON.stringify({ Vault, S3: { ...role, Token: 'role' } })), 'role');
+  assert.equal(sessionIn(JSON.stringify({ Vault, S3: { ...role, AccessKeyId: 'AKIA' } })), undefined);
   assert.throws(() => sessionIn(JSON.stringify(role)), { code: 'CONFIGURATION', message: /has no session token/ });
 });
 
