@@ -2,6 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { foldCase, quoteText } from '../../base/sql/quote.ts';
+import { statementWords } from '../../base/sql/words.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
 import { effectsOf, type SqlEffect } from './effects.ts';
@@ -61,9 +62,12 @@ function rebuildsOf(before: SchemaState, statements: readonly MigrationStatement
     return [table, renames.reduce((name, { target, rest }) => (target === name ? rest[2]!.name : name), table)];
   };
   const expected = new Map(before.triggers);
-  for (const { verb, target = '', rest } of effectsMatching(statements, /^(?:CREATE|DROP) TRIGGER\b/)) {
+  for (const { text } of statements.filter(({ head }) => /^(?:CREATE|DROP) TRIGGER\b/.test(head))) {
+    const { verb, target = '', rest } = effectsOf(text)[0]!;
+    // CREATE TRIGGER IF NOT EXISTS may leave the trigger on its old table.
+    const mayBeIgnored = expected.has(target) && statementWords(text)[2]?.keyword === 'if';
     if (verb === 'drop') expected.delete(target);
-    else expected.set(target, { name: target, table: triggerTable(rest) });
+    else if (!mayBeIgnored) expected.set(target, { name: target, table: triggerTable(rest) });
   }
   const triggers = [...expected.values()].filter(({ table }) => replacedTables.has(foldCase(table)));
   return { successorsOf, triggers };

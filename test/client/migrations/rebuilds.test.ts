@@ -47,7 +47,11 @@ const CASES: Readonly<Record<string, readonly [sql: string, losses: readonly str
   ],
   'a rebuild whose CREATE TRIGGER has no effect': [
     `ALTER TABLE ticket RENAME TO old; ${table('ticket')} ${TRIGGER.replace('Added', 'IF NOT EXISTS Added')} DROP TABLE old;`,
-    ['trigger added', 'counter from 2 to 0'],
+    ['trigger Added', 'counter from 2 to 0'],
+  ],
+  'a rebuild after an ignored CREATE TRIGGER on another table': [
+    `CREATE TABLE other (a); ${TRIGGER.replace('Added', 'IF NOT EXISTS Added').replace('Ticket', 'other')} ${rebuild('ticket')}`,
+    BOTH,
   ],
   'a replaced view': [`DROP VIEW recent; ${VIEW}`, ['trigger edited']],
   'a rebuild after DROP TRIGGER': [
