@@ -63,7 +63,7 @@ wait_until_ready() {
     now=$(date +%s)
     if [ "$code" -eq 0 ]; then
       healthy_since=${healthy_since:-$now}
-      [ $((now - healthy_since)) -lt "$settle_seconds" ] || return 0
+      if [ $((now - healthy_since)) -ge "$settle_seconds" ]; then return 0; fi
     # 2: the command line is invalid. 127: the command does not exist.
     elif [ "$code" -eq 2 ] || [ "$code" -eq 127 ] || [ "$now" -ge "$deadline" ]; then
       give_up 'The cluster is not ready' 1
