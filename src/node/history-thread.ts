@@ -20,7 +20,6 @@ import type { HistoryCaller, HistoryReader } from './http/index.ts';
 /** The worker's module. It is referenced by URL instead of imported, because it imports the node's code. */
 const WORKER_PROGRAM = {
   module: new URL('../recovery/point-in-time/restore-point-program.js', import.meta.url).href,
-  isBackground: true,
   borrowsDirectories: true,
 };
 

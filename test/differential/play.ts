@@ -75,6 +75,7 @@ class Player {
     for (const unit of this.#workload.tunings()) await this.#unit(withFlushes(unit));
     for (const step of this.#workload.violations()) await this.#autocommit(step);
     for (const unit of this.#workload.largeRows()) await this.#unit(withFlushes(unit));
+    for (const step of this.#workload.largeResults()) await this.#autocommit(step);
     const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);

@@ -165,6 +165,16 @@ export class Workload {
     ];
   }
 
+  /** Returns reads that a runner sends in batches of chunks: with a row that fits no batch, and with an error after many rows. */
+  largeResults(): Step[] {
+    const rows = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 300)';
+    const text = (size: string): string => `printf('%d %.*c', n, ${size}, 'x')`;
+    return [
+      special(`${rows} SELECT n, ${text('iif(n = 200 + ? % 50, 600000, 2000)')} AS v FROM s`, this.#n()),
+      special(`${rows} SELECT n, iif(n < 290, ${text('2000')}, json('{' || n)) AS v FROM s`),
+    ];
+  }
+
   /** Returns units that edit `sqlite_schema`, and then depend on the edits. */
   schemaEdits(): Unit[] {
     const n = this.#n;

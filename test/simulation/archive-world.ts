@@ -228,7 +228,13 @@ function inlineThreads(): Threads {
     start: (program, handlers) => {
       const port = { post: (message: unknown): void => queueMicrotask(() => handlers.received(message)) };
       const receive = program.main!(port, undefined as never);
-      return { id: 0, post: receive, computedMs: () => 0, stop: () => queueMicrotask(() => handlers.ended(undefined)) };
+      return {
+        id: 0,
+        post: receive,
+        lowerPriority: () => false,
+        computedMs: () => 0,
+        stop: () => queueMicrotask(() => handlers.ended(undefined)),
+      };
     },
   };
 }

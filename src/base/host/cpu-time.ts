@@ -1,6 +1,7 @@
-/** Per-thread CPU time, which only Linux provides. */
+/** Per-thread CPU time and priority, which only Linux provides. */
 
 import { readFileSync, readlinkSync } from 'node:fs';
+import os from 'node:os';
 import { realClock } from './real-clock.ts';
 
 /** The thread id that is used when a thread's CPU time is unavailable. */
@@ -14,6 +15,20 @@ export function cpuTimeMs(thread: number): number {
     return Number.parseInt(readFileSync(`/proc/self/task/${thread}/schedstat`, 'latin1'), 10) / 1e6;
   } catch {
     return 0;
+  }
+}
+
+/** This many nice levels cut a thread's share to a tenth. The lowest priority would starve it on a busy machine. */
+const NICE_INCREMENT = 10;
+
+/** Implements `Thread.lowerPriority`. */
+export function lowerPriority(thread: number): boolean {
+  if (thread === UNKNOWN_THREAD) return false;
+  try {
+    os.setPriority(thread, Math.min(os.getPriority(thread) + NICE_INCREMENT, os.constants.priority.PRIORITY_LOW));
+    return true;
+  } catch {
+    return false; // The system forbids it, or the thread has exited.
   }
 }
 

@@ -1,6 +1,5 @@
 /** The startup code of each thread: loads the thread's program and passes messages to it. */
 
-import os from 'node:os';
 import { parentPort, workerData } from 'node:worker_threads';
 import { useEnvOf } from './application-env.ts';
 import { DqliteError } from '../lib/errors.ts';
@@ -9,7 +8,8 @@ import { adoptRelease, checkInstallation } from './installation.ts';
 import { useSharedDirectories } from './shared-directories.ts';
 import { nodejsHost } from './node.ts';
 import { setDirectoryOpener } from './objects.ts';
-import { UNKNOWN_THREAD, currentOsThreadId } from './cpu-time.ts';
+import { currentOsThreadId, lowerPriority } from './cpu-time.ts';
+import { markAsWorker } from './thread-pool.ts';
 import type { ThreadStartData } from './threads.ts';
 import type { ThreadMain } from './types.ts';
 
@@ -38,20 +38,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
   const thread = currentOsThreadId();
   Atomics.store(osThreadId, 0, thread);
   flushCompileCache();
-  // Load at normal priority, because a short read may be waiting for this thread while long ones occupy the cores.
-  if (isBackground && thread !== UNKNOWN_THREAD) lowerPriority(thread);
+  markAsWorker();
+  if (isBackground) lowerPriority(thread);
   // Messages that arrived while the module was loading stay queued until there is a listener.
   port.on('message', main({ post: (message, transferred) => port.postMessage(message, transferred) }, nodejsHost()));
-}
-
-/**
- * Lowers a thread's scheduling weight to a tenth of the default. It avoids the lowest priority, which would starve the
- * thread on a busy machine. Only Linux has per-thread priorities.
- */
-function lowerPriority(thread: number): void {
-  try {
-    os.setPriority(thread, os.constants.priority.PRIORITY_BELOW_NORMAL);
-  } catch {
-    // Where the system forbids it, the thread keeps its priority.
-  }
 }

@@ -1,9 +1,9 @@
 /** Rations and observes libuv's thread pool, which the logs of a process share with background reads and the application. */
 
 import { randomFill } from 'node:crypto';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
-import { currentOsThreadId } from './cpu-time.ts';
+import { currentOsThreadId, UNKNOWN_THREAD } from './cpu-time.ts';
 import { realClock } from './real-clock.ts';
 import type { ReadPermits, ThreadPoolState } from './types.ts';
 
@@ -15,8 +15,7 @@ const PERMITS_KEY = 'dqlite-node:read-permits';
 /** The pool counts as full if an empty job takes this long, and for `SAMPLE_LIFE_MS` after that job. */
 const FULL_WAIT_MS = 50;
 const SAMPLE_LIFE_MS = 1000;
-/** The position of the nice value in /proc/PID/stat, counted from the state. */
-const NICE_FIELD = 16;
+const WORKER_NAME = 'dqlite-node';
 
 /** Returns the permits of this process. Threads that this thread starts afterwards share them. */
 export function processReadPermits(): ReadPermits {
@@ -75,19 +74,29 @@ export function sampleThreadPool(): ThreadPoolState {
   return isPoolComputing() ? 'computing' : 'full';
 }
 
+/** Names this worker thread, so that `sampleThreadPool` does not mistake it for one of the pool. Newer Node.js does so too. */
+export function markAsWorker(): void {
+  if (currentOsThreadId() === UNKNOWN_THREAD) return;
+  try {
+    writeFileSync('/proc/thread-self/comm', WORKER_NAME);
+  } catch {
+    // /proc is read-only.
+  }
+}
+
 /** Returns whether Linux shows enough runnable threads to fill the pool, and none that waits for a disk. */
 function isPoolComputing(): boolean {
   try {
     const threads = readdirSync('/proc/self/task').map(id => {
       const stat = readFileSync(`/proc/self/task/${id}/stat`, 'latin1');
-      const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-      return { id: Number(id), isNamed: stat.includes('(libuv-worker)'), state: fields[0], nice: fields[NICE_FIELD] };
+      const nameEnd = stat.lastIndexOf(')');
+      return { id: Number(id), name: stat.slice(stat.indexOf('(') + 1, nameEnd), state: stat[nameEnd + 2] };
     });
-    const named = threads.filter(({ isNamed }) => isNamed);
-    // Older versions of libuv do not name their threads. Rule out the event loops, and the runners by their low priority.
+    const named = threads.filter(({ name }) => name === 'libuv-worker');
+    // Older versions of libuv do not name their threads. Rule out the event loops and the runners.
     const loops = [process.pid, currentOsThreadId()];
     const pool =
-      named.length > 0 ? named : threads.filter(({ id, nice }) => !loops.includes(id) && nice === threads[0]!.nice);
+      named.length > 0 ? named : threads.filter(({ id, name }) => !loops.includes(id) && name !== WORKER_NAME);
     return pool.every(({ state }) => state !== 'D') && pool.filter(({ state }) => state === 'R').length >= poolSize();
   } catch {
     return false; // The system has no /proc, or a thread has just exited.

@@ -9,7 +9,7 @@ import { isError, DqliteError, messageOf } from '../lib/errors.ts';
 import type { Environment } from '../lib/environment.ts';
 import { applicationEnv } from './application-env.ts';
 import { shareDirectories } from './shared-directories.ts';
-import { cpuTimeMs } from './cpu-time.ts';
+import { cpuTimeMs, lowerPriority } from './cpu-time.ts';
 import { checkWorkingDirectory, watchReadable } from './file-checks.ts';
 import { checkInstallation, checkInstalledVersion, runningRelease, watchInstallation } from './installation.ts';
 import type { RunningRelease } from './installation.ts';
@@ -112,6 +112,7 @@ export class NodejsThreads implements Threads {
         void worker.terminate();
       },
       computedMs: () => cpuTimeMs(Atomics.load(osThreadId, 0)),
+      lowerPriority: () => lowerPriority(Atomics.load(osThreadId, 0)),
     };
   }
 }

@@ -400,7 +400,7 @@ export interface ThreadProgram {
   readonly module: string;
   /** The module's `main` function, which the single-threaded simulator calls directly. */
   readonly main?: ThreadMain;
-  /** Whether the thread gets a low priority. Linux only. */
+  /** Whether the thread lowers its priority once it has loaded its code. See `Thread.lowerPriority`. */
   readonly isBackground?: boolean;
   /** Whether the thread gets a small young generation. That saves memory if its objects are short-lived. */
   readonly hasSmallHeap?: boolean;
@@ -428,6 +428,8 @@ export interface Thread extends ThreadPort {
   readonly id: number;
   /** Returns the thread's CPU time, like `ThreadHost.computedMs`. Only differences are meaningful. */
   computedMs(): number;
+  /** Lowers the thread's priority for good. Returns false if it is still starting, or the system has no such priorities. */
+  lowerPriority(): boolean;
   /** Terminates the thread even if it is busy. `ended` is called once it has exited. */
   stop(): void;
 }

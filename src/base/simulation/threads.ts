@@ -73,6 +73,7 @@ export class SimulatedThreads implements Threads {
         });
       },
       computedMs: () => this.#clock.monotonicMs(),
+      lowerPriority: () => true,
       stop: () => {
         if (isStopped) return;
         isStopped = true;

@@ -9,6 +9,7 @@
 import { assert } from '../../base/lib/assert.ts';
 import { ImageNodes, NO_NODE, VersionPin } from './nodes.ts';
 import { COLD_IMAGE } from './page-pool.ts';
+import type { PageImages } from './shared-version.ts';
 import type { PageSlabs } from './slabs.ts';
 
 /** How many of a released pin's images are freed or passed to an older pin at once. `recycle` handles the rest. */
@@ -57,6 +58,11 @@ export class ImageChains {
     let node = head;
     while (node !== NO_NODE && nodes.version[node]! > version) node = nodes.older[node]!;
     return node === NO_NODE || nodes.end[node]! <= version ? NO_NODE : node;
+  }
+
+  /** Like `imagesAt`, without a copy. The view is valid until the next change. */
+  viewAt(version: number): PageImages {
+    return { size: this.#heads.size, keys: () => this.#heads.keys(), get: page => this.imageAt(page, version) };
   }
 
   /** Returns all images of a pinned version, by page. */

@@ -271,8 +271,8 @@ export class PageStore implements SqlitePages {
       return base;
     };
     const share = (changes?: WriteSet): SharedVersion => {
-      retainBase();
-      return shareVersion(this.pool, version, changes?.preview() ?? this.pagesAt(version));
+      const pages = { size: this.sizeAt(version), images: this.#images.viewAt(version), stored: retainBase() };
+      return shareVersion(this.pool, version, changes?.preview() ?? pages);
     };
     const release = (): void => {
       this.#holds.delete(pins);

@@ -104,7 +104,8 @@ export class Archiver {
     this.#violations = new InvariantViolations(options);
     this.#lag = new ArchiveLag(options);
     this.#backlog = new ArchiveBacklog(options);
-    this.#packer = new PackerThread(options.threads);
+    // A shutdown and an erasure wait for the log chunks, and so do writes on a full disk.
+    this.#packer = new PackerThread(options.threads, { isBackground: false });
     this.#timestamps = new CommitTimestamps(options.node.log.lastIndex);
     this.#memberFormats = new MemberFormats(options.node);
     this.#deputy = new ArchiveDeputy(options, this.#memberFormats, () => this.#wake());

@@ -1,4 +1,4 @@
-/** The thread that runs the archive's `PackerJobs`. It runs at low priority, so that client requests take precedence. */
+/** The thread that runs the archive's `PackerJobs`. */
 
 import { freeBuffers, findLargeBuffers, Rpc, type ThreadMain } from '../../base/host/index.ts';
 import { PackerJobs } from './jobs.ts';

@@ -1,7 +1,7 @@
-/** Runs the archive's `PackerJobs` in order on a background thread, which starts with the first job. */
+/** Runs the archive's `PackerJobs` in order on a worker thread, which starts with the first job. */
 
 import { findLargeBuffers, Rpc } from '../../base/host/index.ts';
-import type { Thread, Threads } from '../../base/host/types.ts';
+import type { Thread, ThreadProgram, Threads } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { inThreadRunner, type RunJob, type PackerJobs } from './jobs.ts';
 import { main } from './pack-program.ts';
@@ -9,20 +9,22 @@ import { main } from './pack-program.ts';
 const PROGRAM = {
   module: new URL('./pack-program.js', import.meta.url).href,
   main,
-  isBackground: true,
   hasSmallHeap: true,
 };
 
 export class PackerThread {
   readonly #threads: Threads;
+  readonly #program: ThreadProgram;
   readonly #rpc = new Rpc<PackerJobs>({ post: (...message) => this.#start().post(...message) }, findLargeBuffers);
   readonly #runLocally = inThreadRunner();
   #thread: Thread | undefined = undefined;
   #isWarmedUp = false;
   #isClosed = false;
 
-  constructor(threads: Threads) {
+  /** A background thread has a low priority, so no request may wait for it. */
+  constructor(threads: Threads, { isBackground }: { readonly isBackground: boolean }) {
     this.#threads = threads;
+    this.#program = { ...PROGRAM, isBackground };
   }
 
   readonly run: RunJob = (name, ...parameters) =>
@@ -31,7 +33,7 @@ export class PackerThread {
       throw error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error));
     }) as never;
 
-  /** Like `run`, for stateless jobs only. Small jobs run on the calling thread: a busy machine can stall the worker for a second. */
+  /** Like `run`, for stateless jobs only. Small jobs run on the calling thread: they take less time than waking the worker. */
   readonly runInlineIfSmall: RunJob = (name, ...parameters) =>
     (findLargeBuffers(parameters).length === 0 ? this.#runLocally : this.run)(name, ...parameters);
 
@@ -49,7 +51,7 @@ export class PackerThread {
   /** Returns the thread, and starts it if it is not running. Throws DqliteError CLOSED after `close`. */
   #start(): Thread {
     if (this.#isClosed) throw workerExitedError('it was stopped');
-    return (this.#thread ??= this.#threads.start(PROGRAM, {
+    return (this.#thread ??= this.#threads.start(this.#program, {
       received: this.#rpc.receive,
       ended: error => {
         this.#thread = undefined;

@@ -18,7 +18,7 @@ export type FromQueryThread =
   | PageRequest
   | StreamMessage;
 
-const RUNNER_PROGRAM = { module: new URL('./query-runner-program.js', import.meta.url).href, isBackground: true };
+const RUNNER_PROGRAM = { module: new URL('./query-runner-program.js', import.meta.url).href };
 
 /**
  * Only this much of each wait for pages counts toward statement time limits, so a slow archive does not make statements

@@ -7,6 +7,8 @@ import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { DatabaseImage } from '../../../src/core/engine/database/database-image.ts';
+import { ReadRunner } from '../../../src/core/engine/runners/read-runner.ts';
+import type { ReadRunners } from '../../../src/core/engine/runners/read-runners.ts';
 import type { EngineOptions } from '../../../src/core/engine/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 import { trackRunnerReads } from '../../support/engine/runner-reads.ts';
@@ -222,12 +224,73 @@ test('the pool continues with its threads if the system refuses another', async 
   assert.equal(reads.world.engine.readRunners!.isAvailable, true);
 });
 
+/** Returns the runners that have a low priority and have not stopped. */
+function trackLowered(t: TestContext): () => ReadRunner[] {
+  const lower = t.mock.method(ReadRunner.prototype, 'lowerPriority');
+  return () => lower.mock.calls.map(call => call.this as ReadRunner).filter(({ isStopped }) => !isStopped);
+}
+
+test('a read lowers the priority of its thread after a second, and the thread stops when the read ends', async t => {
+  const reads = await Reads.start(t);
+  const lowered = trackLowered(t);
+  const client = reads.send(aggregate(2000));
+  reads.pass(900);
+  assert.equal(lowered().length, 0);
+  reads.pass(700);
+  assert.equal(lowered().length, 1);
+  reads.result(client, 1000);
+  assert.equal(lowered().length, 0);
+  reads.result(reads.send(aggregate(20)), 50);
+});
+
+test('a read under the write lock keeps its priority, and avoids threads with a low one', async t => {
+  const reads = await Reads.start(t);
+  const lowered = trackLowered(t);
+  const holder = reads.world.connect('x');
+  reads.world.exec(holder, 'CREATE TABLE t (a)');
+  reads.world.exec(holder, 'BEGIN IMMEDIATE');
+  holder.query(aggregate(2000));
+  reads.pass(1800);
+  assert.equal(lowered().length, 0);
+  reads.result(holder, 1000);
+
+  const others = [1500, 5000].map(ms => reads.send(aggregate(ms), 'y'));
+  reads.pass(700);
+  holder.query(aggregate(1500));
+  reads.result(others[0]!, 1500);
+  reads.pass(1400);
+  assert.equal(lowered().length, 1, 'only the thread of the other database');
+  reads.result(holder, 1000);
+});
+
+test('slow clients of long results leave the short lanes their threads', async t => {
+  const reads = await Reads.start(t);
+  const lowered = trackLowered(t);
+  const slow = upTo(6).map(() => {
+    const client = reads.send(`SELECT (${aggregate(1300)}), 0, 0 UNION ALL SELECT * FROM (${stream(60, 0)})`);
+    client.pendingBytes = 1_000_000;
+    reads.pass(1800);
+    return client;
+  });
+  assert.equal(lowered().length, 2);
+  reads.sendLong(2);
+  reads.pass(1500);
+  // The first pair starts the threads.
+  for (const client of [reads.send(aggregate(201)), reads.send(aggregate(2))]) reads.result(client, 600);
+  const short = [reads.send(aggregate(200)), reads.send(aggregate(1))];
+  reads.result(short[1]!, 100);
+  reads.result(short[0]!, 300);
+  for (const client of slow) client.drain();
+  for (const client of slow) assert.deepEqual(reads.result(client, 20_000).slice(1), upTo(60));
+});
+
 for (const seed of seeds(2)) {
   test(`random reads return their rows amid preemptions, slow clients and disconnects (seed ${seed})`, async t => {
     const random = new SeededRandom(seed);
     const reads = await Reads.start(t);
     const { engine, threads } = reads.world;
     const open = trackRunnerReads(t, engine);
+    const lowered = trackLowered(t);
     const expected = new Map<EngineClient, number[]>();
     for (let step = 0; step < 40; step++) {
       const rows = random.pick([1, 1, 30, 120]);
@@ -241,12 +304,14 @@ for (const seed of seeds(2)) {
         other.close();
         expected.delete(other);
       } else other.drain();
-      assert.ok(threads.startedCount - threads.stoppedCount <= 5, 'two shared and three reserved threads');
+      const normal = threads.startedCount - threads.stoppedCount - lowered().length;
+      assert.ok(normal <= 5 && lowered().length <= 2, 'two shared and three reserved threads, and two lowered ones');
     }
     for (const client of expected.keys()) client.drain();
     for (const [client, rows] of expected) assert.deepEqual(reads.result(client, 30_000), rows);
     reads.pass(1000);
     assert.equal(open.size, 0, 'all versions are released');
+    assert.equal((engine.readRunners as ReadRunners).batchBuffers.inUse, 0);
     reads.world.clock.pass(61_000);
     assert.equal(threads.stoppedCount, threads.startedCount, 'idle threads stop');
   });

@@ -40,6 +40,8 @@ export interface ReadStatement {
   readonly cached: boolean;
   /** Whether the statement starts directly on a runner, because it was slow last time or `needsRunner` is set. */
   isLong: boolean;
+  /** Whether its last result on a runner was large. The main thread then gives up early, but still serves lookups. */
+  isLarge: boolean;
   /** How many executions in a row have moved to a runner. */
   movesInARow: number;
   /**
@@ -127,7 +129,13 @@ export class ReadConnection {
     const cached = this.#cache.isCacheable(key) && (statement.sqlFlags & STMT_INTEGRITY_CHECK) === 0;
     const encoder = new RowEncoder(statement, this.#maxRowBytes);
     const needsRunner = (statement.sqlFlags & STMT_NEEDS_RUNNER) !== 0;
-    const limits = { isLong: needsRunner, movesInARow: 0, needsRunner, maxValueBytes: maxValueBytesOf(statement) };
+    const limits = {
+      isLong: needsRunner,
+      isLarge: false,
+      movesInARow: 0,
+      needsRunner,
+      maxValueBytes: maxValueBytesOf(statement),
+    };
     const read: ReadStatement = { reader: this, statement, encoder, key, tail, cached, ...limits };
     if (cached) this.#cache.set(key, read);
     return { kind: 'read', read };

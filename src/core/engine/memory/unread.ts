@@ -38,7 +38,7 @@ export class UnreadResponse {
 }
 
 export class UnreadResponses {
-  readonly #limitBytes: number;
+  readonly limitBytes: number;
   readonly #clock: Clock;
   readonly #logger: Logger;
   #bytes = 0;
@@ -46,7 +46,7 @@ export class UnreadResponses {
   readonly #responses = new Set<UnreadResponse>();
 
   constructor(limitBytes: number, clock: Clock, logger: Logger) {
-    this.#limitBytes = limitBytes;
+    this.limitBytes = limitBytes;
     this.#clock = clock;
     this.#logger = logger;
   }
@@ -56,7 +56,7 @@ export class UnreadResponses {
   }
 
   get isOverLimit(): boolean {
-    return this.#bytes > this.#limitBytes;
+    return this.#bytes > this.limitBytes;
   }
 
   /**
@@ -65,10 +65,10 @@ export class UnreadResponses {
    */
   admit(size: number, counted = 0): void {
     const others = this.#bytes - counted;
-    if (others + size <= this.#limitBytes) return;
-    this.#disconnectStalled(others + size - this.#limitBytes);
-    if (size <= SMALL_RESPONSE_BYTES || this.#bytes - counted + size <= this.#limitBytes) return;
-    const message = `unread responses would exceed ${this.#limitBytes} bytes (maxUnreadBytes): request less data at a time, or retry later`;
+    if (others + size <= this.limitBytes) return;
+    this.#disconnectStalled(others + size - this.limitBytes);
+    if (size <= SMALL_RESPONSE_BYTES || this.#bytes - counted + size <= this.limitBytes) return;
+    const message = `unread responses would exceed ${this.limitBytes} bytes (maxUnreadBytes): request less data at a time, or retry later`;
     throw new SqlError(SQLITE_NOMEM, message);
   }
 
@@ -79,7 +79,7 @@ export class UnreadResponses {
     if (size === 0) return;
     response.sinceMs = this.#clock.monotonicMs();
     this.#responses.add(response);
-    if (this.#bytes > this.#limitBytes) this.#disconnectStalled(this.#bytes - this.#limitBytes);
+    if (this.#bytes > this.limitBytes) this.#disconnectStalled(this.#bytes - this.limitBytes);
   }
 
   /** Disconnects clients until `excess` bytes are free, starting with the one that has stalled longest. */

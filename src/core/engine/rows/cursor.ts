@@ -38,6 +38,8 @@ export class RowCursor {
   #started = false;
   /** The number of rows written or skipped so far. */
   rows = 0;
+  /** The size of the rows that `tryFillAll` had written when it gave up. */
+  discardedBytes = 0;
   /** Whether a message ends early when the time slice runs out. If false, equal rows always encode to equal bytes. */
   splitsByTime = true;
   admitRow: RowAdmission | undefined = undefined;
@@ -72,7 +74,12 @@ export class RowCursor {
    * Writes the whole result, if it is small and takes less than `maxMs`. Otherwise writes nothing and returns false: the
    * statement must restart on a runner. Throws SqlError or SqliteCrashError.
    */
-  tryFillAll(writer: ByteWriter, maxMs: number, keepsTransaction: boolean): boolean {
+  tryFillAll(
+    writer: ByteWriter,
+    maxMs: number,
+    keepsTransaction: boolean,
+    maxBytes: number = MAX_MAIN_THREAD_BYTES,
+  ): boolean {
     const { sqlite } = this.statement.connection;
     const start = writer.offset;
     const timeoutScope = keepsTransaction ? 'nothing' : 'pages';
@@ -81,7 +88,7 @@ export class RowCursor {
       try {
         // Apply the size limit only from the second message on, because a single row may have any size.
         for (let messages = 1; !this.#writeMessage(writer, Infinity); messages++) {
-          if (messages > 1 && writer.offset - start >= MAX_MAIN_THREAD_BYTES) return false;
+          if (messages > 1 && writer.offset - start >= maxBytes) return false;
         }
       } catch (error) {
         if (error instanceof SqlError && sqlite.timedOut) return false;
@@ -90,8 +97,10 @@ export class RowCursor {
       return !sqlite.timedOut;
     };
     const isComplete = sqlite.run(() => sqlite.withTimeLimits(limits, readAll, this.statement));
-    if (!isComplete) writer.offset = start;
-    return isComplete;
+    if (isComplete) return true;
+    this.discardedBytes = writer.offset - start;
+    writer.offset = start;
+    return false;
   }
 
   restart(): void {

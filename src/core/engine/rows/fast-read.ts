@@ -30,7 +30,7 @@ export function maxValueBytesOf({ programSize }: SqlStatement): number {
 export function tryReadOnMainThread(
   cursor: RowCursor,
   writer: ByteWriter,
-  { maxMs, maxValueBytes, keepsTransaction = false }: Omit<RunnerFallback, 'run'>,
+  { maxMs, maxValueBytes, maxResultBytes, keepsTransaction = false }: Omit<RunnerFallback, 'run'>,
 ): boolean {
   if (maxMs === 0) return false;
   const { statement } = cursor;
@@ -39,7 +39,7 @@ export function tryReadOnMainThread(
   const attempt = (maxBytes: number): boolean | undefined => {
     connection.limitValueSize(maxBytes);
     try {
-      return cursor.tryFillAll(writer, maxMs, keepsTransaction);
+      return cursor.tryFillAll(writer, maxMs, keepsTransaction, maxResultBytes);
     } catch (error) {
       if (!(error instanceof SqlError) || error.code !== SQLITE_TOOBIG) throw error;
       writer.offset = start;
@@ -67,6 +67,8 @@ export interface RunnerFallback {
   readonly maxMs: number;
   /** The size limit in bytes for values that the read handles on the main thread. */
   readonly maxValueBytes: number;
+  /** The size limit for the result on the main thread. The default is `MAX_MAIN_THREAD_BYTES`. */
+  readonly maxResultBytes?: number;
   /** Whether the statement is part of a transaction, which must stay open if the statement is stopped. */
   readonly keepsTransaction?: boolean;
   /** Restarts the read on a runner. */

@@ -28,6 +28,9 @@ export const MAX_AGE_MS: Readonly<Record<Lane, number>> = {
   long: Infinity,
 };
 
+/** The age at which a read lowers the priority of its thread (design rules, "Thread priorities"). */
+export const LOW_PRIORITY_AFTER_MS = 1000;
+
 const MIN_SHARED_THREADS = 2;
 
 /** Returns the lanes in which a read may run. `lastRunMs` is the duration of its statement's last run, if that was short. */

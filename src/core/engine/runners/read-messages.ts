@@ -11,7 +11,7 @@ import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonFormat } from '../rows/form.ts';
 import type { ScanEvidence } from '../statistics/index-advice.ts';
 
-/** About how many bytes of rows a runner sends at a time. */
+/** About how many bytes of rows a client gets at a time. */
 export const CHUNK_SIZE: number = 64 * 1024;
 
 /**
@@ -43,6 +43,8 @@ export interface ReadJob {
   readonly usedParameters?: number;
   /** A limit for this read's rows that is lower than the node's `maxRowBytes`. */
   readonly maxRowBytes?: number;
+  /** Whether the client holds the write lock, so that writers wait for this read. */
+  readonly holdsWriteLock?: boolean;
   /** Whether the runner records what the query reads, and sends it as `dependencies` with the last chunk. */
   readonly recordsReads?: boolean;
   /** Whether the statement checks an uploaded file. A compile error is then reported as SQLITE_NOTADB or SQLITE_CORRUPT. */
@@ -79,6 +81,18 @@ export interface SpillOptions {
   readonly afterBytes: number;
 }
 
+/** Lets a runner produce chunks until it has `maxBytes`. The buffer moves to the runner, and back with its reply. */
+export interface BatchRequest {
+  readonly buffer: ArrayBuffer;
+  readonly maxBytes: number;
+}
+
+/** Consecutive chunks in one buffer. `ends` has the offset at which each one ends. */
+export interface ChunkBatch {
+  readonly buffer: ArrayBuffer;
+  readonly ends: number[];
+}
+
 export type ToReadRunner =
   | {
       readonly kind: 'begin';
@@ -88,7 +102,13 @@ export type ToReadRunner =
       readonly control: BigInt64Array;
     }
   /** Requests the next chunk of a result. The first request includes `start`. */
-  | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start?: ReadStart | undefined }
+  | {
+      readonly kind: 'run';
+      readonly job: number;
+      readonly maxMs: number;
+      readonly start?: ReadStart | undefined;
+      readonly batch?: BatchRequest | undefined;
+    }
   /** The client wants no more rows. */
   | { readonly kind: 'drop'; readonly job: number }
   | { readonly kind: 'closeIdle'; readonly databaseKey: string };
@@ -111,6 +131,8 @@ export interface SqliteCrashMessage {
 }
 
 interface ReadProgress {
+  /** The chunks that precede `bytes`. Set if the request had a buffer. */
+  readonly batch?: ChunkBatch | undefined;
   /** Complete messages. After a failure, those that precede it. */
   readonly bytes: Uint8Array;
   /** The number of rows so far, including skipped ones. */

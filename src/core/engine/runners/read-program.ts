@@ -24,15 +24,18 @@ import { explain, EXPLAIN_TIMEOUT_MS } from '../statistics/index-advice.ts';
 import { compile } from '../text/compile.ts';
 import { readWriter, RowCursor } from '../rows/cursor.ts';
 import { ZERO_COUNTERS } from '../rows/run-statement.ts';
+import { SLICE_MS } from '../options.ts';
 import { IdleConnections, reuseKeyOf } from './idle-connections.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { TIME_LIMIT_ADVICE } from './time-limit.ts';
 import { LONG_READ_MS } from './read-lanes.ts';
-import { CHUNK_SIZE } from './read-messages.ts';
+import { CHUNK_SIZE, type BatchRequest, type ChunkBatch } from './read-messages.ts';
 import type { SqliteCrashMessage, FromReadRunner, ReadOutcome, ReadStart, ToReadRunner } from './read-messages.ts';
 
 /** The size up to which a read with random numbers holds back its first chunk. */
 const MAX_FIRST_CHUNK_BYTES = 16 * CHUNK_SIZE;
+/** A batch gets no further chunk after this time, so that other reads wait hardly longer than for a single chunk. */
+const BATCH_MS = SLICE_MS / 2;
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -43,6 +46,8 @@ export const main: ThreadMain = (port, host) => {
     else program.receive(request);
   };
 };
+
+type OpenBatch = BatchRequest & ChunkBatch;
 
 interface RunningRead {
   readonly job: ReadStart;
@@ -74,11 +79,12 @@ class ReadProgram {
   receive(request: Exclude<ToReadRunner, { kind: 'begin' }>): void {
     if (request.kind === 'closeIdle') return this.#sqlite.run(() => this.#idle.closeDatabase(request.databaseKey));
     const { job } = request;
+    const batch = request.kind === 'run' && request.batch !== undefined ? { ...request.batch, ends: [] } : undefined;
     try {
       if (request.kind === 'run' && request.start?.explains !== undefined) {
         this.#explain(job, Math.min(request.maxMs || Infinity, EXPLAIN_TIMEOUT_MS), request.start);
       } else if (request.kind === 'run') {
-        this.#sendNextChunk(job, request.maxMs, request.start);
+        this.#sendNextChunk(job, request.maxMs, request.start, batch);
       } else {
         this.#endJob(job);
       }
@@ -93,11 +99,11 @@ class ReadProgram {
       this.#endJob(job);
       const bytes = this.#takeChunk();
       const failure = failureOf(error, TIME_LIMIT_ADVICE);
-      this.#send({ kind: 'failed', bytes, rows: cursor?.rows ?? 0, work, ...failure }, [bytes.buffer as ArrayBuffer]);
+      this.#send({ kind: 'failed', batch, bytes, rows: cursor?.rows ?? 0, work, ...failure });
     }
   }
 
-  #sendNextChunk(number: number, maxMs: number, start: ReadStart | undefined): void {
+  #sendNextChunk(number: number, maxMs: number, start: ReadStart | undefined, batch: OpenBatch | undefined): void {
     const startMs = this.#clock.begin(number);
     if (start !== undefined) {
       this.#clock.wallMs = start.wallMs;
@@ -114,6 +120,11 @@ class ReadProgram {
     if (start !== undefined && connection.usesRandom) {
       while (!isLast && this.#isStillShort(startMs)) isLast = this.#fill(cursor, startMs, maxMs);
     }
+    if (batch !== undefined) {
+      while (this.#moveChunkTo(batch) && !isLast && this.#mayExtend(batch, startMs)) {
+        isLast = this.#fill(cursor, startMs, maxMs);
+      }
+    }
     const { rows } = cursor;
     const work = cursor.statement.takeCost();
     // After an interrupt or a timeout, SQLite may have ignored a failure and left the connection in an unknown state.
@@ -122,8 +133,7 @@ class ReadProgram {
     const computedMs = this.#clock.cpuTimeSince(startMs);
     const isRepeatable = !connection.usesRandom;
     const dependencies = isLast ? readSet?.dependencies : undefined;
-    const chunk = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies, work } as const;
-    this.#send(chunk, [bytes.buffer as ArrayBuffer]);
+    this.#send({ kind: 'piece', batch, bytes, rows, isLast, computedMs, isRepeatable, dependencies, work });
   }
 
   /** Appends rows to the chunk, within what remains of `maxMs` since `startMs`. Returns whether the result is complete. */
@@ -136,6 +146,21 @@ class ReadProgram {
 
   #isStillShort(startMs: number): boolean {
     return this.#writer.offset < MAX_FIRST_CHUNK_BYTES && this.#clock.monotonicMs() - startMs < LONG_READ_MS;
+  }
+
+  /** Returns false if the chunk does not fit. It then follows the batch. */
+  #moveChunkTo({ buffer, ends }: ChunkBatch): boolean {
+    const writer = this.#writer;
+    const start = ends.at(-1) ?? 0;
+    if (start + writer.offset > buffer.byteLength) return false;
+    new Uint8Array(buffer).set(writer.written(), start);
+    ends.push(start + writer.offset);
+    writer.clear();
+    return true;
+  }
+
+  #mayExtend({ ends, maxBytes }: OpenBatch, startMs: number): boolean {
+    return ends.at(-1)! < maxBytes && this.#clock.monotonicMs() - startMs < BATCH_MS;
   }
 
   #takeChunk(): Uint8Array {
@@ -221,9 +246,10 @@ class ReadProgram {
     });
   }
 
-  #send(outcome: ReadOutcome, transferred?: readonly ArrayBuffer[]): void {
+  #send(outcome: ReadOutcome): void {
+    const { bytes, batch } = outcome;
     const message: FromReadRunner = { ...outcome, memoryBytes: this.#sqlite.heap.bytes.length };
-    this.#port.post(message, transferred);
+    this.#port.post(message, [bytes.buffer as ArrayBuffer, ...(batch === undefined ? [] : [batch.buffer])]);
   }
 }
 

@@ -2,9 +2,10 @@
 
 import type { Threads } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
+import type { BatchBuffers } from '../memory/batch-buffers.ts';
 import { JobStopwatch } from './job-stopwatch.ts';
 import { LONG_READ_MS, runnerLimitsOf, type Lane } from './read-lanes.ts';
-import { errorOf, type FromReadRunner, type ReadReply, type ToReadRunner } from './read-messages.ts';
+import { CHUNK_SIZE, errorOf, type FromReadRunner, type ReadReply, type ToReadRunner } from './read-messages.ts';
 import { main } from './read-program.ts';
 import type { RunnerPool } from './runner-pool.ts';
 import { RunnerThread } from './runner-thread.ts';
@@ -14,7 +15,6 @@ import { timeLimitOf } from './time-limit.ts';
 const PROGRAM = {
   module: new URL('./read-program.js', import.meta.url).href,
   main,
-  isBackground: true,
   hasSmallHeap: true,
 };
 
@@ -24,6 +24,7 @@ const INTERRUPT_GRACE_MS = 50;
 const ELAPSED_TIME_WEIGHT = 0.1;
 
 interface Owner extends Pick<RunnerPool<ReadRunner>, 'clock' | 'options' | 'spill' | 'nextJobNumber'> {
+  readonly batchBuffers: BatchBuffers;
   scheduleChunk(read: ScheduledRead): void;
   /** Called repeatedly while a runner works on a slow chunk. */
   readAged(runner: ReadRunner, read: ScheduledRead): void;
@@ -48,6 +49,8 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   /** The databases to which the runner may have idle connections. */
   readonly #databaseKeys = new Set<string>();
   #stopwatch: JobStopwatch | undefined = undefined;
+  /** Whether the thread has one of the `batchBuffers`. */
+  #hasBuffer = false;
 
   constructor(threads: Threads, owner: Owner) {
     super(threads, PROGRAM, owner.clock);
@@ -61,9 +64,15 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     return this.running === undefined && !this.isStopped;
   }
 
+  /** A thread with a low priority serves neither short reads nor those that writers wait for. */
+  mayServe({ job }: ScheduledRead, lane: Lane): boolean {
+    return !this.hasLowPriority || (lane === 'long' && job.holdsWriteLock !== true);
+  }
+
   /** Asks the runner for the next chunk of a read. */
   run(read: ScheduledRead, lane: Lane): void {
     assert(this.running === undefined, 'a runner computes for one read at a time');
+    assert(this.mayServe(read, lane), 'a thread with a low priority serves only long reads without the write lock');
     this.running = read;
     this.lane = lane;
     const isNew = !this.jobs.has(read);
@@ -82,7 +91,10 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
       : undefined;
     this.#databaseKeys.add(databaseKey);
     read.meter?.runnerStarted();
-    this.post({ kind: 'run', job, maxMs, start });
+    const maxBytes = read.nextRequestBytes(this.#owner.clock.monotonicMs());
+    const buffer = maxBytes > CHUNK_SIZE ? this.#owner.batchBuffers.take() : undefined;
+    this.#hasBuffer = buffer !== undefined;
+    this.post({ kind: 'run', job, maxMs, start, batch: buffer && { buffer, maxBytes } }, buffer && [buffer]);
     this.startWatchdog(job, maxMs === 0 ? Infinity : maxMs);
     this.#startStopwatch(job, ({ cpuMs, elapsedMs }) => {
       this.chunkMs = Math.max(cpuMs, elapsedMs * ELAPSED_TIME_WEIGHT);
@@ -132,6 +144,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
 
   protected ended(error: Error | undefined): void {
     this.#stopwatch?.stop();
+    if (this.#hasBuffer) this.#owner.batchBuffers.release(undefined);
     this.#owner.runnerEnded(this, error);
   }
 
@@ -152,8 +165,16 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.stopWatchdog();
     this.#stopwatch?.stop();
     read.meter?.runnerReplied(message.work);
-    if (isInterrupted) this.#discardReply(read);
-    else this.#deliverReply(read, message);
+    this.#hasBuffer = false;
+    const { batchBuffers } = this.#owner;
+    const batch = message.batch && { ...message.batch, release: () => batchBuffers.release(message.batch!.buffer) };
+    if (isInterrupted) {
+      batch?.release();
+      this.#discardReply(read);
+    } else {
+      if (batch !== undefined) read.receivedBatch(batch);
+      this.#deliverReply(read, message);
+    }
   }
 
   /** Even a successful reply is unreliable after an interrupt, because SQLite ignores some of the failures that it causes. */

@@ -4,10 +4,20 @@ import type { Clock, Logger, Threads } from '../../../base/host/types.ts';
 import { MIB } from '../../../base/lib/bytes.ts';
 import { SLICE_MS, type EngineOptions } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
+import { BatchBuffers } from '../memory/batch-buffers.ts';
 import type { UnreadResponses } from '../memory/unread.ts';
 import { FairQueue } from './fair-queue.ts';
 import { ReadHistory } from './read-history.ts';
-import { hasRoom, LANES, lanesOf, MAX_AGE_MS, sharedThreadsOf, SHORT_LANES, type Lane } from './read-lanes.ts';
+import {
+  hasRoom,
+  LANES,
+  lanesOf,
+  LOW_PRIORITY_AFTER_MS,
+  MAX_AGE_MS,
+  sharedThreadsOf,
+  SHORT_LANES,
+  type Lane,
+} from './read-lanes.ts';
 import type { ReadJob } from './read-messages.ts';
 import { ReadRunner } from './read-runner.ts';
 import type { LongReadExecutor, PinnedVersion, ReadScheduler, RunnerRead } from './runner-read.ts';
@@ -29,6 +39,7 @@ const STANDBY_DISK_READS = 100;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ReadScheduler {
   readonly unread: UnreadResponses;
+  readonly batchBuffers: BatchBuffers;
   readonly #sharedThreads: number;
   /** The reads that wait for their next chunk. Each is in the queue of every lane that it may use. */
   readonly #queues = new Map(LANES.map(lane => [lane, new FairQueue<ScheduledRead>()]));
@@ -46,6 +57,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(threads, clock, options, logger);
     this.unread = unread;
+    this.batchBuffers = new BatchBuffers(unread);
     this.#sharedThreads = sharedThreadsOf(options, threads.cores ?? 1);
   }
 
@@ -82,6 +94,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     if (runner.chunkMs < SLICE_MS) return;
     if (read.ageMs >= MAX_AGE_MS[runner.lane]) this.#changeLane(runner, read);
     else if (runner.lane === 'long') this.#displaceIfNeeded();
+    this.#lowerPriorityIfDue(runner);
     this.#dispatch();
   }
 
@@ -91,10 +104,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   runnerReplied(runner: ReadRunner): void {
     const large = [...this.runners].filter(({ memoryBytes }) => memoryBytes > LARGE_MEMORY_BYTES);
-    if (runner.jobs.size === 0 && large.includes(runner) && large.length > this.#sharedThreads) {
-      this.runners.delete(runner);
-      runner.stop();
-    }
+    if (runner.jobs.size === 0 && large.includes(runner) && large.length > this.#sharedThreads) this.#retire(runner);
     this.#dispatch();
     if (this.#busyRunners.length === 0 || this.isClosed) this.#targetSize = 0;
     this.#grow();
@@ -161,12 +171,15 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     read.turnEndMs ??= read.computedMs + TURN_MS;
     if (read.computedMs >= read.turnEndMs || !this.#hasRoom('long')) return false;
     runner.run(read, 'long');
+    this.#lowerPriorityIfDue(runner);
     return true;
   }
 
   #dispatch(): void {
     if (this.isClosed) return;
     while (this.#lanesByPriority().some(lane => this.#serveQueue(lane)));
+    // New reads cannot use a thread with a low priority.
+    for (const runner of this.runners) if (runner.hasLowPriority && runner.jobs.size === 0) this.#retire(runner);
     this.updateIdleTimer(({ jobs }) => jobs.size === 0);
   }
 
@@ -182,23 +195,26 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const queue = this.#queues.get(lane)!;
     if (queue.isEmpty || !this.#hasRoom(lane)) return false;
     this.#ensureIdleRunners(1);
-    const idle = this.#bestIdleRunner();
-    if (idle === undefined) return false;
+    // Prefer a thread that already has a low priority, so that the read need not lower another.
+    const idle = [this.#bestIdleRunner(true), this.#bestIdleRunner(false)].filter(runner => runner !== undefined);
+    if (idle.length === 0) return false;
+    const idleFor = (read: ScheduledRead): ReadRunner | undefined => idle.find(runner => runner.mayServe(read, lane));
+    const mayRun = (read: ScheduledRead): boolean => this.#isReady(read, lane) && idleFor(read) !== undefined;
     const running = this.#busyRunners.filter(runner => runner.lane === lane).map(runner => runner.running!);
     const successor = this.#successor;
-    const isPromised = successor !== undefined && queue.has(successor) && this.#isReady(successor);
-    const read = queue.take(running, waiting => (isPromised ? waiting === successor : this.#isReady(waiting)));
+    const isPromised = successor !== undefined && queue.has(successor) && mayRun(successor);
+    const read = queue.take(running, waiting => (isPromised ? waiting === successor : mayRun(waiting)));
     if (read === undefined) return false;
     // Check the lane again, because the statement's history may have changed while the read waited.
-    if (this.#lanesOf(read).includes(lane)) this.#run(read, lane, idle);
+    if (this.#lanesOf(read).includes(lane)) this.#run(read, lane, idleFor(read)!);
     else this.#enqueue(read);
     return true;
   }
 
   /** A read waits for the runner that has its statement open, until the wait costs more than a restart elsewhere. */
-  #isReady(read: ScheduledRead): boolean {
+  #isReady(read: ScheduledRead, lane: Lane): boolean {
     const runner = this.#runnerOf(read);
-    if (runner?.running === undefined) return true;
+    if (runner?.running === undefined || !runner.mayServe(read, lane)) return true;
     return read.mayRestart && runner.chunkMs >= SLICE_MS + read.computedMs;
   }
 
@@ -206,9 +222,19 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     this.#dequeue(read);
     read.turnEndMs = undefined;
     const previous = this.#runnerOf(read);
-    if (previous?.running !== undefined) previous.closeStatement(read);
+    if (previous?.running !== undefined || previous?.mayServe(read, lane) === false) previous.closeStatement(read);
     const runner = this.#runnerOf(read) ?? idle;
     runner.run(read, lane);
+    this.#lowerPriorityIfDue(runner);
+  }
+
+  #lowerPriorityIfDue(runner: ReadRunner): void {
+    if (runner.hasLowPriority || runner.lane !== 'long' || (runner.running?.ageMs ?? 0) < LOW_PRIORITY_AFTER_MS) return;
+    if ([...runner.jobs.keys()].some(({ job }) => job.holdsWriteLock === true)) return;
+    // Each such thread lets the pool grow by one while it waits for a slow client, so their number needs a limit.
+    if ([...this.runners].filter(({ hasLowPriority }) => hasLowPriority).length < this.#sharedThreads) {
+      runner.lowerPriority();
+    }
   }
 
   // --- Displacement ---------------------------------------------------------------------------------------------
@@ -253,7 +279,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
       .get('long')!
       .peek(
         running,
-        read => (read.hasDisplaced || read.queuedAtMs <= overdueMs) && isEntitled(read) && this.#isReady(read),
+        read => (read.hasDisplaced || read.queuedAtMs <= overdueMs) && isEntitled(read) && this.#isReady(read, 'long'),
       );
   }
 
@@ -267,6 +293,11 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     if (!isFrequent || this.runners.size > 0 || !this.isAvailable || this.isClosed) return;
     this.#ensureIdleRunners(1);
     this.#dispatch();
+  }
+
+  override stopIdleThreads(): void {
+    super.stopIdleThreads();
+    this.batchBuffers.freeSpare();
   }
 
   protected override chooseKeptRunner(): ReadRunner | undefined {
@@ -283,23 +314,29 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     return undefined;
   }
 
-  /** Returns the idle runner with the fewest open statements. */
-  #bestIdleRunner(): ReadRunner | undefined {
+  #retire(runner: ReadRunner): void {
+    this.runners.delete(runner);
+    runner.stop();
+  }
+
+  /** Returns the idle runner of a priority with the fewest open statements. */
+  #bestIdleRunner(hasLowPriority: boolean): ReadRunner | undefined {
     // Skip threads that are still starting, because one that has started may be free much sooner.
     const hasAnyStarted = [...this.runners].some(({ hasReplied }) => hasReplied);
     let best: ReadRunner | undefined;
     for (const runner of this.runners) {
-      if (!runner.isIdle || (hasAnyStarted && !runner.hasReplied)) continue;
+      if (!runner.isIdle || runner.hasLowPriority !== hasLowPriority || (hasAnyStarted && !runner.hasReplied)) continue;
       if (best === undefined || runner.jobs.size < best.jobs.size) best = runner;
     }
     return best;
   }
 
-  /** Starts threads until `count` are idle or starting, as far as the pool may grow. */
+  /** Starts threads until `count` of normal priority are idle or starting, as far as the pool may grow. */
   #ensureIdleRunners(count: number): void {
     if (this.runners.size === 0) this.#systemThreadLimit = Infinity;
-    const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length, this.#systemThreadLimit);
-    this.#targetSize = Math.min(maxSize, Math.max(this.#targetSize, this.#busyRunners.length + count));
+    const unusable = [...this.runners].filter(({ hasLowPriority, isIdle }) => hasLowPriority && isIdle).length;
+    const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length + unusable, this.#systemThreadLimit);
+    this.#targetSize = Math.min(maxSize, Math.max(this.#targetSize, this.#busyRunners.length + unusable + count));
     this.#grow();
   }
 

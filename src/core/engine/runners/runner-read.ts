@@ -7,10 +7,10 @@ import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type ReadDependencies } from '../../sqlite/index.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { UnreadResponse, type UnreadResponses } from '../memory/unread.ts';
-import type { ReadJob, ReadStart } from './read-messages.ts';
+import type { ChunkBatch, ReadJob, ReadStart } from './read-messages.ts';
 
-/** The number of chunks buffered for a client that reads slowly. */
-const MAX_BUFFERED_CHUNKS = 2;
+/** The number of replies buffered for a client that reads slowly. Each is a chunk, or a batch of chunks. */
+const MAX_BUFFERED_REPLIES = 2;
 /** After a chunk larger than this, the next one is produced only when the client has consumed this one. */
 const LARGE_CHUNK_BYTES = 1024 * 1024;
 
@@ -49,6 +49,19 @@ export interface ReadScheduler<Version = PinnedVersion> {
   drop(result: RunnerRead<Version>): void;
 }
 
+/** A batch whose buffer is borrowed until `release`. */
+export interface BorrowedBatch extends ChunkBatch {
+  release(): void;
+}
+
+interface BufferedChunk {
+  readonly bytes: Uint8Array;
+  /** The batch that holds the bytes, if any. Such a chunk does not count toward `maxUnreadBytes`. */
+  readonly batch: BorrowedBatch | undefined;
+  /** Whether this is the last chunk of its batch, or has none. */
+  readonly endsReply: boolean;
+}
+
 export class RunnerRead<Version = PinnedVersion> {
   /** Identifies the statement to runners. */
   readonly jobNumber: number;
@@ -68,7 +81,8 @@ export class RunnerRead<Version = PinnedVersion> {
   isRepeatable = true;
   /** Set with the last chunk, if the job has `recordsReads`. */
   dependencies: ReadDependencies | undefined = undefined;
-  readonly #chunks = new Queue<Uint8Array>();
+  readonly #chunks = new Queue<BufferedChunk>();
+  #bufferedReplies = 0;
   /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadResponse;
   #isChunkRequested = false;
@@ -108,17 +122,17 @@ export class RunnerRead<Version = PinnedVersion> {
   fill(writer: ByteWriter): boolean {
     const chunk = this.#chunks.shift();
     if (chunk !== undefined) {
-      this.#unread.set(this.#unread.bytes - chunk.length);
-      writer.raw(chunk);
+      writer.raw(chunk.bytes);
+      this.#free(chunk);
     } else if (this.#failure !== undefined) throw this.#failure;
-    if (chunk === undefined || chunk.length <= LARGE_CHUNK_BYTES) this.requestChunk();
+    if (chunk === undefined || chunk.bytes.length <= LARGE_CHUNK_BYTES) this.requestChunk();
     return this.#isComplete && this.#chunks.length === 0;
   }
 
   /** Requests the next chunk, unless enough are already buffered. */
   requestChunk(): void {
     const isOver = this.#isClosed || this.#isComplete || this.#failure !== undefined;
-    const isBufferFull = this.#chunks.length >= MAX_BUFFERED_CHUNKS || this.#unread.bytes > LARGE_CHUNK_BYTES;
+    const isBufferFull = this.#bufferedReplies >= MAX_BUFFERED_REPLIES || this.#unread.bytes > LARGE_CHUNK_BYTES;
     if (isOver || this.#isChunkRequested || isBufferFull) return;
     this.#isChunkRequested = true;
     this.#scheduler.scheduleChunk(this);
@@ -128,8 +142,7 @@ export class RunnerRead<Version = PinnedVersion> {
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#chunks.drain();
-    this.#unread.set(0);
+    this.#discard();
     this.#scheduler.drop(this);
     // Wake a waiting client, which still needs its error if the server closed the result.
     this.#scheduler.clock.defer(() => this.#wake());
@@ -140,6 +153,17 @@ export class RunnerRead<Version = PinnedVersion> {
   }
 
   // --- From the runner ------------------------------------------------------------------------------------------
+
+  /** Queues the chunks that precede the one in `received` or `failAfterChunk`. */
+  receivedBatch(batch: BorrowedBatch): void {
+    const { buffer, ends } = batch;
+    if (this.#isClosed || this.#failure !== undefined || ends.length === 0) return batch.release();
+    this.bytes += ends.at(-1)!;
+    for (const [index, end] of ends.entries()) {
+      const bytes = new Uint8Array(buffer).subarray(ends[index - 1] ?? 0, end);
+      this.#push(bytes, batch, index === ends.length - 1);
+    }
+  }
 
   received(chunk: Uint8Array, isLast: boolean): void {
     if (this.#isClosed || this.#failure !== undefined) return;
@@ -153,7 +177,7 @@ export class RunnerRead<Version = PinnedVersion> {
       if (!(error instanceof SqlError)) throw error;
       return this.#discardAndFail(error);
     }
-    this.#chunks.push(chunk);
+    if (chunk.length > 0 || this.#chunks.length === 0) this.#push(chunk);
     this.requestChunk();
     this.#wake();
   }
@@ -162,21 +186,38 @@ export class RunnerRead<Version = PinnedVersion> {
   failAfterChunk(chunk: Uint8Array | undefined, error: SqlError): void {
     if (!this.#isClosed && chunk !== undefined && chunk.length > 0) {
       this.#unread.set(this.#unread.bytes + chunk.length);
-      this.#chunks.push(chunk);
+      this.#push(chunk);
     }
     this.failed(error);
   }
 
   /** Discards the buffered chunks and fails the result. */
   #discardAndFail(error: SqlError): void {
-    this.#chunks.drain();
-    this.#unread.set(0);
+    this.#discard();
     this.failed(error);
   }
 
   failed(error: SqlError): void {
     this.#failure = error;
     this.#wake();
+  }
+
+  #push(bytes: Uint8Array, batch?: BorrowedBatch, endsReply = true): void {
+    this.#chunks.push({ bytes, batch, endsReply });
+    if (endsReply) this.#bufferedReplies++;
+  }
+
+  #free({ bytes, batch, endsReply }: BufferedChunk): void {
+    this.#unread.set(this.#unread.bytes - (batch === undefined ? bytes.length : 0));
+    if (!endsReply) return;
+    this.#bufferedReplies--;
+    batch?.release();
+  }
+
+  #discard(): void {
+    for (const { batch, endsReply } of this.#chunks.drain()) if (endsReply) batch?.release();
+    this.#bufferedReplies = 0;
+    this.#unread.set(0);
   }
 
   #wake(): void {

@@ -30,6 +30,8 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   #terminationError: SqlError | undefined = undefined;
   hasReplied = false;
   isStopped = false;
+  /** Never reset, because only a privileged process can raise a priority. */
+  hasLowPriority = false;
 
   constructor(threads: Threads, program: ThreadProgram, clock: Clock) {
     this.#clock = clock;
@@ -52,8 +54,12 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   /** Called when the thread has exited. `error` is undefined if `stop` ended it. */
   protected abstract ended(error: Error | undefined): void;
 
-  protected post(request: Request): void {
-    this.#thread.post(request);
+  protected post(request: Request, transferred?: readonly ArrayBuffer[]): void {
+    this.#thread.post(request, transferred);
+  }
+
+  lowerPriority(): void {
+    this.hasLowPriority ||= this.#thread.lowerPriority();
   }
 
   stop(): void {

@@ -1,10 +1,15 @@
 /** A read with the state that the pool of read runners needs to schedule it. */
 
 import { fingerprint } from '../../../base/lib/fingerprint.ts';
+import { CHUNK_SIZE } from './read-messages.ts';
 import { RunnerRead } from './runner-read.ts';
 
 /** Hashing more of an SQL string would delay the main thread. */
 const MAX_HASHED_BYTES = 16 * 1024;
+const MAX_BATCH_BYTES = 8 * CHUNK_SIZE;
+const BATCH_GROWTH_FACTOR = 4;
+/** A client keeps up while the read's requests to a runner are at most this far apart. */
+const KEEP_UP_MS = 100;
 
 export class ScheduledRead extends RunnerRead {
   readonly databaseKey: string = this.version.databaseKey ?? '';
@@ -19,6 +24,16 @@ export class ScheduledRead extends RunnerRead {
   hasDisplaced = false;
   /** How often the read was displaced from its database's only thread. */
   displacements = 0;
+  #lastRequest = { atMs: -Infinity, bytes: 0 };
+
+  /** Returns how many bytes to request from a runner now. That grows while the read is fast and its client keeps up. */
+  nextRequestBytes(nowMs: number): number {
+    const last = this.#lastRequest;
+    this.#lastRequest = { atMs: nowMs, bytes: this.bytes };
+    const lastReplyBytes = this.bytes - last.bytes;
+    if (nowMs - last.atMs > KEEP_UP_MS || lastReplyBytes < CHUNK_SIZE) return CHUNK_SIZE;
+    return Math.min(MAX_BATCH_BYTES, BATCH_GROWTH_FACTOR * lastReplyBytes);
+  }
 
   /** Whether the read can start again on another runner, and skip the rows already sent. */
   get mayRestart(): boolean {

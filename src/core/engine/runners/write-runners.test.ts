@@ -13,6 +13,7 @@ test('a long write gets its turn although the transactions of other databases ke
       id: started.push(handlers),
       post() {},
       stop: () => handlers.ended(undefined),
+      lowerPriority: () => false,
       computedMs: () => 0,
     }),
   };

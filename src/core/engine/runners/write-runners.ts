@@ -24,7 +24,6 @@ import { main } from './write-program.ts';
 const PROGRAM = {
   module: new URL('./write-program.js', import.meta.url).href,
   main,
-  isBackground: true,
   hasSmallHeap: true,
 };
 /** After a write that has spilled to disk and run this long, its thread is stopped to free memory. */

@@ -121,7 +121,7 @@ function readOnRunner(
   const job = readJobOf({ ...request, sql: request.sql.subarray(offset, tail) }, storedValues, engine.clock.wallMs());
   const version = new DatabaseImage(database, undefined, connection.file.pin?.version ?? committed);
   const read = engine.readRunners!.start(
-    { ...job, flags, counters: countersOf(client), usedParameters },
+    { ...job, flags, counters: countersOf(client), usedParameters, holdsWriteLock: client.ownsWriteLock },
     version,
     client.meter,
   );

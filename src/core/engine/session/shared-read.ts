@@ -19,6 +19,9 @@ import { DatabaseImage } from '../database/database-image.ts';
 
 /** A statement that has waited for the disk counts as long only after this many moves in a row, because disks stall briefly. */
 const MOVES_AFTER_DISK_WAITS = 3;
+/** A statement whose last result was large gets only enough room and time on the main thread for a lookup. */
+const MAX_LOOKUP_BYTES = 64 * 1024;
+const LOOKUP_TIME_FRACTION = 1 / 4;
 
 /** Throws SqlError. */
 export function streamRead(
@@ -45,11 +48,12 @@ export function streamRead(
   const mayMove = engine.readRunners?.isAvailable === true;
   const move: RunnerFallback | undefined = mayMove
     ? {
-        maxMs: read.isLong ? 0 : engine.options.maxFastMs,
+        maxMs: read.isLong ? 0 : engine.options.maxFastMs * (read.isLarge ? LOOKUP_TIME_FRACTION : 1),
         maxValueBytes: read.maxValueBytes,
+        maxResultBytes: read.isLarge ? MAX_LOOKUP_BYTES : MAX_MAIN_THREAD_BYTES,
         run: () => {
           read.movesInARow = movesInARow + 1;
-          return runOnRunner(read, request, client);
+          return runOnRunner(read, request, client, cursor.discardedBytes >= MAX_LOOKUP_BYTES);
         },
       }
     : undefined;
@@ -91,7 +95,13 @@ function finishRead(read: ReadStatement, { meter }: PendingResponse, hasFailed: 
   read.reader.finish(read, hasFailed);
 }
 
-function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: ClientState): RunnerRead {
+/** `hasManyRows` means that the attempt on the main thread was producing rows when it ended. */
+function runOnRunner(
+  read: ReadStatement,
+  request: ExecutionRequest,
+  client: ClientState,
+  hasManyRows: boolean,
+): RunnerRead {
   const { database, engine, storedValues } = client;
   const version = new DatabaseImage(database, undefined, read.reader.connection.file.version);
   const result = engine.readRunners!.start(
@@ -100,13 +110,12 @@ function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: Cli
     client.meter,
   );
   if (!read.isLong && engine.sqlite.vfs.hasWaitedForDisk && read.movesInARow < MOVES_AFTER_DISK_WAITS) return result;
-  read.isLong = true;
-  // Clear `isLong` only below half of each limit, or a read near a limit would often run here and on a runner.
+  read.isLarge ||= hasManyRows;
+  read.isLong ||= !read.isLarge;
+  // Clear the flags only below half of each limit, or a read near a limit would often run here and on a runner.
   result.onCompleted = () => {
-    read.isLong =
-      read.needsRunner ||
-      result.computedMs >= engine.options.maxFastMs / 2 ||
-      result.bytes >= MAX_MAIN_THREAD_BYTES / 2;
+    read.isLarge = result.bytes >= MAX_MAIN_THREAD_BYTES / 2;
+    read.isLong = read.needsRunner || (!read.isLarge && result.computedMs >= engine.options.maxFastMs / 2);
   };
   return result;
 }

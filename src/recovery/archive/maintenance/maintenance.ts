@@ -194,7 +194,7 @@ export class ArchiveMaintenance {
 
   async #runCycle(): Promise<void> {
     const { clock, threads, logger } = this.#options;
-    const packer = (this.#packer = new PackerThread(threads));
+    const packer = (this.#packer = new PackerThread(threads, { isBackground: true }));
     try {
       this.#nextCycleMs = await this.#runSteps(packer);
       this.#failure = undefined;

@@ -156,7 +156,7 @@ export class Verifier {
     let defect: string | undefined;
     let verification: VerificationResult | undefined;
     // Use a dedicated thread, so that decoding large objects does not delay new chunks.
-    const packer = (this.#packer = new PackerThread(threads));
+    const packer = (this.#packer = new PackerThread(threads, { isBackground: true }));
     try {
       this.#lastBasePath = await this.#newestBasePath();
       const keys = await decryptionKeys(objects, cluster, secrets());
