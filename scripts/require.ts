@@ -16,13 +16,14 @@ import { build, type Plugin } from 'esbuild';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const SOURCES = path.join(ROOT, 'dist/src');
+const BUNDLED = path.join(ROOT, 'dist/lib');
 const OUTPUT = path.join(ROOT, 'dist/require');
 /** Modules of adapters that have state, which both formats must share. They load no ORM. */
 const STATEFUL_MODULES = [path.join(SOURCES, 'drivers/kysely/live.js')];
 
-/** Writes a CommonJS file that returns an ES module. */
+/** Writes a CommonJS file that returns the bundled form of a module in `dist/src`. */
 function writeLoader(file: string, module: string): void {
-  const target = path.relative(OUTPUT, module).replaceAll(path.sep, '/');
+  const target = path.relative(OUTPUT, path.join(BUNDLED, path.relative(SOURCES, module))).replaceAll(path.sep, '/');
   const text = `'use strict';
 // The module loader of Jest cannot load ES modules, so use that of Node.js there.
 if (typeof jest === 'undefined' && !(Symbol.for('jest-native-promise') in globalThis)) {
@@ -30,7 +31,7 @@ if (typeof jest === 'undefined' && !(Symbol.for('jest-native-promise') in global
 } else {
   const { createRequire } = require('node:vm').runInThisContext('process').getBuiltinModule('node:module');
   const load = createRequire(__filename);
-  load('../src/base/host/application-env.js').useEnvOf(process);
+  load('../lib/base/host/application-env.js').useEnvOf(process);
   const loaded = load('${target}');
   // A copy, because jest.spyOn cannot change a module namespace.
   module.exports = typeof loaded === 'function' ? loaded : { ...loaded };
@@ -81,6 +82,7 @@ rmSync(OUTPUT, { recursive: true, force: true });
 mkdirSync(OUTPUT);
 for (const { types, require: file, default: module } of Object.values(exports)) {
   if (file === undefined) continue;
-  if (typeof types === 'object') await writeAdapter(path.join(ROOT, file), path.join(ROOT, module));
-  else writeLoader(path.join(ROOT, file), path.join(ROOT, module));
+  const source = path.join(SOURCES, path.relative(BUNDLED, path.join(ROOT, module)));
+  if (typeof types === 'object') await writeAdapter(path.join(ROOT, file), source);
+  else writeLoader(path.join(ROOT, file), source);
 }

@@ -17,6 +17,7 @@ import { ROOT } from '../../test/support/paths.ts';
 /** `npm test` runs the tests in `src` and these. Every other test belongs to `system`, so new directories cannot slow it down. */
 const QUICK = [
   'test/docs/api.',
+  'test/bundle.',
   'test/cli/usage',
   'test/client/failover',
   'test/client/import',

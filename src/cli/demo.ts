@@ -31,7 +31,7 @@ ${optionsHelp(OPTIONS)}`;
 
 const DEFAULT_PORT = 9001;
 const DATABASE = 'demo.db';
-const CLI_ENTRY_POINT = fileURLToPath(new URL('main.js', import.meta.url));
+const CLI_ENTRY_POINT = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
 const START_TIMEOUT_MS = 20_000;
 const POLL_MS = 50;
 /** How long the demo pauses before and after the failover, so that a viewer can see each state in the console. */

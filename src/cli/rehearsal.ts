@@ -10,7 +10,7 @@ import { protectionOf } from './connection-options.ts';
 import { httpOptionsOf, type NodeValues } from './node-options.ts';
 
 const PROGRAM_MODULES = [
-  './main.js',
+  '../../src/cli/main.js',
   '../../../package.json',
   '@sqlite.org/sqlite-wasm/sqlite3.wasm',
   'aws4',

@@ -1,5 +1,6 @@
 /** The clients that `Node.connect` returns. They reach this node in-process, and other members with this node's credentials. */
 
+import type * as ClientApi from '../client/index.ts';
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
 import { lazyImport, createClientHost, nodejsHost, NodejsThreads, withNet } from '../base/host/index.ts';
 import type { Host, Net, Protection } from '../base/host/index.ts';
@@ -9,7 +10,7 @@ import type { LocalSqlite } from '../core/in-process/index.ts';
 import { throwUsageError, type NodeOptions } from './options.ts';
 import type { RunningNode } from './running-node.ts';
 
-const loadClient = lazyImport(() => import('../client/index.ts'));
+export const loadClient: () => Promise<typeof ClientApi> = lazyImport(() => import('../client/index.ts'));
 const loadLocalSqlite = lazyImport(() => import('../core/in-process/index.ts'));
 const loadLocalReader = lazyImport(() => import('../core/engine/local.ts'));
 

@@ -18,7 +18,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { withBigintToJson } from '../base/lib/json.ts';
 import type { Configuration, RaftPeer, ServerRole, ServerId } from '../core/raft/index.ts';
 import { normalizeOptions, checkHttp, type NodeOptions } from './options.ts';
-import { NodeClients, type OwnClientOptions, type OwnDatabasesOptions } from './clients.ts';
+import { loadClient, NodeClients, type OwnClientOptions, type OwnDatabasesOptions } from './clients.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import type { RunningNode } from './running-node.ts';
 
@@ -75,7 +75,10 @@ export class Node {
       return new Node(await LocalNode.start(options), options, port);
     }
     const { RemoteNode } = await loadRemoteNode();
-    return new Node(await RemoteNode.start(options), options, port);
+    const starting = RemoteNode.start(options);
+    // Load the client while the node's thread starts. If that fails, `connect` reports it.
+    loadClient().catch(() => {});
+    return new Node(await starting, options, port);
   }
 
   private constructor(node: RunningNode, options: NodeOptions, port: HttpsPort | undefined) {

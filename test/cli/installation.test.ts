@@ -20,8 +20,8 @@ import { until } from '../support/wait.ts';
 
 const SLOW_READ =
   'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 2e6) SELECT count(*) FROM c';
-const VERSION_FILE = 'base/lib/version.js';
-const READ_PROGRAM = 'core/engine/runners/read-program.js';
+const VERSION_FILE = 'src/base/lib/version.js';
+const READ_PROGRAM = 'lib/core/engine/runners/read-program.js';
 
 async function serve(t: TestContext) {
   const { root, main } = install(t);
@@ -32,9 +32,9 @@ async function serve(t: TestContext) {
   const db = await connect({ servers: [address], database: 'app' });
   t.after(() => db.close());
   await db.exec('CREATE TABLE t (a)');
-  const remove = (name: string) => rmSync(path.join(root, 'dist/src', name), { recursive: true });
+  const remove = (name: string) => rmSync(path.join(root, 'dist', name), { recursive: true });
   const replace = (name: string, from: string, to: string) => {
-    const file = path.join(root, 'dist/src', name);
+    const file = path.join(root, 'dist', name);
     const text = readFileSync(file, 'utf8');
     remove(name);
     writeFileSync(file, text.replace(from, to));
@@ -45,8 +45,8 @@ async function serve(t: TestContext) {
 type Change = (node: Awaited<ReturnType<typeof serve>>) => void;
 const CASES: [name: string, isInGate: boolean, change: Change, error: RegExp][] = [
   ['another version', true, node => node.replace(VERSION_FILE, VERSION, '99.0.0'), /99\.0\.0 was installed.*restart/],
-  ['a replaced module', true, node => node.replace(READ_PROGRAM, "'ready'", "'started'"), /was replaced.*restart/],
-  ['a missing directory', false, node => node.remove('core/sqlite'), /was removed.*restart/],
+  ['a replaced module', true, node => node.replace(READ_PROGRAM, 'export', '\nexport'), /was replaced.*restart/],
+  ['a missing directory', false, node => node.remove('lib/dqlite-node-chunks'), /was removed.*restart/],
   ['a missing package', false, node => node.remove('.'), /was removed.*restart/],
 ];
 
@@ -90,7 +90,7 @@ test("lazy imports work in a bundle that contains the build machine's import.met
 });
 
 test('threads and helper processes refuse to work for an older release', async t => {
-  const entry = path.join(ROOT, 'dist/src/base/host/dqlite-node-thread.js');
+  const entry = path.join(ROOT, 'dist/lib/base/host/dqlite-node-thread.js');
   const worker = new Worker(entry, { workerData: { module: READ_PROGRAM } });
   assert.match(String(await once(worker, 'error')), /installed over the running older release/);
   const { code, stdout } = await run(t, process.execPath, [entry, 'archive-helper', 'archive']);

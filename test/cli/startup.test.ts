@@ -14,8 +14,8 @@ import { temporaryDirectory } from '../support/temporary.ts';
 
 const withCache = { skip: !('flushCompileCache' in nodeModule) && 'this Node.js has no compile cache' };
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/COMPILE_CACHE|V8_COVERAGE/.test(name)));
-/** A node has more modules than this. */
-const MANY = 300;
+/** A node loads more files than this. */
+const MANY = 30;
 
 const entries = (cache: string): number => (existsSync(cache) ? readdirSync(cache, { recursive: true }).length : 0);
 
@@ -52,7 +52,7 @@ test("an embedded node uses the compile cache without changing the application's
   writeFileSync(
     application,
     `import { getCompileCacheDir } from 'node:module';
-    import { Node } from '${pathToFileURL(path.join(root, 'dist/src/node/index.js')).href}';
+    import { Node } from '${pathToFileURL(path.join(root, 'dist/lib/node/index.js')).href}';
     await Node.start(${JSON.stringify(options)});
     console.log('ready', String(getCompileCacheDir()), String(process.env.NODE_COMPILE_CACHE));
     process.stdin.resume();`,

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
+import { modulesIn } from '../support/builds/bundle.ts';
 
 /** Prints the URL of each module that is loaded. */
 const PROGRAM = `
@@ -22,7 +23,7 @@ test('dqlite-node/client loads only the layers base, protocol and client', () =>
   });
   assert.equal(status, 0, stderr);
   const loaded = stdout.split('\n').filter(url => url.startsWith('file:'));
-  assert.ok(loaded.length > 20, stdout);
-  const folders = new Set(loaded.map(url => /\/dist\/src\/(\w+)\//.exec(url)?.[1] ?? url));
-  assert.deepEqual([...folders].sort(), ['base', 'client', 'protocol']);
+  assert.ok(loaded.length <= 25, `each file delays the start:\n${stdout}`);
+  const layers = new Set(loaded.flatMap(url => modulesIn(new URL(url))).map(module => module.split('/')[0]));
+  assert.deepEqual([...layers].toSorted(), ['base', 'client', 'protocol']);
 });

@@ -13,7 +13,7 @@ import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const DEADLINE_MS = 120_000;
-const urlOf = (file: string): string => JSON.stringify(pathToFileURL(path.join(ROOT, 'dist/src', file)));
+const urlOf = (file: string): string => JSON.stringify(pathToFileURL(path.join(ROOT, 'dist/lib', file)));
 
 /** The statement is slow enough to move to a worker thread. The last line shows that the process ends by itself. */
 const application = (embedded: number, synchronous: number): string => `

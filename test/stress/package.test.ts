@@ -15,8 +15,10 @@ import {
 import path from 'node:path';
 import { after, before, describe, test, type TestContext } from 'node:test';
 import { pathToFileURL } from 'node:url';
+import { createSecret } from '../../src/base/host/index.ts';
+import { modulesIn } from '../support/builds/bundle.ts';
 import { run } from '../support/child.ts';
-import { ROOT } from '../support/paths.ts';
+import { ROOT, RUNTIME_PARTS } from '../support/paths.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 
 const NAME = 'dqlite-node';
@@ -128,11 +130,11 @@ async function loadedBy(t: TestContext, project: string, specifier: string): Pro
   const parts = stdout
     .split('\n')
     .filter(line => line.startsWith('file:'))
-    .map(
-      line =>
-        /\/dqlite-node\/dist\/src\/((?:base|core)\/[\w-]+|\w+)\//.exec(line)?.[1] ??
-        /\/node_modules\/(@?[^/]+)/.exec(line)?.[1],
-    );
+    .flatMap(line => {
+      const name = /\/node_modules\/(@?[^/]+)/.exec(line)?.[1];
+      if (name !== 'dqlite-node') return name;
+      return modulesIn(new URL(line)).map(module => /^(?:(?:base|core)\/[\w-]+|\w+)/.exec(module)![0]);
+    });
   return [...new Set(parts.map(String))].sort();
 }
 
@@ -160,23 +162,23 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       'SECURITY.md',
       'docs/reference/api.md',
       'docs/reference/api/client.md',
-      'dist/src/node/console/files.js',
     ])
       assert.ok(files.includes(file), file);
     assert.deepEqual(
       files.filter(file => /\.test\.|simulation|fixtures|tsbuildinfo|\.map$|(?<!\.d)\.ts$/.test(file)),
       [],
     );
-    const sources = readdirSync(path.join(ROOT, 'src'), { recursive: true, encoding: 'utf8' })
-      .filter(file => /(?<!\.d)\.ts$/.test(file) && !file.includes('.test.') && !file.startsWith('base/simulation'))
-      .map(file => path.join('dist/src', file.slice(0, -'.ts'.length)));
-    assert.ok(sources.length > 100, `${sources.length} sources were found`);
-    for (const source of sources) {
-      assert.ok(files.includes(`${source}.js`), source);
-    }
+    const bundled = readdirSync(path.join(ROOT, 'dist/lib'), { recursive: true, encoding: 'utf8' });
+    for (const file of [...RUNTIME_PARTS, ...bundled.map(name => `dist/lib/${name}`)])
+      assert.ok(files.includes(file), file);
+    assert.deepEqual(
+      files.filter(file => /^dist\/src\/.*js$/.test(file) && !RUNTIME_PARTS.includes(file)),
+      [],
+      'a separate module would be a second copy of its classes',
+    );
     const sizes = files.map(file => statSync(path.join(home, file))).filter(stats => stats.isFile());
     const bytes = sizes.reduce((sum, { size }) => sum + size, 0);
-    assert.ok(sizes.length < 1400 && bytes <= 6.5e6, `${sizes.length} files, ${bytes} bytes`);
+    assert.ok(sizes.length < 800 && bytes <= 6.5e6, `${sizes.length} files, ${bytes} bytes`);
   });
 
   test('files that the recipes create are neither packed nor committed, and every tracked recipe is packed', async t => {
@@ -271,7 +273,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       'protocol',
     ]);
     // Show that this check can fail.
-    const inThread = await loadedBy(t, project, './node_modules/dqlite-node/dist/src/node/thread/node-thread.js');
+    const inThread = await loadedBy(t, project, './node_modules/dqlite-node/dist/lib/node/thread/node-thread.js');
     const here = await loadedBy(t, project, 'dqlite-node');
     for (const part of ['core/raft', 'core/sqlite']) {
       assert.deepEqual([inThread.includes(part), here.includes(part)], [true, false], part);
@@ -285,8 +287,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       program,
       `import { administer } from 'dqlite-node/client'; const before = ${isLoaded};
       const servers = ['127.0.0.1:1'];
-      const { createSecret } = await import('./node_modules/dqlite-node/dist/src/base/host/tls/secret.js');
-      await administer({ servers, secret: createSecret(), acquireTimeoutMs: 1 }).servers().catch(() => {});
+      await administer({ servers, secret: ${JSON.stringify(createSecret())}, acquireTimeoutMs: 1 }).servers().catch(() => {});
       console.log(before, ${isLoaded});`,
     );
     const { stdout, stderr } = await run(t, process.execPath, [program], { cwd: project });

@@ -2,15 +2,12 @@
 
 import { cpSync, symlinkSync } from 'node:fs';
 import path from 'node:path';
-import { ROOT } from './paths.ts';
+import { ROOT, RUNTIME_PARTS } from './paths.ts';
 import { temporaryDirectory, type Scope } from './temporary.ts';
 
 export function install(scope: Scope): { readonly root: string; readonly main: string; readonly cache: string } {
   const root = temporaryDirectory(scope);
-  const filter = (file: string): boolean => !/\.test\.|\.d\.ts$/.test(path.basename(file));
-  for (const part of ['dist/src', 'package.json']) {
-    cpSync(path.join(ROOT, part), path.join(root, part), { recursive: true, filter });
-  }
+  for (const part of RUNTIME_PARTS) cpSync(path.join(ROOT, part), path.join(root, part), { recursive: true });
   symlinkSync(path.join(ROOT, 'node_modules'), path.join(root, 'node_modules'));
   return { root, main: path.join(root, 'dist/src/cli/start.cjs'), cache: path.join(root, 'dist/.compile-cache') };
 }

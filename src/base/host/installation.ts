@@ -21,12 +21,17 @@ export interface RunningRelease {
   readonly modules: readonly ModuleSize[];
 }
 
-/** The directory of the modules. Undefined in a bundle, where `import.meta.url` may be missing or name a file of the build machine. */
-const ROOT =
-  /^file:.*\/src\/base\/host\/installation\.js$/.test(import.meta.url) && fs.existsSync(new URL(import.meta.url))
-    ? path.resolve(fileURLToPath(import.meta.url), '../../..')
-    : undefined;
-const VERSION_FILE = ROOT && path.join(ROOT, 'base/lib/version.js');
+/** The directory of the modules. Undefined in an application's bundle. */
+const ROOT = findRoot();
+/** Running processes of other releases read this file, so it must keep its path. */
+const VERSION_FILE = ROOT && path.join(ROOT, '../src/base/lib/version.js');
+
+/** In an application's bundle, `import.meta.url` may be missing or name a file of the build machine. */
+function findRoot(): string | undefined {
+  if (!/^file:.*\/dist\/(?:src|lib)\/base\/host\/installation\.js$/.test(import.meta.url)) return undefined;
+  const root = path.resolve(fileURLToPath(import.meta.url), '../../..');
+  return fs.existsSync(path.join(root, 'base/host')) ? root : undefined;
+}
 
 let modules: readonly ModuleSize[] = [];
 
@@ -102,7 +107,7 @@ function listModules(directory: string): ModuleSize[] {
   return fs.readdirSync(directory, { withFileTypes: true }).flatMap((entry): ModuleSize[] => {
     const file = directory + path.sep + entry.name;
     if (entry.isDirectory()) return listModules(file);
-    return /^[^.]+\.js$/.test(entry.name) ? [[file, fs.statSync(file).size]] : [];
+    return /^[^.]+\.m?js$/.test(entry.name) ? [[file, fs.statSync(file).size]] : [];
   });
 }
 

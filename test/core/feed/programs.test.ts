@@ -14,7 +14,7 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 
 test('the synchronous driver emits every change made after changes() returns, and the process exits once the feed is closed', async t => {
   const options = JSON.stringify({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
-  const source = `import Database, { DatabaseSync } from '${pathToFileURL(path.join(ROOT, 'dist/src/drivers/sync/index.js')).href}';
+  const source = `import Database, { DatabaseSync } from '${pathToFileURL(path.join(ROOT, 'dist/lib/drivers/sync/index.js')).href}';
     const [db, other] = [new Database('app.db', ${options}), new DatabaseSync('app.db')];
     db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, yes BOOLEAN, body)');
     let count = 0;

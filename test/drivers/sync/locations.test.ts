@@ -93,7 +93,7 @@ test('a database whose stored name is a literal URI is opened, unless the name i
     'two.db': /several databases/,
     'file:./asset.db': /has data.*dqlite-node import/,
   };
-  const program = `import Database from '${pathToFileURL(path.join(ROOT, 'dist/src/drivers/sync/index.js')).href}';
+  const program = `import Database from '${pathToFileURL(path.join(ROOT, 'dist/lib/drivers/sync/index.js')).href}';
     for (const name of ${JSON.stringify(Object.keys(expected))}) {
       try {
         console.log(new Database(name, ${JSON.stringify(options)}).prepare('SELECT max(name) FROM sqlite_schema').pluck().get());

@@ -12,7 +12,7 @@ import { freePort } from '../../support/ports.ts';
 import { StoppableProxy } from '../../support/cluster/stoppable-proxy.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 
-const DRIVER = pathToFileURL(path.join(ROOT, 'dist/src/drivers/sync/index.js')).href;
+const DRIVER = pathToFileURL(path.join(ROOT, 'dist/lib/drivers/sync/index.js')).href;
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
 test('a lock callback can poll its signal, and receives it only if it declares a parameter', () => {

@@ -32,7 +32,7 @@ test("a statement waits for another client's lock for as long as the timeout opt
 test('a secondary process can mirror the database and call its own SQL functions on it', () => {
   new Database('at.db', options).exec('CREATE TABLE a (b); INSERT INTO a VALUES (42)');
   const file = path.join(directory, 'nightly.db');
-  const program = `import Database from ${JSON.stringify(path.join(ROOT, 'dist/src/drivers/sync/index.js'))};
+  const program = `import Database from ${JSON.stringify(path.join(ROOT, 'dist/lib/drivers/sync/index.js'))};
     const db = new Database('at.db', ${JSON.stringify(options)});
     await db.backup(${JSON.stringify(file)});
     console.log(new Database(db.serialize()).prepare('SELECT b FROM a').pluck().get());

@@ -12,7 +12,7 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 
 const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
 const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node') };
-const DRIVER = path.join(ROOT, 'dist/src/drivers/sync/index.js');
+const DRIVER = path.join(ROOT, 'dist/lib/drivers/sync/index.js');
 
 /** Opens databases in another process, each from a given directory. Returns the content or the error code of each. */
 function elsewhere(files: readonly (readonly [folder: string, file: string, database?: string])[]): string[] {

@@ -18,7 +18,7 @@ const TOTAL = 'SELECT sum(same(balance)) FROM account';
 
 /** Moves money between accounts until it is killed. */
 const writerOf = (address: string): string => `
-  const { connect } = await import(${JSON.stringify(path.join(ROOT, 'dist/src/client/index.js'))});
+  const { connect } = await import(${JSON.stringify(path.join(ROOT, 'dist/lib/client/index.js'))});
   const db = await connect({ servers: ['${address}'], database: 'busy.db' });
   for (let i = 1; ; i++) {
     const [from, to] = [1 + (i * 7) % ${ROWS}, 1 + (i * 7 + 200) % ${ROWS}];

@@ -39,7 +39,7 @@ const NUMBERS = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n 
 
 /** Runs a program with its own node, in which `sqlite3` is defined. */
 async function outputOf(t: TestContext, program: string): Promise<string> {
-  const source = `const sqlite3 = require(${JSON.stringify(path.join(ROOT, 'dist/src/drivers/sync/sqlite3/index.js'))}).verbose();`;
+  const source = `const sqlite3 = require(${JSON.stringify(path.join(ROOT, 'dist/lib/drivers/sync/sqlite3/index.js'))}).verbose();`;
   const cwd = temporaryDirectory(t);
   const env = { ...process.env, DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: 'node' };
   const { code, stdout, stderr } = await runProgram(t, process.execPath, ['--eval', source + program], { cwd, env });

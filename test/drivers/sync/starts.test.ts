@@ -12,7 +12,7 @@ import { ROOT } from '../../support/paths.ts';
 import { freePort, freePorts } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 
-const DRIVER_FILE = path.join(ROOT, 'dist/src/drivers/sync/index.js');
+const DRIVER_FILE = path.join(ROOT, 'dist/lib/drivers/sync/index.js');
 const DRIVER = pathToFileURL(DRIVER_FILE).href;
 
 /** Runs a program that has the database `db`. */

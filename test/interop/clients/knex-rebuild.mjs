@@ -5,7 +5,7 @@ import { createRequire } from 'node:module';
 const require = createRequire(import.meta.url);
 const dialect = process.argv[2];
 const driver = require(
-  dialect === 'sqlite3' ? '../../../dist/src/drivers/sync/sqlite3/index.js' : '../../../dist/src/drivers/sync/index.js',
+  dialect === 'sqlite3' ? '../../../dist/lib/drivers/sync/sqlite3/index.js' : '../../../dist/lib/drivers/sync/index.js',
 );
 
 class Client extends require(`knex/lib/dialects/${dialect}`) {

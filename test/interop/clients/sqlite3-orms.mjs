@@ -5,7 +5,7 @@ import { createRequire } from 'node:module';
 import { pause } from './pause.mjs';
 
 const require = createRequire(import.meta.url);
-const sqlite3 = require('../../../dist/src/drivers/sync/sqlite3/index.js');
+const sqlite3 = require('../../../dist/lib/drivers/sync/sqlite3/index.js');
 const ROLLBACK = new Error('roll back');
 
 async function sequelize() {

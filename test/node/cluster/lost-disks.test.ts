@@ -160,7 +160,7 @@ test('an embedded node reports a failing archive on stderr, unless it has a logg
     const program = `
       import { rmSync, writeFileSync } from 'node:fs';
       import { setTimeout } from 'node:timers/promises';
-      import { Node } from '${pathToFileURL(path.join(ROOT, 'dist/src/node/index.js')).href}';
+      import { Node } from '${pathToFileURL(path.join(ROOT, 'dist/lib/node/index.js')).href}';
       const node = await Node.start({ address: '${await freeAddress()}', directory: 'data', archive: 'archive', ${options} });
       const db = await node.connect('app.db');
       await db.exec('CREATE TABLE t (a)');

@@ -19,7 +19,7 @@ const MIGRATIONS = {
     (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 300000) SELECT count(*) FROM s)`,
 };
 const INSTANCE = `
-  import { connect } from ${JSON.stringify(pathToFileURL(path.join(ROOT, 'dist/src/client/index.js')))};
+  import { connect } from ${JSON.stringify(pathToFileURL(path.join(ROOT, 'dist/lib/client/index.js')))};
   const db = await connect({ servers: [process.argv[2]], database: 'app.db', acquireTimeoutMs: ${DEADLINE_MS} });
   await db.migrate('migrations', { applying: name => console.log('applying ' + name) });
   await db.close();`;

@@ -23,7 +23,7 @@ import { until, within } from '../../support/wait.ts';
 /** Wine needs seconds of CPU time to start a program. */
 const DEADLINE_MS = process.platform === 'win32' ? 1_200_000 : 300_000;
 
-const entry = (name: string): string => pathToFileURL(path.join(ROOT, 'dist/src', name, 'index.js')).href;
+const entry = (name: string): string => pathToFileURL(path.join(ROOT, 'dist/lib', name, 'index.js')).href;
 
 async function runProgram(t: TestContext, cwd: string, program: string): Promise<string> {
   fs.writeFileSync(path.join(cwd, 'program.mjs'), program);

@@ -140,7 +140,7 @@ function watchWorkers(scope: Scope): Worker[] {
 }
 
 const PROGRAM = `
-  import { Node } from ${JSON.stringify(pathToFileURL(path.join(ROOT, 'dist/src/node/index.js')).href)};
+  import { Node } from ${JSON.stringify(pathToFileURL(path.join(ROOT, 'dist/lib/node/index.js')).href)};
   const node = await Node.start({ address: '127.0.0.1:1', bind: '127.0.0.1:0', directory: process.argv[1] });
   console.log('started');
   process.stdin.once('data', async text => {

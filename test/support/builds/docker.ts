@@ -37,7 +37,7 @@ export async function buildImage(scope: Scope, ...args: string[]): Promise<strin
 export async function buildPackageImage(scope: Scope, folder: string, ...args: string[]): Promise<string> {
   // In a checkout, `npm pack` would rebuild the running tests.
   const context = temporaryDirectory(scope);
-  for (const part of ['package.json', '.dockerignore', 'dist/src', 'dist/require']) {
+  for (const part of ['package.json', '.dockerignore', 'dist/src', 'dist/lib', 'dist/require']) {
     const source = path.join(folder, part);
     if (existsSync(source)) cpSync(source, path.join(context, part), { recursive: true });
   }

@@ -1,11 +1,11 @@
 /** Third-party packages for the tests in `test/interop`. They are installed in a separate directory, and only for these tests. */
 
-import { copyFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { blocksOf } from '../docs/readme.ts';
-import { ROOT } from '../paths.ts';
+import { ROOT, RUNTIME_PARTS } from '../paths.ts';
 import { temporaryDirectory, type Scope } from '../temporary.ts';
 
 /** The directory with the third-party clients and the programs that use them. */
@@ -19,10 +19,9 @@ export function projectWith(scope: Scope, packages: Readonly<Record<string, stri
   const project = temporaryDirectory(scope);
   const modules = path.join(project, 'node_modules');
   // A copy, because a link would find the packages of this project.
-  mkdirSync(path.join(modules, 'dqlite-node/dist'), { recursive: true });
-  copyFileSync(path.join(ROOT, 'package.json'), path.join(modules, 'dqlite-node/package.json'));
-  cpSync(path.join(ROOT, 'dist/src'), path.join(modules, 'dqlite-node/dist/src'), { recursive: true });
-  cpSync(path.join(ROOT, 'dist/require'), path.join(modules, 'dqlite-node/dist/require'), { recursive: true });
+  for (const part of RUNTIME_PARTS) {
+    cpSync(path.join(ROOT, part), path.join(modules, 'dqlite-node', part), { recursive: true });
+  }
   for (const [name, installed] of Object.entries(packages)) {
     symlinkSync(path.join(CLIENTS, 'node_modules', installed), path.join(modules, name));
   }
@@ -41,7 +40,7 @@ export function projectFrom(scope: Scope, name: string): string {
   writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
   // Otherwise Next.js finds this repository's tsconfig.json, whose paths lead to the sources.
   writeFileSync(path.join(project, 'jsconfig.json'), '{}');
-  for (const part of ['package.json', 'dist/src', 'dist/require', 'dist/types']) {
+  for (const part of [...RUNTIME_PARTS, 'dist/types']) {
     cpSync(path.join(ROOT, part), path.join(project, 'node_modules/dqlite-node', part), { recursive: true });
   }
   return project;

@@ -59,6 +59,8 @@ export function patchedBuild(scope: Scope, patches: readonly Patch[]): string {
   const root = temporaryDirectory(scope);
   sharedCopy ??= copyBuild();
   linkTree(sharedCopy, path.join(root, 'dist'));
+  // The patches apply to the separate modules, which therefore replace the bundle.
+  symlinkSync('src', path.join(root, 'dist/lib'));
   for (const name of ['node_modules', 'package.json', 'src', 'test', 'scripts']) {
     symlinkSync(path.join(ROOT, name), path.join(root, name));
   }

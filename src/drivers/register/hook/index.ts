@@ -27,7 +27,7 @@ function isDqliteCli(): boolean {
   try {
     const program = realpathSync(process.argv[1] ?? '');
     return ['start.cjs', 'main.js'].some(
-      name => program === fileURLToPath(new URL(`../../../cli/${name}`, import.meta.url)),
+      name => program === fileURLToPath(new URL(`../../../../src/cli/${name}`, import.meta.url)),
     );
   } catch {
     return false;

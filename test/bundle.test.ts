@@ -1,0 +1,56 @@
+/** The bundle in `dist/lib` behaves like the separate modules in `dist/src`. */
+
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { modulesIn } from './support/builds/bundle.ts';
+import { ROOT } from './support/paths.ts';
+
+const BUNDLE = path.join(ROOT, 'dist/lib');
+const { exports } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
+/** The other entry points act when they are imported. */
+const LIBRARIES: string[] = Object.values<{ require?: string; default: string }>(exports).flatMap(entry =>
+  entry.require ? [entry.default] : [],
+);
+
+const load = (file: string) => import(pathToFileURL(path.join(ROOT, file)).href);
+
+test('the bundle has one copy of each module', () => {
+  const modules = readdirSync(BUNDLE, { recursive: true, encoding: 'utf8' })
+    .filter(file => /\.m?js$/.test(file))
+    .flatMap(file => modulesIn(path.join(BUNDLE, file)));
+  assert.ok(modules.length > 500, `${modules.length} modules`);
+  assert.deepEqual(
+    modules.filter((name, index) => modules.indexOf(name) !== index),
+    [],
+  );
+  assert.deepEqual(
+    modules.filter(name => /\.test\.|simulation/.test(name)),
+    [],
+  );
+});
+
+test('each entry point exports the same names, and its classes and functions keep theirs', async () => {
+  const describe = (module: object) =>
+    Object.entries(module).map(([key, value]) => [key, typeof value === 'function' ? value.name : typeof value]);
+  for (const file of LIBRARIES) {
+    assert.deepEqual(describe(await load(file)), describe(await load(file.replace('dist/lib', 'dist/src'))), file);
+  }
+});
+
+test('entry points share their classes, however they are loaded', async () => {
+  const { DqliteError } = await load(exports['./client'].default);
+  assert.equal((await load(exports['.'].default)).DqliteError, DqliteError);
+  assert.equal(createRequire(import.meta.url)('dqlite-node/client').DqliteError, DqliteError);
+  const { openPast } = await load(exports['./past'].default);
+  await assert.rejects(async () => openPast({}), DqliteError);
+});
+
+test('a stack trace names the function and its part of the source', async () => {
+  const { connect } = await load(exports['./client'].default);
+  const error = await connect({ servers: [], database: 'x' }).catch((error: Error) => error);
+  assert.match(error.stack, /at checkServers \(.*\/client-[\w-]+\.mjs:\d+:\d+\)/);
+});
