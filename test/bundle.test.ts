@@ -33,6 +33,13 @@ test('the bundle has one copy of each module', () => {
   );
 });
 
+test("an application's bundler can find the library for REGEXP", () => {
+  const chunks = path.join(BUNDLE, 'dqlite-node-chunks');
+  assert.ok(
+    readdirSync(chunks).some(name => /\brequire\("re2js"\)/.test(readFileSync(path.join(chunks, name), 'utf8'))),
+  );
+});
+
 test('each entry point exports the same names, and its classes and functions keep theirs', async () => {
   const describe = (module: object) =>
     Object.entries(module).map(([key, value]) => [key, typeof value === 'function' ? value.name : typeof value]);

@@ -6,6 +6,7 @@ import nodeModule from 'node:module';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
+import { modulesIn } from '../support/builds/bundle.ts';
 import { Child, run } from '../support/child.ts';
 import { install } from '../support/install.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
@@ -33,8 +34,12 @@ test('the SQL shell does not load the server modules', async t => {
   const register = asUrl(`import { register } from 'node:module'; register(${JSON.stringify(asUrl(hook))});`);
   const { code, stderr } = await run(t, process.execPath, ['--import', register, MAIN, 'sql', '--help']);
   assert.equal(code, 0, stderr);
-  assert.match(stderr, /dist\/src\/cli\/shell\//);
-  assert.doesNotMatch(stderr, /dist\/src\/(?:engine|raft|sqlite|archive)\//);
+  const modules = stderr.match(/^file:.*/gm)!.flatMap(url => modulesIn(new URL(url)));
+  assert.ok(modules.includes('cli/shell/shell.js'));
+  assert.deepEqual(
+    modules.filter(name => /^(?:core\/(?:engine|raft)|recovery\/archive)\/|^core\/sqlite\/sqlite/.test(name)),
+    [],
+  );
 });
 
 test('serve writes the compile cache even if it is killed, and starts from it', withCache, async t => {

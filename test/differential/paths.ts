@@ -30,7 +30,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read on a connection that cannot move': path('inline', 'core/engine/session/dedicated-read', 'streamToClient'),
   'read in an optimistic transaction': path('optimistic', 'core/engine/runners/replay', 'read'),
   'read on a runner': path('runners', 'core/engine/runners/read-program', '#startJob'),
-  'batch of chunks on a runner': path('runners', 'core/engine/runners/read-program', '#moveChunkTo'),
+  'batch of chunks on a runner': path('runners', 'core/engine/runners/runner-read', 'receivedBatch'),
   'read on a reused connection': path('runners', 'core/sqlite/connection', 'refreshStatistics', 'read on a runner'),
   'read in a transaction, on a runner': path('runners', 'core/engine/session/dedicated-read', 'readOnRunner'),
   'read in the thread of a client': path('local-reads', 'core/engine/runners/in-process-reader', '#run'),

@@ -83,6 +83,28 @@ test('batches do not count toward the limit for unread responses, and have their
   for (const client of stalled) expectRows(client, 400);
 });
 
+test('a large row is not read ahead of a client that has paused', async t => {
+  const { world, pass, send, expectRows } = await start(t);
+  const client = send(200, 75);
+  client.pendingBytes = 64 * 1024;
+  pass(300);
+  assert.ok(world.engine.unread.bytes < 700_000, `${world.engine.unread.bytes} unread bytes`);
+  client.drain();
+  expectRows(client, 200, 75);
+});
+
+test('the chunks of a batch do not wait for a slow step', async t => {
+  const { world, pass } = await start(t);
+  world.threads.clockReadMs = () => 0.05;
+  const starts = t.mock.method(world.engine.readRunners!, 'start');
+  const series = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 500000)';
+  const client = world.connect('x');
+  client.query(`${series} SELECT zeroblob(10000) FROM s WHERE n <= 30`);
+  pass(30);
+  assert.equal(client.answers.length, 0);
+  assert.ok(starts.mock.calls[0]!.result!.bytes > 300_000 - 64 * 1024, 'only the last chunk is incomplete');
+});
+
 test('a list succeeds without batches while unread responses fill their limit', async t => {
   const { world, send, expectRows, batchBuffers } = await start(t, { maxFastMs: 0 });
   new UnreadResponse(world.engine.unread, () => {}).set(world.engine.options.maxUnreadBytes);

@@ -47,6 +47,13 @@ class Reads {
     return client;
   }
 
+  sendUnderLock(sql: string, database: string): EngineClient {
+    const client = this.world.connect(database);
+    this.world.exec(client, 'BEGIN IMMEDIATE');
+    client.query(sql);
+    return client;
+  }
+
   /** Starts reads that take 4 s each. */
   sendLong(count: number, database?: string): EngineClient[] {
     return upTo(count).map(() => this.send(aggregate(4000), database));
@@ -263,6 +270,26 @@ test('a read under the write lock keeps its priority, and avoids threads with a 
   reads.result(holder, 1000);
 });
 
+test('a read under the write lock does not wait for threads with a low priority', async t => {
+  const reads = await Reads.start(t);
+  const holder = reads.world.connect('x');
+  reads.world.exec(holder, 'CREATE TABLE t (a)');
+  reads.sendLong(4);
+  reads.pass(2000);
+  reads.world.exec(holder, 'BEGIN IMMEDIATE');
+  holder.query(aggregate(900));
+  reads.pass(600);
+  reads.result(reads.send(aggregate(2)), 30);
+  reads.result(holder, 450);
+});
+
+test('the pool keeps its threads at normal priority if the system refuses another', async t => {
+  const reads = await Reads.start(t);
+  t.mock.method(reads.world.threads, 'start', () => assert.fail('too many threads'));
+  for (const _ of upTo(4)) reads.result(reads.send(aggregate(1300)), 1500);
+  assert.equal(reads.world.engine.readRunners!.isAvailable, true);
+});
+
 test('slow clients of long results leave the short lanes their threads', async t => {
   const reads = await Reads.start(t);
   const lowered = trackLowered(t);
@@ -296,6 +323,7 @@ for (const seed of seeds(2)) {
       const rows = random.pick([1, 1, 30, 120]);
       const sql = stream(rows, random.pick([0, 10, 50, 250, 600, 3000]), random.pick(['0', '0', 'random()']));
       const client = reads.send(sql, random.pick(['x', 'y', 'z']));
+      if (step % 8 === 7) expected.set(reads.sendUnderLock(aggregate(600), `locked-${step}`), [600 * ROWS_PER_MS]);
       if (random.chance(0.3)) client.pendingBytes = 1_000_000;
       expected.set(client, upTo(rows));
       reads.pass(random.pick([0, 3, 20, 150]));

@@ -18,6 +18,15 @@ import { JsonRowWriter } from './json/rows.ts';
 /** A message ends with the row that reaches this size, including the header. This matches C dqlite byte for byte. */
 const FULL_MESSAGE_BYTES = 4096;
 
+/** A row above this size can make a chunk count as a large response (`memory/unread.ts`). */
+const LARGE_ROW_BYTES = 128 * 1024;
+const ROW_IS_DEFERRED = new Error('a large row waits for the next chunk');
+
+/** An `admitRow` that makes `fill` end before a large row. A later `fill` continues with that row. */
+export const deferLargeRow: RowAdmission = size => {
+  if (size > LARGE_ROW_BYTES) throw ROW_IS_DEFERRED;
+};
+
 /** Returns a ROWS message without columns. */
 export function emptyRowsMessage(): ByteWriter {
   const rows = new ByteWriter(32);
@@ -33,7 +42,7 @@ export class RowCursor {
   readonly #encoder: RowWriter;
   readonly #maxStepMs: number;
   readonly #storedValues: boolean;
-  /** The result code of the first step, until its row is written. The columns are read after that step, because it can change them. */
+  /** The result code of the first step or of a deferred row, until that row is written. The first step can change the columns. */
   #firstStepCode: number | undefined = undefined;
   #started = false;
   /** The number of rows written or skipped so far. */
@@ -43,6 +52,8 @@ export class RowCursor {
   /** Whether a message ends early when the time slice runs out. If false, equal rows always encode to equal bytes. */
   splitsByTime = true;
   admitRow: RowAdmission | undefined = undefined;
+  /** Whether `deferLargeRow` has ended the last `fill`. */
+  isBeforeLargeRow = false;
 
   /** `storedValues` requests values as SQLite stores them. */
   constructor(statement: SqlStatement, encoder: RowWriter, maxStepMs: number, storedValues: boolean) {
@@ -61,10 +72,11 @@ export class RowCursor {
     const { sqlite } = this.statement.connection;
     const readSlice = (startMs: number): boolean => {
       const sliceEndMs = startMs + SLICE_MS;
+      this.isBeforeLargeRow = false;
       for (;;) {
         const done = this.#writeMessage(writer, this.splitsByTime ? sliceEndMs : Infinity);
         if (done) return true;
-        if (writer.offset >= size || sqlite.clockCheckedMs > sliceEndMs) return false;
+        if (writer.offset >= size || sqlite.clockCheckedMs > sliceEndMs || this.isBeforeLargeRow) return false;
       }
     };
     return sqlite.run(() => sqlite.withTimeLimits({ maxStepMs, grantedMs }, readSlice, this.statement));
@@ -145,11 +157,17 @@ export class RowCursor {
         this.rows += rows;
         return true;
       }
+      const rowStart = writer.offset;
       try {
         if (this.#encoder.columnCount > 0) this.#encoder.writeRow(writer, this.admitRow);
       } catch (error) {
         writer.offset = start;
-        throw error;
+        if (error !== ROW_IS_DEFERRED) throw error;
+        this.#firstStepCode = SQLITE_ROW;
+        this.isBeforeLargeRow = true;
+        if (rows === 0) return false;
+        writer.offset = rowStart;
+        break;
       }
     }
     this.#encoder.end(writer, start, false);

@@ -81,16 +81,20 @@ export interface SpillOptions {
   readonly afterBytes: number;
 }
 
-/** Lets a runner produce chunks until it has `maxBytes`. The buffer moves to the runner, and back with its reply. */
+/** Lets a runner produce chunks until it has `maxBytes`. The buffer moves to the runner, and back in a `ChunkBatch`. */
 export interface BatchRequest {
   readonly buffer: ArrayBuffer;
   readonly maxBytes: number;
 }
 
-/** Consecutive chunks in one buffer. `ends` has the offset at which each one ends. */
+/** Consecutive chunks in one buffer, possibly none. It precedes the reply to its request, and never has the last chunk. */
 export interface ChunkBatch {
+  readonly kind: 'batch';
   readonly buffer: ArrayBuffer;
+  /** The offset at which each chunk ends. */
   readonly ends: number[];
+  /** The number of rows so far, including skipped ones. Undefined without chunks. */
+  rows: number | undefined;
 }
 
 export type ToReadRunner =
@@ -108,6 +112,8 @@ export type ToReadRunner =
       readonly maxMs: number;
       readonly start?: ReadStart | undefined;
       readonly batch?: BatchRequest | undefined;
+      /** Whether the client is more than a chunk behind the requested rows. A large row must then wait. */
+      readonly isReadAhead: boolean;
     }
   /** The client wants no more rows. */
   | { readonly kind: 'drop'; readonly job: number }
@@ -131,8 +137,6 @@ export interface SqliteCrashMessage {
 }
 
 interface ReadProgress {
-  /** The chunks that precede `bytes`. Set if the request had a buffer. */
-  readonly batch?: ChunkBatch | undefined;
   /** Complete messages. After a failure, those that precede it. */
   readonly bytes: Uint8Array;
   /** The number of rows so far, including skipped ones. */
@@ -143,7 +147,8 @@ interface ReadProgress {
 interface ReadChunk extends ReadProgress {
   readonly kind: 'piece';
   readonly isLast: boolean;
-  /** The CPU time spent on this chunk. */
+  readonly isBeforeLargeRow?: boolean;
+  /** The CPU time spent on this request. */
   readonly computedMs: number;
   /** Whether running the statement again at the same version returns the same rows in the same order. */
   readonly isRepeatable: boolean;
@@ -160,4 +165,4 @@ export type ReadOutcome = ReadChunk | ReadFailure;
 export type ReadReply = ReadOutcome & { readonly memoryBytes: number };
 
 /** `ready` is the reply to `begin`. */
-export type FromReadRunner = ReadReply | { readonly kind: 'ready' };
+export type FromReadRunner = ReadReply | ChunkBatch | { readonly kind: 'ready' };

@@ -22,19 +22,19 @@ import {
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
 import { explain, EXPLAIN_TIMEOUT_MS } from '../statistics/index-advice.ts';
 import { compile } from '../text/compile.ts';
-import { readWriter, RowCursor } from '../rows/cursor.ts';
+import { deferLargeRow, readWriter, RowCursor } from '../rows/cursor.ts';
 import { ZERO_COUNTERS } from '../rows/run-statement.ts';
 import { SLICE_MS } from '../options.ts';
 import { IdleConnections, reuseKeyOf } from './idle-connections.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { TIME_LIMIT_ADVICE } from './time-limit.ts';
 import { LONG_READ_MS } from './read-lanes.ts';
-import { CHUNK_SIZE, type BatchRequest, type ChunkBatch } from './read-messages.ts';
+import { CHUNK_SIZE, type ChunkBatch } from './read-messages.ts';
 import type { SqliteCrashMessage, FromReadRunner, ReadOutcome, ReadStart, ToReadRunner } from './read-messages.ts';
 
 /** The size up to which a read with random numbers holds back its first chunk. */
 const MAX_FIRST_CHUNK_BYTES = 16 * CHUNK_SIZE;
-/** A batch gets no further chunk after this time, so that other reads wait hardly longer than for a single chunk. */
+/** A batch is sent after this time, even during a step, so that neither its rows nor other reads wait much longer than for a chunk. */
 const BATCH_MS = SLICE_MS / 2;
 
 /** The thread's entry point. The first message is always `begin`. */
@@ -47,7 +47,7 @@ export const main: ThreadMain = (port, host) => {
   };
 };
 
-type OpenBatch = BatchRequest & ChunkBatch;
+type RunRequest = ToReadRunner & { kind: 'run' };
 
 interface RunningRead {
   readonly job: ReadStart;
@@ -65,12 +65,20 @@ class ReadProgram {
   readonly #jobs = new Map<number, RunningRead>();
   readonly #idle: IdleConnections;
   readonly #writer = new ByteWriter(CHUNK_SIZE);
+  /** The batch of the current request, until it is sent. */
+  #batch: ChunkBatch | undefined = undefined;
+  #batchDueMs = Infinity;
 
   constructor(port: ThreadPort, host: ThreadHost, begin: ToReadRunner & { kind: 'begin' }) {
     this.#port = port;
     this.#host = host;
     this.#clock = new RunnerClock(host, begin.control);
-    this.#sqlite = new Sqlite(this.#clock.environment(begin.spill), begin.limits);
+    const monotonicMs = (): number => {
+      const nowMs = this.#clock.monotonicMs();
+      if (nowMs >= this.#batchDueMs) this.#sendBatch();
+      return nowMs;
+    };
+    this.#sqlite = new Sqlite({ ...this.#clock.environment(begin.spill), monotonicMs }, begin.limits);
     this.#idle = new IdleConnections(this.#sqlite);
     this.#maxRowBytes = begin.maxRowBytes;
     port.post({ kind: 'ready' } satisfies FromReadRunner);
@@ -79,12 +87,11 @@ class ReadProgram {
   receive(request: Exclude<ToReadRunner, { kind: 'begin' }>): void {
     if (request.kind === 'closeIdle') return this.#sqlite.run(() => this.#idle.closeDatabase(request.databaseKey));
     const { job } = request;
-    const batch = request.kind === 'run' && request.batch !== undefined ? { ...request.batch, ends: [] } : undefined;
     try {
       if (request.kind === 'run' && request.start?.explains !== undefined) {
         this.#explain(job, Math.min(request.maxMs || Infinity, EXPLAIN_TIMEOUT_MS), request.start);
       } else if (request.kind === 'run') {
-        this.#sendNextChunk(job, request.maxMs, request.start, batch);
+        this.#sendNextChunk(request);
       } else {
         this.#endJob(job);
       }
@@ -99,12 +106,13 @@ class ReadProgram {
       this.#endJob(job);
       const bytes = this.#takeChunk();
       const failure = failureOf(error, TIME_LIMIT_ADVICE);
-      this.#send({ kind: 'failed', batch, bytes, rows: cursor?.rows ?? 0, work, ...failure });
+      this.#send({ kind: 'failed', bytes, rows: cursor?.rows ?? 0, work, ...failure });
     }
   }
 
-  #sendNextChunk(number: number, maxMs: number, start: ReadStart | undefined, batch: OpenBatch | undefined): void {
+  #sendNextChunk({ job: number, maxMs, start, batch, isReadAhead }: RunRequest): void {
     const startMs = this.#clock.begin(number);
+    this.#batch = batch && { kind: 'batch', buffer: batch.buffer, ends: [], rows: undefined };
     if (start !== undefined) {
       this.#clock.wallMs = start.wallMs;
       const limits = { maxStepMs: maxMs, timeoutScope: 'pages' } as const;
@@ -115,17 +123,16 @@ class ReadProgram {
     const { cursor, job, connection, readSet } = running;
     this.#sqlite.vfs.readSet = readSet;
     this.#clock.wallMs = job.wallMs;
+    cursor.admitRow = isReadAhead ? deferLargeRow : undefined;
     let isLast = this.#fill(cursor, startMs, maxMs);
     // A read with random numbers counts as long once it has sent rows, so a short one must finish in its first chunk.
     if (start !== undefined && connection.usesRandom) {
-      while (!isLast && this.#isStillShort(startMs)) isLast = this.#fill(cursor, startMs, maxMs);
-    }
-    if (batch !== undefined) {
-      while (this.#moveChunkTo(batch) && !isLast && this.#mayExtend(batch, startMs)) {
+      while (!isLast && !cursor.isBeforeLargeRow && this.#isStillShort(startMs))
         isLast = this.#fill(cursor, startMs, maxMs);
-      }
     }
-    const { rows } = cursor;
+    if (batch !== undefined) this.#batchDueMs = startMs + BATCH_MS;
+    while (!isLast && this.#moveChunkToBatch(cursor, batch?.maxBytes)) isLast = this.#fill(cursor, startMs, maxMs);
+    const { rows, isBeforeLargeRow } = cursor;
     const work = cursor.statement.takeCost();
     // After an interrupt or a timeout, SQLite may have ignored a failure and left the connection in an unknown state.
     if (isLast) this.#endJob(number, this.#clock.monotonicMs() - startMs < (maxMs || Infinity));
@@ -133,7 +140,7 @@ class ReadProgram {
     const computedMs = this.#clock.cpuTimeSince(startMs);
     const isRepeatable = !connection.usesRandom;
     const dependencies = isLast ? readSet?.dependencies : undefined;
-    this.#send({ kind: 'piece', batch, bytes, rows, isLast, computedMs, isRepeatable, dependencies, work });
+    this.#send({ kind: 'piece', bytes, rows, isLast, isBeforeLargeRow, computedMs, isRepeatable, dependencies, work });
   }
 
   /** Appends rows to the chunk, within what remains of `maxMs` since `startMs`. Returns whether the result is complete. */
@@ -148,19 +155,25 @@ class ReadProgram {
     return this.#writer.offset < MAX_FIRST_CHUNK_BYTES && this.#clock.monotonicMs() - startMs < LONG_READ_MS;
   }
 
-  /** Returns false if the chunk does not fit. It then follows the batch. */
-  #moveChunkTo({ buffer, ends }: ChunkBatch): boolean {
-    const writer = this.#writer;
-    const start = ends.at(-1) ?? 0;
-    if (start + writer.offset > buffer.byteLength) return false;
-    new Uint8Array(buffer).set(writer.written(), start);
-    ends.push(start + writer.offset);
+  /** Returns whether to produce another chunk. A chunk that stays in the writer follows the batch. */
+  #moveChunkToBatch({ rows, statement, isBeforeLargeRow }: RowCursor, maxBytes = 0): boolean {
+    const [batch, writer] = [this.#batch, this.#writer];
+    // The node must learn of random numbers together with their rows, because the read can then no longer restart.
+    if (batch === undefined || statement.connection.usesRandom || writer.offset === 0) return false;
+    const start = batch.ends.at(-1) ?? 0;
+    const end = start + writer.offset;
+    if (end > batch.buffer.byteLength) return false;
+    new Uint8Array(batch.buffer).set(writer.written(), start);
     writer.clear();
-    return true;
+    batch.ends.push(end);
+    batch.rows = rows;
+    return end < maxBytes && !isBeforeLargeRow && this.#clock.monotonicMs() < this.#batchDueMs;
   }
 
-  #mayExtend({ ends, maxBytes }: OpenBatch, startMs: number): boolean {
-    return ends.at(-1)! < maxBytes && this.#clock.monotonicMs() - startMs < BATCH_MS;
+  #sendBatch(): void {
+    if (this.#batch !== undefined) this.#port.post(this.#batch satisfies FromReadRunner, [this.#batch.buffer]);
+    this.#batch = undefined;
+    this.#batchDueMs = Infinity;
   }
 
   #takeChunk(): Uint8Array {
@@ -247,9 +260,9 @@ class ReadProgram {
   }
 
   #send(outcome: ReadOutcome): void {
-    const { bytes, batch } = outcome;
+    this.#sendBatch();
     const message: FromReadRunner = { ...outcome, memoryBytes: this.#sqlite.heap.bytes.length };
-    this.#port.post(message, [bytes.buffer as ArrayBuffer, ...(batch === undefined ? [] : [batch.buffer])]);
+    this.#port.post(message, [outcome.bytes.buffer as ArrayBuffer]);
   }
 }
 

@@ -5,7 +5,14 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { BatchBuffers } from '../memory/batch-buffers.ts';
 import { JobStopwatch } from './job-stopwatch.ts';
 import { LONG_READ_MS, runnerLimitsOf, type Lane } from './read-lanes.ts';
-import { CHUNK_SIZE, errorOf, type FromReadRunner, type ReadReply, type ToReadRunner } from './read-messages.ts';
+import {
+  CHUNK_SIZE,
+  errorOf,
+  type ChunkBatch,
+  type FromReadRunner,
+  type ReadReply,
+  type ToReadRunner,
+} from './read-messages.ts';
 import { main } from './read-program.ts';
 import type { RunnerPool } from './runner-pool.ts';
 import { RunnerThread } from './runner-thread.ts';
@@ -65,8 +72,8 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   }
 
   /** A thread with a low priority serves neither short reads nor those that writers wait for. */
-  mayServe({ job }: ScheduledRead, lane: Lane): boolean {
-    return !this.hasLowPriority || (lane === 'long' && job.holdsWriteLock !== true);
+  mayServe({ holdsWriteLock }: ScheduledRead, lane: Lane): boolean {
+    return !this.hasLowPriority || (lane === 'long' && !holdsWriteLock);
   }
 
   /** Asks the runner for the next chunk of a read. */
@@ -94,7 +101,9 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     const maxBytes = read.nextRequestBytes(this.#owner.clock.monotonicMs());
     const buffer = maxBytes > CHUNK_SIZE ? this.#owner.batchBuffers.take() : undefined;
     this.#hasBuffer = buffer !== undefined;
-    this.post({ kind: 'run', job, maxMs, start, batch: buffer && { buffer, maxBytes } }, buffer && [buffer]);
+    const isReadAhead = this.#hasBuffer || read.isClientBehind;
+    const batch = buffer && { buffer, maxBytes };
+    this.post({ kind: 'run', job, maxMs, start, batch, isReadAhead }, buffer && [buffer]);
     this.startWatchdog(job, maxMs === 0 ? Infinity : maxMs);
     this.#startStopwatch(job, ({ cpuMs, elapsedMs }) => {
       this.chunkMs = Math.max(cpuMs, elapsedMs * ELAPSED_TIME_WEIGHT);
@@ -151,8 +160,17 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   protected received(message: FromReadRunner): void {
     // A reply can cross the termination. The runner must stay busy until it has exited, or it would get another read.
     if (this.isStopped) return;
+    if (message.kind === 'batch') return this.#receiveBatch(message);
     if (message.kind !== 'ready') this.#finishChunk(message);
     this.#owner.runnerReplied(this);
+  }
+
+  #receiveBatch({ buffer, ends, rows }: ChunkBatch): void {
+    const release = (): void => this.#owner.batchBuffers.release(buffer);
+    this.#hasBuffer = false;
+    if (this.isInterrupted || rows === undefined) return release();
+    this.running!.rows = rows;
+    this.running!.receivedBatch({ buffer, ends, release });
   }
 
   #finishChunk(message: ReadReply): void {
@@ -165,16 +183,8 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.stopWatchdog();
     this.#stopwatch?.stop();
     read.meter?.runnerReplied(message.work);
-    this.#hasBuffer = false;
-    const { batchBuffers } = this.#owner;
-    const batch = message.batch && { ...message.batch, release: () => batchBuffers.release(message.batch!.buffer) };
-    if (isInterrupted) {
-      batch?.release();
-      this.#discardReply(read);
-    } else {
-      if (batch !== undefined) read.receivedBatch(batch);
-      this.#deliverReply(read, message);
-    }
+    if (isInterrupted) this.#discardReply(read);
+    else this.#deliverReply(read, message);
   }
 
   /** Even a successful reply is unreliable after an interrupt, because SQLite ignores some of the failures that it causes. */
@@ -201,6 +211,6 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     if (message.isLast) this.#owner.readCompleted(read);
     // A read that cannot be preempted must not get a reserved thread.
     else if (!read.mayRestart) read.ageMs = Math.max(read.ageMs, LONG_READ_MS);
-    read.received(message.bytes, message.isLast);
+    read.received(message.bytes, message.isLast, message.isBeforeLargeRow);
   }
 }

@@ -148,16 +148,21 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     for (const queue of this.#queues.values()) queue.delete(read);
   }
 
-  #hasRoom(lane: Lane, except?: ReadRunner): boolean {
-    const occupied = this.#busyRunners.filter(runner => runner !== except).map(runner => runner.lane);
-    return hasRoom(lane, occupied, this.#sharedThreads);
+  /** A lock holder must not wait for a thread with a low priority, so each such thread makes room for one holder's long read. */
+  #hasRoom(lane: Lane, holdsWriteLock = false, except?: ReadRunner): boolean {
+    const busy = this.#busyRunners.filter(runner => runner !== except);
+    const lowered = busy.filter(({ hasLowPriority }) => hasLowPriority).length;
+    const holders = busy.filter(runner => runner.lane === 'long' && runner.running!.holdsWriteLock).length;
+    const added = Math.min(lowered, holders + Number(holdsWriteLock && lane === 'long'));
+    const occupied = busy.map(runner => runner.lane);
+    return hasRoom(lane, occupied, this.#sharedThreads + added);
   }
 
   /** Lets a read that has outgrown its lane continue in the next one, or preempts it if that lane is full. */
   #changeLane(runner: ReadRunner, read: ScheduledRead): void {
     const lane = this.#lanesOf(read)[0]!;
     if (lane === 'long') this.#history.record(read);
-    if (this.#hasRoom(lane, runner)) runner.lane = lane;
+    if (this.#hasRoom(lane, read.holdsWriteLock, runner)) runner.lane = lane;
     else runner.interruptRead();
     // Start threads ahead of need, because that takes longer than a short read.
     if (!this.#queues.get('new')!.isEmpty) this.#ensureIdleRunners(SHORT_LANES.length + 1);
@@ -169,7 +174,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const runner = this.#runnerOf(read);
     if (runner === undefined || !runner.isIdle || !this.#lanesOf(read).includes('long')) return false;
     read.turnEndMs ??= read.computedMs + TURN_MS;
-    if (read.computedMs >= read.turnEndMs || !this.#hasRoom('long')) return false;
+    if (read.computedMs >= read.turnEndMs || !this.#hasRoom('long', read.holdsWriteLock)) return false;
     runner.run(read, 'long');
     this.#lowerPriorityIfDue(runner);
     return true;
@@ -193,17 +198,21 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   /** Takes one read from a lane's queue. Returns false if none can run now. */
   #serveQueue(lane: Lane): boolean {
     const queue = this.#queues.get(lane)!;
-    if (queue.isEmpty || !this.#hasRoom(lane)) return false;
+    if (queue.isEmpty || !this.#hasRoom(lane, true)) return false;
+    const isForHolders = !this.#hasRoom(lane);
+    if (isForHolders && queue.peek([], read => read.holdsWriteLock) === undefined) return false;
     this.#ensureIdleRunners(1);
     // Prefer a thread that already has a low priority, so that the read need not lower another.
     const idle = [this.#bestIdleRunner(true), this.#bestIdleRunner(false)].filter(runner => runner !== undefined);
     if (idle.length === 0) return false;
     const idleFor = (read: ScheduledRead): ReadRunner | undefined => idle.find(runner => runner.mayServe(read, lane));
-    const mayRun = (read: ScheduledRead): boolean => this.#isReady(read, lane) && idleFor(read) !== undefined;
+    const mayRun = (read: ScheduledRead): boolean =>
+      (read.holdsWriteLock || !isForHolders) && this.#isReady(read, lane) && idleFor(read) !== undefined;
     const running = this.#busyRunners.filter(runner => runner.lane === lane).map(runner => runner.running!);
     const successor = this.#successor;
     const isPromised = successor !== undefined && queue.has(successor) && mayRun(successor);
-    const read = queue.take(running, waiting => (isPromised ? waiting === successor : mayRun(waiting)));
+    const first = isPromised ? successor : queue.peek(running, waiting => waiting.holdsWriteLock && mayRun(waiting));
+    const read = queue.take(running, waiting => (first === undefined ? mayRun(waiting) : waiting === first));
     if (read === undefined) return false;
     // Check the lane again, because the statement's history may have changed while the read waited.
     if (this.#lanesOf(read).includes(lane)) this.#run(read, lane, idleFor(read)!);
@@ -230,11 +239,12 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   #lowerPriorityIfDue(runner: ReadRunner): void {
     if (runner.hasLowPriority || runner.lane !== 'long' || (runner.running?.ageMs ?? 0) < LOW_PRIORITY_AFTER_MS) return;
-    if ([...runner.jobs.keys()].some(({ job }) => job.holdsWriteLock === true)) return;
-    // Each such thread lets the pool grow by one while it waits for a slow client, so their number needs a limit.
-    if ([...this.runners].filter(({ hasLowPriority }) => hasLowPriority).length < this.#sharedThreads) {
-      runner.lowerPriority();
-    }
+    if ([...runner.jobs.keys()].some(({ holdsWriteLock }) => holdsWriteLock)) return;
+    // The system may refuse to start a replacement, and short reads need a thread.
+    const hasOther = [...this.runners].some(other => other !== runner && other.hasReplied && !other.hasLowPriority);
+    if (!hasOther || this.#systemThreadLimit !== Infinity) return;
+    // Each such thread lets the pool grow by one, so their number needs a limit.
+    if (this.#loweredRunners.length < this.#sharedThreads) runner.lowerPriority();
   }
 
   // --- Displacement ---------------------------------------------------------------------------------------------
@@ -309,6 +319,10 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     return [...this.runners].filter(({ running }) => running !== undefined);
   }
 
+  get #loweredRunners(): ReadRunner[] {
+    return [...this.runners].filter(({ hasLowPriority }) => hasLowPriority);
+  }
+
   #runnerOf(read: ScheduledRead): ReadRunner | undefined {
     for (const runner of this.runners) if (runner.jobs.has(read)) return runner;
     return undefined;
@@ -334,8 +348,9 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   /** Starts threads until `count` of normal priority are idle or starting, as far as the pool may grow. */
   #ensureIdleRunners(count: number): void {
     if (this.runners.size === 0) this.#systemThreadLimit = Infinity;
-    const unusable = [...this.runners].filter(({ hasLowPriority, isIdle }) => hasLowPriority && isIdle).length;
-    const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length + unusable, this.#systemThreadLimit);
+    const lowered = this.#loweredRunners;
+    const unusable = lowered.filter(({ isIdle }) => isIdle).length;
+    const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length + lowered.length, this.#systemThreadLimit);
     this.#targetSize = Math.min(maxSize, Math.max(this.#targetSize, this.#busyRunners.length + unusable + count));
     this.#grow();
   }

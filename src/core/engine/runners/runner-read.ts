@@ -7,7 +7,7 @@ import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type ReadDependencies } from '../../sqlite/index.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { UnreadResponse, type UnreadResponses } from '../memory/unread.ts';
-import type { ChunkBatch, ReadJob, ReadStart } from './read-messages.ts';
+import { CHUNK_SIZE, type ChunkBatch, type ReadJob, type ReadStart } from './read-messages.ts';
 
 /** The number of replies buffered for a client that reads slowly. Each is a chunk, or a batch of chunks. */
 const MAX_BUFFERED_REPLIES = 2;
@@ -50,7 +50,7 @@ export interface ReadScheduler<Version = PinnedVersion> {
 }
 
 /** A batch whose buffer is borrowed until `release`. */
-export interface BorrowedBatch extends ChunkBatch {
+export interface BorrowedBatch extends Pick<ChunkBatch, 'buffer' | 'ends'> {
   release(): void;
 }
 
@@ -83,6 +83,8 @@ export class RunnerRead<Version = PinnedVersion> {
   dependencies: ReadDependencies | undefined = undefined;
   readonly #chunks = new Queue<BufferedChunk>();
   #bufferedReplies = 0;
+  /** Whether a large row is next, or was last. Such a row counts toward `maxUnreadBytes`, so it is never read further ahead. */
+  isAtLargeRow = false;
   /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadResponse;
   #isChunkRequested = false;
@@ -111,6 +113,10 @@ export class RunnerRead<Version = PinnedVersion> {
     return this.#chunks.length > 0 || this.#isComplete || this.#isClosed || this.#failure !== undefined;
   }
 
+  get isClientBehind(): boolean {
+    return this.#chunks.length >= MAX_BUFFERED_REPLIES;
+  }
+
   /** Calls back, possibly synchronously, once `canFill` is true. */
   whenCanFill(callback: () => void): void {
     if (this.canFill) return callback();
@@ -132,7 +138,8 @@ export class RunnerRead<Version = PinnedVersion> {
   /** Requests the next chunk, unless enough are already buffered. */
   requestChunk(): void {
     const isOver = this.#isClosed || this.#isComplete || this.#failure !== undefined;
-    const isBufferFull = this.#bufferedReplies >= MAX_BUFFERED_REPLIES || this.#unread.bytes > LARGE_CHUNK_BYTES;
+    const hasEnough = this.isAtLargeRow ? this.isClientBehind : this.#bufferedReplies >= MAX_BUFFERED_REPLIES;
+    const isBufferFull = hasEnough || this.#unread.bytes > LARGE_CHUNK_BYTES;
     if (isOver || this.#isChunkRequested || isBufferFull) return;
     this.#isChunkRequested = true;
     this.#scheduler.scheduleChunk(this);
@@ -157,18 +164,20 @@ export class RunnerRead<Version = PinnedVersion> {
   /** Queues the chunks that precede the one in `received` or `failAfterChunk`. */
   receivedBatch(batch: BorrowedBatch): void {
     const { buffer, ends } = batch;
-    if (this.#isClosed || this.#failure !== undefined || ends.length === 0) return batch.release();
+    if (this.#isClosed || this.#failure !== undefined) return batch.release();
     this.bytes += ends.at(-1)!;
     for (const [index, end] of ends.entries()) {
       const bytes = new Uint8Array(buffer).subarray(ends[index - 1] ?? 0, end);
       this.#push(bytes, batch, index === ends.length - 1);
     }
+    this.#wake();
   }
 
-  received(chunk: Uint8Array, isLast: boolean): void {
+  received(chunk: Uint8Array, isLast: boolean, isBeforeLargeRow = false): void {
     if (this.#isClosed || this.#failure !== undefined) return;
     this.#isChunkRequested = false;
     this.#isComplete = isLast;
+    this.isAtLargeRow = isBeforeLargeRow || chunk.length > 2 * CHUNK_SIZE;
     this.bytes += chunk.length;
     if (isLast) this.onCompleted();
     try {
@@ -177,9 +186,9 @@ export class RunnerRead<Version = PinnedVersion> {
       if (!(error instanceof SqlError)) throw error;
       return this.#discardAndFail(error);
     }
-    if (chunk.length > 0 || this.#chunks.length === 0) this.#push(chunk);
+    if (chunk.length > 0) this.#push(chunk);
     this.requestChunk();
-    this.#wake();
+    if (this.canFill) this.#wake();
   }
 
   /** Queues a final chunk, if any, and then fails the result with `error`. */

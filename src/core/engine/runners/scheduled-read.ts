@@ -31,8 +31,12 @@ export class ScheduledRead extends RunnerRead {
     const last = this.#lastRequest;
     this.#lastRequest = { atMs: nowMs, bytes: this.bytes };
     const lastReplyBytes = this.bytes - last.bytes;
-    if (nowMs - last.atMs > KEEP_UP_MS || lastReplyBytes < CHUNK_SIZE) return CHUNK_SIZE;
+    if (nowMs - last.atMs > KEEP_UP_MS || lastReplyBytes < CHUNK_SIZE || this.isAtLargeRow) return CHUNK_SIZE;
     return Math.min(MAX_BATCH_BYTES, BATCH_GROWTH_FACTOR * lastReplyBytes);
+  }
+
+  get holdsWriteLock(): boolean {
+    return this.job.holdsWriteLock === true;
   }
 
   /** Whether the read can start again on another runner, and skip the rows already sent. */

@@ -114,8 +114,9 @@ function runOnRunner(
   read.isLong ||= !read.isLarge;
   // Clear the flags only below half of each limit, or a read near a limit would often run here and on a runner.
   result.onCompleted = () => {
-    read.isLarge = result.bytes >= MAX_MAIN_THREAD_BYTES / 2;
-    read.isLong = read.needsRunner || (!read.isLarge && result.computedMs >= engine.options.maxFastMs / 2);
+    const isSlow = result.computedMs >= engine.options.maxFastMs / 2;
+    read.isLarge = result.bytes >= (isSlow ? MAX_LOOKUP_BYTES : MAX_MAIN_THREAD_BYTES / 2);
+    read.isLong = read.needsRunner || (isSlow && !read.isLarge);
   };
   return result;
 }
