@@ -102,6 +102,8 @@ await build({
     chunkFileNames: chunkFileName,
     banner: importOfGlobals,
     keepNames: true,
+    // An application's bundler must find the literal `require` in `re2.ts`.
+    polyfillRequire: false,
     minifyInternalExports: false,
     codeSplitting: { groups: [{ name: 'base', test: id => BASE_CHUNK.test(nameOf(id)) }] },
   },
