@@ -283,6 +283,30 @@ test('a read under the write lock does not wait for threads with a low priority'
   reads.result(holder, 450);
 });
 
+test('lock holders that produce rows take turns with other long reads', async t => {
+  const reads = await Reads.start(t);
+  for (const database of ['a', 'b']) {
+    reads.sendUnderLock(`${series(4000 * ROWS_PER_MS)} SELECT n FROM s WHERE n % 500 = 0`, database);
+  }
+  reads.pass(600);
+  reads.result(reads.send(aggregate(400)), 1500);
+});
+
+test('a lowered thread serves short reads if it is the only one, and the system refuses another', async t => {
+  const reads = await Reads.start(t);
+  const lowered = trackLowered(t);
+  const run = t.mock.method(ReadRunner.prototype, 'run');
+  const paused = reads.send(`SELECT (${aggregate(1300)}), 0, 0 UNION ALL SELECT * FROM (${stream(200, 0)})`);
+  paused.pendingBytes = 1_000_000;
+  reads.pass(2000);
+  assert.equal(lowered().length, 1);
+  reads.result(reads.send(aggregate(2)), 100);
+  t.mock.method(reads.world.threads, 'start', () => assert.fail('too many threads'));
+  (run.mock.calls.at(-1)!.this as ReadRunner).stop();
+  reads.pass(10);
+  reads.result(reads.send(aggregate(2)), 100);
+});
+
 test('the pool keeps its threads at normal priority if the system refuses another', async t => {
   const reads = await Reads.start(t);
   t.mock.method(reads.world.threads, 'start', () => assert.fail('too many threads'));

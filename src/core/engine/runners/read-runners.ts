@@ -211,7 +211,9 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const running = this.#busyRunners.filter(runner => runner.lane === lane).map(runner => runner.running!);
     const successor = this.#successor;
     const isPromised = successor !== undefined && queue.has(successor) && mayRun(successor);
-    const first = isPromised ? successor : queue.peek(running, waiting => waiting.holdsWriteLock && mayRun(waiting));
+    // A lock holder that produces rows takes turns like any other read, or two of them could keep the lane forever.
+    const isUrgent = (read: ScheduledRead): boolean => read.holdsWriteLock && read.rows === 0 && mayRun(read);
+    const first = isPromised ? successor : queue.peek(running, isUrgent);
     const read = queue.take(running, waiting => (first === undefined ? mayRun(waiting) : waiting === first));
     if (read === undefined) return false;
     // Check the lane again, because the statement's history may have changed while the read waited.
@@ -371,6 +373,9 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   /** Continues with the existing threads, or disables the pool if there are none. */
   #startFailed(error: unknown): void {
     this.#targetSize = 0;
+    // If no other thread is left, the lowered ones must serve all reads.
+    const lowered = this.#loweredRunners;
+    if (lowered.length === this.runners.size) for (const runner of lowered) runner.hasLowPriority = false;
     if (this.runners.size > 0) this.#systemThreadLimit = this.runners.size;
     else this.disable(error, 'statements', new Set([...this.#queues.values()].flatMap(queue => queue.drain())));
   }

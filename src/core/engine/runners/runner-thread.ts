@@ -30,7 +30,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   #terminationError: SqlError | undefined = undefined;
   hasReplied = false;
   isStopped = false;
-  /** Never reset, because only a privileged process can raise a priority. */
+  /** The thread keeps a low priority for good, because only a privileged process can raise it. */
   hasLowPriority = false;
 
   constructor(threads: Threads, program: ThreadProgram, clock: Clock) {
