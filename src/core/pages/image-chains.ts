@@ -9,7 +9,7 @@
 import { assert } from '../../base/lib/assert.ts';
 import { ImageNodes, NO_NODE, VersionPin } from './nodes.ts';
 import { COLD_IMAGE } from './page-pool.ts';
-import type { PageImages } from './shared-version.ts';
+import type { ImageLookup } from './shared-version.ts';
 import type { PageSlabs } from './slabs.ts';
 
 /** How many of a released pin's images are freed or passed to an older pin at once. `recycle` handles the rest. */
@@ -61,7 +61,7 @@ export class ImageChains {
   }
 
   /** Like `imagesAt`, without a copy. The view is valid until the next change. */
-  viewAt(version: number): PageImages {
+  viewAt(version: number): ImageLookup {
     return { size: this.#heads.size, keys: () => this.#heads.keys(), get: page => this.imageAt(page, version) };
   }
 

@@ -271,7 +271,8 @@ export class PageStore implements SqlitePages {
       return base;
     };
     const share = (changes?: WriteSet): SharedVersion => {
-      const pages = { size: this.sizeAt(version), images: this.#images.viewAt(version), stored: retainBase() };
+      retainBase();
+      const pages = { size: this.sizeAt(version), images: this.#images.viewAt(version), stored: this.baseAt(version) };
       return shareVersion(this.pool, version, changes?.preview() ?? pages);
     };
     const release = (): void => {

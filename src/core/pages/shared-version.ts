@@ -21,7 +21,7 @@ export interface SharedVersion {
 }
 
 /** Images by page, like a `Map`. Pages that map to `COLD_IMAGE` are not in memory. */
-export interface PageImages {
+export interface ImageLookup {
   readonly size: number;
   keys(): Iterable<number>;
   get(page: number): number | undefined;
@@ -31,13 +31,13 @@ export interface PageImages {
 export function shareVersion(
   pool: PagePool,
   version: number,
-  { size, images, stored }: Omit<PageMapping, 'images'> & { readonly images: PageImages },
+  { size, images, stored }: Omit<PageMapping, 'images'> & { readonly images: ImageLookup },
 ): SharedVersion {
   return { version, size, ...listImages(images), stored, memories: pool.slabs.memories, file: pool.file?.share() };
 }
 
 /** Every read on a runner waits for this, so it uses plain loops, which take a fraction of the time of `from` and `map`. */
-function listImages(byPage: PageImages): Pick<SharedVersion, 'pages' | 'images'> {
+function listImages(byPage: ImageLookup): Pick<SharedVersion, 'pages' | 'images'> {
   const pages = new Int32Array(byPage.size);
   const images = new Int32Array(byPage.size);
   let count = 0;
