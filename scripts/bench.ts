@@ -9,7 +9,7 @@ import { didYouMean, numberOption, UsageError } from '../src/cli/usage.ts';
 import { ROOT } from '../test/support/paths.ts';
 import { within } from '../test/support/wait.ts';
 import { BENCHMARKS, PUBLISHED } from './bench/catalog.ts';
-import { describeMachine, publish } from './bench/document.ts';
+import { describeMachine, imageNodeMajor, publish } from './bench/document.ts';
 import { busyWarning } from './bench/interference.ts';
 import { DEFAULT_PLAN, MAX_CALLERS, type Plan } from './bench/plan.ts';
 import { scriptPath } from './bench/processes.ts';
@@ -43,7 +43,7 @@ Runs benchmarks on this machine, prints their results and saves them in bench-re
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
   --pgvector DIR        the bin directory of a PostgreSQL that has pgvector, for vectors
-  --baseline DIR        a built checkout to compare with, for release, production, transactions, sustained, peers, sync, notify and idle
+  --baseline DIR        a built checkout to compare with, for release, start-up and the benchmarks that have the side baseline
   --litestream PROGRAM  also run the workload of backup under Litestream, with the program sqlite3
 
 These options change the defaults listed below, and cannot be combined with --update:
@@ -144,9 +144,12 @@ function plannedRuns(): (readonly [name: string, plan: Plan, node: string])[] {
     if (!names.some(name => option in BENCHMARKS[name]!.defaults)) {
       throw new UsageError(`--${option} does not apply to ${names.join(', ')}`);
     }
-    if (values.update && option !== 'dqbench' && option !== 'pgvector') {
+    if (values.update && option !== 'pgvector') {
       throw new UsageError(`--update publishes only complete runs: remove --${option}`);
     }
+  }
+  if (values.update && !process.versions.node.startsWith(`${imageNodeMajor()}.`)) {
+    throw new UsageError(`--update requires Node.js ${imageNodeMajor()}, which the image has`);
   }
   return names.map(name => [name, planOf(name), BENCHMARKS[name]!.usesSecondNode ? node! : process.execPath]);
 }

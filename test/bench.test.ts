@@ -105,7 +105,9 @@ test("publishing benchmark results replaces only their section of the page and t
   assert.ok(written.includes('| INSERT | 1 | 400 | 100 | 2.0 (1.5-4.0) |'), written);
   assert.ok(written.includes('| INSERT | 64 | 25,600 | 100 | 130 (96-260) |'), written);
   assert.ok(
-    readme().includes('--: |\n| INSERT | 6,400 |  | 100 | PostgreSQL |\n\nVersion 1. A slow disk.\n'),
+    readme().includes(
+      '--: |\n| INSERT | 6,400 |  | 100 | PostgreSQL |\n| INSERT, one caller | 400 |  | 100 | PostgreSQL |\n\nVersion 1. A slow disk.\n',
+    ),
     readme(),
   );
 });

@@ -3,6 +3,7 @@
 import { archiveBucket } from './archive-bucket.ts';
 import { archiveMonths } from './archive-months.ts';
 import { backup } from './backup.ts';
+import { busyMachine } from './busy-machine.ts';
 import { changes } from './changes.ts';
 import { embedded } from './embedded.ts';
 import { erasure } from './erasure.ts';
@@ -16,12 +17,14 @@ import { notify } from './notify.ts';
 import { pair } from './pair.ts';
 import { peers, peersOnSecondNode } from './peers.ts';
 import type { Benchmark } from './plan.ts';
+import { hotReader } from './production/hot-reader.ts';
 import { production } from './production/index.ts';
 import { cluster, single, tls } from './protocol.ts';
 import { release } from './release.ts';
 import { slowReads } from './slow-reads.ts';
 import { statistics } from './statistics.ts';
 import { sorting } from './sorting.ts';
+import { startUp } from './start-up.ts';
 import { sustained } from './sustained.ts';
 import { sync } from './sync.ts';
 import { tenants } from './tenants.ts';
@@ -32,9 +35,12 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   production,
   transactions,
   sustained,
+  'hot-reader': hotReader,
   peers,
   single,
   cluster,
+  'busy-machine': busyMachine,
+  'start-up': startUp,
   kubernetes,
   failover,
   'peers-node': peersOnSecondNode,

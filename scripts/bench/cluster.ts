@@ -13,7 +13,7 @@ const POLL_MS = 50;
 /** The V8 option that docs/operations/deployment.md uses to start nodes. */
 const HEAP_GROWTH = '--heap-growing-percent=300';
 
-function executableOf(root: string): string {
+export function executableOf(root: string): string {
   const { bin } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { bin: Record<string, string> };
   return path.join(root, bin['dqlite-node']!);
 }

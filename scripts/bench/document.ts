@@ -34,11 +34,18 @@ function durableWriteUs(): number {
 
 export function describeMachine(): Machine {
   const { version } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8')) as { version: string };
+  const isReleased = !readFileSync(path.join(ROOT, 'CHANGELOG.md'), 'utf8').includes('\n## Unreleased\n');
+  const build = isReleased ? version : `after ${version}`;
   const cores = `${os.cpus().length} cores of an ${os.cpus()[0]?.model.trim() ?? 'unknown CPU'}`;
   return {
-    identity: `Measured with dqlite-node ${version} and Node.js ${process.versions.node} on ${os.type()}, with ${cores}.`,
+    identity: `Measured with dqlite-node ${build} and Node.js ${process.versions.node} on ${os.type()}, with ${cores}.`,
     disk: `A durable write of 4 KiB takes ${durableWriteUs()} µs.`,
   };
+}
+
+/** Returns the major version of Node.js in the image. The performance page is measured on it. */
+export function imageNodeMajor(): string {
+  return /\bnode:(\d+)/.exec(readFileSync(path.join(ROOT, 'deploy/Dockerfile'), 'utf8'))![1]!;
 }
 
 /** Returns the generated text of a document, by the name of its marker. */

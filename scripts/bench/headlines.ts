@@ -26,9 +26,19 @@ const SERIALIZABLE = 'PostgreSQL SERIALIZABLE';
 export const HEADLINES: readonly Headline[] = [
   { workload: 'INSERT', peer: 'PostgreSQL', cells: [peersRate('ours', 'INSERT'), peersRate('PostgreSQL', 'INSERT')] },
   {
+    workload: 'INSERT, one caller',
+    peer: 'PostgreSQL',
+    cells: [peersRate('ours', 'INSERT', '1'), peersRate('PostgreSQL', 'INSERT', '1')],
+  },
+  {
     workload: 'Point read',
     peer: 'PostgreSQL',
     cells: [peersRate('ours', READ), peersRate('PostgreSQL', READ), peersRate('ours', LEASED_READ)],
+  },
+  {
+    workload: 'Point read, one caller',
+    peer: 'PostgreSQL',
+    cells: [peersRate('ours', READ, '1'), peersRate('PostgreSQL', READ, '1'), peersRate('ours', LEASED_READ, '1')],
   },
   {
     workload: 'TPC-C-like over 1 ms links, by default',

@@ -3,7 +3,7 @@
 //	kubernetes-load ADDRESS concurrent|one-writer
 //
 // It reads one request per line of JSON, runs that turn, and prints the result. It exits with 1 if a result is wrong.
-// Polls, lists and compactions are triggered by revisions, not by time, so a write costs every server the same work.
+// Polls, lookups, lists and compactions are triggered by revisions, not by time, so a write costs every server the same work.
 package main
 
 import (
@@ -25,11 +25,12 @@ import (
 )
 
 const (
-	namespaces          = 10
-	objectsPerNamespace = 100
+	namespaces          = 2
+	objectsPerNamespace = 500
 	valueBytes          = 2000
 	watcherCount        = 3
 	revisionsPerPoll    = 10
+	revisionsPerLookup  = 10
 	revisionsPerList    = 100
 	revisionsPerCompact = 1000
 	maxConnections      = 80
@@ -51,9 +52,10 @@ const (
 		SELECT ?1, ?2, ?3, (SELECT body FROM event WHERE revision = ?2)
 		WHERE ?2 = (SELECT coalesce(max(revision), 0) FROM event WHERE path = ?1)`
 	pollSQL = `SELECT revision, path, body, replaced_body FROM event WHERE revision > ? ORDER BY revision`
+	// A lookup is a list of one path.
 	listSQL = `
 		SELECT revision, path, body FROM event
-		WHERE revision IN (SELECT max(revision) FROM event WHERE path BETWEEN ?1 AND ?1 || '~' GROUP BY path)
+		WHERE revision IN (SELECT max(revision) FROM event WHERE path BETWEEN ?1 AND ?2 GROUP BY path)
 		ORDER BY path`
 	compactSQL = `
 		DELETE FROM event WHERE revision IN (
@@ -116,10 +118,14 @@ func prefixOf(namespace int) string {
 	return fmt.Sprintf("/registry/pods/namespace-%d/", namespace%namespaces)
 }
 
+func pathOf(object int) string {
+	return fmt.Sprintf("%spod-%d", prefixOf(object), object)
+}
+
 func (s *store) put(object int) int64 {
 	body := make([]byte, valueBytes)
 	must(rand.Read(body))
-	path := fmt.Sprintf("%spod-%d", prefixOf(object), object)
+	path := pathOf(object)
 	s.writeSlots <- struct{}{}
 	result := must(s.putter.Exec(path, s.latest[object], body))
 	<-s.writeSlots
@@ -147,14 +153,24 @@ func (s *store) poll(watcher *tally) {
 }
 
 func (s *store) list() {
-	rows := must(s.lister.Query(prefixOf(int(s.written.count.Load() / revisionsPerList))))
+	prefix := prefixOf(int(s.written.count.Load() / revisionsPerList))
+	s.listRange(prefix, prefix+"~", objectsPerNamespace)
+}
+
+func (s *store) lookUp() {
+	path := pathOf(int(s.written.count.Load()) % len(s.latest))
+	s.listRange(path, path, 1)
+}
+
+func (s *store) listRange(first, last string, expected int) {
+	rows := must(s.lister.Query(first, last))
 	count := 0
 	for rows.Next() {
 		count++
 	}
 	check(rows.Err())
-	if count != objectsPerNamespace {
-		log.Fatalf("a list has %d objects instead of %d", count, objectsPerNamespace)
+	if count != expected {
+		log.Fatalf("a list has %d objects instead of %d", count, expected)
 	}
 }
 
@@ -196,6 +212,7 @@ func (s *store) startTasks(running *sync.WaitGroup) (tasks []task) {
 		watcher := &s.watchers[i]
 		start(revisionsPerPoll, func() { s.poll(watcher) })
 	}
+	start(revisionsPerLookup, s.lookUp)
 	start(revisionsPerList, s.list)
 	start(revisionsPerCompact, s.compact)
 	return tasks

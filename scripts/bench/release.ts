@@ -6,10 +6,12 @@ import { connect, type Client } from '../../src/client/index.ts';
 import { LAST_RELEASE, releaseFolder } from '../../test/support/builds/earlier-versions.ts';
 import { median } from '../../test/support/median.ts';
 import { ROOT } from '../../test/support/paths.ts';
+import { createObjects, listObjects } from './busy-machine.ts';
 import { series } from './generators.ts';
 import { interleave, repeat, type Benchmark, type Plan } from './plan.ts';
 import { startCpuClocks } from './processes.ts';
 import { newFolder, startOurCluster, type Server } from './servers.ts';
+import { timeStart } from './start-up.ts';
 import { medianCell, ratioCell, type Tables } from './tables.ts';
 
 const ROWS = 5000;
@@ -33,6 +35,7 @@ interface Workload {
   /** The calls in a turn. With a fixed number, all sides have the same data. */
   readonly calls: number;
   readonly optimistic?: boolean;
+  setUp?(db: Client): Promise<void>;
   call(db: Client, number: number): Promise<unknown>;
 }
 
@@ -73,7 +76,16 @@ const WORKLOADS: Readonly<Record<string, Workload>> = {
     calls: 2,
     call: db => db.transaction(tx => repeat(1, { calls: 16 }, () => tx.exec(INSERT, [BLOB]))),
   },
+  'list-1.5-mb': { callers: 1, calls: 10, setUp: createObjects, call: db => listObjects(db, 500) },
+  'list-15-mb': { callers: 1, calls: 2, setUp: createObjects, call: db => listObjects(db, 5000) },
 };
+
+/** These workloads count the elapsed time of a new process. */
+const STARTS: Readonly<Record<string, string>> = {
+  'client-import': 'import the client',
+  'first-row': 'first row of an embedded node',
+};
+const WORKLOAD_NAMES = Object.keys({ ...WORKLOADS, ...STARTS });
 
 /** The CPU time of each round. */
 export type Rounds = readonly [ours: number[], twin: number[], baseline: number[]];
@@ -87,11 +99,12 @@ export function judge([ours, twin, baseline]: Rounds): { readonly noise: number;
 }
 
 async function measureWorkload(name: string, servers: readonly Server[], rounds: number): Promise<Rounds> {
-  const { callers, calls, optimistic, call } = WORKLOADS[name]!;
+  const { callers, calls, optimistic, setUp, call } = WORKLOADS[name]!;
   const sides = [];
   for (const { address, children } of servers) {
     const db = await connect({ servers: [address], database: name, optimistic });
     await db.exec(SCHEMA);
+    await setUp?.(db);
     sides.push({ db, pids: children.map(({ pid }) => pid!) });
   }
   const turns = await interleave(sides, WARM_UP_ROUNDS + rounds, async ({ db, pids }) => {
@@ -105,6 +118,18 @@ async function measureWorkload(name: string, servers: readonly Server[], rounds:
   return [ours!, twin!, baseline!];
 }
 
+async function measureStart(
+  name: string,
+  roots: readonly string[],
+  directory: string,
+  rounds: number,
+): Promise<Rounds> {
+  const sides = roots.map(root => ({ root }));
+  const turns = await interleave(sides, 1 + rounds, ({ root }) => timeStart(STARTS[name]!, root, directory));
+  const [ours, twin, baseline] = turns.map(side => side.slice(1).map(ms => 1000 * ms));
+  return [ours!, twin!, baseline!];
+}
+
 async function measureRelease(directory: string, plan: Plan): Promise<Tables> {
   const roots = { ours: ROOT, twin: ROOT, baseline: plan.baseline || releaseFolder(LAST_RELEASE) };
   const servers: Server[] = [];
@@ -114,7 +139,9 @@ async function measureRelease(directory: string, plan: Plan): Promise<Tables> {
   const losses: string[] = [];
   for (const name of plan.workloads) {
     console.error(`measuring: ${name}`);
-    const rounds = await measureWorkload(name, servers, plan.rounds);
+    const rounds = await (name in STARTS
+      ? measureStart(name, Object.values(roots), directory, plan.rounds)
+      : measureWorkload(name, servers, plan.rounds));
     const [ours, twin, baseline] = rounds;
     const { noise, isLoss } = judge(rounds);
     if (isLoss) losses.push(name);
@@ -125,14 +152,19 @@ async function measureRelease(directory: string, plan: Plan): Promise<Tables> {
   }
   const other = plan.baseline || LAST_RELEASE.version;
   return {
-    tables: [[`CPU time of three nodes per call in µs, compared with ${other}, in ${plan.rounds} rounds.`, table]],
-    failure: losses.length === 0 ? undefined : `more CPU time than ${other}, beyond the noise: ${losses.join(', ')}`,
+    tables: [
+      [
+        `CPU time of three nodes per call, or elapsed time of a start, in µs, compared with ${other}, in ${plan.rounds} rounds.`,
+        table,
+      ],
+    ],
+    failure: losses.length === 0 ? undefined : `more time than ${other}, beyond the noise: ${losses.join(', ')}`,
   };
 }
 
 export const release: Benchmark = {
   summary: 'CPU time per call, compared with the last release or --baseline; exits with 1 on a loss beyond the noise',
-  defaults: { rounds: 18, workloads: Object.keys(WORKLOADS), baseline: '' },
-  workloads: Object.keys(WORKLOADS),
+  defaults: { rounds: 18, workloads: WORKLOAD_NAMES, baseline: '' },
+  workloads: WORKLOAD_NAMES,
   measure: measureRelease,
 };

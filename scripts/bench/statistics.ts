@@ -32,6 +32,7 @@ const SKIPPED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 /** Throws if a method has been renamed. */
 export function addSwitch(root: string): void {
   cpSync(path.join(ROOT, 'dist/src'), path.join(root, 'dist/src'), { recursive: true });
+  symlinkSync(path.join(root, 'dist/src'), path.join(root, 'dist/lib'), 'junction');
   copyFileSync(path.join(ROOT, 'package.json'), path.join(root, 'package.json'));
   symlinkSync(path.join(ROOT, 'node_modules'), path.join(root, 'node_modules'), 'junction');
   for (const [name, methods] of Object.entries(SKIPPED)) {

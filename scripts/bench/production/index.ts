@@ -16,12 +16,9 @@ import { number, ratioCell, type Table, type Tables } from '../tables.ts';
 import { loadNodes } from './nodes.ts';
 import { DEFAULT_MEGABYTES, PHASES, Round, type Metric, type Phase, type RoundResult } from './phases.ts';
 import { loadPostgres } from './postgres.ts';
-import { CALLERS, type Start } from './system.ts';
+import { CALLERS, checkSize, type Start } from './system.ts';
 import { VOLUME, Volumes } from './volume.ts';
 import { Calls, loadAgedRows, SCAN_ROWS } from './workload.ts';
-
-/** A smaller database stays in the log, so neither the archive nor a new member needs a snapshot. */
-const MIN_MEGABYTES = 100;
 
 type Row = readonly [label: string, phase: Phase, metric: Metric];
 
@@ -37,8 +34,6 @@ const TIMES: readonly Row[] = [
   [`scan of ${number(SCAN_ROWS)} rows, s`, 'scan', 'seconds'],
   ['base snapshot, s', 'backup', 'seconds'],
   ['copy to a new member, s', 'join', 'seconds'],
-  ['hot read p99 during cold reads, ms', 'read', 'hotP99'],
-  ['hot read p99 during cold updates, ms', 'update', 'hotP99'],
   ['write p99 under the steady load, ms', 'steady', 'writeP99'],
   ['write p99 during the base snapshot, ms', 'backup', 'writeP99'],
   ['write p99 during the copy, ms', 'join', 'writeP99'],
@@ -50,6 +45,8 @@ const DETAILS: readonly Row[] = [
     [`${label}: disk writes`, phase, 'writes'],
     [`${label}: CPU µs`, phase, 'cpuUs'],
   ]),
+  ['hot read p99 during cold reads, ms', 'read', 'hotP99'],
+  ['hot read p99 during cold updates, ms', 'update', 'hotP99'],
   ['hot read p99 under the steady load, ms', 'steady', 'hotP99'],
   ['cold read p99 under the steady load, ms', 'steady', 'readP99'],
   ['cold read p99 during the base snapshot, ms', 'backup', 'readP99'],
@@ -106,7 +103,7 @@ function medianOf(values: readonly number[] | undefined): string {
 }
 
 async function measureProduction(directory: string, plan: Plan): Promise<Tables> {
-  if (plan.size < MIN_MEGABYTES) throw new Error(`--size must be at least ${MIN_MEGABYTES}`);
+  checkSize(plan.size);
   const sides: (Side | undefined)[] = [];
   for (const name of SIDES) sides.push(await loadSide(name, directory, plan));
   const loaded = sides.filter(side => side !== undefined);

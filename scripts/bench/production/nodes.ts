@@ -31,7 +31,7 @@ function timingScript(): string {
   const shiftMs = SHORTEST_PERIOD_MS - ((Date.now() - MERGE_DELAY_MS) % SHORTEST_PERIOD_MS);
   return `const { now } = Date;
     Date.now = () => now() + ${shiftMs};
-    const { prototype } = require('node:worker_threads').Worker;
+    const { prototype } = require('node:worker_threads').MessagePort;
     const { postMessage } = prototype;
     const released = new Promise(resolve => process.on('SIGUSR2', resolve));
     released.then(() => (prototype.postMessage = postMessage));
@@ -67,14 +67,15 @@ async function startNodes(
   directory: string,
   volumes: Volumes,
   servers: readonly string[],
-  root?: string,
+  root: string | undefined,
+  flags: readonly string[],
 ): Promise<System> {
   const secretFile = path.join(directory, 'cluster.secret');
   writeFileSync(secretFile, createSecret(), { mode: 0o600 });
   const script = path.join(directory, 'timing.cjs');
   writeFileSync(script, timingScript());
   const archive = newFolder(directory, 'archive');
-  const args = [...MEMORY, '--join', servers.join(), '--secret-file', secretFile, '--archive', archive];
+  const args = [...MEMORY, ...flags, '--join', servers.join(), '--secret-file', secretFile, '--archive', archive];
   const start = async (address: string, position: number): Promise<NodeProcess> => {
     const id = position + 1;
     const node = new NodeProcess(BigInt(id), address, path.join(directory, String(id)), args, root);
@@ -111,6 +112,7 @@ export async function loadNodes(
   directory: string,
   load: (db: Database) => Promise<void>,
   root?: string,
+  flags: readonly string[] = [],
 ): Promise<Start> {
   const nodes = await startCluster(directory, 3, MEMORY, root);
   const servers = nodes.map(({ address }) => address);
@@ -118,5 +120,5 @@ export async function loadNodes(
   await load(dqliteDatabase(client));
   await client.close();
   await Promise.all(nodes.map(node => node.stop()));
-  return (copy, volumes) => startNodes(copy, volumes, servers, root);
+  return (copy, volumes) => startNodes(copy, volumes, servers, root, flags);
 }

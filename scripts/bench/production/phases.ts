@@ -31,7 +31,7 @@ export type RoundResult = Partial<Record<Phase, Metrics>>;
 type Call = () => Promise<unknown>;
 
 /** Calls per second. */
-const STEADY_RATES = { transactions: 60, coldReads: 120, hotReads: 100 };
+export const STEADY_RATES = { transactions: 60, coldReads: 120, hotReads: 100 };
 /** The calls that fill the caches before a phase, for each megabyte of the default size. */
 const CACHE_FILLING_CALLS = { read: 50, write: 7.5, failover: 25 };
 export const DEFAULT_MEGABYTES = 400;
@@ -44,8 +44,8 @@ function p99Of(timesMs: number[]): number {
   return percentile(timesMs, 0.99) / 1000;
 }
 
-/** Starts calls on a fixed schedule until `work` ends. Returns their p99, which counts from the scheduled start. */
-async function offerDuring(work: Promise<unknown>, perSecond: number, call: Call): Promise<number> {
+/** Starts calls on a fixed schedule until `work` ends. Returns their latencies, which count from the scheduled start. */
+export async function offerDuring(work: Promise<unknown>, perSecond: number, call: Call): Promise<number[]> {
   const ended = new AbortController();
   const calls = [work.finally(() => ended.abort())];
   const timesMs: number[] = [];
@@ -57,7 +57,15 @@ async function offerDuring(work: Promise<unknown>, perSecond: number, call: Call
     calls.push(call().then(() => timesMs.push(performance.now() - dueMs)));
   }
   await Promise.all(calls);
-  return p99Of(timesMs);
+  return timesMs;
+}
+
+/** Runs each kind of call for `seconds`. */
+export async function warmUp({ db, optimistic = db }: System, calls: Calls, seconds: number): Promise<void> {
+  await repeat(CONNECTIONS, { calls: CONNECTIONS }, () => calls.hotRead(db));
+  await repeat(CALLERS, { seconds }, () => calls.coldRead(db));
+  await repeat(CALLERS, { seconds }, () => calls.transaction(optimistic, WARM_UP_ROWS));
+  await repeat(CALLERS, { seconds }, () => calls.transaction(db, WARM_UP_ROWS));
 }
 
 export class Round {
@@ -76,7 +84,7 @@ export class Round {
 
   async run(): Promise<RoundResult> {
     const { workloads } = this.#plan;
-    await this.#warmUp();
+    await warmUp(this.#system, this.#calls, DURATION.warmUp * this.#plan.seconds);
     if (!workloads.includes('backup')) await this.#system.backUp();
     for (const phase of PHASES.filter(name => workloads.includes(name))) {
       await this.#system.settle?.(phase === 'backup' || phase === 'join' ? 'copy' : 'calls');
@@ -84,16 +92,6 @@ export class Round {
       this.#result[phase] = await this.#measure(phase);
     }
     return this.#result;
-  }
-
-  async #warmUp(): Promise<void> {
-    const calls = this.#calls;
-    const { db, optimistic = db } = this.#system;
-    const limit = { seconds: DURATION.warmUp * this.#plan.seconds };
-    await repeat(CONNECTIONS, { calls: CONNECTIONS }, () => calls.hotRead(db));
-    await repeat(CALLERS, limit, () => calls.coldRead(db));
-    await repeat(CALLERS, limit, () => calls.transaction(optimistic, WARM_UP_ROWS));
-    await repeat(CALLERS, limit, () => calls.transaction(db, WARM_UP_ROWS));
   }
 
   async #measure(phase: Phase): Promise<Metrics> {
@@ -132,9 +130,9 @@ export class Round {
     return this.#volumes.limited(async () => {
       const elapsedMs = timed(work);
       const [writeP99, readP99, hotP99] = await Promise.all([
-        offerDuring(elapsedMs, STEADY_RATES.transactions, () => calls.transaction(db)),
-        offerDuring(elapsedMs, STEADY_RATES.coldReads, () => calls.coldRead(db)),
-        offerDuring(elapsedMs, STEADY_RATES.hotReads, () => calls.hotRead(db)),
+        offerDuring(elapsedMs, STEADY_RATES.transactions, () => calls.transaction(db)).then(p99Of),
+        offerDuring(elapsedMs, STEADY_RATES.coldReads, () => calls.coldRead(db)).then(p99Of),
+        offerDuring(elapsedMs, STEADY_RATES.hotReads, () => calls.hotRead(db)).then(p99Of),
       ]);
       return { seconds: (await elapsedMs) / 1000, writeP99, readP99, hotP99 };
     });
@@ -174,7 +172,9 @@ export class Round {
       await call();
       timesMs.push(performance.now() - startMs);
     });
-    const hotP99 = await offerDuring(load, STEADY_RATES.hotReads, () => this.#calls.hotRead(this.#system.db));
+    const hotP99 = await offerDuring(load, STEADY_RATES.hotReads, () => this.#calls.hotRead(this.#system.db)).then(
+      p99Of,
+    );
     const { calls, rate } = await load;
     const after = this.#volumes.operations(directory);
     if (after.writes === 0) throw new Error(`the server of ${directory} bypasses the modeled volume`);

@@ -9,6 +9,13 @@ export const CONNECTIONS: number = 2 * CALLERS;
 const POLL_MS = 100;
 const MAX_WAIT_MS = 3_600_000;
 
+/** A smaller database stays in the log, so neither the archive nor a new member needs a snapshot. */
+const MIN_MEGABYTES = 100;
+
+export function checkSize(megabytes: number): void {
+  if (megabytes < MIN_MEGABYTES) throw new Error(`--size must be at least ${MIN_MEGABYTES}`);
+}
+
 /** Three running servers with TLS and an archive. */
 export interface System {
   readonly db: Database;
