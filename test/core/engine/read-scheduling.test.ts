@@ -247,7 +247,9 @@ test('a read lowers the priority of its thread after a second, and the thread st
   assert.equal(lowered().length, 1);
   reads.result(client, 1000);
   assert.equal(lowered().length, 0);
-  reads.result(reads.send(aggregate(20)), 50);
+  const short = [reads.send(aggregate(20)), reads.send(aggregate(21))];
+  reads.result(short[0]!, 50);
+  reads.result(short[1]!, 5);
 });
 
 test('a read under the write lock keeps its priority, and avoids threads with a low one', async t => {
@@ -300,9 +302,10 @@ test('a lowered thread serves short reads if it is the only one, and the system 
   paused.pendingBytes = 1_000_000;
   reads.pass(2000);
   assert.equal(lowered().length, 1);
-  reads.result(reads.send(aggregate(2)), 100);
+  // These show the other threads.
+  for (const client of [reads.send(aggregate(2)), reads.send(aggregate(3))]) reads.result(client, 100);
   t.mock.method(reads.world.threads, 'start', () => assert.fail('too many threads'));
-  (run.mock.calls.at(-1)!.this as ReadRunner).stop();
+  for (const { this: runner } of run.mock.calls) if (runner !== lowered()[0]) (runner as ReadRunner).stop();
   reads.pass(10);
   reads.result(reads.send(aggregate(2)), 100);
 });

@@ -246,7 +246,11 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const hasOther = [...this.runners].some(other => other !== runner && other.hasReplied && !other.hasLowPriority);
     if (!hasOther || this.#systemThreadLimit !== Infinity) return;
     // Each such thread lets the pool grow by one, so their number needs a limit.
-    if (this.#loweredRunners.length < this.#sharedThreads) runner.lowerPriority();
+    if (this.#loweredRunners.length >= this.#sharedThreads) return;
+    const size = Math.max(this.runners.size, this.#targetSize);
+    runner.lowerPriority();
+    // Start its replacement now, or later reads would wait for one.
+    if (runner.hasLowPriority) this.#growTo(size + 1);
   }
 
   // --- Displacement ---------------------------------------------------------------------------------------------
@@ -349,11 +353,15 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   /** Starts threads until `count` of normal priority are idle or starting, as far as the pool may grow. */
   #ensureIdleRunners(count: number): void {
+    const unusable = this.#loweredRunners.filter(({ isIdle }) => isIdle).length;
+    this.#growTo(this.#busyRunners.length + unusable + count);
+  }
+
+  #growTo(size: number): void {
     if (this.runners.size === 0) this.#systemThreadLimit = Infinity;
     const lowered = this.#loweredRunners;
-    const unusable = lowered.filter(({ isIdle }) => isIdle).length;
     const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length + lowered.length, this.#systemThreadLimit);
-    this.#targetSize = Math.min(maxSize, Math.max(this.#targetSize, this.#busyRunners.length + unusable + count));
+    this.#targetSize = Math.min(maxSize, Math.max(this.#targetSize, size));
     this.#grow();
   }
 
