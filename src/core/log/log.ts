@@ -586,6 +586,11 @@ export class Log {
     await this.removeEntries(retention);
   }
 
+  /** Makes later appends go to a new segment, so that a snapshot of the entries so far covers whole segments. */
+  endSegment(): void {
+    if (this.#state === 'idle' && this.#activeSegment?.index.isEmpty === false) this.#retireActiveSegment();
+  }
+
   /** Removes the entries before the newest snapshot that `retention` does not keep. Appends can continue meanwhile. */
   async removeEntries({ after = 0, ...retention }: LogRetention): Promise<void> {
     if (this.#snapshot !== undefined && !(await this.#isSnapshotIntact(this.#snapshot))) return;

@@ -295,7 +295,11 @@ export class SnapshotManager {
     try {
       const snapshot = { index, term, configuration, configurationIndex };
       const needed = this.#loop.firstIndexForArchive() ?? 0;
-      if (log.isSpaceLow) await this.space?.prepareSnapshot(this.#failure !== undefined);
+      if (log.isSpaceLow) {
+        // An entry that arrives while room is made would keep its whole segment, and a second snapshot may not fit.
+        log.endSegment();
+        await this.space?.prepareSnapshot(this.#failure !== undefined);
+      }
       await log.writeSnapshot(snapshot, content, this.#retentionAt(index));
       this.#lastArchiveIndex = needed;
       this.#lastSnapshotIndex = index;

@@ -8,6 +8,8 @@ import { SQLITE_FULL } from '../../../src/base/lib/sqlite-codes.ts';
 import { requestFork, uploadChunk } from '../../../src/client/admin/requests.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
 import { LeaderFinder } from '../../../src/client/transport/leader.ts';
+import { SnapshotManager } from '../../../src/core/replica/snapshots.ts';
+import { SpaceBudget } from '../../../src/core/replica/space-budget.ts';
 import { gateTestIf, repetitions } from '../../support/gate.ts';
 import { seeds } from '../../support/seeds.ts';
 import type { Machine } from '../witness/world.ts';
@@ -237,6 +239,27 @@ test('VACUUM returns the space of the page file to a full disk', () => {
     await assert.rejects(world.load(40 * MIB), FULL);
     await world.exec('DROP TABLE t; VACUUM');
     await world.until(() => world.leader!.host.files.disk.usedBytes < 14 * MIB, 'half the disk is free', 60_000);
+  });
+});
+
+test('an entry that arrives while a snapshot makes room does not keep the covered segment', t => {
+  const world = new FillingWorld({ seed: 1, size: 1 });
+  return world.runOn(60 * MIB, async () => {
+    const checks = t.mock.method(SnapshotManager.prototype, 'takeIfDue');
+    await world.load(MIB);
+    await world.sleep(100);
+    const { log } = world.leader!.replica!;
+    const index = log.lastIndex;
+    const room = Promise.resolve().then(() => world.insert(1000));
+    const { prepareSnapshot } = SpaceBudget.prototype;
+    t.mock.method(SpaceBudget.prototype, 'prepareSnapshot', async function (this: SpaceBudget, isRetry: boolean) {
+      await prepareSnapshot.call(this, isRetry);
+      await room;
+    });
+    (checks.mock.calls[0]!.this as SnapshotManager).takeAnother();
+    await world.until(() => log.snapshot?.index === index, 'the snapshot', 1000);
+    assert.ok(log.lastIndex > index);
+    assert.equal(log.segmentEndOf(index), index);
   });
 });
 
