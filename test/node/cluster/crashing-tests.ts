@@ -7,6 +7,7 @@ import { Replica } from '../../../src/core/replica/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { createTestCluster } from '../../../src/node/testing/index.ts';
 import { PagedWorld } from '../../core/page-file/paged-world.ts';
+import { patchedBuild } from '../../support/builds/patched-build.ts';
 import { serve } from '../../support/cluster/serve.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { turns, until } from '../../support/wait.ts';
@@ -40,12 +41,12 @@ for (const [name, statement] of [
   ['serve throws', 'throw error'],
 ]) {
   await test(name, async t => {
-    const patch = `
-      import { Replica } from '${new URL('../../../src/core/replica/index.js', import.meta.url).href}';
-      const error = new TypeError('planted bug');
-      process.on('SIGUSR2', () => (Replica.prototype.guardedStep = function () { ${statement}; }));`;
-    const env = { ...process.env, NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(patch)}` };
-    const { child } = await serve(t, { directory: temporaryDirectory(t), env });
+    const find = 'export class Replica ';
+    const replace = `const error = new TypeError('planted bug');
+      process.on('SIGUSR2', () => (Replica.prototype.guardedStep = function () { ${statement}; }));
+      ${find}`;
+    const root = patchedBuild(t, [{ file: 'core/replica/replica', find, replace }]);
+    const { child } = await serve(t, { directory: temporaryDirectory(t), root });
     child.signal('SIGUSR2');
     await child.end();
   });

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { FOUNDER_IDS } from '../../../src/node/index.ts';
 import { Child, run, type ChildOptions, type Exit, type Finished } from '../child.ts';
-import { MAIN } from '../paths.ts';
+import { MAIN, ROOT } from '../paths.ts';
 import type { Scope } from '../temporary.ts';
 
 export interface ServeOptions extends ChildOptions {
@@ -15,6 +15,8 @@ export interface ServeOptions extends ChildOptions {
   /** Default: any port of 127.0.0.1, unless `address` is given. */
   readonly bind?: string;
   readonly args?: readonly string[];
+  /** A patched build to run instead of this one. */
+  readonly root?: string;
 }
 
 const DEFAULT_ADDRESS = 'node.test:1';
@@ -70,7 +72,8 @@ export function serveArguments({ id = 1n, address, bind, directory, args = [] }:
 /** Starts a node and waits until it is ready. */
 export async function serve(scope: Scope, options: ServeOptions): Promise<ServedNode> {
   const startMs = performance.now();
-  const child = new Child(scope, process.execPath, [MAIN, ...serveArguments(options)], options);
+  const main = path.join(options.root ?? ROOT, path.relative(ROOT, MAIN));
+  const child = new Child(scope, process.execPath, [main, ...serveArguments(options)], options);
   const line = await child.line(/^ready /);
   return new ServedNode(child, line.slice('ready '.length), performance.now() - startMs);
 }
