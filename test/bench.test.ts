@@ -5,7 +5,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { verify } from '../scripts/bench/applications.ts';
-import { publish, sectionsOf } from '../scripts/bench/document.ts';
+import { imageNodeMajor, publish, sectionsOf } from '../scripts/bench/document.ts';
 import { busyWarning, interferenceBetween, sampleMachine, type MachineSample } from '../scripts/bench/interference.ts';
 import { checkInvariants } from '../scripts/bench/mixes/mix.ts';
 import { peerTables, type PeerCase, type PeerTurn } from '../scripts/bench/peers.ts';
@@ -183,6 +183,10 @@ test('a transaction mix fails on a wrong total or a violated condition', async (
   await check(5, 0);
   await assert.rejects(check(4, 0), /"orders" is 4, but 5 was acknowledged/);
   await assert.rejects(check(5, 2), /2 rows violate "no gaps"/);
+});
+
+test("results are published on the image's version of Node.js, which the full run also uses", () => {
+  assert.match(readFileSync(path.join(ROOT, '.ci/run'), 'utf8'), new RegExp(`^IMAGE_NODE=${imageNodeMajor()}\\.`, 'm'));
 });
 
 test('an invalid benchmark selection is rejected before anything starts', async t => {

@@ -45,7 +45,7 @@ export function describeMachine(): Machine {
 
 /** Returns the major version of Node.js in the image. The performance page is measured on it. */
 export function imageNodeMajor(): string {
-  return /\bnode:(\d+)/.exec(readFileSync(path.join(ROOT, 'deploy/Dockerfile'), 'utf8'))![1]!;
+  return /^FROM node:(\d+)/m.exec(readFileSync(path.join(ROOT, 'deploy/Dockerfile'), 'utf8'))![1]!;
 }
 
 /** Returns the generated text of a document, by the name of its marker. */
