@@ -296,7 +296,7 @@ export class SnapshotManager {
       const snapshot = { index, term, configuration, configurationIndex };
       const needed = this.#loop.firstIndexForArchive() ?? 0;
       if (log.isSpaceLow) {
-        // An entry that arrives while room is made would keep its whole segment, and a second snapshot may not fit.
+        // If a new entry joined the active segment, this snapshot could not free it, and a second one may not fit.
         log.endSegment();
         await this.space?.prepareSnapshot(this.#failure !== undefined);
       }

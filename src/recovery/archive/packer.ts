@@ -33,7 +33,7 @@ export class PackerThread {
       throw error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error));
     }) as never;
 
-  /** Like `run`, for stateless jobs only. Small jobs run on the calling thread: they take less time than waking the worker. */
+  /** Like `run`, for stateless jobs only. Small jobs run on the calling thread, so they do not wait for the worker. */
   readonly runInlineIfSmall: RunJob = (name, ...parameters) =>
     (findLargeBuffers(parameters).length === 0 ? this.#runLocally : this.run)(name, ...parameters);
 

@@ -83,7 +83,7 @@ export class RunnerRead<Version = PinnedVersion> {
   dependencies: ReadDependencies | undefined = undefined;
   readonly #chunks = new Queue<BufferedChunk>();
   #bufferedReplies = 0;
-  /** Whether a large row is next, or was last. Such a row counts toward `maxUnreadBytes`, so it is never read further ahead. */
+  /** Whether the last reply stopped before a large row, or contained one. The next request then waits for the client. */
   isAtLargeRow = false;
   /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadResponse;

@@ -30,7 +30,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   #terminationError: SqlError | undefined = undefined;
   hasReplied = false;
   isStopped = false;
-  /** The thread keeps a low priority for good, because only a privileged process can raise it. */
+  /** Whether the pool treats the thread as lowered. Clearing this does not raise its priority, which needs privileges. */
   hasLowPriority = false;
 
   constructor(threads: Threads, program: ThreadProgram, clock: Clock) {

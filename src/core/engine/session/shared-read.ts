@@ -95,7 +95,7 @@ function finishRead(read: ReadStatement, { meter }: PendingResponse, hasFailed: 
   read.reader.finish(read, hasFailed);
 }
 
-/** `hasManyRows` means that the attempt on the main thread was producing rows when it ended. */
+/** `hasManyRows` means that the attempt on the main thread had produced at least `MAX_LOOKUP_BYTES`. */
 function runOnRunner(
   read: ReadStatement,
   request: ExecutionRequest,
