@@ -233,6 +233,49 @@ test('a segment that could not be closed on a full disk is closed once there is 
   await log.close();
 });
 
+test('an append that fails while a snapshot releases the reserve is retried', async () => {
+  const files = new SimulatedFiles();
+  const log = await newLog(files);
+  await log.append([entryOf(2, 40)]);
+  await log.reserve.grow(1_000_000);
+  files.inject({ code: 'ENOSPC', at: 1, kinds: ['write'] });
+  files.delay({ kinds: ['truncate'], file: /open-/, ms: Infinity });
+  const appended = log.append([entryOf(3, 40)]);
+  await backgroundDone();
+  assert.equal(files.failureCount, 1);
+  await log.reserve.release(Infinity);
+  files.heal();
+  await appended;
+  assertEntries((await readAll(log)).slice(1), [entryOf(2, 40), entryOf(3, 40)]);
+});
+
+test('a segment is not synced while the reserve is being released', async () => {
+  const files = new SimulatedFiles();
+  const log = await newLog(files);
+  await log.append([entryOf(2, 40)]);
+  await log.reserve.grow(1_000_000);
+  files.delay({ kinds: ['remove'], ms: Infinity });
+  files.inject({ code: 'ENOSPC', at: 1, kinds: ['sync'], repeat: true });
+  const released = log.reserve.release(Infinity);
+  log.endSegment();
+  await backgroundDone();
+  files.heal();
+  await released;
+  await log.writeSnapshot(metaOf(2), snapshotOf(1), keepNothing);
+  assert.equal(log.firstIndex, 3);
+});
+
+test('an append that has not begun to write does not join an ended segment', async () => {
+  const log = await newLog();
+  await log.append([entryOf(2, 40)]);
+  const appended = log.append([entryOf(3, 40)]);
+  log.endSegment();
+  await appended;
+  await log.writeSnapshot(metaOf(2), snapshotOf(1), keepNothing);
+  assert.equal(log.firstIndex, 3);
+  assertEntries(await readAll(log), [entryOf(3, 40)]);
+});
+
 test('failing to delete old files does not affect the log', async () => {
   const files = new SimulatedFiles();
   const logger = new RecordingLogger();

@@ -108,7 +108,7 @@ export class Log {
   #isFailedBatchRemoved = false;
   /** Settles when no append is in progress. */
   #lastAppend: Promise<void> = Promise.resolve();
-  /** Whether the active segment must be closed when the current append has ended. */
+  /** Whether the active segment must be closed: before the current append writes, or else when it has ended. */
   #mustRetireSegment = false;
   /** The `#runRecoverable` step that is in progress or has failed. After a failure, `recover` runs it again. */
   #unfinishedStep: (() => Promise<void>) | undefined = undefined;
@@ -144,7 +144,7 @@ export class Log {
     this.#reader = new SegmentReader(files, options.directory);
     this.#segments = [...loaded.segments];
     this.#obsoleteSegments = new ObsoleteSegments(files, options.directory, loaded.supersededSegments);
-    this.#segmentCloser = new SegmentCloser({ ...options, files }, ({ index }) => {
+    this.#segmentCloser = new SegmentCloser({ ...options, files, reserve: this.reserve }, ({ index }) => {
       this.#segments = this.#segments.filter(segment => segment !== index);
     });
     this.#firstIndex = loaded.firstIndex;
@@ -397,8 +397,7 @@ export class Log {
     // Closing a lost segment restores it from its still-open file descriptor.
     if (this.#activeSegment === undefined || !this.#watchedFiles.isLost(this.#activeSegment.writer.name))
       this.#segmentCloser.retry();
-    else if (this.#state === 'idle') this.#retireActiveSegment();
-    else this.#mustRetireSegment = true;
+    else this.#retireSoon();
     await this.#segmentCloser.idle;
     await this.#obsoleteSegments.remove();
     for (const [name, restore] of this.#restorers) if (this.#watchedFiles.isLost(name)) await restore();
@@ -586,9 +585,9 @@ export class Log {
     await this.removeEntries(retention);
   }
 
-  /** Makes later appends go to a new segment, so that a snapshot of the entries so far covers whole segments. */
+  /** Sends appends that are not being written yet to a new segment, so that a snapshot covers whole segments. */
   endSegment(): void {
-    if (this.#state === 'idle' && this.#activeSegment?.index.isEmpty === false) this.#retireActiveSegment();
+    if (this.#activeSegment?.index.isEmpty === false) this.#retireSoon();
   }
 
   /** Removes the entries before the newest snapshot that `retention` does not keep. Appends can continue meanwhile. */
@@ -689,11 +688,12 @@ export class Log {
     await Promise.resolve();
     const data = entries.map(entry => entry.data);
     const dataSize = data.reduce((sum, piece) => sum + piece.length, 0);
+    const reservedBytes = this.reserve.bytes;
     try {
       const checksum = dataSize > CHECKSUM_SLICE_BYTES ? await dataChecksum(data, this.#options.clock) : undefined;
       const header = encodeBatchHeader(entries, checksum);
       const size = header.length + dataSize;
-      if (this.#activeSegment?.writer.isTooFullFor(size) === true) {
+      if (this.#mustRetireSegment || this.#activeSegment?.writer.isTooFullFor(size) === true) {
         // Wait until older segments are closed. Otherwise open files would pile up on a slow disk.
         const previous = this.#segmentCloser.idle;
         this.#retireActiveSegment();
@@ -715,7 +715,9 @@ export class Log {
       if (writer.usedBytes > this.#segmentSize * PREPARE_NEXT_FRACTION) this.#preparer.prepare(!this.isSpaceLow);
     } catch (error) {
       this.#isFailedBatchRemoved = isOutOfResources(error) && (await this.#removeFailedBatch());
-      if (this.#isFailedBatchRemoved && (await this.#releaseReserve(error, dataSize)))
+      // A snapshot may have released the reserve during this attempt.
+      const hasMoreSpace = this.reserve.bytes < reservedBytes;
+      if (this.#isFailedBatchRemoved && (hasMoreSpace || (await this.#releaseReserve(error, dataSize))))
         return this.#append(entries, mayBlock);
       this.#state = 'failed';
       throw error;
@@ -750,6 +752,11 @@ export class Log {
     const index = new SegmentLayout(writer.name, this.#lastIndex + 1);
     this.#segments.push(index);
     return { writer, index };
+  }
+
+  #retireSoon(): void {
+    if (this.#state === 'idle') this.#retireActiveSegment();
+    else this.#mustRetireSegment = true;
   }
 
   /** Closes the active segment in the background, or removes it if it is empty. */

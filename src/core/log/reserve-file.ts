@@ -23,6 +23,11 @@ export class ReserveFile {
     this.#path = files.join(directory, RESERVE_FILE);
   }
 
+  /** Resolves when the changes requested so far have ended. Never rejects. */
+  get idle(): Promise<unknown> {
+    return this.#lastChange;
+  }
+
   /** Occupies up to `bytes` more, until the file has its full size. */
   async grow(bytes: number): Promise<void> {
     if (bytes > 0 && this.bytes < RESERVE_BYTES) await this.#resizeBy(bytes);

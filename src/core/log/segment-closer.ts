@@ -10,6 +10,7 @@ import { isOutOfResources, ignoreMissingFile, type Files, type Logger } from '..
 import { messageOf } from '../../base/lib/errors.ts';
 import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
+import type { ReserveFile } from './reserve-file.ts';
 import type { SegmentLayout } from './segment-layout.ts';
 import type { SegmentWriter } from './segment-writer.ts';
 
@@ -23,6 +24,7 @@ export interface SegmentCloserOptions {
   readonly files: Files;
   readonly directory: string;
   readonly logger: Logger;
+  readonly reserve: ReserveFile;
 }
 
 export class SegmentCloser {
@@ -95,13 +97,15 @@ export class SegmentCloser {
   }
 
   async #close(segment: WrittenSegment): Promise<void> {
-    const { files, directory } = this.#options;
+    const { files, directory, reserve } = this.#options;
     const { writer, index } = segment;
     if (index.isEmpty) {
       await writer.abandon();
       await removeIfExists(files, files.join(directory, writer.name));
       this.#onRemoved(segment);
     } else {
+      // A sync can need the space that the reserve is releasing, and a failed sync is final.
+      await reserve.idle;
       await writer.finish();
       const name = formatFileName({ kind: 'closed', first: index.firstIndex, last: index.lastIndex });
       while (index.name !== name) {

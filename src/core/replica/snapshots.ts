@@ -296,9 +296,10 @@ export class SnapshotManager {
       const snapshot = { index, term, configuration, configurationIndex };
       const needed = this.#loop.firstIndexForArchive() ?? 0;
       if (log.isSpaceLow) {
+        const room = this.space?.prepareSnapshot(this.#failure !== undefined);
         // If a new entry joined the active segment, this snapshot could not free it, and a second one may not fit.
         log.endSegment();
-        await this.space?.prepareSnapshot(this.#failure !== undefined);
+        await room;
       }
       await log.writeSnapshot(snapshot, content, this.#retentionAt(index));
       this.#lastArchiveIndex = needed;
