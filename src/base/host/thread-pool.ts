@@ -15,7 +15,7 @@ const PERMITS_KEY = 'dqlite-node:read-permits';
 /** The pool counts as full if an empty job takes this long, and for `SAMPLE_LIFE_MS` after that job. */
 const FULL_WAIT_MS = 50;
 const SAMPLE_LIFE_MS = 1000;
-const WORKER_NAME = 'dqlite-node';
+export const WORKER_NAME = 'dqlite-node';
 
 /** Returns the permits of this process. Threads that this thread starts afterwards share them. */
 export function processReadPermits(): ReadPermits {

@@ -16,7 +16,7 @@ import type { RunningRelease } from './installation.ts';
 import { cpuLimit } from './process-limits.ts';
 import { errorCodeOf } from './system-text.ts';
 import { threadOptions, withoutRejectedOption } from './thread-options.ts';
-import { processReadPermits, sampleThreadPool } from './thread-pool.ts';
+import { processReadPermits, sampleThreadPool, WORKER_NAME } from './thread-pool.ts';
 import type { ObjectStore, Thread, ThreadHandlers, ThreadPoolState, ThreadProgram, Threads } from './types.ts';
 
 export interface ThreadStartData {
@@ -85,7 +85,7 @@ export class NodejsThreads implements Threads {
       directories: channel?.port2,
     };
     const worker = newWorker({
-      name: 'dqlite-node',
+      name: WORKER_NAME,
       workerData,
       transferList: channel === undefined ? [threadPort] : [threadPort, channel.port2],
       resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB, ...(hasSmallHeap && SMALL_HEAP_LIMITS) },

@@ -19,7 +19,7 @@ import { JsonRowWriter } from './json/rows.ts';
 const FULL_MESSAGE_BYTES = 4096;
 
 /** A row above this size can make a chunk count as a large response (`memory/unread.ts`). */
-const LARGE_ROW_BYTES = 128 * 1024;
+export const LARGE_ROW_BYTES: number = 128 * 1024;
 const ROW_IS_DEFERRED = new Error('a large row waits for the next chunk');
 
 /** An `admitRow` that makes `fill` end before a large row. A later `fill` continues with that row. */

@@ -7,7 +7,8 @@ import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type ReadDependencies } from '../../sqlite/index.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { UnreadResponse, type UnreadResponses } from '../memory/unread.ts';
-import { CHUNK_SIZE, type ChunkBatch, type ReadJob, type ReadStart } from './read-messages.ts';
+import { LARGE_ROW_BYTES } from '../rows/cursor.ts';
+import type { ChunkBatch, ReadJob, ReadStart } from './read-messages.ts';
 
 /** The number of replies buffered for a client that reads slowly. Each is a chunk, or a batch of chunks. */
 const MAX_BUFFERED_REPLIES = 2;
@@ -177,7 +178,7 @@ export class RunnerRead<Version = PinnedVersion> {
     if (this.#isClosed || this.#failure !== undefined) return;
     this.#isChunkRequested = false;
     this.#isComplete = isLast;
-    this.isAtLargeRow = isBeforeLargeRow || chunk.length > 2 * CHUNK_SIZE;
+    this.isAtLargeRow = isBeforeLargeRow || chunk.length > LARGE_ROW_BYTES;
     this.bytes += chunk.length;
     if (isLast) this.onCompleted();
     try {

@@ -1,12 +1,14 @@
 /** A read with the state that the pool of read runners needs to schedule it. */
 
 import { fingerprint } from '../../../base/lib/fingerprint.ts';
+import { BATCH_BUFFER_BYTES } from '../memory/batch-buffers.ts';
 import { CHUNK_SIZE } from './read-messages.ts';
 import { RunnerRead } from './runner-read.ts';
 
 /** Hashing more of an SQL string would delay the main thread. */
 const MAX_HASHED_BYTES = 16 * 1024;
-const MAX_BATCH_BYTES = 8 * CHUNK_SIZE;
+/** The last chunk of a batch may end beyond the request. */
+const MAX_BATCH_BYTES = BATCH_BUFFER_BYTES - CHUNK_SIZE;
 const BATCH_GROWTH_FACTOR = 4;
 /** A client keeps up while the read's requests to a runner are at most this far apart. */
 const KEEP_UP_MS = 100;
