@@ -249,6 +249,21 @@ test('an append that fails while a snapshot releases the reserve is retried', as
   assertEntries((await readAll(log)).slice(1), [entryOf(2, 40), entryOf(3, 40)]);
 });
 
+test('an append larger than the reserve waits for a running release before it is repaired and retried', async () => {
+  const files = new SimulatedFiles();
+  const log = await newLog(files);
+  await log.append([entryOf(2, 40)]);
+  await log.reserve.grow(1000);
+  files.delay({ kinds: ['remove'], ms: Infinity });
+  files.inject({ code: 'ENOSPC', at: 1, kinds: ['write', 'sync'], repeat: true });
+  const released = log.reserve.release(Infinity);
+  const appended = log.append([entryOf(3, 2000)]);
+  await backgroundDone();
+  files.heal();
+  await Promise.all([released, appended]);
+  assertEntries((await readAll(log)).slice(2), [entryOf(3, 2000)]);
+});
+
 test('a segment is not synced while the reserve is being released', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
