@@ -716,7 +716,6 @@ export class Log {
     } catch (error) {
       this.#isFailedBatchRemoved = isOutOfResources(error) && (await this.#removeFailedBatch());
       // A snapshot may have released the reserve during this attempt.
-      await this.reserve.idle;
       const hasMoreSpace = this.reserve.bytes < reservedBytes;
       if (this.#isFailedBatchRemoved && (hasMoreSpace || (await this.#releaseReserve(error, dataSize))))
         return this.#append(entries, mayBlock);
@@ -729,10 +728,11 @@ export class Log {
 
   /** Removes a failed batch from the disk, and returns whether that worked. The batch may be complete if only its padding did not fit. */
   async #removeFailedBatch(): Promise<boolean> {
-    // The repair syncs, which can need the space that the reserve is releasing.
+    // The repair's sync and the retry can each need the space that the reserve is releasing.
     await this.reserve.idle;
     try {
       await this.#activeSegment?.writer.repair();
+      await this.reserve.idle;
       return true;
     } catch {
       return false;
