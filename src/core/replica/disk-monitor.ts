@@ -211,7 +211,7 @@ export class DiskMonitor {
   /** Passes the current state and spare space to the core. */
   report(): void {
     const reported = this.#loop.raft.disk;
-    const { spareBytes, isExhausted } = this.#space;
+    const { spareBytes, isExhausted } = this.#space.current;
     const disk = { state: this.#state, latencyMs: this.#latencyMs, spareBytes, isExhausted };
     const isSpaceSame =
       spareBytes === (reported.spareBytes ?? Infinity) && isExhausted === (reported.isExhausted ?? false);
@@ -254,7 +254,7 @@ export class DiskMonitor {
       const message = `the data directory cannot be written (${error!.message}): fix the cause${restart}`;
       return { kind: 'disk-failing', severity, message };
     }
-    const { missingBytes } = this.#space;
+    const { missingBytes } = this.#space.current;
     if (missingBytes > 0) {
       const message = `the disk is full, and needs ${formatBytes(missingBytes)} more before the databases can grow: free some space, or delete data`;
       return { kind: 'disk-full', severity, message };

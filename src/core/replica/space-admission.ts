@@ -13,6 +13,7 @@ import { majorityOf, voters, type PeerProgress } from '../raft/index.ts';
 import { responsiveVoters } from './followers.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import { canStoreBacklog, MEASURE_INTERVAL_BYTES, type SpaceBudget } from './space-budget.ts';
+import type { Budget } from './space-policy.ts';
 
 /** How long `status` reports a rejected write. */
 const REJECTION_REPORT_MS = 30_000;
@@ -92,12 +93,13 @@ export class SpaceAdmission {
     if (this.#creditBytes >= 0) return undefined;
     const { clock, raft } = this.#loop;
     this.#budget.measureNow(wantedBytes);
-    const leader = this.#leaderSpace(demand);
+    const budget = this.#budget.current;
+    const leader = this.#leaderSpace(demand, budget);
     const followers = this.#followingVoters.map(follower => this.#followerSpace(follower, demand));
     const hasPlenty = [leader, ...followers].every(({ remainingBytes }) => remainingBytes >= LOW_SPACE_BYTES);
     this.#creditBytes = hasPlenty ? MEASURE_INTERVAL_BYTES : 0;
     const blocking = blockingVoters(leader, followers, {
-      keptBytes: this.#keptBytes(demand),
+      keptBytes: this.#keptBytes(demand, budget),
       majority: majorityOf(voters(raft.configuration).length),
       hasWitness: raft.witness.isBound && raft.witness.isArmed,
     });
@@ -108,12 +110,12 @@ export class SpaceAdmission {
     return `database or disk is full: no space for this write on ${addresses}. Free some space, or ${remedy}`;
   }
 
-  #keptBytes({ grows, mayUseReserve, isAdministrative }: SpaceDemand): number {
+  #keptBytes({ grows, mayUseReserve, isAdministrative }: SpaceDemand, budget: Budget): number {
     if (isAdministrative === true) return ELECTION_BYTES;
     if (mayUseReserve) return DELETE_FLOOR_BYTES;
     if (!grows) return RESERVE_BYTES;
     // Half of the working space is for pages, so free slots count toward that half.
-    const { workingBytes, spareSlotBytes } = this.#budget;
+    const { workingBytes, spareSlotBytes } = budget;
     return RESERVE_BYTES + workingBytes - Math.min(spareSlotBytes, workingBytes / 2);
   }
 
@@ -124,10 +126,10 @@ export class SpaceAdmission {
     return responsive.filter(({ state, resumeIndex }) => state !== 'snapshot' && resumeIndex >= log.firstIndex);
   }
 
-  #leaderSpace({ pages, unspilledPages }: SpaceDemand): VoterSpace {
+  #leaderSpace({ pages, unspilledPages }: SpaceDemand, budget: Budget): VoterSpace {
     const { engine, raft } = this.#loop;
     const { uncommittedBytes } = engine.proposer;
-    const { spareBytes, spareSlotBytes, isExhausted } = this.#budget;
+    const { spareBytes, spareSlotBytes, isExhausted } = budget;
     const fileBytes = Math.max(0, uncommittedBytes + unspilledPages * PAGE_SIZE - spareSlotBytes);
     const remainingBytes = spareBytes - uncommittedBytes - pages * PAGE_SIZE - fileBytes;
     return { address: raft.address, remainingBytes, isWritable: raft.disk.state !== 'unwritable', isExhausted };
