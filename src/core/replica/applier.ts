@@ -1,5 +1,6 @@
 /** Applies committed entries in order, from the core's in-memory log or, after a restart, from disk. */
 
+import { assert } from '../../base/lib/assert.ts';
 import { commandError, isForkCommand, type IncompatibilityKind } from '../engine/index.ts';
 import { DamagedSlotError } from '../pages/index.ts';
 import { decodeDemotion, type AppendEntries, type RaftEntry, type LogIndex } from '../raft/index.ts';
@@ -133,7 +134,8 @@ export class Applier {
   }
 
   #applyEntry(index: LogIndex, entry: RaftEntry): void {
-    const { engine } = this.#loop;
+    const { engine, raft } = this.#loop;
+    assert(index <= raft.commitIndex, 'only committed entries are applied');
     const wasUnfinished = engine.splitTransactions.size > 0;
     engine.splitTransactions.enterTerm(entry.term);
     const obstacle = entry.type === 'command' ? engine.apply(index, entry.data) : undefined;
@@ -168,6 +170,7 @@ export class Applier {
 
   /** Must be called after `pause`. Calls back as soon as no entry is being applied. */
   whenPaused(callback: () => void): void {
+    assert(this.#isPaused, 'applying is paused before a snapshot replaces the databases');
     if (!this.#isApplying) return callback();
     this.#onPaused = () => {
       this.#onPaused = undefined;
@@ -177,6 +180,7 @@ export class Applier {
 
   /** Ends the pause, once the databases hold a snapshot's content. The next `apply` starts after `snapshotIndex`. */
   resume(snapshotIndex: LogIndex): void {
+    assert(this.#isPaused && !this.#isApplying, 'no entry is applied while a snapshot replaces the databases');
     this.#lastIndex = snapshotIndex;
     this.#loop.engine.restored(snapshotIndex);
     this.#isPaused = false;

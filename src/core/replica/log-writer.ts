@@ -4,6 +4,7 @@
  */
 
 import { isOutOfResources, type Clock } from '../../base/host/types.ts';
+import { assert } from '../../base/lib/assert.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import type { RaftEntry, LogIndex } from '../raft/index.ts';
@@ -73,6 +74,7 @@ export class LogWriter {
   append(entries: readonly RaftEntry[], last: LogIndex): void {
     const newest = this.#queue.at(-1);
     if (newest?.kind === 'append') {
+      assert(newest.last + entries.length === last, 'a batch has consecutive entries');
       for (const entry of entries) newest.entries.push(entry);
       newest.last = last;
     } else {

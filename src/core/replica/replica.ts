@@ -515,6 +515,7 @@ export class Replica implements Replicator, RaftLoop {
     } finally {
       this.#isExecuting = false;
     }
+    assert(!this.engine.isLeading || this.raft.role === 'leader', 'only a leader executes writes');
     this.#options.flush();
     this.#announcer.afterStep();
     this.#recycleBuffers();
@@ -644,6 +645,7 @@ export class Replica implements Replicator, RaftLoop {
   }
 
   #onEntriesStored(entries: readonly RaftEntry[], last: LogIndex): void {
+    assert(this.log.lastIndex === last, 'the core and the disk give an entry the same index');
     this.#snapshots.entriesStored(entries, last);
     // Measure first, so that the acknowledgement of these entries has the space that they have left.
     this.#space.entriesStored(entries);

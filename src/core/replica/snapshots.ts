@@ -283,6 +283,9 @@ export class SnapshotManager {
     const index = this.#applier.lastIndex;
     const term = raft.log.termAt(index);
     assert(term !== undefined, 'the applied entry is in the log');
+    assert(engine.splitTransactions.size === 0, 'a snapshot contains no part of a transaction');
+    assert(raft.committedConfigurationIndex <= index, 'a snapshot covers the entry of its configuration');
+    assert(!this.#applier.isPaused, 'no snapshot is taken while another replaces the databases');
     const content = engine.snapshot();
     const configuration = raft.committedConfiguration;
     const configurationIndex = raft.committedConfigurationIndex;

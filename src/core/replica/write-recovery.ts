@@ -4,6 +4,7 @@
  */
 
 import { FileError, isOutOfResources, sleep, type Timer } from '../../base/host/index.ts';
+import { assert } from '../../base/lib/assert.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../engine/index.ts';
@@ -40,6 +41,7 @@ export class WriteRecovery {
 
   /** Writes term and vote. Writes run one after the other, so that an older term never replaces a newer one. */
   storeTerm(term: Term, votedFor: ServerId | undefined): void {
+    assert(term >= this.#loop.log.term, 'an older term never replaces a newer one');
     this.#lastTermWrite = this.#lastTermWrite.then(() => this.#storeTerm(term, votedFor));
   }
 

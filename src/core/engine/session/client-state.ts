@@ -200,6 +200,7 @@ export class ClientState implements ClientCounters {
   }
 
   #confirmation(): LockConfirmation {
+    assert(this.ownsWriteLock, 'one confirmation covers several responses only under the write lock');
     return (this.#lockConfirmation ??= this.#queuedConfirmation ?? this.#newConfirmation());
   }
 
@@ -254,6 +255,7 @@ export class ClientState implements ClientCounters {
   }
 
   acceptShippedPages(): void {
+    assert(this.ownsWriteLock, 'shipped pages are accepted under the write lock');
     this.#transitionTo({ kind: 'shipped', sinceMs: this.#openSinceMs, record: this.record });
   }
 

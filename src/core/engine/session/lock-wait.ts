@@ -1,5 +1,6 @@
 /** Acquires the write lock for a request, and keeps the pending write until the lock is granted. */
 
+import { assert } from '../../../base/lib/assert.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import type { LockOwner, LockWaiter } from '../database/write-lock.ts';
 import { databaseLocked } from '../failure.ts';
@@ -51,6 +52,7 @@ export class LockWait implements LockWaiter {
 
   /** Requests the lock, and returns whether it was granted immediately. A later grant calls `LockContinuation.lockGranted`. */
   take(write: QueuedWrite): boolean {
+    assert(this.#pendingWrite === undefined, 'a request waits for the lock once at a time');
     const { database, engine, isHalfClosed, lockTimeoutMs } = this.#client;
     database.lock.abortIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
     // A write group may have opened while a script yielded to other clients between two statements.
@@ -79,7 +81,8 @@ export class LockWait implements LockWaiter {
 
   granted(): void {
     this.#timer?.cancel();
-    const write = this.#pendingWrite!;
+    const write = this.#pendingWrite;
+    assert(write !== undefined && this.#client.ownsWriteLock, 'a waiting write resumes under the lock');
     this.#pendingWrite = undefined;
     this.#response.transitionTo('running');
     if (this.#client.engine.sqlite.broken !== undefined) this.#continuation.restart();

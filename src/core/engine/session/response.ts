@@ -9,7 +9,7 @@
  */
 
 import { ByteWriter } from '../../../base/lib/bytes.ts';
-import { AssertionError } from '../../../base/lib/assert.ts';
+import { assert, AssertionError } from '../../../base/lib/assert.ts';
 import {
   SQLITE_ERROR,
   SQLITE_INTERRUPT,
@@ -164,6 +164,7 @@ export class PendingResponse implements StreamResponse {
 
   /** Lets a lock holder's response leave before the newest version is committed (`early-responses.ts`). */
   respondEarly(): void {
+    assert(!this.#hasPublished, 'a response that acknowledges a write is never early');
     this.dependOnCommitted();
     this.#client.database.lastRespondedEarly = true;
   }
@@ -181,6 +182,7 @@ export class PendingResponse implements StreamResponse {
    * write.
    */
   published(version: number, tail: number, isQuery = false): void {
+    assert(!this.#client.isLocal, 'a reader of the local replica never writes');
     this.#client.dropTableGuard?.wrote();
     this.#version = version;
     this.#createdVersion = true;
@@ -348,7 +350,7 @@ export class PendingResponse implements StreamResponse {
 
   /** Delivers the response once it may be sent. */
   #send(deliver: () => void): void {
-    const { engine } = this.#client;
+    const { database, engine, isLocal } = this.#client;
     if (this.#isUndone) {
       this.failNow(engine.writeRejection() ?? leadershipLost());
       return;
@@ -360,6 +362,7 @@ export class PendingResponse implements StreamResponse {
         this.failNow(error);
         return;
       }
+      assert(isLocal || this.#version <= database.store.committed, 'a response depends only on committed versions');
       this.end();
       deliver();
     });
