@@ -72,8 +72,8 @@ function missingPermissionHint(failure: WireFailure): string {
 }
 
 const WRITE_QUEUE_HINT =
-  'writes arrive faster than they finish: make transactions shorter, run fewer at once, or use batch() or ' +
-  "mode: 'concurrent'";
+  'writes arrive faster than they finish: make transactions shorter, run fewer at once, use batch(), or ' +
+  'connect with optimistic: true';
 
 const SQLITE_HINTS: Readonly<Record<number, string>> = {
   [SQLITE_BUSY]:
