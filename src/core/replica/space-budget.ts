@@ -85,6 +85,7 @@ export class SpaceBudget implements SnapshotSpace {
       isReplayed: appliedIndex >= Math.min(this.#lastIndexAtStart, raft.log.lastIndex),
       hasUnappliedEntries: appliedIndex < raft.log.lastIndex,
       isLeading,
+      hasWitness: raft.witness.isBound,
       isWriting: this.#snapshots.pendingWrite !== undefined,
     };
   }

@@ -46,6 +46,7 @@ const factsOf = (facts: Facts): SpaceFacts =>
     isReplayed: true,
     hasUnappliedEntries: false,
     isLeading: true,
+    hasWitness: false,
     isWriting: false,
     ...facts,
   });
@@ -125,6 +126,9 @@ for (const [name, measurement, facts, expected] of [
   ['starts when the log reaches half of the usable space', space(32), written(10), true],
   ['does not start before that', space(32), written(9), false],
   ['starts earlier with less space', space(12), written(0.5), true],
+  ['starts early in a pair, whose writes stop at 18 MiB', space(17), { ...written(2), hasWitness: true }, true],
+  ['does not start early in a pair that cannot regain those', space(17), { ...written(1), hasWitness: true }, false],
+  ['does not start early without a witness', space(17), written(2), false],
   ['is not worth a tiny log', space(5), written(0.25), false],
   ['does not start if it cannot fit', space(0.5), written(10), false],
   ['does not start beside another', space(12), { ...written(10), isWriting: true }, false],
@@ -177,6 +181,7 @@ for (const [name, measurement, facts, expected] of [
   ['is unrestricted while space is plentiful', space(64), freeSlots(20), { savesSpace: false, movableSlots: Infinity }],
   ['keeps its slots while the log has space', space(12), freeSlots(20), { savesSpace: true, excessSlots: 0 }],
   ['shares its free slots equally with a short log', space(6), freeSlots(20), { excessSlots: 9, movableSlots: 10 }],
+  ['shrinks at the higher floor of a pair', space(17), { ...freeSlots(6), hasWitness: true }, { excessSlots: 3 }],
   ['does not shrink for a few slots', space(4), freeSlots(0.25), { excessSlots: 0 }],
   ['does not shrink if no snapshot fits', space(0.5), freeSlots(20), { savesSpace: false, excessSlots: 0 }],
   [

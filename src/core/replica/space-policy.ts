@@ -21,6 +21,8 @@ import { PAGE_SIZE, PAGES_PER_TABLE } from '../pages/index.ts';
 export const COPIES = 2;
 /** Neither a snapshot nor moving pages is worth it for less space than this. */
 const MIN_COMPACTION_BYTES = MIB / 2;
+/** What writes other than deletes leave on a voter that must be able to claim the witness (`blockingVoters`). */
+const PAIR_FLOOR_BYTES = MIN_FREE_BYTES + RESERVE_BYTES - DELETE_FLOOR_BYTES;
 
 export interface SpaceFacts {
   readonly databaseBytes: number;
@@ -46,6 +48,7 @@ export interface SpaceFacts {
   readonly isReplayed: boolean;
   readonly hasUnappliedEntries: boolean;
   readonly isLeading: boolean;
+  readonly hasWitness: boolean;
   /** Whether a snapshot or a removal of entries is running. */
   readonly isWriting: boolean;
 }
@@ -177,10 +180,15 @@ function recoverableBytes(space: SpaceMeasurement, facts: SpaceFacts): number {
 
 // --- Making room ------------------------------------------------------------------------------------------------
 
+/** Returns the spare space at which writes stop. Beside a full peer, a pair's floor is higher, so it aims for that if it can. */
+function writeFloorBytes(space: SpaceMeasurement, facts: SpaceFacts): number {
+  return facts.hasWitness && recoverableBytes(space, facts) > PAIR_FLOOR_BYTES ? PAIR_FLOOR_BYTES : RESERVE_BYTES;
+}
+
 /** The less space remains, the earlier a snapshot starts, so that it ends before writes are rejected. */
 function isCompactionDue(space: SpaceMeasurement, facts: SpaceFacts): boolean {
   if (!isSpaceLow(space) || !doesSnapshotFit(space)) return false;
-  const usableBytes = space.afterSnapshotBytes - RESERVE_BYTES - workingBytesOf(facts);
+  const usableBytes = space.afterSnapshotBytes - writeFloorBytes(space, facts) - workingBytesOf(facts);
   return compactableBytes(facts) >= Math.max(MIN_COMPACTION_BYTES, usableBytes / 2);
 }
 
@@ -232,7 +240,7 @@ export function pageFileSettings(space: SpaceMeasurement, facts: SpaceFacts): Pa
 
 /** Returns the free slots to give back to the file system. A write needs as much space in the log, which cannot use them. */
 function excessSlots(space: SpaceMeasurement, facts: SpaceFacts): number {
-  const logSpaceBytes = space.afterSnapshotBytes + facts.logBytes - RESERVE_BYTES;
+  const logSpaceBytes = space.afterSnapshotBytes + facts.logBytes - writeFloorBytes(space, facts);
   const excessBytes = (spareSlotBytesOf(space, facts) - Math.max(0, logSpaceBytes)) / 2;
   const isDue = logSpaceBytes < workingBytesOf(facts) && excessBytes >= MIN_COMPACTION_BYTES / 2;
   return isDue ? Math.floor(excessBytes / PAGE_SIZE) : 0;

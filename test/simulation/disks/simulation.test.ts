@@ -68,6 +68,32 @@ test('deletes succeed in a pair after growth has left one voter without room for
   });
 });
 
+test('deletes restore writes in a pair after other programs have filled one disk and nearly filled the other', () => {
+  const world = new DiskWorld({ seed: 1, size: 2, engine: { flushBytes: 4 * MIB } });
+  return world.runOn([70, 70], async () => {
+    const leader = world.leader!;
+    const peerDisk = world.othersThan(leader)[0]!.host.files.disk;
+    for (let mib = 0; mib < 12; mib++) await world.require('INSERT', () => world.insert(ROWS_PER_MIB));
+    for (let mib = 0; mib < 3; mib++) {
+      await world.require('UPDATE', () => world.update({ first: mib * ROWS_PER_MIB, last: (mib + 1) * ROWS_PER_MIB }));
+    }
+    // The peer makes room, which is taken too.
+    for (let round = 0; round < 4; round++) {
+      await world.sleep(15_000);
+      peerDisk.capacity = peerDisk.usedBytes;
+    }
+    // Without a compaction, the log and the free slots take over 4 MiB of this.
+    leader.host.files.disk.capacity = leader.replica!.engine.databaseBytes + 20.6 * MIB;
+    await world.sleep(30_000);
+    assert.equal(await world.insert(ROWS_PER_MIB), false);
+    for (let first = 1; first <= world.lastId / 2; first += ROWS_PER_MIB / 4) {
+      await world.require('DELETE', () => world.delete({ first, last: first + ROWS_PER_MIB / 4 }, 1));
+    }
+    for (let step = 0; step < 16; step++) await world.require('INSERT', () => world.insert(ROWS_PER_MIB / 4));
+    await world.checkRows();
+  });
+});
+
 test('followers with more than 1 GiB limit the size of a transaction', () => {
   const world = new DiskWorld({ seed: 1, size: 3 });
   return world.runOn([1060, 1060, 1060], async () => {
