@@ -192,6 +192,7 @@ paths:
                 merge: { type: boolean, default: false }
                 trustKeys: { type: boolean, default: false }
                 force: { type: boolean, default: false }
+                allOrNothing: { type: boolean, default: false }
       responses:
         '200': { description: OK, content: { application/x-ndjson: { schema: { type: string } } } }
         default: { $ref: '#/components/responses/Error' }

@@ -30,18 +30,19 @@ const OPTIONS = {
   'trust-keys': flag`assume that a row with the same key is the same row, even if its values have changed`,
   force: flag`commit even if this breaks foreign keys, views or triggers of other tables; with --entry: leave out the
     tables that cannot be reverted`,
+  'all-or-nothing': flag`change nothing, and exit with 1, if any row conflicts or would be skipped`,
   find: flag`list the most recent changes to the database, or to --table, and change nothing`,
   yes: flag`do not ask for confirmation`,
   ...CONNECTION_OPTIONS,
   ...ARCHIVE_READER_OPTIONS,
 };
 
-export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge]
+export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge] [--all-or-nothing]
 dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
 dqlite-node undo -s <host:port,...> <database> --find [--to <time>]
 
-With --entry, reverts the rows of one commit and keeps all later writes. Rows that were changed since are reported and left
-as they are. Use "dqlite-node history" to find the commit.
+With --entry, reverts the rows of one commit and keeps all later writes. Rows that were changed since are conflicts: they are
+reported and left as they are, while the other rows are reverted. Use "dqlite-node history" to find the commit.
 
 With --to, rolls back tables to a restore point, including their indexes, triggers and search indexes. Without --table, it
 rolls back the whole database. Rows written after the restore point are deleted, unless you use --missing.
@@ -55,10 +56,19 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = positionalArguments(positionals, ['database']);
   const to = restorePointOption(values.to, Date.now(), 'to');
-  const { table: tables, missing, 'trust-keys': trustKeys, force, merge, entry } = values;
+  const {
+    table: tables,
+    missing,
+    'trust-keys': trustKeys,
+    'all-or-nothing': allOrNothing,
+    force,
+    merge,
+    entry,
+  } = values;
   if (entry !== undefined && (to ?? missing ?? values.find) !== undefined) {
     throw new UsageError('--entry cannot be combined with --to, --missing or --find');
   }
+  if (allOrNothing === true && force === true) throw new UsageError('--all-or-nothing cannot be combined with --force');
   checkDependentOptions(values, 'entry', ['merge']);
   if (values.find !== true) {
     if ((to ?? entry) === undefined)
@@ -76,12 +86,13 @@ export async function run(args: string[]): Promise<number> {
     if (entry !== undefined) {
       const opened = await openEntry(restorePointOptionsOf(values, undefined), database, entry);
       const command = values.yes === true ? undefined : commandText(['undo', ...args, '--yes']);
-      return await revert(opened, database, { tables, merge, trustKeys, force }, command).finally(() => opened.close());
+      const options = { tables, merge, trustKeys, force, allOrNothing };
+      return await revert(opened, database, options, command).finally(() => opened.close());
     }
     const past = await openRestorePoint(restorePointOptionsOf(values, to));
     // Print an absolute restore point, because "10 minutes ago" would mean a different time when the command is rerun.
     const command = commandText(['undo', ...withOptionValue(args, '--to', String(restorePointText(past.at))), '--yes']);
-    const options = { tables, missing, trustKeys, force };
+    const options = { tables, missing, trustKeys, force, allOrNothing };
     return await undo(past, database, options, values.yes === true ? undefined : command).finally(() => past.close());
   } catch (error) {
     if (!(error instanceof DqliteError)) throw error;
@@ -96,8 +107,8 @@ export async function run(args: string[]): Promise<number> {
 const withFlagNames = (text: string): string =>
   text
     .replaceAll(
-      /the "(missing|merge|force|trustKeys)" option/gi,
-      (_all, name: string) => `--${name.replace('K', '-k')}`,
+      /the "(missing|merge|force|trustKeys|allOrNothing)" option/gi,
+      (_all, name: string) => `--${name.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`,
     )
     .replaceAll(/--at\b/g, '--to');
 

@@ -26,7 +26,7 @@ const entryOf = (token: string): number => Number(token.split(/[-_]/)[1]);
 const series = (count: number): string =>
   `(WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n)`;
 const SHARED_ENTRY =
-  'any other transactions in this entry are reverted too. From version 0.15.0, a transaction has its own entry if it changes 20 or more rows, or comes from the shell or the console';
+  'any other transactions in this entry are reverted too. A transaction normally has its own entry if it changes 20 or more rows, or comes from the shell or the console';
 const SHOP = `CREATE TABLE customer (id INTEGER PRIMARY KEY, name, city); CREATE TABLE invoice (id INTEGER PRIMARY KEY, customer REFERENCES customer ON DELETE CASCADE);
   INSERT INTO customer VALUES (1, 'Ada', 'London'), (2, 'Grace', 'Paris'); INSERT INTO invoice VALUES (7, 2)`;
 
@@ -110,6 +110,77 @@ test('a large transaction can be reverted, even over HTTP, and undo accepts a re
   });
   assert.deepEqual(await post({ do: 'undo', entry }), { result: { entry, notes: [] } });
   assert.deepEqual(await db.query('SELECT min(a) AS a FROM t'), [{ a: 1 }]);
+});
+
+const ACCOUNTS = 'CREATE TABLE account (id INTEGER PRIMARY KEY, cents); INSERT INTO account VALUES (1, 100), (2, 100)';
+const TRANSFER = 'UPDATE account SET cents = cents + iif(id = 1, -30, 30)';
+const DEPOSIT = 'UPDATE account SET cents = cents + 5 WHERE id = 2';
+
+test('with --all-or-nothing, the command and HTTP never revert half of a transfer', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const db = await cluster.client('bank');
+  const balances = async (): Promise<unknown> =>
+    (await db.query('SELECT cents FROM account', [], { rows: 'array' })).flat();
+  await db.exec(ACCOUNTS);
+  await db.exec(TRANSFER);
+  const entry = entryOf(await db.token());
+  await db.exec(DEPOSIT);
+  const undo = (...args: string[]) =>
+    dqliteNode(
+      'undo',
+      '-s',
+      cluster.servers[0]!,
+      'bank',
+      '--entry',
+      String(entry),
+      '--all-or-nothing',
+      '--yes',
+      ...args,
+    );
+
+  const refused = await undo();
+  assert.equal(refused.code, 1);
+  assert.match(refused.stderr, /later writes changed them: id 2\); nothing was changed[^]*omit --all-or-nothing/);
+  assert.match((await undo('--force')).stderr, /--all-or-nothing cannot be combined with --force/);
+  const body = JSON.stringify({ do: 'undo', entry, allOrNothing: true });
+  const request = { method: 'POST', body, headers: { 'content-type': 'application/json' } };
+  assert.match(
+    (await ask(cluster.members[0]!.node.httpAddress!, '/bank/past', request)).text,
+    /"error":.*has conflicts/,
+  );
+  assert.deepEqual(await balances(), [70, 135]);
+
+  await db.exec('UPDATE account SET cents = cents - 5 WHERE id = 2');
+  for (const run of ['first', 'second']) {
+    assert.equal((await undo()).code, 0, run);
+    assert.deepEqual(await balances(), [100, 100]);
+  }
+});
+
+test('allOrNothing rejects a conflict that arises just before the revert takes the lock', async t => {
+  const scene = await play(ACCOUNTS, TRANSFER);
+  t.after(() => scene.close());
+  const { exec } = TransferConnection.prototype;
+  t.mock.method(TransferConnection.prototype, 'exec', async function (this: TransferConnection, sql: string) {
+    if (sql === 'BEGIN IMMEDIATE') await scene.db.exec(DEPOSIT);
+    return exec.call(this, sql);
+  });
+  assert.equal((await scene.previewRevert({ allOrNothing: true })).refusal, undefined);
+  await assert.rejects(scene.revert({ allOrNothing: true }), { message: /has conflicts.*id 2/, committed: false });
+  assert.deepEqual(await scene.rows('SELECT cents FROM account'), ['70', '135']);
+  await assert.rejects(scene.revert({ allOrNothing: true, force: true }), { code: 'USAGE' });
+});
+
+test('allOrNothing rolls back missing rows if an index on an expression rejects one of them', async t => {
+  const scene = await UndoScene.play(
+    cluster,
+    "CREATE TABLE t (id INTEGER PRIMARY KEY, name); CREATE UNIQUE INDEX i ON t (lower(name)); INSERT INTO t VALUES (1, 'a'), (2, 'b')",
+    "DELETE FROM t; INSERT INTO t VALUES (3, 'B')",
+  );
+  t.after(() => scene.close());
+  const options = { tables: ['t'], missing: true, allOrNothing: true };
+  await assert.rejects(scene.undo(options), { message: /has conflicts.*id 2/, committed: false });
+  assert.deepEqual(await scene.rows('SELECT name FROM t'), ['B']);
 });
 
 test('revert accounts for writes made between planning and locking, and rereads only their rows under the lock', async t => {

@@ -160,6 +160,10 @@ async function run(cluster: TestCluster, seed: number): Promise<'refused' | 'res
     for (const sql of accidents) await scene.db.exec(sql).catch(() => {});
     const before = await stateOf(scene, schema);
     const preview = await scene.preview(options).catch(() => undefined);
+    if (options.missing === true && preview?.notes.some(note => note.includes('some rows are skipped')) === true) {
+      await assert.rejects(scene.undo({ ...options, force: false, allOrNothing: true }), { code: 'CONFIGURATION' });
+      assert.deepEqual(await stateOf(scene, schema), before, 'with allOrNothing, a skipped row changes nothing');
+    }
     const outcome = await scene.undo(options).catch((error: unknown) => error as DqliteError);
     const after = await stateOf(scene, schema);
     if (!Array.isArray(outcome)) {
@@ -225,7 +229,12 @@ async function runRevert(cluster: TestCluster, seed: number): Promise<'refused' 
       assert.deepEqual(await stateOf(scene, schema), live, 'a refusal changes nothing');
       return 'refused';
     }
-    notes = await scene.revert();
+    const allOrNothing = differences.every(({ conflicts = 0 }) => conflicts === 0);
+    if (!allOrNothing) {
+      await assert.rejects(scene.revert({ allOrNothing: true }), { message: /has conflicts/, committed: false });
+      assert.deepEqual(await stateOf(scene, schema), live, 'with allOrNothing, a conflict changes nothing');
+    }
+    notes = await scene.revert({ allOrNothing });
     const after = await stateOf(scene, schema);
     // The documented limit: a row that the entry replaced by one with nearly the same values counts as updated.
     const hasTwin = schema.tables.some(({ name }) => {

@@ -101,6 +101,7 @@ export class PastEntry implements AsyncDisposable {
   /**
    * Reverts the rows of this commit in the running cluster, in one transaction (docs/operations/undo.md). A row that was
    * changed since, or whose reversal would violate a constraint, stays as it is. Resolves with notes that name such rows.
+   * With `allOrNothing`, such a row makes it change nothing and reject with DqliteError CONFIGURATION.
    */
   async revert(options: RevertOptions = {}): Promise<readonly string[]> {
     return revert(this.#opened.step, this.#target(), options);

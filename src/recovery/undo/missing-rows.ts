@@ -60,13 +60,27 @@ export class MissingRows {
     skipWithDependents(this.#tables.get(owner)!, id, KEY_IN_USE_REASON);
   }
 
+  /** Returns only the notes on skipped rows. */
+  async conflictNotes(): Promise<string[]> {
+    const notes: string[] = [];
+    for (const rows of this.#tables.values()) notes.push(...(await this.#skipNotes(rows)));
+    return notes;
+  }
+
+  async #skipNotes({ table, skipped }: MissingTableRows): Promise<string[]> {
+    const notes: string[] = [];
+    for (const [reason, ids] of skipped) {
+      const names = await describeRows(this.#comparison.historical.reader, table, ids);
+      notes.push(`${table.name}: some rows are skipped because ${reason}: ${names}`);
+    }
+    return notes;
+  }
+
   async notes(): Promise<string[]> {
     const notes: string[] = [];
-    for (const { table, restorable, skipped, unverified } of this.#tables.values()) {
-      for (const [reason, ids] of skipped) {
-        const names = await describeRows(this.#comparison.historical.reader, table, ids);
-        notes.push(`${table.name}: some rows are skipped because ${reason}: ${names}`);
-      }
+    for (const rows of this.#tables.values()) {
+      const { table, restorable, unverified } = rows;
+      notes.push(...(await this.#skipNotes(rows)));
       for (const [parent, all] of unverified) {
         const ids = [...all].filter(id => restorable.has(id));
         if (ids.length === 0) continue;

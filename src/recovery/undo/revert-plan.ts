@@ -33,6 +33,8 @@ export interface RevertOptions {
   readonly trustKeys?: boolean | undefined;
   /** Leave out the tables and search indexes that cannot be reverted. */
   readonly force?: boolean | undefined;
+  /** Fail and change nothing if any row conflicts. By default, the other rows are reverted. Cannot be combined with `force`. */
+  readonly allOrNothing?: boolean | undefined;
 }
 
 /** The keys of the rows that an entry may have changed in one table. */
@@ -145,7 +147,7 @@ export async function planRevert(
 export async function sharedEntryWarnings({ reverted }: UndoPlan): Promise<string[]> {
   if (reverted.length === 0) return [];
   const warnings = [
-    `any other transactions in this entry are reverted too. From version 0.15.0, a transaction has its own entry if it changes ${SEPARATE_ENTRY_ROWS} or more rows, or comes from the shell or the console`,
+    `any other transactions in this entry are reverted too. A transaction normally has its own entry if it changes ${SEPARATE_ENTRY_ROWS} or more rows, or comes from the shell or the console`,
   ];
   for (const { table, inserted, afterReader } of reverted) {
     if (inserted.length === 0) continue;

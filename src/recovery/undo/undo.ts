@@ -78,8 +78,11 @@ export function revert(step: CommitVersions, target: UndoTarget, options: Revert
 }
 
 /** Throws DqliteError USAGE. */
-function checkUndoOptions({ tables, missing }: UndoOptions): void {
+function checkUndoOptions({ tables, missing, force, allOrNothing }: UndoOptions): void {
   tableFilter(tables);
+  if (allOrNothing === true && force === true) {
+    throw new DqliteError('USAGE', '"allOrNothing" cannot be combined with "force", which allows an incomplete undo');
+  }
   if (missing === true && tables === undefined) {
     throw new DqliteError('USAGE', '"missing" requires "tables": list the tables with missing rows');
   }
@@ -91,8 +94,8 @@ async function withRevertPlanner<Result>(
   options: RevertOptions,
   work: UndoOperation<Result>,
 ): Promise<Result> {
-  const { tables, force } = options;
-  tableFilter(tables);
+  const { tables, force, allOrNothing } = options;
+  checkUndoOptions({ tables, force, allOrNothing });
   if (step.before.size === 0 || step.after.size === 0) {
     throw new DqliteError(
       'CONFIGURATION',
@@ -108,7 +111,7 @@ async function withRevertPlanner<Result>(
     const reader = sourceReader((after = await openVersion(step.after)));
     const entry = await readRevertedEntry(step.entry, step, { reader, schema: await readSchema(reader) });
     const make: MakePlan = comparison => planRevert(comparison, entry, options);
-    return await withPlanner(before, target, { tables, force }, make, work, step);
+    return await withPlanner(before, target, { tables, force, allOrNothing }, make, work, step);
   } finally {
     before.close();
     after?.close();
@@ -134,7 +137,7 @@ async function withPlanner<Result>(
 }
 
 async function previewOf(plan: UndoPlan, options: UndoOptions): Promise<UndoPreview> {
-  const rejection = rejectionOf(plan, options);
+  const rejection = await rejectionOf(plan, options);
   return {
     differences: await differencesOf(plan),
     notes: await notesOf(plan, options),
@@ -160,11 +163,22 @@ async function commitUndo(planner: UndoPlanner, options: UndoOptions): Promise<s
   }
 }
 
-function rejectionOf({ blockers }: UndoPlan, { force }: UndoOptions): DqliteError | undefined {
+async function rejectionOf(plan: UndoPlan, { force, allOrNothing }: UndoOptions): Promise<DqliteError | undefined> {
+  const { blockers } = plan;
   const [first] = blockers;
-  if (first === undefined || force === true) return undefined;
+  if (force === true) return undefined;
+  if (first === undefined) return allOrNothing === true ? conflictError(plan) : undefined;
   const message = blockers.map(blocker => blocker.message).join('; also, ');
   return new DqliteError(first.code, message, { hint: first.hint });
+}
+
+async function conflictError({ allReversals, missingRows }: UndoPlan): Promise<DqliteError | undefined> {
+  const notes = await missingRows.conflictNotes();
+  for (const reversal of allReversals) notes.push(...(await reversal.notes()));
+  if (notes.length === 0) return undefined;
+  return new DqliteError('CONFIGURATION', `the undo has conflicts (${notes.join('; ')})`, {
+    hint: 'resolve the conflicts, or omit the "allOrNothing" option to change only the other rows',
+  });
 }
 
 async function notesOf(plan: UndoPlan, { force }: UndoOptions): Promise<string[]> {
@@ -182,8 +196,8 @@ async function runUndoTransaction(
   const { server } = planner;
   let plan: UndoPlan | undefined;
   let notes: string[];
-  const check = (): void => {
-    const rejection = rejectionOf(plan!, options);
+  const check = async (): Promise<void> => {
+    const rejection = await rejectionOf(plan!, options);
     if (rejection !== undefined) throw rejection;
   };
   try {
@@ -193,11 +207,11 @@ async function runUndoTransaction(
     // This read waits until all that the transaction sees is committed, so the planner finds those commits in the log.
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
-    check();
+    await check();
     assertWithinRequest(plan, options);
     for (const reversal of plan.reverted) await assertKeepsLaterWrites(server, reversal);
     await applyPlan(server, plan, { missing: options.missing === true, deferredIndexes, onCreateIndex });
-    check();
+    await check();
     notes = await notesOf(plan, options);
   } catch (error) {
     await server.exec('ROLLBACK').catch(() => {});

@@ -92,21 +92,18 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
   if (kind !== 'compare' && kind !== 'undo')
     throw invalidRequest('"do" must be "history", "rows", "compare", "changes" or "undo"');
   const flag = (name: string): boolean => fields[name] !== undefined && booleanFieldOrTrue(fields, name);
+  const shared = { tables, trustKeys: flag('trustKeys'), force: flag('force'), allOrNothing: flag('allOrNothing') };
+  if (shared.allOrNothing && shared.force) throw invalidRequest('"allOrNothing" cannot be combined with "force"');
   if (fields['entry'] !== undefined) {
     if (fields['at'] !== undefined || flag('missing')) {
       throw invalidRequest('"entry" cannot be combined with "at" or "missing"');
     }
-    const flags = {
-      isPreview: kind === 'compare',
-      merge: flag('merge'),
-      trustKeys: flag('trustKeys'),
-      force: flag('force'),
-    };
-    return { database, kind: 'revert', entry: integerField(fields, 'entry'), tables, ...flags };
+    const flags = { isPreview: kind === 'compare', merge: flag('merge') };
+    return { database, kind: 'revert', entry: integerField(fields, 'entry'), ...shared, ...flags };
   }
   if (flag('merge')) throw invalidRequest('"merge" requires "entry"');
   if (flag('missing') && tables === undefined) throw invalidRequest('"missing" requires "tables"');
-  return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
+  return { database, kind, missing: flag('missing'), ...shared };
 }
 
 /** Parses a restore point from the field `name`. Throws HttpFailure. */
