@@ -107,12 +107,14 @@ function cycles(files: ReadonlyMap<string, string>): string[] {
   });
 }
 
-const sources = new Map(
-  readdirSync(SOURCE, { recursive: true, encoding: 'utf8' })
-    .map(file => file.split(path.sep).join('/'))
-    .filter(file => file.endsWith('.ts') && !file.includes('.test.'))
-    .map(file => [file, readFileSync(path.join(SOURCE, file), 'utf8')]),
-);
+const filesIn = (directory: string): Map<string, string> =>
+  new Map(
+    readdirSync(directory, { recursive: true, encoding: 'utf8' })
+      .map(file => file.split(path.sep).join('/'))
+      .filter(file => file.endsWith('.ts') && !file.includes('.test.'))
+      .map(file => [file, readFileSync(path.join(directory, file), 'utf8')]),
+  );
+const sources = filesIn(SOURCE);
 
 test('src has only the listed layers, and core only the listed modules', () => {
   assert.deepEqual(readdirSync(SOURCE).sort(), LAYERS.toSorted());
@@ -129,6 +131,10 @@ test('every file imports only what its layer may import', () => {
 
 test('src has no import cycle, counting type imports and worker thread scripts', () => {
   assert.deepEqual(cycles(sources), []);
+});
+
+test('scripts has no import cycle', () => {
+  assert.deepEqual(cycles(filesIn(path.join(SOURCE, '../scripts'))), []);
 });
 
 test('every function over the length limit in .oxlintrc.json documents the reason', () => {

@@ -8,10 +8,10 @@ import pg from 'pg';
 import { connect } from '../../src/client/index.ts';
 import { ROOT } from '../../test/support/paths.ts';
 import { startCluster } from './cluster.ts';
-import { interleave, repeat, warmUpInTurns, type Benchmark, type Limit } from './plan.ts';
+import { describeRounds, interleave, repeat, warmUpInTurns, type Benchmark, type Limit } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
 import { newFolder } from './servers.ts';
-import { describeRounds, medianCell, percentile } from './tables.ts';
+import { medianCell, percentile } from './tables.ts';
 
 const SENDERS = [1, 32];
 const TABLE = 'CREATE TABLE item (sent DOUBLE PRECISION)';

@@ -3,8 +3,8 @@
 import path from 'node:path';
 import { connect } from '../../src/client/index.ts';
 import { startCluster } from './cluster.ts';
-import { interleave, repeat, warmUpInTurns, type Benchmark, type Limit } from './plan.ts';
-import { describeRounds, medianCell, ratioCell } from './tables.ts';
+import { describeRounds, interleave, repeat, warmUpInTurns, type Benchmark, type Limit } from './plan.ts';
+import { medianCell, ratioCell } from './tables.ts';
 
 const ROW = 'x'.repeat(100);
 

@@ -9,20 +9,12 @@ import type { ApplicationRequest, Turn } from './application-load.ts';
 import { APPLICATION_WORKLOADS, type ApplicationWorkload } from './applications.ts';
 import type { Route } from './cluster.ts';
 import { LoadProcess } from './load-process.ts';
-import { inTurnOrder, selected, warmUpInTurns, type Benchmark, type Limit, type Plan } from './plan.ts';
+import { describeRounds, inTurnOrder, selected, warmUpInTurns, type Benchmark, type Limit, type Plan } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
 import { scriptPath, startCpuClocks } from './processes.ts';
 import { ROUND_TRIP_MS, startRelay } from './relay.ts';
 import { hasCNode, newFolder, portOf, startOurCluster, startPeerCluster, stop, type Server } from './servers.ts';
-import {
-  baselineSummary,
-  describeRounds,
-  medianCell,
-  ratioCell,
-  ratioDigits,
-  type Table,
-  type Tables,
-} from './tables.ts';
+import { baselineSummary, medianCell, ratioCell, ratioDigits, type Table, type Tables } from './tables.ts';
 
 const SIDE_NAMES = {
   ours: 'ours',

@@ -1,6 +1,6 @@
 /** The benchmark interface, its options, and the order in which its sides run. */
 
-import type { Tables } from './tables.ts';
+import { number, type Tables } from './tables.ts';
 
 /** The options of the command line. `npm run bench -- --help` describes them. */
 export interface Plan {
@@ -64,6 +64,10 @@ export interface Limit {
 
 export const MAX_CALLERS = 64;
 const WARM_UP_CALLS_PER_TURN = 500;
+
+export function describeRounds({ rounds, seconds, 'warm-up': calls }: Plan): string {
+  return `${rounds} rounds of ${seconds} s${calls === 0 ? '' : ` after ${number(calls)} warm-up calls`}`;
+}
 
 export function selected<Name extends string>(all: readonly Name[], wanted: readonly string[]): Name[] {
   return all.filter(name => wanted.includes(name));

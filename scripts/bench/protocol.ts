@@ -3,8 +3,8 @@
 import { execFileSync } from 'node:child_process';
 import path from 'node:path';
 import type { LoadResult } from './load.ts';
-import { describeRounds, medianCell, ratioCell, type Table, type Tables } from './tables.ts';
-import { inTurnOrder, type Benchmark, type Plan } from './plan.ts';
+import { medianCell, ratioCell, type Table, type Tables } from './tables.ts';
+import { describeRounds, inTurnOrder, type Benchmark, type Plan } from './plan.ts';
 import { output } from './processes.ts';
 import {
   hasCNode,

@@ -5,10 +5,10 @@ import pg from 'pg';
 import { connect } from '../../src/client/index.ts';
 import { median } from '../../test/support/median.ts';
 import { startCluster } from './cluster.ts';
-import { interleave, repeat, type Benchmark } from './plan.ts';
+import { describeRounds, interleave, repeat, type Benchmark } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
 import { newFolder, portOf } from './servers.ts';
-import { describeRounds, percentileCells } from './tables.ts';
+import { percentileCells } from './tables.ts';
 
 const AGGREGATES = 8;
 const REPLACEMENT_INTERVAL_MS = 250;

@@ -10,9 +10,9 @@ import type { ApplicationRequest, Turn } from './application-load.ts';
 import { APPLICATION_WORKLOADS, type ApplicationWorkload } from './applications.ts';
 import { startCluster } from './cluster.ts';
 import { LoadProcess } from './load-process.ts';
-import { interleave, type Benchmark, type Limit } from './plan.ts';
+import { describeRounds, interleave, type Benchmark, type Limit } from './plan.ts';
 import { scriptPath, startCpuClocks } from './processes.ts';
-import { describeRounds, medianCell, ratioCell } from './tables.ts';
+import { medianCell, ratioCell } from './tables.ts';
 
 const SWITCH = `const meter = (globalThis.meter ??= (process.on('SIGUSR2', () => (meter.isOff = !meter.isOff)), { isOff: false }));`;
 

@@ -5,14 +5,7 @@
 
 import { createRequire } from 'node:module';
 import { answerRequests } from './load-process.ts';
-import type { Limit } from './plan.ts';
-import { SYNC_WORKLOADS, type SyncTurn, type SyncWorkload } from './sync.ts';
-
-export interface SyncRequest extends Limit {
-  readonly workload: SyncWorkload;
-  /** Afterwards, checks that the database holds what all calls so far have written. */
-  readonly verify?: boolean;
-}
+import { SYNC_WORKLOADS, type SyncRequest, type SyncTurn, type SyncWorkload } from './sync-workloads.ts';
 
 /** The API that all libraries share. */
 interface Database {

@@ -9,35 +9,16 @@ import { pathToFileURL } from 'node:url';
 import { ROOT } from '../../test/support/paths.ts';
 import { freePort } from '../../test/support/ports.ts';
 import { LoadProcess } from './load-process.ts';
-import { inTurnOrder, selected, warmUpInTurns, type Benchmark, type Plan } from './plan.ts';
+import { describeRounds, inTurnOrder, selected, warmUpInTurns, type Benchmark, type Plan } from './plan.ts';
 import { scriptPath } from './processes.ts';
 import { newFolder } from './servers.ts';
-import type { SyncRequest } from './sync-load.ts';
-import { baselineSummary, describeRounds, medianCell, ratioCell, ratioDigits, type Tables } from './tables.ts';
+import { SYNC_WORKLOADS, type SyncRequest, type SyncTurn, type SyncWorkload } from './sync-workloads.ts';
+import { baselineSummary, medianCell, ratioCell, ratioDigits, type Tables } from './tables.ts';
 
 type SyncSide = 'ours' | 'twin' | 'three' | 'baseline' | 'better-sqlite3' | 'node:sqlite';
-export type SyncWorkload = 'read' | 'range' | 'scan' | 'insert' | 'transaction' | 'bulk' | 'json';
 
 const SYNC_SIDES: readonly SyncSide[] = ['ours', 'twin', 'three', 'baseline', 'better-sqlite3', 'node:sqlite'];
 const SIDE_NAMES: Partial<Record<SyncSide, string>> = { ours: 'one node', twin: 'same build', three: 'three nodes' };
-
-/** `rows`: how many a call inserts. `weight`: how many warm-up calls it counts as, because its code runs in a loop. */
-export const SYNC_WORKLOADS: Readonly<Record<SyncWorkload, { label: string; rows: number; weight: number }>> = {
-  read: { label: 'one row by primary key', rows: 0, weight: 1 },
-  range: { label: '100 rows', rows: 0, weight: 1 },
-  scan: { label: 'scan of 10,000 rows', rows: 0, weight: 500 },
-  insert: { label: 'autocommit `INSERT`', rows: 1, weight: 1 },
-  transaction: { label: 'BEGIN, SELECT, INSERT, COMMIT', rows: 1, weight: 4 },
-  bulk: { label: 'each of 500 `INSERT`s in a transaction', rows: 500, weight: 500 },
-  json: { label: 'per row of a 500-row `INSERT` with `json_each`', rows: 500, weight: 500 },
-};
-
-/** Microseconds per call, or per row if a call inserts several. */
-export interface SyncTurn {
-  /** CPU time of all threads of the application, including its node. */
-  readonly cpuUs: number;
-  readonly us: number;
-}
 
 interface SyncCase {
   readonly workload: SyncWorkload;

@@ -2,7 +2,6 @@
 
 import { median } from '../../test/support/median.ts';
 import type { Interference } from './interference.ts';
-import type { Plan } from './plan.ts';
 
 /** The first row has the headings. */
 export type Table = readonly (readonly string[])[];
@@ -66,10 +65,6 @@ export function baselineSummary(speeds: readonly (readonly Rounds[])[]): string 
   if (logs.length === 0) return '';
   const mean = Math.exp(logs.reduce((sum, log) => sum + log) / logs.length);
   return ` Speed relative to the baseline: ${mean.toFixed(3)} (geometric mean of ${logs.length} rows).`;
-}
-
-export function describeRounds({ rounds, seconds, 'warm-up': calls }: Plan): string {
-  return `${rounds} rounds of ${seconds} s${calls === 0 ? '' : ` after ${number(calls)} warm-up calls`}`;
 }
 
 export function render(tables: readonly CaptionedTable[], format: (table: Table) => string[]): string {

@@ -9,12 +9,12 @@ import { MixRunner, type MixTurn } from './mixes/runner.ts';
 import { withFullTextIndex } from './mixes/shop-fts.ts';
 import { shopMix } from './mixes/shop.ts';
 import { tpccMix } from './mixes/tpcc.ts';
-import { interleave, type Benchmark, type Plan } from './plan.ts';
+import { describeRounds, interleave, type Benchmark, type Plan } from './plan.ts';
 import { postgresPool, postgresPrograms, startPostgres } from './postgres.ts';
 import { startCpuClocks } from './processes.ts';
 import { ROUND_TRIP_MS, startRelay } from './relay.ts';
 import { leaderPid, newFolder, portOf, startOurCluster } from './servers.ts';
-import { describeRounds, medianCell, number, percentileCells, ratioCell, ratioDigits, type Tables } from './tables.ts';
+import { medianCell, number, percentileCells, ratioCell, ratioDigits, type Tables } from './tables.ts';
 
 const SIDE_NAMES = {
   'read-committed': 'PostgreSQL READ COMMITTED',
