@@ -38,6 +38,7 @@ const QUICK = [
   'test/protocol/golden',
   'test/core/raft/scenarios',
   'test/sample.',
+  'test/set-version.',
   'test/drivers/sync/node-sqlite',
   'test/drivers/sync/pragmas',
 ];
@@ -59,7 +60,7 @@ const SLOW = [
   'src/base/simulation/host',
 ];
 
-/** The gate omits these, which need a browser, Docker, S3 servers, Prometheus or more of the packages in test/interop/clients. */
+/** The gate omits these, which need a browser, Docker, S3 servers, Prometheus, the site's generator or more of the packages in test/interop/clients. */
 const INTEROP_NOT_IN_GATE = [
   'test/interop/archive-s3.',
   'test/interop/bundle.',
@@ -80,6 +81,7 @@ const INTEROP_NOT_IN_GATE = [
   'test/interop/prometheus.',
   'test/interop/register-libsql.',
   'test/interop/runtimes.',
+  'test/interop/site.',
   'test/interop/test-runners.',
   'test/interop/traces.',
   'test/interop/witness.',
