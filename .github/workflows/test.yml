@@ -1,27 +1,41 @@
-# The full suites need Linux and other programs, and run from .ci/run. This runs the portable tests on each system,
-# the system tests, the Compose files, and a nightly search on fresh seeds.
+# For every change: the static checks, the portable tests on each system, the system tests and the Compose files.
+# The workflow `nightly` runs the rest.
 name: test
 
 on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: '17 2 * * *'
+  workflow_call:
   workflow_dispatch:
 
 permissions:
   contents: read
 
 jobs:
+  check:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 24
+          cache: npm
+      - run: npm ci
+      - run: npm run check
+
   test:
-    if: github.event_name != 'schedule'
     strategy:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, macos-latest, windows-latest]
         node: ['20.19', 24, 26]
     runs-on: ${{ matrix.os }}
+    # Only Linux is supported, so the other systems do not block a change.
+    continue-on-error: ${{ matrix.os != 'ubuntu-latest' }}
     timeout-minutes: 30
     steps:
       # The tests compare files byte by byte.
@@ -41,7 +55,6 @@ jobs:
         run: npm test
 
   system:
-    if: github.event_name != 'schedule'
     runs-on: ubuntu-latest
     timeout-minutes: 120
     # The tests compare with Debian's sqlite3, and create namespaces and mounts.
@@ -60,7 +73,6 @@ jobs:
       - run: node dist/scripts/test.js system --strict
 
   compose:
-    if: github.event_name != 'schedule'
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
@@ -77,25 +89,3 @@ jobs:
       # The tests would be skipped without Docker.
       - run: docker compose ls
       - run: node dist/scripts/test.js full interop/compose
-
-  search:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-latest
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v7
-        with:
-          persist-credentials: false
-      - uses: actions/setup-node@v7
-        with:
-          # Not pinned, so that a new Node.js release is tried here first.
-          node-version: latest
-          cache: npm
-      - run: npm ci
-      - run: npm run search -- --minutes 60
-      - name: Keep the failures
-        if: ${{ !success() }}
-        uses: actions/upload-artifact@v7
-        with:
-          name: search-failures
-          path: search-failures
