@@ -36,6 +36,7 @@ export const RELEASES = [
   { version: '0.14.0', commit: '5f4b17cd' },
   { version: '0.14.1', commit: 'bcfcd91d' },
   { version: '0.15.0', commit: 'bf9c87ad' },
+  { version: '1.0.0-rc.1', commit: '49004621' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
