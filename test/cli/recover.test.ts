@@ -14,6 +14,7 @@ import { copyOf } from '../support/cluster/copies.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
+import { SHORT_ELECTIONS } from '../support/cluster/timing.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
 import { until } from '../support/wait.ts';
@@ -116,7 +117,7 @@ function recoverAlone({ id, address, directory }: Pick<Member, 'id' | 'address' 
 }
 
 test('recover refuses until the other members have lost their quorum, and if it cannot ask them', async t => {
-  const cluster = await TestCluster.start(t, 3, { secret: createSecret() });
+  const cluster = await TestCluster.start(t, 3, { secret: createSecret(), ...SHORT_ELECTIONS });
   const standby = await cluster.join('standby');
   const [first, second, stale] = cluster.members as [Member, Member, Member];
   const [right, wrong] = [cluster.secret!, createSecret()].map(secret => {
@@ -146,7 +147,7 @@ test('recover refuses until the other members have lost their quorum, and if it 
 });
 
 test('recover refuses while a majority of the voters is between leaders', async t => {
-  const cluster = await TestCluster.start(t, 3);
+  const cluster = await TestCluster.start(t, 3, SHORT_ELECTIONS);
   const [first, second, stale] = cluster.members as [Member, Member, Member];
   await cluster.caughtUp();
   await stale.stop();
@@ -156,7 +157,7 @@ test('recover refuses while a majority of the voters is between leaders', async 
 });
 
 test('recover refuses for a hung member, dials nobody with --copy or --force, and ignores another cluster', async t => {
-  const cluster = await TestCluster.start(t, 2);
+  const cluster = await TestCluster.start(t, 2, SHORT_ELECTIONS);
   const [survivor, lost] = cluster.members as [Member, Member];
   await lost.stop();
   await survivor.stop();

@@ -20,8 +20,7 @@ function withoutChance(text: string, addresses: readonly string[]): string {
 }
 
 test('status reflects killed and stopped nodes in its text and exit code', async t => {
-  // With an election timeout of 3 s, the first node stays the leader on a busy machine.
-  const cluster = await ServedCluster.start(t, 3, ['--latency-ms', '200']);
+  const cluster = await ServedCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (v)');
   if ((await cluster.leader()).id !== 1n) await cluster.admin.transfer(1n);

@@ -8,7 +8,7 @@ import { DriverSession } from '../../src/drivers/sync/thread/session.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 
 async function clientWithEndedSession(t: TestContext): Promise<Client> {
-  const cluster = await TestCluster.start(t, 3, { latencyMs: 200 });
+  const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('app.db', { checkIntervalMs: 600_000 });
   await db.exec('CREATE TABLE t (x)');
   await cluster.admin.transfer(2n);

@@ -14,8 +14,7 @@ function idleInstance(): ApplicationInstance {
 }
 
 test('the console shows where the application runs and can move it', { skip: withoutBrowser }, async t => {
-  // An election timeout of 3 s, which the supervisors assume. An election would cancel the move.
-  const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' }, latencyMs: 200 });
+  const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   for (const { node, address } of cluster.members) {
     const supervisor = new Supervisor({
       ...{

@@ -24,7 +24,7 @@ const OPTIONS = REBUILD_MB === undefined ? ['--max-step-ms', '500'] : [];
 const DEADLINE_MS = 120_000 + 2 * ROWS;
 
 test('knex rebuilds a large table in one transaction without causing an election or blocking reads', async t => {
-  const cluster = await ServedCluster.start(t, 3, OPTIONS, []);
+  const cluster = await ServedCluster.start(t, 3, OPTIONS);
   const db = await cluster.client('rebuild.db');
   await db.exec(
     'CREATE TABLE event (id INTEGER PRIMARY KEY, uid TEXT, body TEXT); CREATE UNIQUE INDEX uids ON event (uid)',

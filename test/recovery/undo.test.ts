@@ -8,6 +8,7 @@ import { serverReader } from '../../src/recovery/undo/reader.ts';
 import { toRowId, rowsByIdSql } from '../../src/recovery/undo/rows.ts';
 import { readSchema } from '../../src/recovery/undo/schema.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
+import { TIMED_PATHS } from '../support/cluster/timing.ts';
 import { UndoScene } from '../support/archive/undo.ts';
 import { TransactionRecord } from '../../src/core/engine/session/transaction-record.ts';
 
@@ -715,7 +716,7 @@ test('undo finds rows by their keys without scanning the table', async () => {
 });
 
 test('undo creates an index after its commit if building it would exceed the time limit inside a transaction', async t => {
-  const slow = await TestCluster.start(t, 1, { engine: { maxStepMs: 250 } });
+  const slow = await TestCluster.start(t, 1, { engine: { ...TIMED_PATHS, maxStepMs: 250 } });
   const scene = await UndoScene.play(
     slow,
     `CREATE TABLE t (a); WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 3000) INSERT INTO t SELECT i FROM n;

@@ -15,7 +15,7 @@ const skip = process.platform !== 'linux' && 'requires Linux';
 async function startWithFaultyDisks(t: TestContext): Promise<{ cluster: ServedCluster; disks: FaultyDisk[] }> {
   const workDirectory = temporaryDirectory(t);
   const disks: FaultyDisk[] = [];
-  const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0'], [], directory => {
+  const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0'], directory => {
     disks.push(new FaultyDisk(directory, workDirectory));
     return disks.at(-1)!.env;
   });

@@ -6,6 +6,7 @@ import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { createSecret } from '../../../src/base/host/index.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
+import { SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { ask, begin } from '../../support/http/http.ts';
 import { within } from '../../support/wait.ts';
 
@@ -38,7 +39,7 @@ async function listen(address: string, path: string, headers = {}): Promise<() =
 const http = { address: '127.0.0.1:0' };
 
 test('any member streams change events over HTTP, and another member can resume at Last-Event-ID', async t => {
-  const cluster = await TestCluster.start(t, 3, { http });
+  const cluster = await TestCluster.start(t, 3, { http, ...SHORT_ELECTIONS });
   const spare = await cluster.join('spare');
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, r REAL, s, b); CREATE TABLE other (x)');

@@ -7,6 +7,7 @@ import { connect } from '../../../src/client/index.ts';
 import { createSecret, issueClientFile, parseSecretFile } from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
+import { SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { within } from '../../support/wait.ts';
@@ -75,7 +76,7 @@ test('many live queries with large results run on runner threads and share one c
 });
 
 test('a live query fails over when its node is partitioned, and continues on an embedded node when the leader stops', async t => {
-  const cluster = await TestCluster.start(t, 3);
+  const cluster = await TestCluster.start(t, 3, SHORT_ELECTIONS);
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (n); INSERT INTO t VALUES (0)');
   const follower = await cluster.follower();

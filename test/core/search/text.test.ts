@@ -7,6 +7,7 @@ import { splitStatements } from '../../../src/base/sql/words.ts';
 import type { Client } from '../../../src/client/index.ts';
 import { SEARCH_FUNCTIONS } from '../../../src/core/sqlite/index.ts';
 import { TestCluster, type MemberOptions } from '../../support/cluster/cluster.ts';
+import { TIMED_PATHS } from '../../support/cluster/timing.ts';
 import { within } from '../../support/wait.ts';
 
 const start = async (t: TestContext, options?: MemberOptions): Promise<Client> =>
@@ -136,14 +137,14 @@ test('REGEXP matches in linear time, and rejects invalid and oversized patterns'
 });
 
 test('a long run of combining marks takes linear time', async t => {
-  const db = await start(t, { engine: { maxStatementMs: 5000 } });
+  const db = await start(t, { engine: { ...TIMED_PATHS, maxStatementMs: 5000 } });
   const marks = (count: number): string => '\u0301'.repeat(count) + '\u0316'.repeat(count);
   assert.equal(await valueOf(db, 'unaccent(?)', `a${marks(8000)}`.repeat(60)), 'a'.repeat(60));
   assert.equal(await valueOf(db, "'a' || ?1 < ('A' || ?1) COLLATE de", marks(100_000)), 1);
 });
 
 test('the time limit ends a single long match on the main thread', async t => {
-  const db = await start(t, { engine: { maxStepMs: 100 } });
+  const db = await start(t, { engine: { ...TIMED_PATHS, maxStepMs: 100 } });
   // This would take many seconds. The temporary table keeps it from moving to a thread that can be terminated.
   const slow = db.transaction(async tx => {
     await tx.exec('CREATE TEMP TABLE t AS SELECT hex(randomblob(400000)) AS v');

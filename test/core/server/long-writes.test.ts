@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { connect, DqliteError, type Client } from '../../../src/client/index.ts';
 import { TestNode } from '../../support/cluster/node.ts';
+import { TIMED_PATHS } from '../../support/cluster/timing.ts';
 import { within } from '../../support/wait.ts';
 
 const ENDLESS = 'WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s)';
@@ -18,7 +19,7 @@ let db: Client;
 let other: Client;
 
 before(async () => {
-  server = await TestNode.start({ engine: { maxStatementMs: 0, maxStepMs: 60_000 } });
+  server = await TestNode.start({ engine: { ...TIMED_PATHS, maxStatementMs: 0, maxStepMs: 60_000 } });
   const servers = [server.address];
   db = await connect({ servers, database: 'a' });
   other = await connect({ servers, database: 'b' });

@@ -14,7 +14,7 @@ const NOTES = 'SELECT * FROM note';
 
 for (const deleter of ['this node', 'another node']) {
   test(`after ${deleter} deletes a database and it is recreated, every reader uses the new schema`, async t => {
-    const cluster = await TestCluster.start(t, 2, { latencyMs: 200 });
+    const cluster = await TestCluster.start(t, 2);
     const [a, b] = [await cluster.leader(), await cluster.follower()];
     const run = async (sql: string): Promise<void> => {
       const db = await cluster.client('app');

@@ -8,6 +8,7 @@ import { Connection, Failure, requests } from '../../support/client/connection.t
 import { JoiningCluster, type JoiningNode } from '../../support/cluster/joining.ts';
 import { freePort } from '../../support/ports.ts';
 import { StoppableProxy } from '../../support/cluster/stoppable-proxy.ts';
+import { SHORT_ELECTION_ARGS } from '../../support/cluster/timing.ts';
 import { until } from '../../support/wait.ts';
 
 const WAIT_MS = 30_000;
@@ -35,7 +36,12 @@ test('a voter that has lost its disk does not confirm stale reads for a deposed 
   const [firstAddress, firstBind] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const proxy = await StoppableProxy.listen(t, firstAddress, firstBind);
   // With a new id, the voter could not respond as the lost member anyway.
-  const cluster = await JoiningCluster.found(t, 3, { hasIds: true, firstAddress, firstBind });
+  const cluster = await JoiningCluster.found(t, 3, {
+    hasIds: true,
+    firstAddress,
+    firstBind,
+    args: SHORT_ELECTION_ARGS,
+  });
   const [deposed, ...others] = cluster.nodes as [JoiningNode, ...JoiningNode[]];
   const leads = async (): Promise<boolean> => {
     if ((await cluster.leader()) === deposed) return true;

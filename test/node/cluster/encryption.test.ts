@@ -22,10 +22,9 @@ import type { RaftEntry, InstallSnapshot, RaftMessage } from '../../../src/core/
 import { freePort } from '../../support/ports.ts';
 import { dqliteNode } from '../../support/cluster/serve.ts';
 import { SteadyWriter } from '../../support/cluster/steady-writer.ts';
+import { LATENCY_MS } from '../../support/cluster/timing.ts';
 import { temporaryDirectory, type Scope } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
-
-const LATENCY_MS = 20;
 
 /** Three nodes of one cluster, each with options of its own. */
 class Nodes {

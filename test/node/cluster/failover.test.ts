@@ -4,11 +4,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { NodeEvent } from '../../../src/node/index.ts';
 import { NumberedWrites, ServedCluster, TestCluster } from '../../support/cluster/cluster.ts';
+import { SHORT_ELECTION_ARGS, SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 
 const WRITERS = 8;
 
 test('killing the leader under load loses no acknowledged write and leaves only in-flight writes in doubt', async t => {
-  const cluster = await ServedCluster.start(t, 3);
+  const cluster = await ServedCluster.start(t, 3, SHORT_ELECTION_ARGS);
   const db = await cluster.client('x.db');
   const writes = await NumberedWrites.start(db, WRITERS);
   for (let round = 1; round <= 2; round++) {
@@ -45,7 +46,7 @@ test('a leadership transfer under load causes no failed or in-doubt writes', asy
 });
 
 test('a write between two failed leadership transfers succeeds', async t => {
-  const cluster = await TestCluster.start(t, 3);
+  const cluster = await TestCluster.start(t, 3, SHORT_ELECTIONS);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (v)');
   const leader = await cluster.leader();

@@ -11,6 +11,7 @@ import { Connection, requests } from '../../support/client/connection.ts';
 import { ServedCluster, TestCluster, type AnyCluster } from '../../support/cluster/cluster.ts';
 import { freePort } from '../../support/ports.ts';
 import { serve } from '../../support/cluster/serve.ts';
+import { SHORT_ELECTION_ARGS } from '../../support/cluster/timing.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 import { gateTestIf } from '../../support/gate.ts';
@@ -53,7 +54,10 @@ for (const isOld of [false, true]) {
   variantTest(
     `two clusters stay separate when a member reuses the address of the other's dead member${which}`,
     async t => {
-      const [first, second] = await Promise.all([ServedCluster.start(t, 2), ServedCluster.start(t, 3)]);
+      const [first, second] = await Promise.all([
+        ServedCluster.start(t, 2, SHORT_ELECTION_ARGS),
+        ServedCluster.start(t, 3, SHORT_ELECTION_ARGS),
+      ]);
       await Promise.all([write(first, 'first'), write(second, 'second')]);
       // The second cluster is down for a while, and one of its machines permanently.
       for (const { server } of second.members) await server.kill();
@@ -79,12 +83,15 @@ for (const isOld of [false, true]) {
 }
 
 test("a new member ignores another cluster's leader that keeps contacting its reused address", async t => {
-  const [first, second] = await Promise.all([ServedCluster.start(t, 2), ServedCluster.start(t, 3)]);
+  const [first, second] = await Promise.all([
+    ServedCluster.start(t, 2, SHORT_ELECTION_ARGS),
+    ServedCluster.start(t, 3, SHORT_ELECTION_ARGS),
+  ]);
   await Promise.all([write(first, 'first'), write(second, 'second')]);
   const dead = second.members.pop()!;
   await dead.server.kill();
   const directory = temporaryDirectory(t);
-  const join = ['--latency-ms', '20', '--join', first.servers.join(',')];
+  const join = [...SHORT_ELECTION_ARGS, '--join', first.servers.join(',')];
   await serve(t, { id: 3n, address: dead.address, directory, args: join });
   const isVoter = async (): Promise<boolean> => (await first.roles())['3'] === 'voter';
   await until(isVoter, 'the new member is a voter', DEADLINE_MS);

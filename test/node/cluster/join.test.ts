@@ -7,12 +7,13 @@ import { test, type TestContext } from 'node:test';
 import { administer, connect, type Client } from '../../../src/client/index.ts';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { nodejsHost } from '../../../src/base/host/node.ts';
-import { LATENCY_MS, NumberedWrites } from '../../support/cluster/cluster.ts';
+import { NumberedWrites } from '../../support/cluster/cluster.ts';
 import { Child } from '../../support/child.ts';
 import { JoiningCluster } from '../../support/cluster/joining.ts';
 import { MAIN } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
 import { dqliteNode, serve, serveAndFail, type ServedNode, type ServeOptions } from '../../support/cluster/serve.ts';
+import { SHORT_ELECTION_ARGS } from '../../support/cluster/timing.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 import { repetitions } from '../../support/gate.ts';
@@ -28,7 +29,7 @@ async function clientOf(t: TestContext, { addresses }: JoiningCluster): Promise<
 }
 
 test('three nodes with the same join list bootstrap once, and each recovers from disk loss under load', async t => {
-  const cluster = await JoiningCluster.start(t, 3);
+  const cluster = await JoiningCluster.start(t, 3, { args: SHORT_ELECTION_ARGS });
   const late = cluster.nodes[2]!;
   await late.stop();
   const asked = cluster.addresses.slice(0, 2).map(address => dqliteNode(t, 'found', '-s', address));
@@ -74,7 +75,7 @@ test('three nodes with the same join list bootstrap once, and each recovers from
 
 test('a voter that has lost its disk does not help elect a leader that is missing acknowledged entries', async t => {
   // With a new id it could not vote anyway.
-  const cluster = await JoiningCluster.found(t, 3, { hasIds: true });
+  const cluster = await JoiningCluster.found(t, 3, { hasIds: true, args: SHORT_ELECTION_ARGS });
   const leader = await cluster.leader();
   const [second, third] = cluster.nodes.filter(node => node !== leader);
   const db = await clientOf(t, cluster);
@@ -97,7 +98,7 @@ test('a voter that has lost its disk does not help elect a leader that is missin
 });
 
 test('no data is lost if one node dies while another rejoins after disk loss, and all three become voters again', async t => {
-  const cluster = await JoiningCluster.found(t, 3);
+  const cluster = await JoiningCluster.found(t, 3, { args: SHORT_ELECTION_ARGS });
   const writes = await NumberedWrites.start(await clientOf(t, cluster), 4);
   await writes.more(50);
   const [first, second] = cluster.nodes;
@@ -117,7 +118,7 @@ test('no data is lost if one node dies while another rejoins after disk loss, an
 
 test("version 0.1.0 command lines still work after a disk loss, and another member's ID is rejected", async t => {
   const node = async (id: bigint, join?: string): Promise<ServeOptions> => {
-    const args = ['--latency-ms', String(LATENCY_MS), ...(join === undefined ? [] : ['--join', join])];
+    const args = [...SHORT_ELECTION_ARGS, ...(join === undefined ? [] : ['--join', join])];
     return { id, directory: temporaryDirectory(t), address: `127.0.0.1:${await freePort()}`, args };
   };
   const first = await node(1n);
@@ -147,7 +148,7 @@ test("version 0.1.0 command lines still work after a disk loss, and another memb
 });
 
 test('a voter with damaged data rejoins automatically, but only once the others have a majority', async t => {
-  const cluster = await JoiningCluster.found(t, 3);
+  const cluster = await JoiningCluster.found(t, 3, { args: SHORT_ELECTION_ARGS });
   const writes = await NumberedWrites.start(await clientOf(t, cluster), 2);
   await writes.more(20);
   const leader = await cluster.leader();
@@ -185,7 +186,7 @@ test('a voter with damaged data rejoins automatically, but only once the others 
 });
 
 test('exactly one instance bootstraps the cluster when all of them try at startup', async t => {
-  const cluster = await JoiningCluster.start(t, 3);
+  const cluster = await JoiningCluster.start(t, 3, { args: SHORT_ELECTION_ARGS });
   const { admin } = cluster;
   const founded = await Promise.all([admin.found(), admin.found(), admin.found()]);
   assert.deepEqual(founded.toSorted(), [false, false, true]);
@@ -194,7 +195,7 @@ test('exactly one instance bootstraps the cluster when all of them try at startu
 });
 
 test('a node at a new address rejoins as a new member with its log, but a copy of a node does not start', async t => {
-  const cluster = await JoiningCluster.found(t, 3);
+  const cluster = await JoiningCluster.found(t, 3, { args: SHORT_ELECTION_ARGS });
   const db = await clientOf(t, cluster);
   await db.exec('CREATE TABLE t (x)');
   const leader = await cluster.leader();
@@ -202,7 +203,7 @@ test('a node at a new address rejoins as a new member with its log, but a copy o
   const address = `127.0.0.1:${await freePort()}`;
   const command = (directory: string): string[] => [
     ...['serve', '--address', address, '--dir', directory],
-    ...['--join', cluster.addresses.join(','), '--latency-ms', String(LATENCY_MS)],
+    ...['--join', cluster.addresses.join(','), ...SHORT_ELECTION_ARGS],
   ];
 
   await node.stop();

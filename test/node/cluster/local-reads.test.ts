@@ -7,6 +7,7 @@ import { DqliteError, type Client, type QueryEvent } from '../../../src/client/i
 import { silentLogger } from '../../../src/base/host/types.ts';
 import type { OwnClientOptions } from '../../../src/node/index.ts';
 import { TestCluster, type Member } from '../../support/cluster/cluster.ts';
+import { SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import type { Scope } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 
@@ -79,7 +80,7 @@ test('reads run on the local node and all other statements on the leader', async
 });
 
 test('a partitioned node reports that its replica is stale', async t => {
-  const cluster = await TestCluster.start(t, 3);
+  const cluster = await TestCluster.start(t, 3, SHORT_ELECTIONS);
   const follower = await cluster.follower();
   const db = await open(follower);
   const strict = await open(follower, { maxStalenessMs: 1000, acquireTimeoutMs: 1500 });
@@ -109,7 +110,7 @@ test('a partitioned node reports that its replica is stale', async t => {
 });
 
 test('a partitioned leader returns no uncommitted data', async t => {
-  const cluster = await TestCluster.start(t, 3);
+  const cluster = await TestCluster.start(t, 3, SHORT_ELECTIONS);
   const leader = await cluster.leader();
   const db = await open(leader);
   await db.exec('CREATE TABLE t (a)');
@@ -129,7 +130,7 @@ test('local reads continue without a leader and during snapshot installation', a
   const lines: string[] = [];
   const logger = { ...silentLogger, info: (_fields: object, message: string) => void lines.push(message) };
   const options = { snapshotThreshold: 5, snapshotTrailing: 0, logCacheBytes: 0, logger };
-  const cluster = await TestCluster.start(t, 3, options);
+  const cluster = await TestCluster.start(t, 3, { ...options, ...SHORT_ELECTIONS });
   const leader = await cluster.leader();
   const follower = await cluster.follower();
   const db = await open(follower);

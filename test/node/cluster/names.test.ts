@@ -7,10 +7,10 @@ import { test } from 'node:test';
 import { administer, connect, type Server } from '../../../src/client/index.ts';
 import { nodejsHost } from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
-import { LATENCY_MS } from '../../support/cluster/cluster.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory, type Scope } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
+import { LATENCY_MS } from '../../support/cluster/timing.ts';
 
 const DEADLINE_MS = 60_000;
 const SERVICE = '_dqlite._tcp.db.default.svc.cluster.local';

@@ -30,7 +30,7 @@ function workersOf(pid: number): { cpuMs: number; isLowered: boolean }[] {
 const loweredCount = (pid: number): number => workersOf(pid).filter(({ isLowered }) => isLowered).length;
 
 test('only a read without the write lock lowers the priority of its thread', options, async t => {
-  const cluster = await ServedCluster.start(t, 1, [], []);
+  const cluster = await ServedCluster.start(t, 1);
   const { pid } = cluster.members[0]!.server.child;
   const [writer, holder] = [await cluster.client('write'), await cluster.client('lock')];
   await writer.exec('CREATE TABLE t (a)');
@@ -55,7 +55,7 @@ test('only a read without the write lock lowers the priority of its thread', opt
 });
 
 test('a leader on one core keeps its leadership while every runner is busy', options, async t => {
-  const cluster = await ServedCluster.start(t, 3, [], []);
+  const cluster = await ServedCluster.start(t, 3);
   const leader = await cluster.leader();
   const { pid } = leader.server.child;
   const [, core] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'latin1'))!;

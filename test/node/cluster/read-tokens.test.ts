@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError, type Client } from '../../../src/client/index.ts';
-import { LATENCY_MS, TestCluster, type Member } from '../../support/cluster/cluster.ts';
+import { TestCluster, type Member } from '../../support/cluster/cluster.ts';
+import { LATENCY_MS, SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { until } from '../../support/wait.ts';
 
 const DEADLINE_MS = 60_000;
@@ -56,7 +57,7 @@ test('a read token provides read-your-writes across instances, whichever node le
 });
 
 test('without a leader, a replica that is behind the read token is not read', async t => {
-  const cluster = await TestCluster.start(t, 3);
+  const cluster = await TestCluster.start(t, 3, SHORT_ELECTIONS);
   const leader = await cluster.leader();
   const follower = await cluster.follower();
   const writer = await leader.node.connect('app.db', { acquireTimeoutMs: DEADLINE_MS });

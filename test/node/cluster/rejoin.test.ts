@@ -5,13 +5,14 @@ import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { NumberedWrites, TestCluster, type Member } from '../../support/cluster/cluster.ts';
+import { SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { until } from '../../support/wait.ts';
 
 const DEADLINE_MS = 30_000;
 
 test('a member without a cluster identity whose known peers are all gone logs how to rejoin', async t => {
   // The log does not go back to the configuration that the absent member knows.
-  const cluster = await TestCluster.start(t, 3, { snapshotThreshold: 4, snapshotTrailing: 1 });
+  const cluster = await TestCluster.start(t, 3, { snapshotThreshold: 4, snapshotTrailing: 1, ...SHORT_ELECTIONS });
   const [first, away, third] = cluster.members as [Member, Member, Member];
   await away.stop();
   // As if version 0.1.0 had made the directory.

@@ -6,6 +6,7 @@ import { test } from 'node:test';
 import { nodejsHost, silentLogger } from '../../../src/base/host/index.ts';
 import { surveyDirectory } from '../../../src/recovery/index.ts';
 import { NumberedWrites, TestCluster } from '../../support/cluster/cluster.ts';
+import { SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { Connection, fails } from '../../support/client/connection.ts';
 import { until } from '../../support/wait.ts';
 
@@ -126,7 +127,7 @@ test('a five-node cluster tolerates two failures, stops at three, and resumes wh
 });
 
 test('a leader without followers steps down, rolls back and fails uncommitted writes, and keeps its connections', async t => {
-  const cluster = await TestCluster.start(t, 3);
+  const cluster = await TestCluster.start(t, 3, SHORT_ELECTIONS);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (x INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)');
   await cluster.same('x.db');

@@ -6,6 +6,7 @@ import { connect, type Server } from '../../../src/client/index.ts';
 import { NumberedWrites } from '../../support/cluster/cluster.ts';
 import { JoiningCluster } from '../../support/cluster/joining.ts';
 import { dqliteNode } from '../../support/cluster/serve.ts';
+import { SHORT_ELECTION_ARGS } from '../../support/cluster/timing.ts';
 
 const WAIT_MS = 30_000;
 
@@ -16,7 +17,7 @@ function isWhole(members: readonly Server[]): boolean {
 }
 
 test('a standby replaces a killed voter, which returns as a standby', async t => {
-  const cluster = await JoiningCluster.start(t, 4, { args: ['--replace-after-seconds', '1'] });
+  const cluster = await JoiningCluster.start(t, 4, { args: ['--replace-after-seconds', '1', ...SHORT_ELECTION_ARGS] });
   const { nodes, addresses } = cluster;
   assert.equal((await dqliteNode(t, 'found', '-s', addresses[0]!)).code, 0);
   const members = await cluster.members(isWhole, 'three voters and a standby');

@@ -9,11 +9,9 @@ import { until } from '../../support/wait.ts';
 
 const WAIT_MS = 60_000;
 const CLIENTS = 4;
-/** The default. Shorter election timeouts cause unplanned elections on a busy machine, which clients notice. */
-const LATENCY_MS = '200';
 
 test('a rolling restart under load causes no client errors', async t => {
-  const cluster = await JoiningCluster.found(t, 3, { args: ['--latency-ms', LATENCY_MS] });
+  const cluster = await JoiningCluster.found(t, 3);
   const errors: string[] = [];
   let written = 0;
   let isOver = false;

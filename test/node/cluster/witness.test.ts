@@ -19,6 +19,7 @@ import { TestCluster } from '../../support/cluster/cluster.ts';
 import { JoiningCluster, JoiningNode } from '../../support/cluster/joining.ts';
 import { dqliteNode } from '../../support/cluster/serve.ts';
 import { statusShowing, witnessIs } from '../../support/cluster/witness.ts';
+import { SHORT_ELECTION_ARGS, SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { ask } from '../../support/http/http.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -26,7 +27,7 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 const hasTwoMembers = (servers: readonly unknown[]): boolean => servers.length === 2;
 
 test('the witness command sets, shows, moves and disables the witness of a running two-node cluster', async t => {
-  const cluster = await JoiningCluster.start(t, 2);
+  const cluster = await JoiningCluster.start(t, 2, { args: SHORT_ELECTION_ARGS });
   await cluster.admin.found();
   await cluster.members(hasTwoMembers, 'two members');
   const witness = async (...args: string[]): Promise<string> => {
@@ -89,10 +90,10 @@ test('the witness command sets, shows, moves and disables the witness of a runni
 
 test('a two-voter cluster grows to three voters and shrinks back to two with witness protection', async t => {
   const args = ['--witness', temporaryDirectory(t)];
-  const cluster = await JoiningCluster.found(t, 2, { args });
+  const cluster = await JoiningCluster.found(t, 2, { args: [...args, ...SHORT_ELECTION_ARGS] });
   await witnessIs(cluster.addresses, 'protected');
   const address = `127.0.0.1:${await freePort()}`;
-  const third = new JoiningNode(t, address, ['--join', cluster.addresses.join(), '--latency-ms', '20']);
+  const third = new JoiningNode(t, address, ['--join', cluster.addresses.join(), ...SHORT_ELECTION_ARGS]);
   await third.start();
   const { members } = await witnessIs(cluster.addresses, 'majority');
   await third.stop();
@@ -106,7 +107,7 @@ test('embedded nodes use a credentials callback, and report a bucket that ignore
   s3.intercept = ({ keyId }) => (keyId === 'WITNESS' ? undefined : s3Error(403, 'InvalidAccessKeyId'));
   const join = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const witness = { to: 's3://bucket/w', endpoint: s3.endpoint, keys: async () => ({ id: 'WITNESS', secret: 's' }) };
-  const common = { join, witness, latencyMs: 20, http: { address: '127.0.0.1:0' }, stderrLevel: 'fatal' } as const;
+  const common = { join, witness, ...SHORT_ELECTIONS, http: { address: '127.0.0.1:0' }, stderrLevel: 'fatal' } as const;
   const nodes = await Promise.all(
     join.map(address => Node.start({ ...common, address, directory: temporaryDirectory(t) })),
   );

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import net from 'node:net';
 import { test } from 'node:test';
 import { httpAddresses, ServedCluster, TestCluster } from '../../support/cluster/cluster.ts';
+import { SHORT_ELECTION_ARGS, SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { ask, execute, pipeline, results, valuesOf, type Result } from '../../support/http/http.ts';
 import { turns, until } from '../../support/wait.ts';
 
@@ -45,7 +46,7 @@ test('every node serves HTTP, and the requests of one transaction can go to diff
 });
 
 test('a write with an unknown outcome is reported as such, and a node without a majority is not ready', async t => {
-  const cluster = await TestCluster.start(t, 3, options);
+  const cluster = await TestCluster.start(t, 3, { ...options, ...SHORT_ELECTIONS });
   const leader = await cluster.leader();
   const address = leader.node.httpAddress!;
   await results(address, execute('CREATE TABLE t (a)'));
@@ -80,7 +81,7 @@ test('a request whose first write may have committed is not retried on the next 
 });
 
 test('a read in progress when the leader fails is retried on the next leader', async t => {
-  const cluster = await TestCluster.start(t, 3, options);
+  const cluster = await TestCluster.start(t, 3, { ...options, ...SHORT_ELECTIONS });
   const leader = await cluster.leader();
   const others = cluster.members.filter(member => member !== leader);
   const address = others[0]!.node.httpAddress!;
@@ -111,7 +112,7 @@ test("a follower relays the leader's error for a rejected large upload", async t
 });
 
 test('requests forwarded to a leader that becomes unresponsive do not hang', async t => {
-  const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0']);
+  const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0', ...SHORT_ELECTION_ARGS]);
   const leader = await cluster.leader();
   const addresses = await httpAddresses(cluster);
   const address = addresses[cluster.members.findIndex(member => member !== leader)]!;

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { nodejsHost, type Clock } from '../../../src/base/host/index.ts';
 import { TestCluster, type Member, type MemberOptions } from '../../support/cluster/cluster.ts';
+import { SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { ask, execute, httpNode, pipeline, results, valuesOf, type Answer } from '../../support/http/http.ts';
 import { until, within } from '../../support/wait.ts';
 
@@ -82,7 +83,7 @@ test('a reused key is rejected with 422 if the SQL or the values differ, however
 });
 
 test('a counter incremented with idempotency keys stays exact across leader changes and partitions', async t => {
-  const cluster = await TestCluster.start(t, 3, options);
+  const cluster = await TestCluster.start(t, 3, { ...options, ...SHORT_ELECTIONS });
   const addresses = cluster.members.map(({ node }) => node.httpAddress!);
   const client = await cluster.client('app');
   await client.exec('CREATE TABLE counter (n); INSERT INTO counter VALUES (0)');
@@ -119,7 +120,7 @@ test('a counter incremented with idempotency keys stays exact across leader chan
 });
 
 test('a local read with a read token sees the write that issued the token', async t => {
-  const cluster = await TestCluster.start(t, 3, options);
+  const cluster = await TestCluster.start(t, 3, { ...options, ...SHORT_ELECTIONS });
   const leader = await cluster.leader();
   const near = (await cluster.follower()).node.httpAddress!;
   const other = cluster.members.find(({ node }) => node !== leader.node && node.httpAddress !== near)!.node

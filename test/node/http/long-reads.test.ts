@@ -9,6 +9,7 @@ import { Engine, type EngineOptions } from '../../../src/core/engine/index.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask, begin, execute, pipeline, results, valuesOf } from '../../support/http/http.ts';
 import { TestNode } from '../../support/cluster/node.ts';
+import { TIMED_PATHS } from '../../support/cluster/timing.ts';
 import { trackRunnerReads } from '../../support/engine/runner-reads.ts';
 import { until, within } from '../../support/wait.ts';
 
@@ -135,7 +136,7 @@ const ENDLESS_REQUESTS: Readonly<Record<string, object>> = {
 };
 
 test('an endless read ends after maxStatementMs, and others are served meanwhile', async t => {
-  const node = await start(t, { maxStatementMs: 300, maxStepMs: 60_000 });
+  const node = await start(t, { ...TIMED_PATHS, maxStatementMs: 300, maxStepMs: 60_000 });
   const address = node.node.httpAddress!;
   for (const [path, body] of Object.entries(ENDLESS_REQUESTS)) {
     const answer = answerOf(address, path, body);
@@ -150,7 +151,10 @@ test('an endless read ends after maxStatementMs, and others are served meanwhile
 });
 
 test('a long statement in a transaction with a temporary table fails after maxStepMs, and the error says what to do', async t => {
-  const options = { http: { address: '127.0.0.1:0' }, engine: { maxStepMs: 100, maxStatementMs: 1000 } };
+  const options = {
+    http: { address: '127.0.0.1:0' },
+    engine: { ...TIMED_PATHS, maxStepMs: 100, maxStatementMs: 1000 },
+  };
   const cluster = await TestCluster.start(t, 1, options);
   const db = await cluster.client('app');
   const address = cluster.members[0]!.node.httpAddress!;

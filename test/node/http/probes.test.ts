@@ -9,9 +9,10 @@ import { nodejsHost } from '../../../src/base/host/node.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { LAST_RELEASE, mainOf, releaseFolder } from '../../support/builds/earlier-versions.ts';
 import { Child } from '../../support/child.ts';
-import { CuttableNet, LATENCY_MS, TestCluster } from '../../support/cluster/cluster.ts';
+import { CuttableNet, TestCluster } from '../../support/cluster/cluster.ts';
 import { TestNode } from '../../support/cluster/node.ts';
 import { dqliteNode } from '../../support/cluster/serve.ts';
+import { LATENCY_MS, SHORT_ELECTIONS } from '../../support/cluster/timing.ts';
 import { ask, execute, httpNode, results } from '../../support/http/http.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -148,7 +149,7 @@ test('/caught-up passes after a bootstrap and a restart of all nodes, and waits 
 });
 
 test('/caught-up passes on standbys and spares, and fails on a member or a leader that is cut off', async t => {
-  const cluster = await TestCluster.start(t, 3, { http: HTTP });
+  const cluster = await TestCluster.start(t, 3, { http: HTTP, ...SHORT_ELECTIONS });
   const standby = await cluster.join('standby');
   const spare = new Pod(t, await newAddress());
   await spare.start(cluster.servers);

@@ -16,11 +16,10 @@ import type { Connection as Socket, Host, Logger, Net } from '../../../src/base/
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { freePort } from '../ports.ts';
 import { isFirstStart, serve, type ServedNode } from './serve.ts';
+import { STEADY_PATHS } from './timing.ts';
 import { temporaryDirectory, type Scope } from '../temporary.ts';
 import { until } from '../wait.ts';
 
-/** Election timeouts of 300 ms and more: the machine may be busy. */
-export const LATENCY_MS = 20;
 const DEADLINE_MS = 30_000;
 
 export interface Address {
@@ -196,9 +195,10 @@ export class Member implements Address {
     const { id, address, directory, net } = this;
     const host: Host = { ...nodejsHost(), net };
     const isNew = options.join === undefined && isFirstStart(id, directory);
+    const given = { ...this.#options, ...options };
     this.#node = await Node.start({
-      ...{ id, new: isNew, address, directory, host, latencyMs: LATENCY_MS, logger: this.#logger() },
-      ...{ ...this.#options, ...options },
+      ...{ id, new: isNew, address, directory, host, logger: this.#logger() },
+      ...{ ...given, engine: { ...STEADY_PATHS, ...given.engine } },
     });
   }
 
@@ -326,15 +326,13 @@ export class ServedCluster extends AnyCluster {
     this.#environmentOf = environmentOf;
   }
 
-  /** With an empty `timing`, the nodes have the default timeouts. */
   static async start(
     scope: Scope,
     voters: number,
     args: readonly string[] = [],
-    timing: readonly string[] = ['--latency-ms', String(LATENCY_MS)],
     environmentOf: EnvironmentOf = () => ({}),
   ): Promise<ServedCluster> {
-    const cluster = new ServedCluster(scope, [...timing, ...args], environmentOf);
+    const cluster = new ServedCluster(scope, args, environmentOf);
     for (let number = 1; number <= voters; number++) await cluster.join(`127.0.0.1:${await freePort()}`);
     return cluster;
   }

@@ -5,7 +5,6 @@ import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { administer, type Cluster, type Server } from '../../../src/client/index.ts';
 import { Child } from '../child.ts';
-import { LATENCY_MS } from './cluster.ts';
 import { MAIN } from '../paths.ts';
 import { freePort } from '../ports.ts';
 import { dqliteNode } from './serve.ts';
@@ -74,7 +73,7 @@ export class JoiningCluster {
   private constructor(scope: Scope, addresses: readonly string[], options: JoiningOptions) {
     this.addresses = addresses;
     const { hasIds = false, args = [], firstBind } = options;
-    const common = ['--join', addresses.join(','), '--latency-ms', String(LATENCY_MS), ...args];
+    const common = ['--join', addresses.join(','), ...args];
     this.nodes = addresses.map((address, i) => {
       const id = hasIds ? ['--id', String(i + 1)] : [];
       const bind = i === 0 && firstBind !== undefined ? ['--bind', firstBind] : [];

@@ -21,6 +21,7 @@ import { Connection, type ConnectOptions } from '../client/connection.ts';
 import '../crashes.ts';
 import { TestHost } from '../faults/host.ts';
 import { until, within } from '../wait.ts';
+import { STEADY_PATHS } from './timing.ts';
 
 /** The id of the node that C dqlite's examples were captured from, so that responses are byte-identical. */
 export const NODE_ID = 0x2dc171858c3155ben;
@@ -103,6 +104,7 @@ export class TestNode {
       address: NODE_ADDRESS,
       bind: '127.0.0.1:0',
       ...options,
+      engine: { ...STEADY_PATHS, ...options.engine },
       directory,
       host,
       logger: recorder(log),
