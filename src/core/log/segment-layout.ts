@@ -23,7 +23,8 @@ export class SegmentLayout {
   pendingRename: Promise<void> = Promise.resolve();
   readonly firstIndex: LogIndex;
   readonly #offsets: number[] = [];
-  readonly #sizes: number[] = [];
+  /** The total data size before each entry, and after the last. The space budget sums the whole log several times per tick. */
+  readonly #bytesBefore: number[] = [0];
   readonly #terms: Term[] = [];
   readonly #types: RaftEntryType[] = [];
   /** For each batch: its offset in the file, and the position of its first entry in the arrays above. */
@@ -60,7 +61,7 @@ export class SegmentLayout {
     this.#terms.push(term);
     this.#types.push(type);
     this.#offsets.push(offset);
-    this.#sizes.push(size);
+    this.#bytesBefore.push(this.#bytesBefore.at(-1)! + size);
   }
 
   locate(index: LogIndex): EntryLocation {
@@ -69,7 +70,7 @@ export class SegmentLayout {
       term: this.#terms[position]!,
       type: this.#types[position]!,
       offset: this.#offsets[position]!,
-      size: this.#sizes[position]!,
+      size: this.#bytesBefore[position + 1]! - this.#bytesBefore[position]!,
     };
   }
 
@@ -88,11 +89,9 @@ export class SegmentLayout {
 
   /** Returns the total size in bytes of the data of this segment's entries from `index` on. */
   bytesFrom(index: LogIndex): number {
-    let bytes = 0;
-    for (let position = Math.max(0, index - this.firstIndex); position < this.#sizes.length; position++) {
-      bytes += this.#sizes[position]!;
-    }
-    return bytes;
+    const count = this.#offsets.length;
+    const position = Math.min(count, Math.max(0, index - this.firstIndex));
+    return this.#bytesBefore[count]! - this.#bytesBefore[position]!;
   }
 
   #positionOf(index: LogIndex): number {
