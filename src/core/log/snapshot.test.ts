@@ -142,6 +142,8 @@ test('before a snapshot is written, the segment with its entries is closed, even
   const log = await newLog(files);
   await appendMany(log, 10);
   const appending = log.append([entryOf(12, 8)]);
+  // Let the write begin. Until then, the append would move to the next segment.
+  await Promise.resolve();
   await Promise.all([appending, log.writeSnapshot(metaOf(11), snapshotOf(1), keepNothing)]);
   await appendMany(log, 1);
   // A process killed here leaves an open segment. C dqlite and this log derive its first index from what precedes it.
@@ -155,6 +157,17 @@ test('before a snapshot is written, the segment with its entries is closed, even
   ]);
   const again = await openLog(files.snapshot());
   assert.deepEqual([again.firstIndex, again.lastIndex], [2, 13]);
+  assertEntries(await again.readEntries(12, 13, Infinity), [entryOf(12, 8), entryOf(13, 8)]);
+});
+
+test('an append that a snapshot moves to the next segment keeps its index after a crash', async () => {
+  const files = new SimulatedFiles();
+  const log = await newLog(files);
+  await appendMany(log, 10);
+  await Promise.all([log.append([entryOf(12, 8)]), log.writeSnapshot(metaOf(11), snapshotOf(1), keepNothing)]);
+  await appendMany(log, 1);
+  const again = await openLog(files.snapshot());
+  assert.deepEqual([again.firstIndex, again.lastIndex], [12, 13]);
   assertEntries(await again.readEntries(12, 13, Infinity), [entryOf(12, 8), entryOf(13, 8)]);
 });
 
