@@ -250,7 +250,7 @@ export class SnapshotManager {
     if (this.#hasFailedRecently) return;
     // Wait until the newest committed configuration is applied, because the snapshot must include it.
     if (raft.committedConfigurationIndex > lastIndex) return;
-    this.#writer.pendingSnapshot = this.#takeSnapshot();
+    this.#writer.pendingSnapshot = this.#takeSnapshot().catch((error: unknown) => this.#loop.fail(error));
   }
 
   /** The first entry that a member or the archive still needs. */
