@@ -30,7 +30,7 @@ const OPTIONS = {
   'trust-keys': flag`assume that a row with the same key is the same row, even if its values have changed`,
   force: flag`commit even if this breaks foreign keys, views or triggers of other tables; with --entry: leave out the
     tables that cannot be reverted`,
-  'all-or-nothing': flag`change nothing, and exit with 1, if any row conflicts or would be skipped`,
+  'all-or-nothing': flag`with --entry or --missing: change nothing, and exit with 1, if any row would be skipped`,
   find: flag`list the most recent changes to the database, or to --table, and change nothing`,
   yes: flag`do not ask for confirmation`,
   ...CONNECTION_OPTIONS,
@@ -38,7 +38,7 @@ const OPTIONS = {
 };
 
 export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge] [--all-or-nothing]
-dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
+dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing [--all-or-nothing]]]
 dqlite-node undo -s <host:port,...> <database> --find [--to <time>]
 
 With --entry, reverts the rows of one commit and keeps all later writes. Rows that were changed since are conflicts: they are
@@ -74,6 +74,8 @@ export async function run(args: string[]): Promise<number> {
     if ((to ?? entry) === undefined)
       throw new UsageError('--to or --entry is required: "dqlite-node history" lists the commits');
     if (missing === true && tables === undefined) throw new UsageError('--missing requires --table');
+    if (allOrNothing === true && (entry ?? missing) === undefined)
+      throw new UsageError('--all-or-nothing requires --entry or --missing: an exact undo overwrites later writes');
     if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   }
   const interpretation = parsedTargetText(to);

@@ -146,7 +146,7 @@ test('with --all-or-nothing, the command and HTTP never revert half of a transfe
   const request = { method: 'POST', body, headers: { 'content-type': 'application/json' } };
   assert.match(
     (await ask(cluster.members[0]!.node.httpAddress!, '/bank/past', request)).text,
-    /"error":.*has conflicts/,
+    /"error":.*would be incomplete/,
   );
   assert.deepEqual(await balances(), [70, 135]);
 
@@ -166,9 +166,48 @@ test('allOrNothing rejects a conflict that arises just before the revert takes t
     return exec.call(this, sql);
   });
   assert.equal((await scene.previewRevert({ allOrNothing: true })).refusal, undefined);
-  await assert.rejects(scene.revert({ allOrNothing: true }), { message: /has conflicts.*id 2/, committed: false });
+  await assert.rejects(scene.revert({ allOrNothing: true }), {
+    message: /would be incomplete.*id 2/,
+    committed: false,
+  });
   assert.deepEqual(await scene.rows('SELECT cents FROM account'), ['70', '135']);
   await assert.rejects(scene.revert({ allOrNothing: true, force: true }), { code: 'USAGE' });
+});
+
+for (const [name, entry, later, message] of [
+  [
+    'a later write that equals half of the revert',
+    TRANSFER,
+    'UPDATE account SET cents = 100 WHERE id = 2',
+    /earlier state: id 2/,
+  ],
+  [
+    'an inserted row that was deleted',
+    `${TRANSFER}; INSERT INTO account VALUES (3, 0)`,
+    'DELETE FROM account WHERE id = 3',
+    /earlier state: id 3/,
+  ],
+  ['an entry that also changed an index', `${TRANSFER}; CREATE INDEX i ON account (cents)`, 'PRAGMA user_version = 1', /the index i/],
+] as const) {
+  test(`allOrNothing rejects ${name}`, async t => {
+    const scene = await play(ACCOUNTS, entry, later);
+    t.after(() => scene.close());
+    await assert.rejects(scene.revert({ allOrNothing: true }), { code: 'CONFIGURATION', message, committed: false });
+    assert.deepEqual(await scene.rows('SELECT cents FROM account WHERE id = 1'), ['70']);
+  });
+}
+
+test('allOrNothing restores no missing rows without their unique index, and rejects an exact undo', async t => {
+  const scene = await UndoScene.play(
+    cluster,
+    "CREATE TABLE t (id INTEGER PRIMARY KEY, name); CREATE UNIQUE INDEX i ON t (name); INSERT INTO t VALUES (1, 'a'), (2, 'b')",
+    "DROP INDEX i; DELETE FROM t; INSERT INTO t VALUES (3, 'b'), (4, 'b')",
+  );
+  t.after(() => scene.close());
+  const options = { tables: ['t'], allOrNothing: true };
+  await assert.rejects(scene.undo({ ...options, missing: true }), { message: /UNIQUE/, committed: false });
+  await assert.rejects(scene.undo(options), { code: 'USAGE' });
+  assert.deepEqual(await scene.rows('SELECT id FROM t'), ['3', '4']);
 });
 
 test('allOrNothing rolls back missing rows if an index on an expression rejects one of them', async t => {
@@ -179,7 +218,7 @@ test('allOrNothing rolls back missing rows if an index on an expression rejects 
   );
   t.after(() => scene.close());
   const options = { tables: ['t'], missing: true, allOrNothing: true };
-  await assert.rejects(scene.undo(options), { message: /has conflicts.*id 2/, committed: false });
+  await assert.rejects(scene.undo(options), { message: /would be incomplete.*id 2/, committed: false });
   assert.deepEqual(await scene.rows('SELECT name FROM t'), ['B']);
 });
 

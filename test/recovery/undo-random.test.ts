@@ -229,9 +229,10 @@ async function runRevert(cluster: TestCluster, seed: number): Promise<'refused' 
       assert.deepEqual(await stateOf(scene, schema), live, 'a refusal changes nothing');
       return 'refused';
     }
-    const allOrNothing = differences.every(({ conflicts = 0 }) => conflicts === 0);
+    const allOrNothing = (await scene.previewRevert({ allOrNothing: true })).refusal === undefined;
+    assert.ok(!allOrNothing || differences.every(({ conflicts = 0 }) => conflicts === 0));
     if (!allOrNothing) {
-      await assert.rejects(scene.revert({ allOrNothing: true }), { message: /has conflicts/, committed: false });
+      await assert.rejects(scene.revert({ allOrNothing: true }), { code: 'CONFIGURATION', committed: false });
       assert.deepEqual(await stateOf(scene, schema), live, 'with allOrNothing, a conflict changes nothing');
     }
     notes = await scene.revert({ allOrNothing });

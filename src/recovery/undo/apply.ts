@@ -15,7 +15,8 @@ import { isFilledByTriggers, type SearchIndexStep } from './virtual-tables.ts';
 import { deleteStaleRows, writeRows, type WrittenRows } from './write-rows.ts';
 
 export interface ApplyOptions {
-  readonly missing: boolean;
+  /** Whether to leave out a unique index that newer rows violate. */
+  readonly mayOmitIndexes: boolean;
   /** Indexes that the caller creates after the commit. */
   readonly deferredIndexes: ReadonlySet<string>;
   /** Called with each index before it is created, and with undefined afterwards. */
@@ -82,7 +83,7 @@ async function createIndexes(
     try {
       await server.exec(index.sql);
     } catch (error) {
-      if (!options.missing || !(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE')
+      if (!options.mayOmitIndexes || !(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE')
         throw error;
       notes.push(
         `the index ${index.name} was not restored because newer rows violate its constraint: ${messageOf(error)}`,

@@ -29,6 +29,7 @@ const CHANGED_LATER_REASON = 'later writes changed them';
 const OTHER_COLUMNS_CHANGED_REASON =
   'later writes changed other columns of them (to revert them too, use the "merge" option)';
 const DELETED_LATER_REASON = 'later writes deleted them';
+const RESTORED_LATER_REASON = 'later writes gave them their earlier state';
 const DUPLICATE_REASON = 'identical rows may have been added later';
 const RENUMBERED_REASON =
   'the table has no primary key, and later writes or a VACUUM changed them or their rowids (if no VACUUM has run, use the "trustKeys" option)';
@@ -63,6 +64,8 @@ export class TableReversal {
   readonly possiblyReplaced: RowIds = new RowIds();
   /** The rows that cannot be reverted, grouped by reason. */
   readonly conflicts: Map<string, RowIds> = new Map();
+  /** The rows that have their earlier values again, either through a revert or by chance. */
+  readonly alreadyReverted: RowIds = new RowIds();
   readonly originalChanges: OriginalChanges = {
     inserted: new RowIds(),
     deleted: new RowIds(),
@@ -180,12 +183,18 @@ export class TableReversal {
 
   async notes(): Promise<string[]> {
     const notes: string[] = [];
-    for (const [reason, ids] of this.conflicts) {
-      // Fall back to the state after the entry, because a row that the entry inserted exists only there.
-      const names = await describeRows(this.#comparison.historical.reader, this.table, ids, this.afterReader);
-      notes.push(`${this.table.name}: some rows are not reverted because ${reason}: ${names}`);
-    }
+    for (const [reason, ids] of this.conflicts) notes.push(await this.#note(reason, ids));
     return notes;
+  }
+
+  async alreadyRevertedNotes(): Promise<string[]> {
+    return this.alreadyReverted.length === 0 ? [] : [await this.#note(RESTORED_LATER_REASON, this.alreadyReverted)];
+  }
+
+  async #note(reason: string, ids: RowIds): Promise<string> {
+    // Fall back to the state after the entry, because a row that the entry inserted exists only there.
+    const names = await describeRows(this.#comparison.historical.reader, this.table, ids, this.afterReader);
+    return `${this.table.name}: some rows are not reverted because ${reason}: ${names}`;
   }
 
   #classifyRow(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (UndoRow | undefined)[]): void {
@@ -200,7 +209,7 @@ export class TableReversal {
       if (after !== undefined) return this.#addConflict(id, RENUMBERED_REASON);
       if (isSameOptionalRow(before, live)) return this.#addConflict(id, DUPLICATE_REASON);
     }
-    if (isSameOptionalRow(before, live)) return;
+    if (isSameOptionalRow(before, live)) return void this.alreadyReverted.add(id);
     if (after === undefined) {
       this.deleted.add(id);
       if (live !== undefined && !isKeyless) this.skip(id, KEY_IN_USE_REASON);
@@ -211,7 +220,7 @@ export class TableReversal {
     } else {
       const wrote = before.map((value, i) => !isSameValue(value, after[i]!));
       const result = live.map((value, i) => (wrote[i] ? before[i]! : value));
-      if (isSameRow(result, live)) return;
+      if (isSameRow(result, live)) return void this.alreadyReverted.add(id);
       if (!live.every((value, i) => !wrote[i] || isSameValue(value, after[i]!)))
         return this.#addConflict(id, CHANGED_LATER_REASON);
       if (!merge && !isSameRow(after, live)) return this.#addConflict(id, OTHER_COLUMNS_CHANGED_REASON);

@@ -202,7 +202,7 @@ async function schemaVersion({ reader }: DatabaseVersion): Promise<string> {
 function selectTables(
   { historical, live }: DatabaseComparison,
   entry: RevertedEntry,
-  { tables }: RevertOptions,
+  { tables, allOrNothing }: RevertOptions,
   findings: UndoFindings,
 ): string[] {
   const { schema: after } = entry.after;
@@ -216,13 +216,14 @@ function selectTables(
     throw new DqliteError('CONFIGURATION', `entry ${entry.index} did not change the table "${unknown}"`, { hint });
   }
   const addBlocker = (message: string, remedy: string): void => {
-    const hint = `${remedy}. The "force" option reverts the rest of the entry`;
+    const hint = allOrNothing === true ? remedy : `${remedy}. The "force" option reverts the rest of the entry`;
     findings.blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
   };
   const restoreRemedy = `restore the table to the state before the entry, which is entry ${entry.index - 1}`;
   for (const { type, name } of redefined.filter(({ owner }) => isWanted(owner))) {
     const message = `entry ${entry.index} created, altered or dropped the ${type} ${name}, and only rows can be reverted`;
     if (type === 'table') addBlocker(message, restoreRemedy);
+    else if (allOrNothing === true) addBlocker(message, 'omit the "allOrNothing" option to revert only the rows');
     else findings.notes.push(message);
   }
   const revertedTables: string[] = [];

@@ -19,7 +19,7 @@ export interface UndoOptions {
   readonly trustKeys?: boolean | undefined;
   /** Commit even if this breaks foreign keys, views or triggers of other tables. The notes list what broke. */
   readonly force?: boolean | undefined;
-  /** Fail and change nothing if `missing` would skip a row. Cannot be combined with `force`. */
+  /** Fail and change nothing if a row or an index would be skipped. Requires `missing`, and cannot be combined with `force`. */
   readonly allOrNothing?: boolean | undefined;
 }
 

@@ -78,10 +78,19 @@ export function revert(step: CommitVersions, target: UndoTarget, options: Revert
 }
 
 /** Throws DqliteError USAGE. */
-function checkUndoOptions({ tables, missing, force, allOrNothing }: UndoOptions): void {
+function checkRevertOptions({ tables, force, allOrNothing }: RevertOptions): void {
   tableFilter(tables);
   if (allOrNothing === true && force === true) {
     throw new DqliteError('USAGE', '"allOrNothing" cannot be combined with "force", which allows an incomplete undo');
+  }
+}
+
+/** Throws DqliteError USAGE. */
+function checkUndoOptions(options: UndoOptions): void {
+  const { tables, missing, allOrNothing } = options;
+  checkRevertOptions(options);
+  if (allOrNothing === true && missing !== true) {
+    throw new DqliteError('USAGE', '"allOrNothing" requires "missing": an exact undo overwrites later writes');
   }
   if (missing === true && tables === undefined) {
     throw new DqliteError('USAGE', '"missing" requires "tables": list the tables with missing rows');
@@ -95,7 +104,7 @@ async function withRevertPlanner<Result>(
   work: UndoOperation<Result>,
 ): Promise<Result> {
   const { tables, force, allOrNothing } = options;
-  checkUndoOptions({ tables, force, allOrNothing });
+  checkRevertOptions(options);
   if (step.before.size === 0 || step.after.size === 0) {
     throw new DqliteError(
       'CONFIGURATION',
@@ -156,6 +165,7 @@ async function commitUndo(planner: UndoPlanner, options: UndoOptions): Promise<s
       const notes = await runUndoTransaction(planner, options, new Set(deferred.keys()), index => (building = index));
       return [...notes, ...(await createDeferredIndexes(server, deferred))];
     } catch (error) {
+      if (options.allOrNothing === true) throw error;
       // If creating an index timed out, retry and create it after the commit, where the time limit is higher.
       if (building === undefined || !isError(error) || !hasReason(error, 'causedByStepTimeout')) throw error;
       deferred.set(building.name, building.sql);
@@ -172,12 +182,15 @@ async function rejectionOf(plan: UndoPlan, { force, allOrNothing }: UndoOptions)
   return new DqliteError(first.code, message, { hint: first.hint });
 }
 
-async function conflictError({ allReversals, missingRows }: UndoPlan): Promise<DqliteError | undefined> {
+async function conflictError({ allReversals, reverted, missingRows }: UndoPlan): Promise<DqliteError | undefined> {
   const notes = await missingRows.conflictNotes();
   for (const reversal of allReversals) notes.push(...(await reversal.notes()));
+  // A later write can equal one half of a revert. If all rows have their earlier state, the revert has probably run before.
+  for (const reversal of reverted.length > 0 ? allReversals : [])
+    notes.push(...(await reversal.alreadyRevertedNotes()));
   if (notes.length === 0) return undefined;
-  return new DqliteError('CONFIGURATION', `the undo has conflicts (${notes.join('; ')})`, {
-    hint: 'resolve the conflicts, or omit the "allOrNothing" option to change only the other rows',
+  return new DqliteError('CONFIGURATION', `the undo would be incomplete (${notes.join('; ')})`, {
+    hint: 'correct the data with SQL, or omit the "allOrNothing" option to change only the other rows',
   });
 }
 
@@ -210,7 +223,8 @@ async function runUndoTransaction(
     await check();
     assertWithinRequest(plan, options);
     for (const reversal of plan.reverted) await assertKeepsLaterWrites(server, reversal);
-    await applyPlan(server, plan, { missing: options.missing === true, deferredIndexes, onCreateIndex });
+    const mayOmitIndexes = options.missing === true && options.allOrNothing !== true;
+    await applyPlan(server, plan, { mayOmitIndexes, deferredIndexes, onCreateIndex });
     await check();
     notes = await notesOf(plan, options);
   } catch (error) {

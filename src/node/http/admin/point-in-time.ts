@@ -103,6 +103,7 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
   }
   if (flag('merge')) throw invalidRequest('"merge" requires "entry"');
   if (flag('missing') && tables === undefined) throw invalidRequest('"missing" requires "tables"');
+  if (shared.allOrNothing && !flag('missing')) throw invalidRequest('"allOrNothing" requires "entry" or "missing"');
   return { database, kind, missing: flag('missing'), ...shared };
 }
 
