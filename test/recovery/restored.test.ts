@@ -9,8 +9,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
 test('a voter restored from an older directory copy automatically rejoins as a new member and catches up', async t => {
-  // Only the leader that got the acknowledgements can detect this, so it must keep its leadership on a busy machine.
-  const cluster = await TestCluster.start(t, 3, { latencyMs: 100 });
+  const cluster = await TestCluster.start(t, 3);
   const writes = await NumberedWrites.start(await cluster.client('x.db'), 2);
   const leader = await cluster.leader();
   const voter = await cluster.follower();

@@ -134,9 +134,6 @@ test('a follower can forward requests to a leader that is at its client limit', 
   assert.equal(result?.type, 'ok', JSON.stringify(result));
 });
 
-/** A handover aborts the lock holder only if the election timeout is longer than its grace period. */
-const SLOW_ELECTIONS = { ...options, latencyMs: 100 };
-
 /** A write that never ends if `condition` holds. */
 const endlessWrite = (condition: string): string =>
   `INSERT INTO t WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c WHERE ${condition}) SELECT n FROM c WHERE n = 0`;
@@ -148,7 +145,7 @@ const scriptRequests = (sql: string): [string, object][] => [
 ];
 
 test('a script that a handover aborts after its first commit is not repeated', async t => {
-  const cluster = await TestCluster.start(t, 3, SLOW_ELECTIONS);
+  const cluster = await TestCluster.start(t, 3, options);
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (a)');
   const address = (await cluster.follower()).node.httpAddress!;
@@ -164,7 +161,7 @@ test('a script that a handover aborts after its first commit is not repeated', a
 });
 
 test("a handover that aborts a script's transaction reports whether the script has committed before", async t => {
-  const cluster = await TestCluster.start(t, 3, SLOW_ELECTIONS);
+  const cluster = await TestCluster.start(t, 3, options);
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (a)');
   const transaction = `BEGIN; INSERT INTO t VALUES (2); ${endlessWrite('(SELECT count(*) FROM t) < 3')}; COMMIT`;
@@ -212,7 +209,7 @@ test('a script fails with SQLITE_BUSY only if it has committed nothing', async t
 });
 
 test('a request with an idempotency key that a handover aborts is retried on the next leader', async t => {
-  const cluster = await TestCluster.start(t, 3, SLOW_ELECTIONS);
+  const cluster = await TestCluster.start(t, 3, options);
   const { node } = await cluster.leader();
   await results(node.httpAddress!, execute('CREATE TABLE t (a)'));
   const next = await cluster.follower();
