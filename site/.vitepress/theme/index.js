@@ -6,6 +6,9 @@ import { defineComponent, h, onMounted, ref, watchEffect } from 'vue';
 // oxlint-disable-next-line import/no-unassigned-import -- Vite bundles the styles
 import './style.css';
 
+/** A wide diagram shrinks to this fraction of its size, and then scrolls, so that its text stays readable. */
+const MIN_SCALE = 0.7;
+
 let diagramCount = 0;
 
 const MermaidDiagram = defineComponent({
@@ -19,7 +22,10 @@ const MermaidDiagram = defineComponent({
       ({ svg: svg.value } = await mermaid.render(`diagram-${diagramCount++}`, source));
     }
     onMounted(() => watchEffect(() => draw(decodeURIComponent(props.source), isDark.value ? 'dark' : 'default')));
-    return () => h('div', { class: 'diagram', innerHTML: svg.value });
+    return () => {
+      const width = Number(/max-width: ([\d.]+)px/.exec(svg.value)?.[1] ?? 0);
+      return h('div', { class: 'diagram', style: { '--min-width': `${MIN_SCALE * width}px` }, innerHTML: svg.value });
+    };
   },
 });
 
