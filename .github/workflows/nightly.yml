@@ -24,6 +24,8 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+          # Some randomized tests build an earlier release.
+          fetch-depth: 0
       - uses: actions/setup-node@v7
         with:
           # Not pinned, so that a new Node.js release is tried here first.
