@@ -187,7 +187,18 @@ for (const [name, entry, later, message] of [
     'DELETE FROM account WHERE id = 3',
     /earlier state: id 3/,
   ],
-  ['an entry that also changed an index', `${TRANSFER}; CREATE INDEX i ON account (cents)`, 'PRAGMA user_version = 1', /the index i/],
+  [
+    'an entry that also changed an index',
+    `${TRANSFER}; CREATE INDEX i ON account (cents)`,
+    'PRAGMA user_version = 1',
+    /the index i/,
+  ],
+  [
+    'an entry that also set user_version',
+    `${TRANSFER}; PRAGMA user_version = 2`,
+    'PRAGMA application_id = 1',
+    /changed user_version/,
+  ],
 ] as const) {
   test(`allOrNothing rejects ${name}`, async t => {
     const scene = await play(ACCOUNTS, entry, later);
@@ -197,6 +208,14 @@ for (const [name, entry, later, message] of [
   });
 }
 
+test('allOrNothing reverts an entry whose idempotency key has expired', async t => {
+  const setup = `${ACCOUNTS}; CREATE TABLE dqlite_once (key PRIMARY KEY)`;
+  const scene = await play(setup, `${TRANSFER}; INSERT INTO dqlite_once VALUES ('k')`, 'DELETE FROM dqlite_once');
+  t.after(() => scene.close());
+  await scene.revert({ allOrNothing: true });
+  assert.deepEqual(await scene.rows('SELECT cents FROM account'), ['100', '100']);
+});
+
 test('allOrNothing restores no missing rows without their unique index, and rejects an exact undo', async t => {
   const scene = await UndoScene.play(
     cluster,
@@ -205,7 +224,13 @@ test('allOrNothing restores no missing rows without their unique index, and reje
   );
   t.after(() => scene.close());
   const options = { tables: ['t'], allOrNothing: true };
-  await assert.rejects(scene.undo({ ...options, missing: true }), { message: /UNIQUE/, committed: false });
+  await assert.rejects(scene.undo({ ...options, missing: true }), {
+    message: /UNIQUE/,
+    hint: /newer rows/,
+    committed: false,
+  });
+  await scene.db.exec('CREATE INDEX i ON t (name)');
+  await assert.rejects(scene.undo({ ...options, missing: true }), { message: /index i has another definition/ });
   await assert.rejects(scene.undo(options), { code: 'USAGE' });
   assert.deepEqual(await scene.rows('SELECT id FROM t'), ['3', '4']);
 });

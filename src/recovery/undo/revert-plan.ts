@@ -14,7 +14,7 @@ import type { UndoFindings } from './foreign-keys.ts';
 import { LostValues } from './lost-values.ts';
 import { MissingRows } from './missing-rows.ts';
 import { triggerNotes, type UndoPlan } from './plan.ts';
-import { selectStrings } from './reader.ts';
+import { PRAGMAS, readCounters, selectStrings } from './reader.ts';
 import { TableReversal, type ReversalOptions } from './reversal.ts';
 import { RevertConstraints, type UnrestoredData } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
@@ -55,6 +55,7 @@ export interface RevertedEntry {
 
 /** Tables that are not reverted by default: a delivered message cannot be recalled, and a lock's holder would not notice losing it. */
 const UNREVERTED_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
+const ONLY_ROWS_HINT = 'omit the "allOrNothing" option to revert only the rows';
 
 export async function readRevertedEntry(
   index: number,
@@ -106,6 +107,7 @@ export async function planRevert(
   const { historical, live } = comparison;
   const findings: UndoFindings = { notes: [], blockers: [] };
   const requestedTables = selectTables(comparison, entry, options, findings);
+  if (options.allOrNothing === true) findings.blockers.push(...(await pragmaBlockers(historical, entry)));
   const all: TableReversal[] = [];
   // VACUUM changes the schema version, so an unchanged version rules it out.
   const mayBeVacuumed =
@@ -194,6 +196,14 @@ async function findUnrestored(
   return { missing, overwritten };
 }
 
+async function pragmaBlockers(before: DatabaseVersion, { index, after }: RevertedEntry): Promise<DqliteError[]> {
+  const [then, now] = [await readCounters(before.reader), await readCounters(after.reader)];
+  return PRAGMAS.filter(name => then.pragmas[name] !== now.pragmas[name]).map(name => {
+    const message = `entry ${index} changed ${name}, and only rows can be reverted`;
+    return new DqliteError('CONFIGURATION', message, { hint: ONLY_ROWS_HINT });
+  });
+}
+
 async function schemaVersion({ reader }: DatabaseVersion): Promise<string> {
   return (await selectStrings(reader, ['schema_version'], 'FROM pragma_schema_version'))[0]![0]!;
 }
@@ -223,7 +233,7 @@ function selectTables(
   for (const { type, name } of redefined.filter(({ owner }) => isWanted(owner))) {
     const message = `entry ${entry.index} created, altered or dropped the ${type} ${name}, and only rows can be reverted`;
     if (type === 'table') addBlocker(message, restoreRemedy);
-    else if (allOrNothing === true) addBlocker(message, 'omit the "allOrNothing" option to revert only the rows');
+    else if (allOrNothing === true) addBlocker(message, ONLY_ROWS_HINT);
     else findings.notes.push(message);
   }
   const revertedTables: string[] = [];

@@ -36,7 +36,8 @@ export interface UndoScope {
 }
 
 /** Throws DqliteError CONFIGURATION. */
-export function scopeOf(historical: UndoSchema, live: UndoSchema, { tables, missing = false }: UndoOptions): UndoScope {
+export function scopeOf(historical: UndoSchema, live: UndoSchema, options: UndoOptions): UndoScope {
+  const { tables, missing = false, allOrNothing = false } = options;
   const requested = new Set(
     tables === undefined ? historical.objects : tables.map(name => requireObject(historical, name)),
   );
@@ -58,6 +59,7 @@ export function scopeOf(historical: UndoSchema, live: UndoSchema, { tables, miss
       // Rows without any key cannot be compared, so their table is always rewritten.
       if (isSameDefinition(object, now) && (object.type !== 'table' || object.key.length > 0)) continue;
       if (missing && object.type === 'table' && requested.has(object)) throw changedDefinitionError(object);
+      if (allOrNothing && object.type === 'index') throw redefinedIndexError(object);
       if (missing || !isReplaceable(object)) continue;
       for (const gone of [now, ...live.dependents(now)]) dropped.add(gone);
     }
@@ -80,6 +82,12 @@ export function scopeOf(historical: UndoSchema, live: UndoSchema, { tables, miss
   };
   checkDependencies(scope, historical, live);
   return { ...scope, notes: tables === undefined ? [] : remainingDifferences(scope, covered, historical) };
+}
+
+function redefinedIndexError({ name }: UndoSchemaObject): DqliteError {
+  return new DqliteError('CONFIGURATION', `the index ${name} has another definition now, and would not be restored`, {
+    hint: 'drop the index, or omit the "allOrNothing" option to keep it',
+  });
 }
 
 const isIndexOrTrigger = ({ type }: UndoSchemaObject): boolean => type === 'index' || type === 'trigger';

@@ -2,6 +2,7 @@
 
 import type { CommitVersions } from '../archive/index.ts';
 import { DqliteError, messageOf, isError } from '../../base/lib/errors.ts';
+import { HELPER_TABLES } from '../../base/lib/helper-tables.ts';
 import { hasReason } from '../../protocol/wire/index.ts';
 import { tableFilter } from '../history/history.ts';
 import { openVersion } from '../restore/restored-source.ts';
@@ -186,8 +187,10 @@ async function conflictError({ allReversals, reverted, missingRows }: UndoPlan):
   const notes = await missingRows.conflictNotes();
   for (const reversal of allReversals) notes.push(...(await reversal.notes()));
   // A later write can equal one half of a revert. If all rows have their earlier state, the revert has probably run before.
-  for (const reversal of reverted.length > 0 ? allReversals : [])
-    notes.push(...(await reversal.alreadyRevertedNotes()));
+  for (const reversal of reverted.length > 0 ? allReversals : []) {
+    // The rows of helper tables expire by themselves.
+    if (!HELPER_TABLES.has(reversal.table.owner)) notes.push(...(await reversal.alreadyRevertedNotes()));
+  }
   if (notes.length === 0) return undefined;
   return new DqliteError('CONFIGURATION', `the undo would be incomplete (${notes.join('; ')})`, {
     hint: 'correct the data with SQL, or omit the "allOrNothing" option to change only the other rows',
@@ -238,9 +241,13 @@ async function runUndoTransaction(
 }
 
 /** Returns a hint for a UNIQUE violation. The rows were valid at the restore point, so a newer index is the likely cause. */
-function constraintHint(error: unknown, { scope, comparison, reverted }: UndoPlan): string | undefined {
+function constraintHint(
+  error: unknown,
+  { scope, comparison, reverted, missingRowTables }: UndoPlan,
+): string | undefined {
   if (!(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE') return undefined;
-  if (reverted.length > 0) return 'change or delete the newer rows that have the same values, and run the undo again';
+  if (reverted.length + missingRowTables.length > 0)
+    return 'change or delete the newer rows that have the same values, and run the undo again';
   const { schema: historical } = comparison.historical;
   const newer = scope.result.objects.filter(
     object =>
