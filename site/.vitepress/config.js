@@ -56,12 +56,20 @@ function adaptLink(token, page) {
   token.attrSet('target', '_self');
 }
 
+function adaptCode(token, page) {
+  // No grammar exists for hex dumps.
+  if (token.info.startsWith('hex')) token.info = 'text';
+  // The theme styles only fenced code. The API reference has indented examples from doc comments.
+  if (token.type !== 'code_block') return;
+  token.type = 'fence';
+  token.info = page.startsWith('docs/reference/api/') ? 'ts' : 'text';
+}
+
 function adaptMarkdown(markdown) {
   markdown.core.ruler.push('repository', ({ tokens, env }) => {
     const links = tokens.flatMap(({ children }) => children ?? []).filter(({ type }) => type === 'link_open');
     for (const link of links) adaptLink(link, env.relativePath);
-    // No grammar exists for hex dumps.
-    for (const token of tokens) if (token.info.startsWith('hex')) token.info = 'text';
+    for (const token of tokens) adaptCode(token, env.relativePath);
   });
   const { fence } = markdown.renderer.rules;
   markdown.renderer.rules.fence = (tokens, index, ...rest) => {
