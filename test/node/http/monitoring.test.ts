@@ -100,7 +100,9 @@ test('a stopping node answers every request from clients that keep opening new c
 });
 
 test('a stopping node finishes its in-flight requests', async t => {
-  const node = await TestNode.start({ directory: temporaryDirectory(t), http: { address: '127.0.0.1:0' } });
+  // The read must run on a runner, or it would end before the node could be stopped.
+  const engine = { maxFastMs: 0 };
+  const node = await TestNode.start({ directory: temporaryDirectory(t), http: { address: '127.0.0.1:0' }, engine });
   const slow = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 20000) SELECT n FROM s';
   const answer = results(node.node.httpAddress!, execute(slow));
   await until(() => node.engine.streams.size > 0, 'rows are being written');
