@@ -280,6 +280,41 @@ test('a segment is not synced while the reserve is being released', async () => 
   assert.equal(log.firstIndex, 3);
 });
 
+/** Lets the delayed truncation end after a slow release has begun. Until the release ends, there is no space for a sync. */
+async function releaseDuringTruncation(files: SimulatedFiles, log: Log): Promise<void> {
+  await backgroundDone();
+  files.heal();
+  files.delay({ kinds: ['remove'], ms: Infinity });
+  files.inject({ code: 'ENOSPC', at: 1, kinds: ['sync'], repeat: true });
+  const released = log.reserve.release(Infinity);
+  await backgroundDone();
+  files.heal();
+  await released;
+}
+
+test('closing a segment waits for a release that begins during the truncation', async () => {
+  const files = new SimulatedFiles();
+  const log = await newLog(files);
+  await log.append([entryOf(2, 40)]);
+  await log.reserve.grow(1_000_000);
+  files.delay({ kinds: ['truncate'], file: /open-/, ms: Infinity });
+  log.endSegment();
+  await releaseDuringTruncation(files, log);
+  await log.writeSnapshot(metaOf(2), snapshotOf(1), keepNothing);
+  assert.equal(log.firstIndex, 3);
+});
+
+test('repairing a segment waits for a release that begins during the truncation', async () => {
+  const files = new SimulatedFiles();
+  const log = await newLog(files);
+  await log.append([entryOf(2, 40)]);
+  await log.reserve.grow(1_000_000);
+  files.inject({ code: 'ENOSPC', at: 1, kinds: ['write'] });
+  files.delay({ kinds: ['truncate'], file: /open-/, ms: Infinity });
+  await Promise.all([log.append([entryOf(3, 40)]), releaseDuringTruncation(files, log)]);
+  assertEntries((await readAll(log)).slice(1), [entryOf(2, 40), entryOf(3, 40)]);
+});
+
 test('an append that has not begun to write does not join an ended segment', async () => {
   const log = await newLog();
   await log.append([entryOf(2, 40)]);

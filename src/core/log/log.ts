@@ -504,7 +504,7 @@ export class Log {
       await this.#unfinishedStep();
       this.#unfinishedStep = undefined;
     } else if (this.#activeSegment !== undefined) {
-      await this.#activeSegment.writer.repair();
+      await this.#activeSegment.writer.repair(this.reserve);
       this.#retireActiveSegment();
       await this.#segmentCloser.idle;
     }
@@ -728,10 +728,9 @@ export class Log {
 
   /** Removes a failed batch from the disk, and returns whether that worked. The batch may be complete if only its padding did not fit. */
   async #removeFailedBatch(): Promise<boolean> {
-    // The repair's sync and the retry can each need the space that the reserve is releasing.
-    await this.reserve.idle;
     try {
-      await this.#activeSegment?.writer.repair();
+      await this.#activeSegment?.writer.repair(this.reserve);
+      // The retry can need the space that the reserve is releasing.
       await this.reserve.idle;
       return true;
     } catch {

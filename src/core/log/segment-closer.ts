@@ -104,9 +104,7 @@ export class SegmentCloser {
       await removeIfExists(files, files.join(directory, writer.name));
       this.#onRemoved(segment);
     } else {
-      // A sync can need the space that the reserve is releasing, and a failed sync is final.
-      await reserve.idle;
-      await writer.finish();
+      await writer.finish(reserve);
       const name = formatFileName({ kind: 'closed', first: index.firstIndex, last: index.lastIndex });
       while (index.name !== name) {
         if (!(await writer.isInPlace())) await replaceFile(files, directory, writer.name, copy => writer.copyTo(copy));

@@ -8,6 +8,7 @@
 import { readExactly, type File } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { crc32, encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } from '../disk-format/index.ts';
+import type { ReserveFile } from './reserve-file.ts';
 
 /** When a batch exceeds the allocated part, zeros are added up to a multiple of this size. */
 const PREALLOCATION_STEP = 256 * 1024;
@@ -111,16 +112,16 @@ export class SegmentWriter {
   }
 
   /** Removes what a failed write left after the last complete batch. */
-  async repair(): Promise<void> {
-    await this.#file.truncate(this.usedBytes);
+  async repair(reserve: ReserveFile): Promise<void> {
+    await this.#truncateBeforeSync(reserve);
     await this.#file.sync();
     this.#allocatedBytes = this.usedBytes;
   }
 
   /** Cuts the file at the end of the last batch. Can be called again after a failure. */
-  async finish(): Promise<void> {
+  async finish(reserve: ReserveFile): Promise<void> {
     if (this.#finished) return;
-    await this.#file.truncate(this.usedBytes);
+    await this.#truncateBeforeSync(reserve);
     try {
       await this.#file.sync();
     } catch (error) {
@@ -128,6 +129,13 @@ export class SegmentWriter {
       throw error;
     }
     this.#finished = true;
+  }
+
+  /** The truncation and the sync can each need the space that the reserve is releasing, and a failed sync is final. */
+  async #truncateBeforeSync(reserve: ReserveFile): Promise<void> {
+    await reserve.idle;
+    await this.#file.truncate(this.usedBytes);
+    await reserve.idle;
   }
 
   isInPlace(): Promise<boolean> {
