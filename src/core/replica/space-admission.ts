@@ -13,7 +13,7 @@ import { majorityOf, voters, type PeerProgress } from '../raft/index.ts';
 import { responsiveVoters } from './followers.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import { canStoreBacklog, MEASURE_INTERVAL_BYTES, type SpaceBudget } from './space-budget.ts';
-import type { Budget } from './space-policy.ts';
+import { pairFloorBytes, type Budget } from './space-policy.ts';
 
 /** How long `status` reports a rejected write. */
 const REJECTION_REPORT_MS = 30_000;
@@ -48,8 +48,7 @@ export function blockingVoters(
 ): VoterSpace[] {
   const all = [leader, ...followers];
   const short = all.filter(({ remainingBytes }) => remainingBytes < keptBytes);
-  // A voter must stay healthy to claim the witness. Its peer may never make room again, so deletes need space above that limit.
-  const healthyBytes = MIN_FREE_BYTES + (hasWitness ? Math.max(0, keptBytes - DELETE_FLOOR_BYTES) : 0);
+  const healthyBytes = hasWitness ? pairFloorBytes(keptBytes) : MIN_FREE_BYTES;
   const healthy = all.filter(({ isWritable, remainingBytes }) => isWritable && remainingBytes >= healthyBytes);
   const isNeeded = (voter: VoterSpace): boolean => {
     if (voter === leader && voter.remainingBytes < ELECTION_BYTES) return true;

@@ -21,8 +21,6 @@ import { PAGE_SIZE, PAGES_PER_TABLE } from '../pages/index.ts';
 export const COPIES = 2;
 /** Neither a snapshot nor moving pages is worth it for less space than this. */
 const MIN_COMPACTION_BYTES = MIB / 2;
-/** What writes other than deletes leave on a voter that must be able to claim the witness (`blockingVoters`). */
-const PAIR_FLOOR_BYTES = MIN_FREE_BYTES + RESERVE_BYTES - DELETE_FLOOR_BYTES;
 
 export interface SpaceFacts {
   readonly databaseBytes: number;
@@ -180,9 +178,18 @@ function recoverableBytes(space: SpaceMeasurement, facts: SpaceFacts): number {
 
 // --- Making room ------------------------------------------------------------------------------------------------
 
+/**
+ * Returns what a write that must keep `keptBytes` leaves on a voter of a pair. The voter must stay healthy to claim the witness.
+ * Its peer may never make room again, so deletes need space above that limit.
+ */
+export function pairFloorBytes(keptBytes: number): number {
+  return MIN_FREE_BYTES + Math.max(0, keptBytes - DELETE_FLOOR_BYTES);
+}
+
 /** Returns the spare space at which writes stop. Beside a full peer, a pair's floor is higher, so it aims for that if it can. */
 function writeFloorBytes(space: SpaceMeasurement, facts: SpaceFacts): number {
-  return facts.hasWitness && recoverableBytes(space, facts) > PAIR_FLOOR_BYTES ? PAIR_FLOOR_BYTES : RESERVE_BYTES;
+  const pairBytes = pairFloorBytes(RESERVE_BYTES);
+  return facts.hasWitness && recoverableBytes(space, facts) > pairBytes ? pairBytes : RESERVE_BYTES;
 }
 
 /** The less space remains, the earlier a snapshot starts, so that it ends before writes are rejected. */
