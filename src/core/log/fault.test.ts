@@ -209,6 +209,7 @@ test('a segment whose sync failed stays open until the next startup, as do all l
   const open = ['open-2002', 'open-3003', 'open-4004', 'open-5005', 'open-6006', 'open-7007'];
   assert.deepEqual((await listDirectory(files)).slice(3), open);
   assert.equal(logger.lines.length, 1);
+  assert.match(log.segmentCloseFailure!, /open-2002: input\/output error/);
   const snapshot = log.writeSnapshot(metaOf(5), snapshotOf(1), keepNothing);
   await assert.rejects(snapshot, /open-2002 could not be closed/);
   assertEntries(
@@ -313,6 +314,17 @@ test('repairing a segment waits for a release that begins during the truncation'
   files.delay({ kinds: ['truncate'], file: /open-/, ms: Infinity });
   await Promise.all([log.append([entryOf(3, 40)]), releaseDuringTruncation(files, log)]);
   assertEntries((await readAll(log)).slice(1), [entryOf(2, 40), entryOf(3, 40)]);
+});
+
+test('waiting for the reserve includes a release that is requested meanwhile', async () => {
+  const log = await newLog();
+  await log.reserve.grow(1_000_000);
+  const first = log.reserve.release(1000);
+  const idle = log.reserve.waitUntilIdle();
+  const second = log.reserve.release(1000);
+  await idle;
+  assert.equal(log.reserve.bytes, 998_000);
+  await Promise.all([first, second]);
 });
 
 test('an append that has not begun to write does not join an ended segment', async () => {

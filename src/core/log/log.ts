@@ -219,7 +219,7 @@ export class Log {
 
   /** Why the log has stopped closing full segments until the next start; undefined if it has not. */
   get segmentCloseFailure(): string | undefined {
-    return this.#segmentCloser.hasFailedPermanently ? messageOf(this.#segmentCloser.error) : undefined;
+    return this.#segmentCloser.permanentFailure;
   }
 
   /** The newest snapshot. */
@@ -731,7 +731,7 @@ export class Log {
     try {
       await this.#activeSegment?.writer.repair(this.reserve);
       // The retry can need the space that the reserve is releasing.
-      await this.reserve.idle;
+      await this.reserve.waitUntilIdle();
       return true;
     } catch {
       return false;

@@ -23,9 +23,13 @@ export class ReserveFile {
     this.#path = files.join(directory, RESERVE_FILE);
   }
 
-  /** Resolves when the changes requested so far have ended. Never rejects. */
-  get idle(): Promise<unknown> {
-    return this.#lastChange;
+  /** Resolves when no change is running, including those that are requested meanwhile. Never rejects. */
+  async waitUntilIdle(): Promise<void> {
+    let change: Promise<unknown>;
+    do {
+      change = this.#lastChange;
+      await change;
+    } while (change !== this.#lastChange);
   }
 
   /** Occupies up to `bytes` more, until the file has its full size. */

@@ -48,8 +48,9 @@ export class SegmentCloser {
     return this.#idle;
   }
 
-  get hasFailedPermanently(): boolean {
-    return this.#hasFailedPermanently;
+  /** Why closing has failed permanently; undefined if it has not. */
+  get permanentFailure(): string | undefined {
+    return this.#hasFailedPermanently ? messageOf(this.#error) : undefined;
   }
 
   /** The oldest segment that is not closed yet. */

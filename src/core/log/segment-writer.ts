@@ -133,9 +133,9 @@ export class SegmentWriter {
 
   /** The truncation and the sync can each need the space that the reserve is releasing, and a failed sync is final. */
   async #truncateBeforeSync(reserve: ReserveFile): Promise<void> {
-    await reserve.idle;
+    await reserve.waitUntilIdle();
     await this.#file.truncate(this.usedBytes);
-    await reserve.idle;
+    await reserve.waitUntilIdle();
   }
 
   isInPlace(): Promise<boolean> {
