@@ -208,13 +208,18 @@ for (const [name, entry, later, message] of [
   });
 }
 
-test('allOrNothing reverts an entry whose idempotency key has expired', async t => {
-  const setup = `${ACCOUNTS}; CREATE TABLE dqlite_once (key PRIMARY KEY)`;
-  const scene = await play(setup, `${TRANSFER}; INSERT INTO dqlite_once VALUES ('k')`, 'DELETE FROM dqlite_once');
-  t.after(() => scene.close());
-  await scene.revert({ allOrNothing: true });
-  assert.deepEqual(await scene.rows('SELECT cents FROM account'), ['100', '100']);
-});
+for (const [kind, claim] of [
+  ['new', "INSERT INTO dqlite_once VALUES ('new', 2)"],
+  ['reused', 'UPDATE dqlite_once SET expires = 2'],
+] as const) {
+  test(`allOrNothing reverts an entry whose ${kind} idempotency key has expired`, async t => {
+    const keys = "CREATE TABLE dqlite_once (key PRIMARY KEY, expires); INSERT INTO dqlite_once VALUES ('old', 1)";
+    const scene = await play(`${ACCOUNTS}; ${keys}`, `${TRANSFER}; ${claim}`, 'DELETE FROM dqlite_once');
+    t.after(() => scene.close());
+    await scene.revert({ allOrNothing: true });
+    assert.deepEqual(await scene.rows('SELECT cents FROM account'), ['100', '100']);
+  });
+}
 
 test('allOrNothing restores no missing rows without their unique index, and rejects an exact undo', async t => {
   const scene = await UndoScene.play(

@@ -185,12 +185,11 @@ async function rejectionOf(plan: UndoPlan, { force, allOrNothing }: UndoOptions)
 
 async function conflictError({ allReversals, reverted, missingRows }: UndoPlan): Promise<DqliteError | undefined> {
   const notes = await missingRows.conflictNotes();
-  for (const reversal of allReversals) notes.push(...(await reversal.notes()));
+  // The rows of helper tables expire by themselves.
+  const reversals = allReversals.filter(({ table }) => !HELPER_TABLES.has(table.owner));
+  for (const reversal of reversals) notes.push(...(await reversal.notes()));
   // A later write can equal one half of a revert. If all rows have their earlier state, the revert has probably run before.
-  for (const reversal of reverted.length > 0 ? allReversals : []) {
-    // The rows of helper tables expire by themselves.
-    if (!HELPER_TABLES.has(reversal.table.owner)) notes.push(...(await reversal.alreadyRevertedNotes()));
-  }
+  for (const reversal of reverted.length > 0 ? reversals : []) notes.push(...(await reversal.alreadyRevertedNotes()));
   if (notes.length === 0) return undefined;
   return new DqliteError('CONFIGURATION', `the undo would be incomplete (${notes.join('; ')})`, {
     hint: 'correct the data with SQL, or omit the "allOrNothing" option to change only the other rows',
