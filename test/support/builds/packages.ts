@@ -11,6 +11,13 @@ import { temporaryDirectory, type Scope } from '../temporary.ts';
 /** The directory with the third-party clients and the programs that use them. */
 export const CLIENTS: string = path.join(ROOT, 'test/interop/clients');
 
+/** A copy, because a link would find the packages of this project. */
+function copyPackageInto(project: string): void {
+  for (const part of [...RUNTIME_PARTS, 'dist/types']) {
+    cpSync(path.join(ROOT, part), path.join(project, 'node_modules/dqlite-node', part), { recursive: true });
+  }
+}
+
 /**
  * Creates a project with this package, the named directories of `clients/node_modules`, and copies of files in `clients`.
  * Returns its directory.
@@ -18,10 +25,7 @@ export const CLIENTS: string = path.join(ROOT, 'test/interop/clients');
 export function projectWith(scope: Scope, packages: Readonly<Record<string, string>>, files: string[]): string {
   const project = temporaryDirectory(scope);
   const modules = path.join(project, 'node_modules');
-  // A copy, because a link would find the packages of this project.
-  for (const part of RUNTIME_PARTS) {
-    cpSync(path.join(ROOT, part), path.join(modules, 'dqlite-node', part), { recursive: true });
-  }
+  copyPackageInto(project);
   for (const [name, installed] of Object.entries(packages)) {
     symlinkSync(path.join(CLIENTS, 'node_modules', installed), path.join(modules, name));
   }
@@ -40,9 +44,7 @@ export function projectFrom(scope: Scope, name: string): string {
   writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
   // Otherwise Next.js finds this repository's tsconfig.json, whose paths lead to the sources.
   writeFileSync(path.join(project, 'jsconfig.json'), '{}');
-  for (const part of [...RUNTIME_PARTS, 'dist/types']) {
-    cpSync(path.join(ROOT, part), path.join(project, 'node_modules/dqlite-node', part), { recursive: true });
-  }
+  copyPackageInto(project);
   return project;
 }
 
