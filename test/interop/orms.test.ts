@@ -15,7 +15,6 @@ const SILENCE_MS = 11_000;
 
 describe('ORMs on three nodes', { timeout: 300_000 }, () => {
   test('each ORM works through a follower, and continues if the leader restarts while the ORM is idle', async t => {
-    // With shorter timeouts than the default, an election on a busy machine would abort a transaction.
     const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0']);
     const leader = await cluster.leader();
     const follower = (await httpAddresses(cluster)).find((_, i) => cluster.members[i] !== leader);
