@@ -53,7 +53,7 @@ export async function offerDuring(work: Promise<unknown>, perSecond: number, cal
   const startMs = performance.now() + Math.random() * intervalMs;
   for (let index = 0; !ended.signal.aborted; index++) {
     const dueMs = startMs + index * intervalMs;
-    while (performance.now() < dueMs) await sleep(dueMs - performance.now());
+    while (performance.now() < dueMs) await sleep(Math.max(0, dueMs - performance.now()));
     calls.push(call().then(() => timesMs.push(performance.now() - dueMs)));
   }
   await Promise.all(calls);
