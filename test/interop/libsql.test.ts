@@ -54,6 +54,15 @@ async function useEverything(db: LibsqlClient): Promise<void> {
   const undone = await db.transaction('write');
   await undone.execute('DELETE FROM item');
   undone.close();
+  const doomed = await db.transaction('write');
+  await doomed.execute('SELECT 1');
+  const writes = ["INSERT OR ROLLBACK INTO item (name) VALUES ('one')", "INSERT INTO item (name) VALUES ('half')"];
+  const settled = await Promise.allSettled(writes.map(sql => doomed.execute(sql)));
+  assert.deepEqual(
+    settled.map(result => result.status === 'rejected' && codeOf(result.reason)),
+    ['SQLITE_CONSTRAINT', 'SQLITE_ABORT'],
+  );
+  await doomed.rollback();
   await db.migrate(['ALTER TABLE item ADD COLUMN note TEXT']);
   assert.deepEqual(values(await db.execute('SELECT name FROM item ORDER BY id')), [
     ['one'],

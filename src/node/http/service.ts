@@ -50,7 +50,13 @@ import { allowsWrites, streamRows } from './plain/rows.ts';
 import { probeOf, Probes, type ProbedNode } from './probes.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
-import { batonNodeId, remoteStreamLoss, StreamRegistry, type IssuedBaton } from './hrana/streams.ts';
+import {
+  batonNodeId,
+  followsFailedCommit,
+  remoteStreamLoss,
+  StreamRegistry,
+  type IssuedBaton,
+} from './hrana/streams.ts';
 import type { SqlHost } from './statement.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
@@ -296,10 +302,9 @@ export class HttpService {
         this.#withStream(exchange, stream, database, streamHolder => serve(exchange, stream, fields, streamHolder));
       const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> => {
         const [key, peer] = [databaseKey(database), peerOf(exchange.request, isForwarded)];
-        const memory = this.#memory;
-        return serveOn(
-          new HranaStream({ memory, user, database: key, version, isLocal, loss, peer, ...this.#sqlHost }),
-        );
+        const previous = { loss, hasFailedCommit: followsFailedCommit(fields['baton']) };
+        const client = { user, peer, database: key, version, isLocal };
+        return serveOn(new HranaStream({ memory: this.#memory, ...client, ...previous, ...this.#sqlHost }));
       };
       const atLeader = (loss?: StreamLoss): Promise<void> => {
         // If the lost stream had no state, replace it without reporting the loss.

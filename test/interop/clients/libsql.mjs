@@ -26,6 +26,12 @@ db.prepare('INSERT INTO item (cover) VALUES (?)').run([null]);
 assert.equal(db.prepare(many).get().n, 1);
 db.prepare('ROLLBACK').run();
 assert.equal(count.get().count, 3);
+// The error is that of the COMMIT, because the ROLLBACK after it succeeds.
+db.exec('CREATE TABLE part (item REFERENCES item DEFERRABLE INITIALLY DEFERRED)');
+assert.throws(
+  db.transaction(() => db.prepare('INSERT INTO part VALUES (99)').run()),
+  /FOREIGN KEY constraint failed/,
+);
 
 await pause();
 assert.equal(count.get().count, 3);

@@ -66,6 +66,8 @@ class TransactionState {
   writes = 0;
   /** Whether the open transaction has attempted a statement other than a read. */
   mayHaveWritten = false;
+  /** Whether the open transaction began before the latest request. */
+  spansRequests = false;
 }
 
 export class ClientState implements ClientCounters {
@@ -119,6 +121,8 @@ export class ClientState implements ClientCounters {
   prefersOptimistic = false;
   /** Whether the client has asked for `feature.separateEntries`. */
   wantsSeparateEntries = false;
+  /** Whether the client's protocol cannot report that a failed statement has ended its transaction. */
+  lacksTransactionStatus = false;
   dropTableGuard: DropTableGuard | undefined = undefined;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
@@ -168,6 +172,7 @@ export class ClientState implements ClientCounters {
 
   onRequestStart(): void {
     this.isColdStatement = false;
+    this.transaction.spansRequests = this.inTransaction;
     this.#proposedBeforeRequest = this.database.proposedVersion;
     this.#queuedConfirmation = undefined;
   }
@@ -286,6 +291,11 @@ export class ClientState implements ClientCounters {
 
   get abortCause(): string | undefined {
     return this.#mode.kind === 'aborted' ? this.#mode.cause : undefined;
+  }
+
+  /** The error of the statement that rolled back the client's transaction, until the client ends that transaction too. */
+  get rollbackCause(): string | undefined {
+    return this.#mode.kind === 'rolledBack' ? this.#mode.cause : undefined;
   }
 
   /** Returns the error for work in an aborted transaction. A freeze keeps its code, by which clients recognize a move. */
@@ -415,16 +425,25 @@ export class ClientState implements ClientCounters {
         error === undefined ||
         kind === 'rollback' ||
         ((error.code & 0xff) === SQLITE_CONSTRAINT && !this.prefersOptimistic);
-      this.#transactionEnded(isEndedByClient ? undefined : error.message);
+      if (!isEndedByClient) this.#transactionEnded(error.message);
+      else if (error === undefined || !this.#mayMissRollback(kind)) this.#transactionEnded(undefined);
+      else this.#transactionEnded(undefined, { kind: 'rolledBack', cause: error.message });
     }
     if (this.ownsWriteLock && !connection.isWriting) this.releaseLock();
   }
 
-  #transactionEnded(abortCause: string | undefined): void {
+  /** Whether the client may continue a transaction that a failed statement of this kind has ended. */
+  #mayMissRollback(kind: StatementKind): boolean {
+    // A script stops at its first error, so a transaction that it began has no later statements.
+    return this.lacksTransactionStatus && this.transaction.spansRequests && kind !== 'commit' && kind !== 'rollback';
+  }
+
+  /** `nextMode` applies unless the transaction was aborted. */
+  #transactionEnded(abortCause: string | undefined, nextMode: ClientTransactionMode = IDLE): void {
     this.longTransaction?.close(abortCause);
     this.record?.drop();
     this.#transitionTo(
-      abortCause === undefined ? IDLE : { kind: 'aborted', cause: abortCause, freeze: this.freezeError() },
+      abortCause === undefined ? nextMode : { kind: 'aborted', cause: abortCause, freeze: this.freezeError() },
     );
     if (this.transaction.hasNewSchema) this.#connection?.invalidateSchema();
     this.transaction = new TransactionState();
@@ -438,9 +457,9 @@ export class ClientState implements ClientCounters {
     if (this.#mode.kind === 'idle') this.#transitionTo({ kind: 'aborted', cause, freeze: undefined });
   }
 
-  /** Accepts statements again, because the client has sent ROLLBACK for the transaction that the server had ended. */
+  /** Accepts statements again, because the client has ended the transaction that the server had already ended. */
   acknowledgeAbort(): void {
-    if (this.#mode.kind === 'aborted') this.#transitionTo(IDLE);
+    if (this.#mode.kind === 'aborted' || this.#mode.kind === 'rolledBack') this.#transitionTo(IDLE);
   }
 
   releaseLock(): void {

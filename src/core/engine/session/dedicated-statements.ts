@@ -18,7 +18,7 @@ import {
   SqlError,
 } from '../../sqlite/index.ts';
 import type { SqlConnection } from '../../sqlite/index.ts';
-import { emptyStatement, statementCanceled, statementTailError } from '../failure.ts';
+import { emptyStatement, statementCanceled, statementTailError, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
 import { expectsRows, checkNoTail, type ExecutionRequest } from '../request.ts';
 import { PERMISSION_LEVEL } from '../settings/permissions.ts';
@@ -146,6 +146,10 @@ export class DedicatedStatements implements LockContinuation {
       if (kind === 'rollback') return this.#acknowledgeAbort();
       throw client.abortedError(client.abortCause);
     }
+    if (client.rollbackCause !== undefined && mode !== 'prepare') {
+      if (kind === 'rollback') return this.#acknowledgeAbort();
+      this.#checkAfterRollback(client.rollbackCause, kind);
+    }
     if (client.longTransaction !== undefined && !isSizePragma(sql, offset)) {
       this.#movedWrite.movedTransaction.run(kind);
       return 'stop';
@@ -187,6 +191,16 @@ export class DedicatedStatements implements LockContinuation {
     }
     if (mode === 'prepare' && !onNewest) response.dependOnCommitted();
     return mode === 'prepare' ? this.#respondPrepared(compiled, kind) : this.#runCompiled(compiled, kind, onNewest);
+  }
+
+  /**
+   * Handles a statement that may belong to a transaction that has rolled back (design rules, "Unnoticed rollbacks").
+   * Writes are rejected once they are compiled. Throws SqlError.
+   */
+  #checkAfterRollback(cause: string, kind: StatementKind): void {
+    if (kind === 'begin' || kind === 'commit') this.#client.acknowledgeAbort();
+    // SAVEPOINT would begin a new transaction, which its RELEASE would commit.
+    if (kind === 'commit' || kind === 'savepoint') throw transactionAborted(cause);
   }
 
   /**
@@ -269,6 +283,8 @@ export class DedicatedStatements implements LockContinuation {
     const { statement, tail } = compiled;
     const { connection } = statement;
     if (mode === 'query' && hasStatement(sql, tail)) this.#reject(compiled, statementTailError());
+    if (client.rollbackCause !== undefined && (statement.needsLock || !statement.isReadOnly) && !statement.isExplain)
+      this.#reject(compiled, transactionAborted(client.rollbackCause));
     if ((statement.sqlFlags & STMT_DELETE_DATABASE) !== 0) {
       this.#finish(compiled);
       return this.#deleteDatabase(connection, tail);
@@ -308,7 +324,8 @@ export class DedicatedStatements implements LockContinuation {
 
   /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqlError. */
   #compileOnRunner(kind: StatementKind): NextAction {
-    const { database, engine, level } = this.#client;
+    const { database, engine, level, rollbackCause } = this.#client;
+    if (rollbackCause !== undefined) throw transactionAborted(rollbackCause);
     const rejection =
       engine.writeRejection() ??
       (level < PERMISSION_LEVEL.write ? engine.permissions.deniedError(database.key, 'write') : undefined);

@@ -35,6 +35,8 @@ export interface HandshakeOptions {
   readonly prefersOptimistic?: boolean;
   /** Whether each of the client's transactions gets a separate log entry. */
   readonly wantsSeparateEntries?: boolean;
+  /** Whether the client's protocol cannot report that a failed statement has ended its transaction. */
+  readonly lacksTransactionStatus?: boolean;
   /** The epoch of the supervised application that the client belongs to. */
   readonly epoch?: Epoch | undefined;
 }
@@ -79,6 +81,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
       mustExist = false,
       prefersOptimistic = false,
       wantsSeparateEntries = false,
+      lacksTransactionStatus = false,
       epoch,
     }: HandshakeOptions,
     user: string,
@@ -95,6 +98,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#permissionLevel);
     this.client.prefersOptimistic = prefersOptimistic;
     this.client.wantsSeparateEntries = wantsSeparateEntries;
+    this.client.lacksTransactionStatus = lacksTransactionStatus;
     database.addSession(this);
   }
 
@@ -113,7 +117,8 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Whether the client's next statement would run in its own transaction. */
   get isAutocommit(): boolean {
-    return !this.client.inTransaction && this.client.abortCause === undefined;
+    const { inTransaction, abortCause, rollbackCause } = this.client;
+    return !inTransaction && abortCause === undefined && rollbackCause === undefined;
   }
 
   get ownsWriteLock(): boolean {

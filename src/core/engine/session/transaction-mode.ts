@@ -13,7 +13,8 @@ export type ClientTransactionMode =
   | { readonly kind: 'idle' }
   | OpenMode
   /** `freeze` is set if the database was frozen when the server aborted the transaction. */
-  | { readonly kind: 'aborted'; readonly cause: string; readonly freeze: SqlError | undefined };
+  | { readonly kind: 'aborted'; readonly cause: string; readonly freeze: SqlError | undefined }
+  | { readonly kind: 'rolledBack'; readonly cause: string };
 
 /** `sinceMs` is when the transaction began, on the monotonic clock. */
 type OpenMode = { readonly sinceMs: number } & (
@@ -28,21 +29,23 @@ const TRANSITIONS: Readonly<Record<Kind, readonly Kind[]>> = {
   /** No transaction is open. A failed BEGIN CONCURRENT aborts, because the client may have pipelined further statements. */
   idle: ['local', 'optimistic', 'aborted'],
   /** An ordinary transaction on the client's dedicated connection. */
-  local: ['moved', 'shipped', 'idle', 'aborted'],
+  local: ['moved', 'shipped', 'idle', 'aborted', 'rolledBack'],
   /** The transaction writes private pages, until it commits in a group or has been replayed under the lock. */
-  optimistic: ['local', 'idle', 'aborted'],
+  optimistic: ['local', 'idle', 'aborted', 'rolledBack'],
   /** The transaction is on a runner (`moved-transaction.ts`). */
-  moved: ['local', 'idle', 'aborted'],
+  moved: ['local', 'idle', 'aborted', 'rolledBack'],
   /** The client has shipped pages (`shipped-pages.ts`), and may ship more. */
-  shipped: ['shipped', 'idle', 'aborted'],
+  shipped: ['shipped', 'idle', 'aborted', 'rolledBack'],
   /** Statements fail until ROLLBACK. An abort first ends the client's result stream, which can itself abort. */
   aborted: ['idle', 'aborted'],
+  /** The client's own statement has rolled back its transaction. Writes fail until ROLLBACK, BEGIN or COMMIT. */
+  rolledBack: ['idle'],
 };
 
 export const IDLE: ClientTransactionMode = { kind: 'idle' };
 
 export const isOpen = (mode: ClientTransactionMode): mode is OpenMode =>
-  mode.kind !== 'idle' && mode.kind !== 'aborted';
+  mode.kind !== 'idle' && mode.kind !== 'aborted' && mode.kind !== 'rolledBack';
 
 export function assertTransition(from: Kind, to: Kind): void {
   // Do not use `assert`: it would build the message on every call.

@@ -6,6 +6,7 @@ import { HttpFailure, clientDisconnected } from '../failure.ts';
 import { toErrorBody, type HranaStream } from './requests.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import type { StreamState } from './loss.ts';
+import { finalBaton } from './streams.ts';
 import { BufferedOutput } from '../buffered.ts';
 import { READ_TOKEN_HEADER, sendJson, sendChunk, sendResultHead, type HttpExchange } from '../exchange.ts';
 import { listField, requireObject, type JsonFields } from '../shape.ts';
@@ -54,6 +55,8 @@ export async function servePipeline(
       writeAscii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
+        // The `libsql` package keeps the baton for its ROLLBACK only if closing fails, and then reports that error.
+        if (position > 0) stream.repeatCommitError();
         // The `libsql` package ignores BEGIN for a statement that was prepared before it, and closes the stream right after
         // the write. Closing rolls the write back, so the client must get an error.
         if (position > 0 && stream.ownsWriteLock)
@@ -69,7 +72,7 @@ export async function servePipeline(
     if (exchange.response.destroyed) return;
   }
   writeAscii(writer, '],"baton":');
-  writeJson(writer, closes || stream.isFinished ? null : holder.issueBaton(stream.state));
+  writeJson(writer, closes || stream.isFinished ? finalBaton(stream) : holder.issueBaton(stream.state));
   writeAscii(writer, ',"base_url":');
   writeJson(writer, holder.baseUrl ?? null);
   writeAscii(writer, '}');
@@ -108,7 +111,7 @@ export async function serveCursor(
     hasBegun = true;
     // The baton may be sent before the batch ends. The remaining steps may add state, so assume the worst case, `settings`.
     const state = isComplete || listField(batch, 'steps').length <= 1 ? stream.state : 'settings';
-    const baton = stream.isFinished ? null : holder.issueBaton(state, () => response.destroy());
+    const baton = stream.isFinished ? finalBaton(stream) : holder.issueBaton(state, () => response.destroy());
     response.once('close', onClose);
     // Send a read token only if the batch is complete, because its remaining statements may write.
     if (isComplete) response.setHeader(READ_TOKEN_HEADER, readToken());

@@ -2,7 +2,7 @@
 
 import { jsonBeforeRows, noDatabaseError, SqlError } from '../../../core/engine/index.ts';
 import type { Parameters, RowStyle, Session, BoundValue } from '../../../core/engine/index.ts';
-import { scanSql } from '../../../base/sql/statements.ts';
+import { scanSql, type StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
 import type { HttpMemoryBudget } from '../body.ts';
 import { HttpFailure, failureOf, MisdirectedRequest, needsLeader, invalidRequest, type ErrorBody } from '../failure.ts';
@@ -43,7 +43,11 @@ export interface HranaStreamOptions extends SqlHost {
   readonly peer?: string | undefined;
   /** How the previous stream was lost, if this stream replaces one. */
   readonly loss?: StreamLoss | undefined;
+  /** Whether the last statement of the previous stream was a failed COMMIT. */
+  readonly hasFailedCommit?: boolean;
 }
+
+type SqlRequest = Omit<StatementRequest, 'parameters'> & { readonly parameters?: Parameters };
 
 export class HranaStream {
   readonly user: string;
@@ -59,11 +63,15 @@ export class HranaStream {
   #loss: StreamLoss | undefined;
   /** Whether the client has been told of the loss. */
   #hasReportedLoss = false;
+  #hasFailedCommit: boolean;
+  /** The error of that COMMIT, unless it failed on the previous stream. */
+  #commitError: unknown = undefined;
 
   /** `sharedSql` is stored SQL shared with other streams. By default, stored SQL is private to the stream. */
   constructor(options: HranaStreamOptions, sharedSql?: StoredSql) {
-    const { memory, user, version, isLocal = false, loss } = options;
+    const { memory, user, version, isLocal = false, loss, hasFailedCommit = false } = options;
     this.#loss = loss;
+    this.#hasFailedCommit = hasFailedCommit;
     this.#options = options;
     this.#isLocal = isLocal;
     this.user = user;
@@ -107,6 +115,16 @@ export class HranaStream {
     return this.#hasReportedLoss;
   }
 
+  /** Whether the last statement was the failed COMMIT of a transaction (design rules, "ROLLBACK after a failed COMMIT"). */
+  get hasFailedCommit(): boolean {
+    return this.#hasFailedCommit;
+  }
+
+  /** Throws the error of the last statement again, if that was a failed COMMIT. */
+  repeatCommitError(): void {
+    if (this.#hasFailedCommit && this.#commitError !== undefined) throw this.#commitError;
+  }
+
   get state(): StreamState {
     if (this.#loss !== undefined) return this.#loss.state;
     return this.#ownsStoredSql && !this.#storedSql.isEmpty ? 'settings' : (this.#session?.heldState ?? 'none');
@@ -148,7 +166,7 @@ export class HranaStream {
         await this.#writeBatchResult(requireObject(request['batch'], 'batch'), output);
         return writeAscii(writer, '}');
       case 'sequence':
-        await this.#runOnSession({ mode: 'script', sql: this.#sqlOf(request), style: RESULT_WITHOUT_ROWS }, output);
+        await this.#execute({ mode: 'script', sql: this.#sqlOf(request), style: RESULT_WITHOUT_ROWS }, output);
         break;
       case 'describe':
         return this.#describe(this.#sqlOf(request), output);
@@ -306,13 +324,25 @@ export class HranaStream {
 
   #executeStatement(statement: JsonFields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {
     const parameters = parametersOf(statement);
-    return this.#runOnSession({ mode: 'query', sql: this.#sqlOf(statement), parameters, style }, output);
+    return this.#execute({ mode: 'query', sql: this.#sqlOf(statement), parameters, style }, output);
   }
 
-  async #runOnSession(
-    request: Omit<StatementRequest, 'parameters'> & { readonly parameters?: Parameters },
-    output: JsonOutput,
-  ): Promise<StatementEffect> {
+  /** Runs a statement or a script. Accepts one ROLLBACK after a failed COMMIT, even if that has ended the transaction. */
+  async #execute(request: SqlRequest, output: JsonOutput): Promise<StatementEffect> {
+    const hadTransaction = !this.#isAutocommit;
+    const followsFailedCommit = this.#hasFailedCommit;
+    this.#hasFailedCommit = false;
+    if (followsFailedCommit && !hadTransaction && isOnly('rollback', request.sql)) return NO_EFFECT;
+    try {
+      return await this.#runOnSession(request, output);
+    } catch (error) {
+      this.#hasFailedCommit = hadTransaction && isOnly('commit', request.sql);
+      if (this.#hasFailedCommit) this.#commitError = error;
+      throw error;
+    }
+  }
+
+  async #runOnSession(request: SqlRequest, output: JsonOutput): Promise<StatementEffect> {
     if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#shouldRunAfterLoss(this.#loss, request.sql))
       return NO_EFFECT;
     try {
@@ -365,11 +395,12 @@ export class HranaStream {
       this.#session = undefined;
     }
     if (this.#session !== undefined) return this.#session;
-    const { engine, openSession, database, user, peer } = this.#options;
+    const { engine, openSession, database, user, peer, version } = this.#options;
     const isLocal = this.#isLocal;
     const refusal = isLocal ? undefined : engine.refusal();
     if (refusal !== undefined) throw refusal;
-    this.#session = openSession(database, { isLocal }, user, peer);
+    // Hrana 3 added `get_autocommit` and the condition `is_autocommit`.
+    this.#session = openSession(database, { isLocal, lacksTransactionStatus: version < 3 }, user, peer);
     if (this.#isDisconnected) this.#session.disconnected();
     return this.#session;
   }
@@ -386,6 +417,12 @@ function streamLostError({ failure: { code, message, status }, state }: StreamLo
 }
 
 const NO_EFFECT: StatementEffect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
+
+/** Returns whether an SQL string is a single statement of this kind. */
+function isOnly(kind: StatementKind, sql: string): boolean {
+  const { statements } = scanSql(sql);
+  return statements.length === 1 && statements[0]!.kind === kind;
+}
 
 const wantsRows = (statement: JsonFields): boolean => booleanFieldOrTrue(statement, 'want_rows');
 

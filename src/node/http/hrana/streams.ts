@@ -16,6 +16,8 @@ const IDLE_TIMEOUT_MS = 10_000;
 const MAX_STREAMS = 10_000;
 /** How many expired batons are remembered, so that their clients get an accurate error. */
 const MAX_EXPIRED_BATONS = 10_000;
+/** Precedes the state in a baton, where older versions ignore it. */
+const FAILED_COMMIT_FLAG = '-commitfailed';
 
 /** The baton of a stream that is kept for the next request. The current request must call `release` at its end. */
 export interface IssuedBaton {
@@ -56,7 +58,8 @@ export class StreamRegistry {
 
   /** Keeps a stream and returns its baton. `interrupt` is called if the client sends the baton back before `release`. */
   issueBaton(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): IssuedBaton {
-    const name = `${this.#nodePrefix}.${(++this.#lastSequence).toString(36)}-${state}`;
+    const flag = stream.hasFailedCommit ? FAILED_COMMIT_FLAG : '';
+    const name = `${this.#nodePrefix}.${(++this.#lastSequence).toString(36)}${flag}-${state}`;
     const baton = `${name}.${this.#sign(name)}`;
     const kept: IdleStream = { stream, database, interrupt, timer: undefined, onReleased: undefined };
     this.#idleStreams.set(baton, kept);
@@ -162,6 +165,17 @@ function batonState(baton: string): StreamState {
   const state = /^[^.]*\.[^.]*-([a-z]+)\./.exec(baton)?.[1];
   return state === 'none' || state === 'transaction' ? state : 'settings';
 }
+
+/**
+ * Returns the baton for a stream that has ended, normally null. The `libsql` package closes its stream along with COMMIT, so
+ * a failed COMMIT must reach its next stream. That baton names no node and no state, so any node opens a new stream for it.
+ */
+export const finalBaton = ({ hasFailedCommit }: HranaStream): string | null =>
+  hasFailedCommit ? `0.0${FAILED_COMMIT_FLAG}-none.0` : null;
+
+/** Returns whether a baton was issued after a failed COMMIT. A forged one gains only a ROLLBACK that has no effect. */
+export const followsFailedCommit = (baton: unknown): boolean =>
+  typeof baton === 'string' && baton.split('.')[1]?.includes(FAILED_COMMIT_FLAG) === true;
 
 /** Returns the id of the node that holds a baton's stream, or undefined if the baton is malformed. */
 export function batonNodeId(baton: string): bigint | undefined {
