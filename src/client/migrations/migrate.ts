@@ -81,8 +81,9 @@ export async function migrate(
     for (const { name, state, reason } of isFirst ? plan.steps : [])
       if (state === 'newer' && reason !== undefined) warn(`the applied migration ${name} ${reason}`);
     const steps = baseline === false ? pendingSteps(plan.steps, done) : baselineSteps(plan.steps, baseline);
-    for (const { name, migration } of isFirst && baseline === false ? steps : [])
-      if (migration!.warning !== undefined) warn(`the migration ${name} ${migration!.warning}`);
+    for (const { name, migration, reason } of isFirst && baseline === false ? steps : [])
+      for (const warning of [reason, migration!.warning])
+        if (warning !== undefined) warn(`the migration ${name} ${warning}`);
     const names = steps.map(({ name }) => name);
     if (dryRun || steps.length === 0) return [...applied, ...names];
     await withHelperTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, CREATE_RECORDS_SQL, async () =>

@@ -5,6 +5,7 @@ import type { AppliedHistory, ToolHistory } from './history.ts';
 import { compareVersions, dieselVersion, flywayVersion, isRepeatable, leadingNumber } from './migration.ts';
 import type { Migration } from './migration.ts';
 import { parseScript } from './script.ts';
+import { checkLooseFile } from './loose-files.ts';
 import { FAILED_HINT, isFlywayBaseline, matchHistory, type ToolMatches } from './tool-history.ts';
 
 /**
@@ -66,7 +67,9 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
   const all = history.tools.map(tool => ({ ...tool, ...matchHistory(tool, migrations, recorded, names) }));
   const related = all.filter(({ tracksDirectory }) => tracksDirectory);
   const known = migrations.map(migration => withFile.get(migration) ?? stepFromToolHistory(migration, related));
-  const steps = validatePendingSteps(withFlywayBaseline(known));
+  const steps = validatePendingSteps(withFlywayBaseline(known)).map(step =>
+    step.state === 'pending' ? { ...step, ...checkLooseFile(step.migration!, migrations, all) } : step,
+  );
   const unrelated = [
     ...all.filter(({ tracksDirectory, rows }) => !tracksDirectory && rows.length > 0).map(({ table }) => table.name),
     ...history.unknownSources,

@@ -13,6 +13,8 @@ export interface ToolMatch extends MigrationRejection {
 export interface ToolMatches {
   /** Whether the table tracks the migrations in this directory. */
   readonly tracksDirectory: boolean;
+  /** Whether the table lists migrations that `dqlite_migration` does not. */
+  readonly hasForeignRows: boolean;
   /** The state of each migration. A migration that is missing from the map is pending. */
   readonly byMigration: ReadonlyMap<Migration, ToolMatch>;
   /** The keys of failed migrations that have no file. */
@@ -51,6 +53,7 @@ export function matchHistory(
   const tracksDirectory = matches.size > 0 || [...byMigration.values()].some(({ state }) => state === 'applied');
   return {
     tracksDirectory,
+    hasForeignRows: foreign.length > 0,
     byMigration,
     failed: withoutFile.filter(({ state }) => state === 'failed').map(({ key }) => key),
   };

@@ -31,6 +31,8 @@ export interface MigrationTool {
   recordSql(table: ToolTable, migration: Migration, key: string): string;
   /** Returns a condition that tests whether a migration is recorded, if the presence of its key is not enough. */
   readonly isRecordedSql?: (table: ToolTable, migration: Migration, key: string) => string;
+  /** The format and a sample path of the tool's migrations, if it ignores other numbered files beside them. */
+  readonly layout?: { readonly format: ToolFormat; readonly example: string };
   /** If set, dqlite-node creates the table when it applies migrations in this format. */
   readonly autoCreate?: { readonly format: ToolFormat; definition(migration: Migration): string };
 }
@@ -56,6 +58,7 @@ const prisma: MigrationTool = {
   table: '_prisma_migrations',
   columns: /\bfinished_at .*migration_name rolled_back_at\b/,
   keyColumn: 'migration_name',
+  layout: { format: 'Prisma', example: 'NAME/migration.sql' },
   selectSql: table =>
     selectSql(table, 'migration_name', { state: failedIfSql('finished_at IS NULL'), where: 'rolled_back_at IS NULL' }),
   keyOf: ({ name, file }) => (file.endsWith('/migration.sql') ? name : undefined),
@@ -81,6 +84,7 @@ export const drizzle: MigrationTool = {
   table: '__drizzle_migrations',
   columns: /^(?:applied_at )?created_at hash id(?: name)?$/,
   keyColumn: 'created_at',
+  layout: { format: 'Drizzle', example: 'NAME/migration.sql' },
   selectSql: table =>
     selectSql(table, 'created_at', { checksum: 'hash', name: table.columns.includes('name') ? 'name' : 'NULL' }),
   keyOf: ({ timestampMs }) => timestampMs?.toString(),
@@ -119,6 +123,7 @@ const golangMigrate: MigrationTool = {
   table: 'schema_migrations',
   columns: /^dirty version$/,
   keyColumn: 'version',
+  layout: { format: 'up/down', example: 'NUMBER_NAME.up.sql' },
   selectSql: ({ id }) => `SELECT version AS key, 'baseline' AS state, NULL AS checksum, NULL AS name FROM ${id}
     UNION ALL SELECT version, ${failedIfSql(isTrueSql('dirty'))}, NULL, NULL FROM ${id}`,
   keyOf: ({ name, format }) => (format === 'up/down' ? leadingNumber(name)?.toString() : undefined),
@@ -187,6 +192,7 @@ const diesel: MigrationTool = {
   table: '__diesel_schema_migrations',
   columns: /^run_on version$/,
   keyColumn: 'version',
+  layout: { format: 'Diesel', example: 'NAME/up.sql' },
   selectSql: table => selectSql(table, 'version'),
   keyOf: ({ name, format }) => (format === 'Diesel' ? dieselVersion(name) : undefined),
   recordSql: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES (${quoteText(key)})`,
