@@ -26,7 +26,7 @@ export interface ToolHistory {
 export interface AppliedHistory {
   /** The checksums in dqlite-node's records, by migration name. */
   readonly records: ReadonlyMap<string, string>;
-  /** When each of those migrations was applied, as text that sorts by time. The resolution is a second. */
+  /** When each of those migrations was applied (`run-time.ts`), as text that sorts by time. The resolution is a second. */
   readonly appliedAt: ReadonlyMap<string, string>;
   readonly tools: readonly ToolHistory[];
   /** Other evidence that migrations have run: nonempty history tables in an unknown format, and `user_version`. */

@@ -12,6 +12,7 @@ import { readHistory, RECORDS_TABLE } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
 import { isProblem, buildPlan, type MigrationStatus, type MigrationStep } from './plan.ts';
 import { CREATE_RECORDS_SQL, MigrationRecorder } from './records.ts';
+import { RunTime } from './run-time.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
   /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
@@ -72,9 +73,12 @@ export async function migrate(
   const applied: string[] = [];
   /** The migrations that this call has attempted. They are not retried, even if a stale replica is missing their records. */
   const done = new Set<Migration>();
+  let time: RunTime | undefined;
   // Plan again whenever another instance has applied a migration first.
   for (let isFirst = true; ; isFirst = false) {
     const history = await readHistory(db, ignoreHistory, call);
+    const correction = time?.correctionSql(history);
+    if (correction !== undefined) await commitWithRetries(context, 'on', correction);
     const plan = buildPlan(directory, history);
     const skipped = isFirst ? plan.steps.filter(({ state }) => state === 'skipped') : [];
     for (const { name, reason } of skipped) warn(`skipped ${name}, which ${reason}`);
@@ -89,7 +93,8 @@ export async function migrate(
     await withHelperTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, CREATE_RECORDS_SQL, async () =>
       db.query(`SELECT 1 FROM ${RECORDS_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
     );
-    const recorder = new MigrationRecorder(plan, history.tables);
+    time ??= new RunTime(names);
+    const recorder = new MigrationRecorder(plan, history.tables, time);
     if (baseline !== false) {
       if (await commitWithRetries(context, 'on', `BEGIN IMMEDIATE; ${recorder.baselineSql(steps)} COMMIT`))
         return names;

@@ -4,6 +4,7 @@ import { quoteText } from '../../base/sql/quote.ts';
 import { RECORDS_TABLE, type ToolHistory } from './history.ts';
 import { isRepeatable, type Migration } from './migration.ts';
 import type { MigrationPlan, MigrationStep } from './plan.ts';
+import type { RunTime } from './run-time.ts';
 import { TOOLS } from './tools.ts';
 
 export const ORPHANS_MESSAGE = 'rows have lost the rows that they refer to';
@@ -17,9 +18,11 @@ export class MigrationRecorder {
   readonly #targets: HistoryTarget[];
   /** Setup statements, which run only in the first transaction. */
   readonly #setupStatements: string[] = [];
+  readonly #time: RunTime;
 
   /** `tables` are the names of all tables in the database. */
-  constructor({ steps, tools }: MigrationPlan, tables: readonly string[]) {
+  constructor({ steps, tools }: MigrationPlan, tables: readonly string[], time: RunTime) {
+    this.#time = time;
     this.#targets = [...tools];
     const settled = steps.filter(
       ({ migration, state }) => migration !== undefined && (state === 'applied' || state === 'skipped'),
@@ -38,7 +41,7 @@ export class MigrationRecorder {
     const isCopied = ({ isRecorded, table }: MigrationStep): boolean =>
       !isRecorded && table !== undefined && table !== tool?.table;
     for (const { migration } of settled.filter(isCopied))
-      this.#setupStatements.push(recordSql(migration!, 'OR IGNORE'));
+      this.#setupStatements.push(this.#recordSql(migration!, 'OR IGNORE'));
   }
 
   /** Returns the transaction's first statements. They violate a constraint if another instance or tool has applied the migration. */
@@ -48,7 +51,7 @@ export class MigrationRecorder {
     const conditions = this.#targets.map(target => isRecordedSql(target, migration));
     return [
       isRepeatable(migration) ? outdated : '',
-      recordSql(migration, ''),
+      this.#recordSql(migration, ''),
       ...this.#setupStatements,
       `UPDATE ${RECORDS_TABLE} SET checksum = NULL WHERE name = ${quoteText(name)} AND (${['0', ...conditions].join(' OR ')});`,
     ].join('\n');
@@ -67,7 +70,9 @@ export class MigrationRecorder {
 
   /** Returns SQL that marks migrations as applied without running them. It fails if another instance has recorded one of them. */
   baselineSql(steps: readonly MigrationStep[]): string {
-    const records = steps.map(({ migration }) => recordSql(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
+    const records = steps.map(({ migration }) =>
+      this.#recordSql(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''),
+    );
     const toolRecords = this.#targets.flatMap(target =>
       steps
         .filter(
@@ -78,10 +83,12 @@ export class MigrationRecorder {
     );
     return [...records, ...this.#setupStatements, ...toolRecords].join('\n');
   }
-}
 
-const recordSql = ({ name, checksum }: Migration, onConflict: string): string =>
-  `INSERT ${onConflict} INTO ${RECORDS_TABLE} (name, checksum) VALUES (${quoteText(name)}, '${checksum}');`;
+  #recordSql({ name, checksum }: Migration, onConflict: string): string {
+    const values = `${quoteText(name)}, '${checksum}', ${this.#time.sql}`;
+    return `INSERT ${onConflict} INTO ${RECORDS_TABLE} (name, checksum, at) VALUES (${values});`;
+  }
+}
 
 function toolRecordSql({ tool, table }: HistoryTarget, migration: Migration): string {
   const key = tool.keyOf(migration);

@@ -131,6 +131,44 @@ test('a baseline rejects two migration files with the same name', async () => {
   });
 });
 
+/** Records `log(n)`, and makes all records a minute older, as if the migration had taken that long. */
+const slow = (n: number): string => `${log(n)} UPDATE dqlite_migration SET at = datetime(at, '-1 minute');`;
+const SLOW_PREVIOUS = { '1_a.sql': slow(1), '10_c.sql': slow(3) };
+const SLOW_MERGED = { ...SLOW_PREVIOUS, '2_b.sql': slow(2) };
+
+test('the previous version starts on a database that a version with a merged migration created, however slowly', async () => {
+  const db = await database();
+  await assert.rejects(db.migrate(directory({ ...SLOW_MERGED, '11_bad.sql': 'DROP TABLE absent;' })), /no such table/);
+  assert.equal((await statesOf(db, directory(SLOW_PREVIOUS)))['2_b.sql'], 'newer');
+  const marked = await database();
+  await marked.migrate(directory(SLOW_MERGED), { baseline: true });
+  assert.equal((await statesOf(marked, directory(SLOW_PREVIOUS)))['2_b.sql'], 'newer');
+});
+
+test('the previous version starts on a database whose migrations were completed by an instance that started later', async () => {
+  const db = await database();
+  const [rival, merged] = [await another(), directory(SLOW_MERGED)];
+  const applying = (name: string): void => {
+    if (name === '10_c.sql') overtaken(db, () => rival.migrate(merged));
+  };
+  assert.deepEqual(await db.migrate(merged, { applying }), ['1_a.sql', '2_b.sql']);
+  assert.equal((await statesOf(db, directory(SLOW_PREVIOUS)))['2_b.sql'], 'newer');
+});
+
+test('the order of calls distinguishes a merged migration from a deleted file, even if the clock has gone back', async () => {
+  const previous = { '1_a.sql': ONE, '10_c.sql': THREE };
+  for (const [first, state] of [
+    [previous, 'newer'],
+    [{ '1_a.sql': ONE, '2_b.sql': TWO }, 'missing'],
+  ] as const) {
+    const db = await database();
+    await db.migrate(directory(first));
+    await db.exec("UPDATE dqlite_migration SET at = datetime(at, '+1 day')");
+    await db.migrate(directory(NUMBERED));
+    assert.equal((await statesOf(db, directory(previous)))['2_b.sql'], state);
+  }
+});
+
 for (const [when, offset] of [
   ['later', '+1 day'],
   ['in the same second', '+0 days'],
