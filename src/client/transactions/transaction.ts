@@ -95,6 +95,7 @@ export class Transaction extends Executor {
     start: PooledSession | LazyBegin,
     cancellation: Cancellation | undefined,
     outer?: Transaction,
+    queue: StatementQueue = outer === undefined ? new StatementQueue() : outer.#queue,
   ) {
     super(client.sqlCache, client.defaults);
     this.#services = client;
@@ -102,7 +103,7 @@ export class Transaction extends Executor {
     this.#lazyBegin = start instanceof LazyBegin ? start : undefined;
     this.#cancellation = cancellation;
     this.#outer = outer;
-    this.#queue = outer === undefined ? new StatementQueue() : outer.#queue;
+    this.#queue = queue;
     this.onServer = outer?.onServer ?? { mustBeOpen: true, abortCause: undefined };
     this.#depth = outer === undefined ? 0 : outer.#depth + 1;
   }
@@ -288,7 +289,11 @@ export class Transaction extends Executor {
     options: CallOptions = {},
   ): Promise<ExecResult> {
     const bound = this.bindAll(statements);
-    return this.transaction(inner => inner.collectAll(bound, options));
+    while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
+    // The batch takes one turn in this transaction's queue, so that later statements wait outside its savepoint.
+    const inner = new Transaction(this.#services, this.#sessionSource, this.#cancellation, this, new StatementQueue());
+    const run = (): Promise<ExecResult> => this.#runInSavepoint(inner, () => inner.collectAll(bound, options));
+    return this.#trackStatement(() => this.#queue.run(run));
   }
 
   /** Runs the statements one by one, and combines their results. @internal */
@@ -335,8 +340,7 @@ export class Transaction extends Executor {
   async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
     const inner = new Transaction(this.#services, this.#sessionSource, this.#cancellation, this);
-    const name = `dqlite_node_${this.#depth + 1}`;
-    const nested = this.#runInSavepoint(inner, name, work);
+    const nested = this.#runInSavepoint(inner, work);
     this.#openSavepoint = nested;
     try {
       return await this.#trackStatement(() => nested);
@@ -345,13 +349,10 @@ export class Transaction extends Executor {
     }
   }
 
-  async #runInSavepoint<T>(
-    inner: Transaction,
-    name: string,
-    work: (transaction: Transaction) => Promise<T>,
-  ): Promise<T> {
+  async #runInSavepoint<T>(inner: Transaction, work: (transaction: Transaction) => Promise<T>): Promise<T> {
+    const name = `dqlite_node_${inner.#depth}`;
     const run = (sql: string): Promise<unknown> =>
-      this.#queue.run(() => this.#runNow({ plan: this.#services.sqlCache.of(sql), parameters: [] }, {}, undefined));
+      inner.#queue.run(() => this.#runNow({ plan: this.#services.sqlCache.of(sql), parameters: [] }, {}, undefined));
     await run(`SAVEPOINT ${name}`);
     let result: T;
     try {

@@ -617,6 +617,32 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), []);
   });
 
+  suiteTest('statements beside a batch in a transaction keep their order, and survive its failure', async () => {
+    await using client = await fresh();
+    const insert = (v: number): string => `INSERT INTO t (v) VALUES (${v})`;
+    const settled = await client.transaction(tx =>
+      Promise.allSettled([
+        tx.exec(insert(1)),
+        tx.batch([insert(2), insert(3)]),
+        tx.exec(insert(4)),
+        tx.batch([insert(0), 'DELETE FROM missing']),
+        tx.exec(insert(5)),
+        tx.query('SELECT count(*) AS n FROM t').then(rows => assert.deepEqual(rows, [{ n: 5 }])),
+        tx.transaction(inner => Promise.all([inner.batch([insert(6)]), inner.exec(insert(7))])),
+        tx.batch([insert(8)]),
+      ]),
+    );
+    assert.deepEqual(
+      settled.flatMap(({ status }, i) => (status === 'rejected' ? [i] : [])),
+      [3],
+    );
+    assert.deepEqual(await values(client), [1, 2, 3, 4, 5, 6, 7, 8]);
+    // The batch rolls back the whole transaction, so the statement behind it must not commit by itself.
+    const fatal = 'INSERT OR ROLLBACK INTO t (id) VALUES (1)';
+    await assert.rejects(client.transaction(tx => Promise.allSettled([tx.batch([fatal]), tx.exec(insert(9))])));
+    assert.equal((await values(client)).length, 8);
+  });
+
   suiteTest('a savepoint that outlives its transaction cannot run statements', async () => {
     await using client = await fresh({ maxConnections: 1 });
     let begun!: () => void;
