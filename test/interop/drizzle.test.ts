@@ -54,13 +54,17 @@ drizzle('app.db');
 for (const [installed, config] of [
   ['drizzle-orm-oldest', SCHEMA],
   ['drizzle-orm', SCHEMA],
+  ['drizzle-orm-next-oldest', RELATIONS],
   ['drizzle-orm-next', RELATIONS],
 ] as const) {
   test(`Drizzle queries and transactions work with ${installed}`, async t => {
     const node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
     t.after(() => node.close());
     const cwd = projectWith(t, { 'drizzle-orm': installed }, [PROGRAM]);
-    const { code, stderr } = await run(t, process.execPath, [PROGRAM, node.address], { cwd, deadlineMs: DEADLINE_MS });
+    const { code, stderr } = await run(t, process.execPath, [PROGRAM, node.address, installed], {
+      cwd,
+      deadlineMs: DEADLINE_MS,
+    });
     assert.equal(code, 0, stderr);
   });
 

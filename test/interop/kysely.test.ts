@@ -13,7 +13,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 const PROGRAM = 'kysely-dialect.mjs';
 const OPTIMISTIC = 'kysely-optimistic.mjs';
 
-for (const installed of ['kysely', 'kysely-next']) {
+for (const installed of ['kysely-oldest', 'kysely', 'kysely-next']) {
   void test(`DqliteDialect works with ${installed}`, async t => {
     const node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
     t.after(() => node.close());

@@ -3,26 +3,24 @@
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
 import { Child, run } from '../support/child.ts';
 import { ServedCluster } from '../support/cluster/cluster.ts';
 import { CNode, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { CLIENTS, projectWith } from '../support/builds/packages.ts';
+import { CLIENTS, OLDEST_PRISMA, PRISMA, projectWith, runPrismaGenerate } from '../support/builds/packages.ts';
 
 const DEADLINE_MS = 120_000;
 const PROGRAM = 'prisma-adapter.mjs';
 const OPTIMISTIC = 'prisma-optimistic.mjs';
 
-void test('the Prisma adapter works with a generated client and survives a killed leader', async t => {
-  const project = projectWith(t, { '@prisma': '@prisma' }, [PROGRAM, OPTIMISTIC, 'prisma-work.mjs', 'pause.mjs']);
+async function useAdapter(t: TestContext, installed: string): Promise<void> {
+  const project = projectWith(t, { '@prisma': installed }, [PROGRAM, OPTIMISTIC, 'prisma-work.mjs', 'pause.mjs']);
   const schema = path.join(project, 'schema.prisma');
   const text = readFileSync(path.join(CLIENTS, 'schema.prisma'), 'utf8');
   writeFileSync(schema, text.replace('provider = "prisma-client-js"', '$&\n  output = "generated"'));
-  const generate = [path.join(CLIENTS, 'node_modules/prisma/build/index.js'), 'generate', '--schema', schema];
-  const generated = await run(t, process.execPath, generate, { cwd: project, deadlineMs: DEADLINE_MS });
-  assert.equal(generated.code, 0, generated.stderr);
+  await runPrismaGenerate(t, project, installed);
   const cluster = await ServedCluster.start(t, 3);
   const runOptimistic = async (...args: string[]): Promise<void> => {
     const command = [path.join(project, OPTIMISTIC), ...args];
@@ -42,4 +40,9 @@ void test('the Prisma adapter works with a generated client and survives a kille
   await (await cluster.leader()).server.kill();
   program.input('go on\n');
   assert.equal((await program.end(DEADLINE_MS)).code, 0, program.stderr);
-});
+}
+
+for (const installed of [OLDEST_PRISMA, PRISMA]) {
+  void test(`the Prisma adapter works with a generated client and survives a killed leader, with ${installed}`, t =>
+    useAdapter(t, installed));
+}

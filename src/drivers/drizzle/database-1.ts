@@ -47,6 +47,11 @@ interface BatchItem {
   _prepare(): PreparedQuery;
 }
 
+interface CountBuilder {
+  readonly countConfig: unknown;
+  build(): Query;
+}
+
 interface RemoteSession {
   prepareQuery(...parts: PrepareArguments): PreparedQuery;
   batch(queries: readonly BatchItem[]): Promise<unknown[]>;
@@ -61,9 +66,8 @@ interface Drizzle1 {
   readonly SqliteRemoteDatabase: BaseConstructor;
   readonly jitCompatCheck: (jit: boolean | undefined) => boolean;
   readonly refineSqliteCodecs: (codecs: Record<string, { normalize: ValueConverter }>) => unknown;
-  readonly booleanFromInteger: ValueConverter;
-  readonly dateFromStoredSeconds: ValueConverter;
-  readonly dateFromStoredMilliseconds: ValueConverter;
+  readonly dateFromStoredSeconds: (value: unknown) => Date;
+  readonly dateFromStoredMilliseconds: (value: unknown) => Date;
   readonly bufferFromBinary: ValueConverter;
 }
 
@@ -87,14 +91,18 @@ interface SessionSettings {
 const utf8 = new TextDecoder();
 const textOf = (value: Uint8Array | string): string => (typeof value === 'string' ? value : utf8.decode(value));
 const numberUnlessBigint = (value: unknown): number | bigint => (typeof value === 'bigint' ? value : Number(value));
+/** A TEXT column stores a timestamp as digits, which Drizzle 1.0.0-rc.5 would parse as a calendar date. */
+const storedTimeOf = (value: unknown): unknown =>
+  typeof value === 'string' && /^-?\d+$/.test(value) ? Number(value) : value;
 
 /** Returns the conversions from stored values to column types, which Drizzle 1.0 expects from the driver. */
 function defaultCodecs(): unknown {
   const conversions: Record<string, ValueConverter> = {
     integer: numberUnlessBigint,
-    'integer:boolean': drizzle.booleanFromInteger,
-    'integer:timestamp': drizzle.dateFromStoredSeconds,
-    'integer:timestamp_ms': drizzle.dateFromStoredMilliseconds,
+    // The client reads a BOOLEAN column as a boolean, which the conversion of Drizzle 1.0.0-rc.5 always turns into false.
+    'integer:boolean': (value: unknown) => Number(value) === 1,
+    'integer:timestamp': (value: unknown) => drizzle.dateFromStoredSeconds(storedTimeOf(value)),
+    'integer:timestamp_ms': (value: unknown) => drizzle.dateFromStoredMilliseconds(storedTimeOf(value)),
     real: numberUnlessBigint,
     'text:json': JSON.parse,
     blob: drizzle.bufferFromBinary,
@@ -191,6 +199,16 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
     const prepared: PreparedQuery = this.#proxySession(callbacks).prepareQuery(...parts);
     unstartedQueries.add(prepared);
     return Object.assign(prepared, { livePlan: () => createLivePlan(this.#executor, prepared) });
+  }
+
+  /** Returns the plan of a `$count`, which has no prepared query in Drizzle 1.0.0-rc.5. */
+  countPlan(query: object): LiveQuerySpec | undefined {
+    if (!('countConfig' in query)) return undefined;
+    const plan = createLivePlan(
+      this.#executor,
+      this.prepareQuery((query as CountBuilder).build(), 'arrays', false, 'all'),
+    );
+    return { ...plan, map: rows => Number((rows as unknown[][])[0]![0]) };
   }
 
   override async batch(items: readonly BatchItem[]): Promise<unknown[]> {

@@ -19,7 +19,7 @@ export interface LiveQuerySpec {
   readonly map: (rows: unknown[]) => unknown;
 }
 
-/** The members that `live` looks for on a query. In Drizzle 0.x, a `$count` has no prepared query, so its session builds the plan. */
+/** The members that `live` looks for on a query. Up to Drizzle 1.0.0-rc.5, a `$count` has no prepared query, so its session builds the plan. */
 interface QueryInternals {
   readonly livePlan?: () => LiveQuerySpec;
   readonly _prepare?: () => QueryInternals;

@@ -31,6 +31,8 @@ export function watchBuilders(dialect: object): void {
     const compile = Reflect.get(dialect, name) as (...parts: unknown[]) => unknown;
     Reflect.set(dialect, name, (source: object, ...rest: unknown[]) => {
       compiled.add(source);
+      // Drizzle 1.0.0-rc.5 passes a copy of the configuration, so its builders would all seem unstarted.
+      if ('useSelectionCastCodecs' in source) dialects.delete(dialect);
       return compile.call(dialect, source, ...rest);
     });
   }

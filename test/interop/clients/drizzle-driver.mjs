@@ -1,4 +1,4 @@
-/** `dqlite-node/drizzle` on whichever version of Drizzle is installed. Usage: node drizzle-driver.mjs <address of a node> */
+/** `dqlite-node/drizzle` on whichever version of Drizzle is installed. Usage: node drizzle-driver.mjs <address of a node> <name of the installation> */
 
 import assert from 'node:assert/strict';
 import { connect } from 'dqlite-node/client';
@@ -6,6 +6,7 @@ import { DqliteDatabase, drizzle, live } from 'dqlite-node/drizzle';
 import * as orm from 'drizzle-orm';
 import { blob, integer, numeric, real, sqliteTable, text } from 'drizzle-orm/sqlite-core';
 
+const installed = process.argv[3];
 const { count, defineRelations, eq, relations, sql } = { ...orm };
 const author = sqliteTable('author', { id: integer().primaryKey(), name: text().notNull().unique() });
 const book = sqliteTable('book', {
@@ -60,7 +61,8 @@ const written = {
   amount: 3.5,
   large: 12n,
   facts: { pages: [1, 2] },
-  notes: ['ä'],
+  // Drizzle 0.44.0 misreads other characters, as the ORM guide says.
+  notes: [installed === 'drizzle-orm-oldest' ? 'a' : 'ä'],
   serial: 2n ** 70n,
   cover: Buffer.from([0, 255]),
   boughtAt: new Date('2026-02-03T04:05:06Z'),
@@ -251,6 +253,7 @@ await db.transaction(async tx => {
 });
 assert.deepEqual(
   warnings.map(message => message.split(' ')[1]),
-  ['5', '6', '7', '8'],
+  // In Drizzle 1.0.0-rc.5, only raw SQL shows whether it has run.
+  installed === 'drizzle-orm-next-oldest' ? ['5'] : ['5', '6', '7', '8'],
 );
 await client.close();

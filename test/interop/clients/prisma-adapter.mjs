@@ -36,18 +36,20 @@ assert.equal(String((await set({ divide: 2 })).price), '2.5');
 
 // Raw queries have the types of the columns, and those of the values elsewhere.
 const [raw] = await prisma.$queryRaw`
-  SELECT views, price, published, createdAt, facts, cover, count(*) AS n, ${7n} AS seven, NULL AS none FROM Post WHERE id = ${id}`;
+  SELECT views, price, published, createdAt, facts, count(*) AS n, ${7n} AS seven, NULL AS none FROM Post WHERE id = ${id}`;
 assert.deepEqual(raw, {
   views: 9_007_199_254_740_993n,
   price: new Prisma.Decimal('2.5'),
   published: true,
   createdAt: new Date('2026-02-03T04:05:06.789Z'),
   facts: { pages: [1, 2] },
-  cover: Uint8Array.of(0, 255),
   n: 1n,
   seven: 7n,
   none: null,
 });
+const covers = prisma.$queryRaw`SELECT cover FROM Post WHERE id = ${id}`;
+if (Prisma.prismaVersion.client === '7.0.0') await assert.rejects(covers, /Cannot serialize value .* as Bytes/);
+else assert.deepEqual(await covers, [{ cover: Uint8Array.of(0, 255) }]);
 const mixed = await prisma.$queryRaw`SELECT 2 AS sum UNION ALL SELECT 2.5`;
 assert.deepEqual(mixed, [{ sum: 2 }, { sum: 2.5 }]);
 

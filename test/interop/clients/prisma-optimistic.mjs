@@ -75,8 +75,8 @@ await assert.rejects(
   { code: 'P2003' },
 );
 
-// The guide shows how to recognize a missing database.
-if (expected === 'optimistic') {
+// The guide shows how to recognize a missing database. Prisma 7.0.0 does not have that code.
+if (expected === 'optimistic' && generated.Prisma.prismaVersion.client !== '7.0.0') {
   const tenants = await connectMany({ servers, create: false });
   const missing = new PrismaClient({ adapter: new PrismaDqlite(async () => tenants.get('missing')) });
   await assert.rejects(missing.user.count(), ({ code, meta }) => {

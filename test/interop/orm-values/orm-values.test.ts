@@ -11,30 +11,48 @@ import { pathToFileURL } from 'node:url';
 import { inspect } from 'node:util';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { Node } from '../../../src/node/index.ts';
-import { CLIENTS, load, projectWith, type Libsql } from '../../support/builds/packages.ts';
-import { run } from '../../support/child.ts';
+import {
+  load,
+  OLDEST_PRISMA,
+  PRISMA,
+  projectWith,
+  runPrismaGenerate,
+  type Libsql,
+} from '../../support/builds/packages.ts';
 import { fullTest, gateTestIf, IS_GATE } from '../../support/gate.ts';
 import { ROOT } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
 import { seeds, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
-import { temporaryDirectory, type Scope } from '../../support/temporary.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
 import { generateTables, MAPPINGS, type Case, type Orm } from './cases.ts';
 import { DIFFERENCES, explain } from './differences.ts';
-import { describe, observe, type Driver, type Observation, type Storage } from './observe.ts';
+import { describe, observe, THROWS, type Driver, type Observation, type Storage } from './observe.ts';
 
 interface Installation {
   readonly orm: Orm;
   /** The ORM's directory in `clients/node_modules`. */
   readonly installed: string;
+  /** A later version for libSQL, if the installed one's libSQL driver converts mismatched values differently. */
+  readonly reference?: string;
+  /** Recognizes a limitation of this version, which "Supported versions" in the ORM guide lists. */
+  readonly isLimitation?: (item: Case, ours: Observation) => boolean;
   readonly isInGate: boolean;
 }
 
+const isNonAsciiJsonBlob = ({ mapping }: Case, { stored }: Observation): boolean =>
+  mapping === 'blobJson' && /^blob (?:..)*[89a-f].(?:..)*$/.test(stored);
+const rejectsBlobAsBoolean = ({ mapping }: Case, { stored, read }: Observation): boolean =>
+  mapping === 'Boolean' && stored.startsWith('blob ') && read === THROWS;
+
 const INSTALLATIONS: readonly Installation[] = [
-  { orm: 'Drizzle', installed: 'drizzle-orm-oldest', isInGate: false },
+  { orm: 'Drizzle', installed: 'drizzle-orm-oldest', isLimitation: isNonAsciiJsonBlob, isInGate: false },
   { orm: 'Drizzle', installed: 'drizzle-orm', isInGate: true },
+  { orm: 'Drizzle', installed: 'drizzle-orm-next-oldest', reference: 'drizzle-orm-next', isInGate: false },
   { orm: 'Drizzle', installed: 'drizzle-orm-next', isInGate: true },
+  { orm: 'Kysely', installed: 'kysely-oldest', isInGate: false },
   { orm: 'Kysely', installed: 'kysely', isInGate: true },
-  { orm: 'Prisma', installed: '@prisma', isInGate: true },
+  { orm: 'Prisma', installed: OLDEST_PRISMA, reference: PRISMA, isLimitation: rejectsBlobAsBoolean, isInGate: false },
+  { orm: 'Prisma', installed: PRISMA, isInGate: true },
 ];
 
 /** The full set of cases takes minutes. */
@@ -49,13 +67,9 @@ before(async () => {
 });
 
 const PROGRAMS = ['orm-values/drizzle.mjs', 'orm-values/kysely.mjs', 'orm-values/prisma.mjs'];
-const createProject = (scope: Scope, drizzle: string): string =>
-  projectWith(
-    scope,
-    { '@libsql': '@libsql', '@prisma': '@prisma', kysely: 'kysely', 'drizzle-orm': drizzle },
-    PROGRAMS,
-  );
-const sharedProject = createProject({ after }, 'drizzle-orm');
+const PACKAGE_NAMES: Readonly<Record<Orm, string>> = { Drizzle: 'drizzle-orm', Kysely: 'kysely', Prisma: '@prisma' };
+const CURRENT_PACKAGES = Object.fromEntries(['@libsql', ...Object.values(PACKAGE_NAMES)].map(name => [name, name]));
+const sharedProject = projectWith({ after }, CURRENT_PACKAGES, PROGRAMS);
 
 interface DriverModule {
   openAdapter(options: object): Promise<Driver>;
@@ -68,22 +82,20 @@ interface Side {
   readonly drivers: Readonly<Record<Case['integers'], Driver>>;
 }
 
-async function generatePrismaClient(t: TestContext, project: string): Promise<void> {
+async function generatePrismaClient(t: TestContext, project: string, installed: string): Promise<void> {
   const models = Object.keys(MAPPINGS.Prisma).map(type => `model t_${type} {\n id Int @id\n v ${type}?\n}`);
   const generator = 'generator client {\n provider = "prisma-client-js"\n output = "orm-values/generated"\n}';
   const schema = path.join(project, 'schema.prisma');
   writeFileSync(schema, [generator, 'datasource db {\n provider = "sqlite"\n}', ...models].join('\n'));
-  // Generating needs no schema engine. These variables keep Prisma from downloading it, and from checking for updates.
-  const env = { ...process.env, PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, CHECKPOINT_DISABLE: '1' };
-  const command = [path.join(CLIENTS, 'node_modules/prisma/build/index.js'), 'generate', '--schema', schema];
-  const { code, stderr } = await run(t, process.execPath, command, { cwd: project, env, deadlineMs: 120_000 });
-  assert.equal(code, 0, stderr);
+  await runPrismaGenerate(t, project, installed);
 }
 
-async function loadDrivers(t: TestContext, { orm, installed }: Installation): Promise<DriverModule> {
+async function loadDrivers(t: TestContext, orm: Orm, installed: string): Promise<DriverModule> {
   const program = `orm-values/${orm.toLowerCase()}.mjs`;
-  const project = installed.startsWith('drizzle-orm-') ? createProject(t, installed) : sharedProject;
-  if (orm === 'Prisma') await generatePrismaClient(t, project);
+  const name = PACKAGE_NAMES[orm];
+  const project =
+    installed === name ? sharedProject : projectWith(t, { ...CURRENT_PACKAGES, [name]: installed }, PROGRAMS);
+  if (orm === 'Prisma') await generatePrismaClient(t, project, installed);
   return (await import(pathToFileURL(path.join(project, program)).href)) as DriverModule;
 }
 
@@ -131,7 +143,7 @@ const subjectsSeen = new Set<string>();
 
 /** Returns a report for each case with an unknown difference. */
 async function compareTable(
-  orm: Orm,
+  { orm, isLimitation }: Installation,
   ourSide: Side,
   referenceSide: Side,
   cases: readonly Case[],
@@ -153,24 +165,26 @@ async function compareTable(
   return ourSteps.flatMap(({ item, readMethod }, i) => {
     const differences = explain(orm, item, ours[i]!, theirs[i]!);
     for (const { subject } of differences ?? []) subjectsSeen.add(subject);
-    if (differences !== undefined) return [];
+    if (differences !== undefined || isLimitation?.(item, ours[i]!) === true) return [];
     const source = 'literal' in item.source ? item.source : { input: describe(item.source.input) };
     return [inspect({ ...item, source, readMethod, ours: ours[i], libSQL: theirs[i] }, { breakLength: 200 })];
   });
 }
 
 for (const installation of INSTALLATIONS) {
-  const { orm, installed, isInGate } = installation;
+  const { orm, installed, reference, isInGate } = installation;
   gateTestIf(isInGate)(`${orm} reads and stores the same values as on libSQL, with ${installed}`, async t => {
-    const module = await loadDrivers(t, installation);
-    const database = `${installed.replace('@', '')}.db`;
+    const module = await loadDrivers(t, orm, installed);
+    const referenceModule = reference === undefined ? module : await loadDrivers(t, orm, reference);
+    const database = `${installed.replaceAll(/[@/]/g, '')}.db`;
     const ourSide = await startOurSide(t, module, database);
-    const referenceSide = await startReferenceSide(t, module, database);
+    const referenceSide = await startReferenceSide(t, referenceModule, database);
     for (const seed of seeds(1)) {
       const random = new SeededRandom(seed);
       const tables = generateTables(orm, random, IS_SAMPLE);
       const reports: string[] = [];
-      for (const cases of tables) reports.push(...(await compareTable(orm, ourSide, referenceSide, cases, random)));
+      for (const cases of tables)
+        reports.push(...(await compareTable(installation, ourSide, referenceSide, cases, random)));
       const summary = `SEED=${seed}: ${reports.length} of ${tables.flat().length} cases differ`;
       t.diagnostic(summary);
       assert.ok(reports.length === 0, [summary, ...reports.slice(0, MAX_REPORTED_CASES)].join('\n'));

@@ -1,15 +1,31 @@
 /** Third-party packages for the tests in `test/interop`. They are installed in a separate directory, and only for these tests. */
 
+import assert from 'node:assert/strict';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { run } from '../child.ts';
 import { blocksOf } from '../docs/readme.ts';
 import { ROOT, RUNTIME_PARTS } from '../paths.ts';
 import { temporaryDirectory, type Scope } from '../temporary.ts';
 
 /** The directory with the third-party clients and the programs that use them. */
 export const CLIENTS: string = path.join(ROOT, 'test/interop/clients');
+
+/** The directories of Prisma's packages, in `clients/node_modules`: the current version, and the oldest supported one. */
+export const PRISMA = '@prisma';
+export const OLDEST_PRISMA = 'prisma-oldest/node_modules/@prisma';
+
+/** Generates a client from the project's `schema.prisma`, with the Prisma of one of these directories. */
+export async function runPrismaGenerate(scope: Scope, project: string, installed: string): Promise<void> {
+  // Generating needs no schema engine. These variables keep Prisma from downloading it, and from checking for updates.
+  const env = { ...process.env, PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, CHECKPOINT_DISABLE: '1' };
+  const script = path.join(CLIENTS, 'node_modules', installed, '../prisma/build/index.js');
+  const command = [script, 'generate', '--schema', path.join(project, 'schema.prisma')];
+  const { code, stderr } = await run(scope, process.execPath, command, { cwd: project, env, deadlineMs: 120_000 });
+  assert.equal(code, 0, stderr);
+}
 
 /** A copy, because a link would find the packages of this project. */
 function copyPackageInto(project: string): void {
