@@ -24,6 +24,11 @@ export class SavepointStack {
     }
   }
 
+  /** Whether the savepoint of a RELEASE or ROLLBACK TO statement is open. */
+  has(sql: string): boolean {
+    return this.#names.includes(savepointName(sql));
+  }
+
   /** Whether a statement commits: COMMIT, or RELEASE of the savepoint that began the transaction. */
   commitsTransaction(sql: string, { kind }: Pick<StatementInfo, 'kind'>): boolean {
     if (kind !== 'release') return kind === 'commit';

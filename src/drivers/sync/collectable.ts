@@ -63,6 +63,10 @@ export class CollectableConnection implements SyncConnection {
     this.#connection.exec(sql, log);
   }
 
+  rejectPendingBegin(): void {
+    this.#connection.rejectPendingBegin();
+  }
+
   define(definition: UserDefinition): void {
     this.#connection.define(definition);
   }

@@ -6,7 +6,7 @@
 import { writeFile } from 'node:fs/promises';
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import { sqliteCodeName } from '../../base/lib/errors.ts';
-import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { pendingJournalsOf } from '../../recovery/source/journals.ts';
 import type { LockSignal } from './lock-signal.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
@@ -126,6 +126,8 @@ export interface SyncConnection {
   cursor(statement: DriverStatement, values: readonly RawValue[], bigints: boolean): Cursor;
   /** Runs all statements in `sql`. Calls `log` before each one. */
   exec(sql: string, log?: (sql: string) => void): void;
+  /** If the latest BEGIN is still pending, ends its transaction and throws the error that it has met. */
+  rejectPendingBegin(): void;
   define(definition: UserDefinition): void;
   /** Returns the database as the contents of a SQLite file. */
   serialize(schema: string): Uint8Array;
@@ -200,6 +202,9 @@ export class SqlFailure extends Error {
 /** Returns an error with one of SQLite's extended result codes. */
 export const sqliteFailure = (code: number, message: string, committed?: boolean): SqlFailure =>
   new SqlFailure(message, sqliteCodeName(code) ?? `UNKNOWN_SQLITE_ERROR_${code}`, code, committed);
+
+export const isBusyFailure = (error: unknown): error is SqlFailure =>
+  error instanceof SqlFailure && error.sqliteCode === SQLITE_BUSY;
 
 export const isPromise = (result: unknown): boolean =>
   typeof (result as { readonly then?: unknown } | null | undefined)?.then === 'function';

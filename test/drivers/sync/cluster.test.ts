@@ -171,7 +171,8 @@ test('busy_timeout sets how long a statement waits for locks', () => {
   db.exec('CREATE TABLE a (b)');
   assert.equal(db.pragma('busy_timeout = 100', { simple: true }), 100);
   other.exec('BEGIN');
-  for (const sql of ['INSERT INTO a VALUES (1)', 'BEGIN']) assert.throws(() => db.exec(sql), { code: 'SQLITE_BUSY' });
+  for (const sql of ['INSERT INTO a VALUES (1)', 'BEGIN IMMEDIATE'])
+    assert.throws(() => db.exec(sql), { code: 'SQLITE_BUSY' });
   other.exec('COMMIT');
   db.exec('INSERT INTO a VALUES (1)');
 });

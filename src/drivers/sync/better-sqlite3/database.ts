@@ -135,8 +135,10 @@ export class Database {
   }
 
   transaction<F extends (...values: never[]) => unknown>(work: F): TransactionFunction<F, this> {
-    checkOpen(this.#state);
-    return wrapInTransaction(this, sql => void this.exec(sql), work);
+    const state = this.#state;
+    checkOpen(state);
+    const rejectPendingBegin = (): void => runOnConnection(state, () => state.connection.rejectPendingBegin());
+    return wrapInTransaction(this, sql => void this.exec(sql), rejectPendingBegin, work);
   }
 
   /**

@@ -28,9 +28,11 @@ const MODES = { default: '', deferred: ' DEFERRED', immediate: ' IMMEDIATE', exc
 /** All nested transactions use this savepoint name. SQLite resolves it to the innermost savepoint. */
 const SAVEPOINT_NAME = '"dqlite-node/sync"';
 
+/** `rejectPendingBegin` is that of `SyncConnection`. It ensures that `work` runs only with the write lock. */
 export function wrapInTransaction<F extends Work, Database extends TransactionOwner>(
   database: Database,
   run: (sql: string) => void,
+  rejectPendingBegin: () => void,
   work: F,
 ): TransactionFunction<F, Database> {
   if (typeof work !== 'function') throw new TypeError('transaction() requires a function');
@@ -38,6 +40,7 @@ export function wrapInTransaction<F extends Work, Database extends TransactionOw
     function transaction(this: unknown, ...values: unknown[]): unknown {
       const isNested = database.inTransaction;
       run(isNested ? `SAVEPOINT ${SAVEPOINT_NAME}` : `BEGIN${mode}`);
+      if (!isNested) rejectPendingBegin();
       try {
         const result: unknown = Reflect.apply(work, this, values);
         if (isPromise(result)) {

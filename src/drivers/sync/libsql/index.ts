@@ -209,7 +209,9 @@ export class Database {
   }
 
   transaction(work: (...values: never[]) => unknown): unknown {
-    return wrapInTransaction(this, sql => this.exec(sql), work);
+    const state = this.#state;
+    const rejectPendingBegin = (): void => state.call(() => state.connection.rejectPendingBegin());
+    return wrapInTransaction(this, sql => this.exec(sql), rejectPendingBegin, work);
   }
 
   defaultSafeIntegers(on = true): this {

@@ -346,6 +346,9 @@ export class MemoryConnection implements SyncConnection {
     }
   }
 
+  /** Does nothing, because SQLite itself runs BEGIN. */
+  rejectPendingBegin(): void {}
+
   setDefensive(isOn: boolean): void {
     this.#configure(DBCONFIG_DEFENSIVE, isOn);
   }

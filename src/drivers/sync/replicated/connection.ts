@@ -37,6 +37,7 @@ import { ReplicatedStatement } from './statement.ts';
 import { INVALIDATED, LocalConnection } from './local-connection.ts';
 import { bufferedCursor, leaderCursor, toSafeNumbers } from './cursors.ts';
 import { LocalTransaction } from './local-transaction.ts';
+import { PendingBegin } from './pending-begin.ts';
 import { createsTempObject, StatementPlacement } from './placement.ts';
 import { CREATE_DATABASE_SCRIPT, NO_ROWS, PragmaRunner, type ExecutionCallbacks } from './pragmas.ts';
 import {
@@ -50,7 +51,7 @@ import {
   tooManyRowsError,
 } from './errors.ts';
 import { chooseRoute, type ReplicaRead, type Route, type RouteStep } from './route.ts';
-import { joinBatchable, splitScript, type ScriptPart } from './script.ts';
+import { joinBatchable, lastTransactionEndOf, splitScript, type ScriptPart } from './script.ts';
 import { PragmaState, rewriteWritableSchema } from './settings.ts';
 
 export interface OpenSettings extends ClusterOptions {
@@ -71,6 +72,7 @@ export class ReplicatedConnection implements SyncConnection {
   readonly #readMode: 'local' | 'leader';
   readonly #watchers = new Set<PortChangeWatcher>();
   readonly #placement = new StatementPlacement(() => this.#schema.definitions);
+  readonly #pendingBegin = new PendingBegin();
   /** Whether the latest transaction began on the leader because the local replica was behind. */
   #beganWithStaleReplica = false;
   /** Whether the open transaction may have changed the schema. */
@@ -93,7 +95,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   get inTransaction(): boolean {
-    return this.#handle.inTransaction;
+    return this.#handle.inTransaction || this.#pendingBegin.sql !== undefined;
   }
 
   /** Whether the database has ever been written to. */
@@ -133,7 +135,7 @@ export class ReplicatedConnection implements SyncConnection {
       return new ReplicatedStatement(rewriteWritableSchema(sql), this.#schema);
     } catch (error) {
       // A transaction on the leader cannot see local temporary objects.
-      const isOnLeader = error instanceof SqlFailure && this.inTransaction && !this.#transaction.isActive;
+      const isOnLeader = error instanceof SqlFailure && this.#handle.inTransaction && !this.#transaction.isActive;
       if (isOnLeader && this.#placement.locationOf(sql, scanSql(sql).statements[0]!) === 'local')
         throw this.#cannotRunLocallyError();
       throw error;
@@ -143,6 +145,7 @@ export class ReplicatedConnection implements SyncConnection {
   run(compiled: DriverStatement, values: readonly RawValue[]): RunCounters {
     const statement = compiled as ReplicatedStatement;
     const { sql, info, pragma } = statement;
+    if (this.#continuePendingBegin(sql, info) === 'skip') return this.#noOpCounters;
     if (pragma === undefined) return this.#run(sql, info, values);
     const result = this.#pragmas.run(statement, this.#callbacksForWrite(sql, values), () =>
       this.#run(sql, info, values),
@@ -185,13 +188,51 @@ export class ReplicatedConnection implements SyncConnection {
   #run(sql: string, info: StatementInfo, values: readonly RawValue[]): RunCounters {
     const query = info.verb === 'VACUUM' ? vacuumTargetQueryOf(sql) : undefined;
     if (query !== undefined) return this.#vacuumInto(query, values);
-    const changes = this.#runChecked(sql, info, () =>
-      isTransactionControl(info)
-        ? this.#runTransactionControl(sql, info)
-        : this.#runRoute(this.#route(sql, info).steps, sql, info, this.#callbacksForWrite(sql, values)),
-    );
+    const write = (): RunCounters =>
+      this.#runRoute(this.#route(sql, info).steps, sql, info, this.#callbacksForWrite(sql, values));
+    const changes = isTransactionControl(info) ? this.#runOrPostpone(sql, info) : this.#runChecked(sql, info, write);
     this.#lastCounters = changes ?? this.#noOpCounters;
     return this.#lastCounters;
+  }
+
+  /** Runs a transaction control statement. Returns undefined if it is a BEGIN that is now pending. */
+  #runOrPostpone(sql: string, info: StatementInfo): RunCounters | undefined {
+    try {
+      return this.#runControlChecked(sql, info);
+    } catch (error) {
+      // In a user function, SQLITE_BUSY also restarts the read that called the function.
+      const mayPostpone = !this.inTransaction && !this.#localConnection.isReading;
+      if (mayPostpone && this.#pendingBegin.postpone(sql, info, error)) return undefined;
+      throw error;
+    }
+  }
+
+  #runControlChecked(sql: string, info: StatementInfo = infoOf(sql)): RunCounters | undefined {
+    const { defersForeignKeys } = this.#localConnection;
+    try {
+      return this.#runChecked(sql, info, () => this.#runTransactionControl(sql, info));
+    } catch (error) {
+      // `PRAGMA defer_foreign_keys` must still apply when a later attempt begins the transaction.
+      if (info.kind === 'begin') this.#localConnection.defersForeignKeys = defersForeignKeys;
+      throw error;
+    }
+  }
+
+  /** Must precede each statement. Throws if a pending BEGIN fails again. Returns `skip` if the statement was emulated. */
+  #continuePendingBegin(sql: string, info: StatementInfo): 'run' | 'skip' {
+    const pending = this.#pendingBegin;
+    if (pending.sql === undefined) return 'run';
+    if (pending.emulate(sql, info)) {
+      this.#localConnection.defersForeignKeys &&= this.inTransaction;
+      return 'skip';
+    }
+    this.#runControlChecked(pending.sql);
+    for (const emulated of pending.complete()) this.#runControlChecked(emulated);
+    return 'run';
+  }
+
+  rejectPendingBegin(): void {
+    this.#pendingBegin.reject();
   }
 
   #vacuumInto(query: string, values: readonly RawValue[]): RunCounters {
@@ -219,7 +260,7 @@ export class ReplicatedConnection implements SyncConnection {
   #runTransactionControl(sql: string, info: StatementInfo): RunCounters {
     const { kind } = info;
     const isOrphaned = this.#transaction.isInOrphanedStatement();
-    const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
+    const begins = (kind === 'begin' || kind === 'savepoint') && !this.#handle.inTransaction;
     // The leader receives a rewritten BEGIN, so check the syntax of the original here.
     const isConcurrent = kind === 'begin' && beginMode(sql) === 'concurrent';
     if (kind === 'begin' && !isConcurrent && !PLAIN_BEGIN.test(sql)) this.#schema.compileSchemaless(sql);
@@ -329,6 +370,7 @@ export class ReplicatedConnection implements SyncConnection {
   rows(compiled: DriverStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
     const statement = compiled as ReplicatedStatement;
     const { sql, info } = statement;
+    if (this.#continuePendingBegin(sql, info) === 'skip') return NO_ROWS;
     if (info.isRead) {
       const result = this.#query(statement, values, bigints, limit);
       if (result.thrown !== undefined) throw result.thrown.error;
@@ -369,7 +411,7 @@ export class ReplicatedConnection implements SyncConnection {
 
   /** Runs `read` in this thread, with the guarantees of `readKind`. Returns undefined if the leader must run it. */
   #readLocally<T>(readKind: ReplicaRead, read: () => T | typeof INVALIDATED | undefined): T | undefined {
-    if (this.inTransaction) return undefined;
+    if (this.#handle.inTransaction) return undefined;
     if (this.#localConnection.isReading) {
       const nested = read();
       return nested === INVALIDATED ? undefined : nested;
@@ -420,6 +462,7 @@ export class ReplicatedConnection implements SyncConnection {
     const statement = compiled as ReplicatedStatement;
     if (!statement.info.isRead) return bufferedCursor(this.rows(compiled, values, bigints, Infinity));
     const { sql, info } = statement;
+    this.#continuePendingBegin(sql, info);
     if (this.#transaction.isActive) return this.#transaction.cursor(sql, values, bigints);
     const { read } = this.#route(sql, info, !callsCounterFunction(sql));
     const firstRows = read && this.#readReplica(read, sql, values, bigints, MAX_LOCAL_CURSOR_ROWS);
@@ -443,6 +486,7 @@ export class ReplicatedConnection implements SyncConnection {
   exec(sql: string, log?: (sql: string) => void): void {
     const single = splitScript(sql);
     const parts = log === undefined ? joinBatchable(single) : single;
+    const lastEnd = lastTransactionEndOf(parts);
     let hasCommitted = false;
     const onExecuted = ({ statements }: ScriptPart): void => {
       hasCommitted ||= !this.inTransaction && statements.some(({ isRead, kind }) => !isRead && kind !== 'rollback');
@@ -451,6 +495,8 @@ export class ReplicatedConnection implements SyncConnection {
       log?.(part.sql);
       try {
         this.#runScriptPart(part, onExecuted);
+        // The script's next statement would fail, and leave open a transaction that the application expects the script to end.
+        if (part.statements[0]!.kind === 'begin' && i < lastEnd) this.rejectPendingBegin();
       } catch (error) {
         const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK && this.inTransaction;
         const end = parts.slice(i + 1).find(({ statements }) => statements[0]!.kind === 'commit');
@@ -463,6 +509,7 @@ export class ReplicatedConnection implements SyncConnection {
   #runScriptPart(part: ScriptPart, onExecuted: (part: ScriptPart) => void = () => {}): void {
     const { sql, statements } = part;
     const first = statements[0]!;
+    if (this.#continuePendingBegin(sql, first) === 'skip') return onExecuted(part);
     const { mayWrite } = this.#pragmaState;
     if (statements.length > 1 && mayWrite && !this.#transaction.isActive && this.#placement.allowsBatch(sql)) {
       const definition = statements.find(mayChangeSchema) ?? first;
@@ -575,4 +622,5 @@ const MAX_BLOCKED_READ_ATTEMPTS = 10;
 const callsCounterFunction = (sql: string): boolean => findCounterFunction(sql) !== undefined;
 const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$/i;
 
+const infoOf = (sql: string): StatementInfo => scanSql(sql).statements[0]!;
 const mayChangeSchema = ({ kind, isRead }: StatementInfo): boolean => kind === 'other' && !isRead;

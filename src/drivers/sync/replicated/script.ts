@@ -32,6 +32,10 @@ function splitUncached(sql: string): ScriptPart[] {
   );
 }
 
+/** Returns the position of the last COMMIT or ROLLBACK, or -1. */
+export const lastTransactionEndOf = (parts: readonly ScriptPart[]): number =>
+  parts.findLastIndex(({ statements }) => ['commit', 'rollback'].includes(statements[0]!.kind));
+
 /** Whether a statement can join a batch for the leader: it returns no rows, and needs no handling by the driver. */
 const isBatchable = ({ statements }: ScriptPart): boolean =>
   statements.every(

@@ -19,7 +19,8 @@ export interface AsyncConnection {
   run(statement: ScriptPart, values: readonly RawValue[]): Promise<RunCounters>;
   rows(statement: ScriptPart, values: readonly RawValue[]): Promise<RowSet>;
   cursor(statement: ScriptPart, values: readonly RawValue[]): Promise<AsyncCursor>;
-  exec(sql: string): Promise<void>;
+  /** `isEndedLater`: `sql` is part of a script that continues with a COMMIT or ROLLBACK. */
+  exec(sql: string, isEndedLater?: boolean): Promise<void>;
   /** Returns the database as the contents of a SQLite file. */
   serialize(): Promise<Uint8Array>;
   close(): Promise<void>;

@@ -9,17 +9,17 @@ import { ReplicatedConnection } from '../replicated/connection.ts';
 import type { OpenRequest } from '../replicated/messages.ts';
 import { ensureNodeThread } from '../replicated/node.ts';
 import { nodeOptionsOf, type ClusterOptions } from '../replicated/options.ts';
-import { splitScript } from '../replicated/script.ts';
+import { lastTransactionEndOf, splitScript } from '../replicated/script.ts';
 import { sqliteFailure } from '../connection.ts';
-import { isUri } from '../location.ts';
+import { isUri, parseLocation } from '../location.ts';
 import { openRawConnection } from '../open.ts';
-import type { MemoryConnection } from '../memory/connection.ts';
+import { MemoryConnection } from '../memory/connection.ts';
 import { Backup } from './backup.ts';
 import { runUserCallback, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
 import { OPEN_CREATE, OPEN_FULLMUTEX, OPEN_READWRITE, OPEN_READONLY, OPEN_SHAREDCACHE } from './constants.ts';
 import { AsyncMemoryConnection } from './in-memory.ts';
-import { AsyncReplicatedConnection } from './replicated.ts';
+import { AsyncReplicatedConnection, type ConnectionSettings } from './replicated.ts';
 import { INTERNALS, CallScheduler, type DatabaseInternals } from './scheduler.ts';
 import { Statement } from './statement.ts';
 
@@ -155,10 +155,12 @@ export class Database extends EventEmitter {
     if (typeof sql !== 'string') throw new TypeError('Argument 0 must be a string');
     return this.#submitExclusive('exec', callback, async connection => {
       const isObserved = this.listenerCount('trace') + this.listenerCount('profile') > 0;
-      for (const { sql: text } of isObserved ? splitScript(sql) : [{ sql }]) {
+      const parts = isObserved ? splitScript(sql) : undefined;
+      const lastEnd = lastTransactionEndOf(parts ?? []);
+      for (const [i, { sql: text }] of (parts ?? [{ sql }]).entries()) {
         runUserCallback(() => this.emit('trace', text));
         const startMs = realClock.monotonicMs();
-        await connection.exec(text);
+        await connection.exec(text, i < lastEnd);
         runUserCallback(() => this.emit('profile', text, Math.round(realClock.monotonicMs() - startMs)));
       }
     });
@@ -234,17 +236,22 @@ export class Database extends EventEmitter {
 /** The lock timeout. The `sqlite3` package waits only 1 s, but replicated transactions hold the lock longer than local ones. */
 const LOCK_TIMEOUT_MS = 5000;
 
+const settingsOf = (mode: number): ConnectionSettings => ({
+  isReadOnly: (mode & OPEN_READONLY) !== 0,
+  timeoutMs: LOCK_TIMEOUT_MS,
+});
+
 /** Files opened earlier. Reopening one skips the blocking setup, because ORMs open a connection for each transaction. */
 const openedFiles = new Map<string, OpenRequest>();
 
 const withSharedCacheFlag = (name: string, mode: number): string =>
   isUri(name) && (mode & OPEN_SHAREDCACHE) !== 0 ? `${name}${name.includes('?') ? '&' : '?'}cache=shared` : name;
 
-async function openAsyncConnection(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
+/** Returns an in-memory database, or the request that opens a replicated one. Throws SqlFailure or TypeError. */
+function setUpDatabase(name: string, mode: number, options: ClusterOptions): MemoryConnection | OpenRequest {
   const key = JSON.stringify([path.resolve(name), mode, options.database]);
   if (!openedFiles.has(key) || options.isMissing === true) {
-    const isReadOnly = (mode & OPEN_READONLY) !== 0;
-    const common = { isReadOnly, timeoutMs: LOCK_TIMEOUT_MS };
+    const common = settingsOf(mode);
     const mustExist = (mode & OPEN_CREATE) === 0;
     // This blocks until the node has started and the database exists.
     const first = openRawConnection(
@@ -252,11 +259,21 @@ async function openAsyncConnection(name: string, mode: number, options: ClusterO
       { ...common, doubleQuotedStrings: true },
       { ...options, ...common, mustExist },
     );
-    if (!(first instanceof ReplicatedConnection)) return new AsyncMemoryConnection(first as MemoryConnection);
+    if (!(first instanceof ReplicatedConnection)) return first as MemoryConnection;
     first.close();
     openedFiles.set(key, first.openRequest);
   }
-  return AsyncReplicatedConnection.open(ensureNodeThread(nodeOptionsOf(options)), openedFiles.get(key)!);
+  return openedFiles.get(key)!;
+}
+
+async function openAsyncConnection(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
+  // Only the setup can tell whether an earlier version has stored an in-memory URI in the cluster.
+  const known = parseLocation(name).file === undefined ? setUpDatabase(name, mode, options) : undefined;
+  if (known instanceof MemoryConnection) return new AsyncMemoryConnection(known);
+  return AsyncReplicatedConnection.open(settingsOf(mode), () => {
+    const { database } = known ?? (setUpDatabase(name, mode, options) as OpenRequest);
+    return { database, thread: ensureNodeThread(nodeOptionsOf(options)) };
+  });
 }
 
 /** Opens a connection with foreign keys off, as the `sqlite3` package does. Rejects with SqlFailure or TypeError. */

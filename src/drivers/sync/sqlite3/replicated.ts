@@ -11,46 +11,78 @@ import { pragmaOf } from '../../../base/sql/pragma.ts';
 import { DatabaseHandle } from '../replicated/handle.ts';
 import type { DriverArguments, DriverMethod, OpenRequest, MethodResult } from '../replicated/messages.ts';
 import type { NodeThreadProxy } from '../replicated/node.ts';
+import { PendingBegin } from '../replicated/pending-begin.ts';
 import { enablesAutoVacuum, ignoreShrinkError, IS_NEW_DATABASE_SQL, NO_ROWS } from '../replicated/pragmas.ts';
-import { joinBatchable, splitScript, type ScriptPart } from '../replicated/script.ts';
+import { joinBatchable, lastTransactionEndOf, splitScript, type ScriptPart } from '../replicated/script.ts';
 import { emulatedColumnsOf, PragmaState, rewriteWritableSchema } from '../replicated/settings.ts';
-import { SqlFailure, type RunCounters, type RowSet, type RawValue } from '../connection.ts';
+import { isBusyFailure, SqlFailure, type RunCounters, type RowSet, type RawValue } from '../connection.ts';
 import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closedError, type AsyncConnection, type AsyncCursor } from './connection.ts';
 
 /** The result codes for a transaction that a failover aborted, and for a cluster without a leader. */
 const FAILOVER_CODES: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY];
 
+export type ConnectionSettings = Pick<OpenRequest, 'timeoutMs' | 'isReadOnly'>;
+
+/** Starts the node and creates the database, if necessary. Throws SqlFailure or TypeError. */
+type Locate = () => { readonly thread: NodeThreadProxy; readonly database: string };
+
 export class AsyncReplicatedConnection implements AsyncConnection {
-  readonly #handle: DatabaseHandle;
+  readonly #locate: Locate;
+  /** Undefined until an attempt to open the database has found a leader. */
+  #handle: DatabaseHandle | undefined = undefined;
   readonly #pragmaState: PragmaState;
+  readonly #pendingBegin = new PendingBegin();
+  /** A `PRAGMA foreign_keys` that has found no leader. It is sent before the next statement. */
+  #unsentForeignKeys: string | undefined = undefined;
   #lastCall: Promise<unknown> = Promise.resolve();
   #isClosed = false;
   #lastCounters: RunCounters = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
-  static async open(thread: NodeThreadProxy, request: OpenRequest): Promise<AsyncReplicatedConnection> {
-    const opened = await thread.request(rpc => rpc.call('open', { ...request, isAsync: true }));
-    const connection = new AsyncReplicatedConnection(new DatabaseHandle(thread, request, opened), request);
+  /** Succeeds without a leader, and each call then tries to open the database again (design rules, "Pending BEGIN"). */
+  static async open(settings: ConnectionSettings, locate: Locate): Promise<AsyncReplicatedConnection> {
+    const connection = new AsyncReplicatedConnection(settings, locate);
     try {
-      if (request.isReadOnly) await connection.#call('run', 'PRAGMA query_only = ON', []);
-      return connection;
+      await connection.#openHandle();
     } catch (error) {
-      await connection.close();
-      throw error;
+      if (!isBusyFailure(error)) throw error;
     }
+    return connection;
   }
 
-  private constructor(handle: DatabaseHandle, { timeoutMs, isReadOnly }: OpenRequest) {
-    this.#handle = handle;
-    connectionFinalizer.register(this, handle, this);
+  private constructor({ timeoutMs, isReadOnly }: ConnectionSettings, locate: Locate) {
+    this.#locate = locate;
     this.#pragmaState = new PragmaState(timeoutMs, isReadOnly);
   }
 
-  #call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): Promise<MethodResult<M>> {
-    if (this.#isClosed) return Promise.reject(closedError());
-    this.#isClosed = method === 'close';
-    if (this.#isClosed) connectionFinalizer.unregister(this);
-    return this.#handle.callAsync(method, ...values);
+  async #openHandle(): Promise<DatabaseHandle> {
+    const { thread, database } = this.#locate();
+    const { timeoutMs, isReadOnly } = this.#pragmaState;
+    const request = { database, timeoutMs, isReadOnly, isAsync: true };
+    const handle = new DatabaseHandle(thread, request, await thread.request(rpc => rpc.call('open', request)));
+    try {
+      if (isReadOnly) await handle.callAsync('run', 'PRAGMA query_only = ON', []);
+    } catch (error) {
+      await handle.callAsync('close');
+      throw error;
+    }
+    connectionFinalizer.register(this, handle, this);
+    return (this.#handle = handle);
+  }
+
+  /** Whether the leader has begun a transaction. A pending BEGIN does not count. */
+  get #inTransaction(): boolean {
+    return this.#handle?.inTransaction === true;
+  }
+
+  async #call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): Promise<MethodResult<M>> {
+    if (this.#isClosed) throw closedError();
+    const handle = this.#handle ?? (await this.#openHandle());
+    if (this.#unsentForeignKeys !== undefined && method !== 'setLockTimeout') {
+      await handle.callAsync('run', this.#unsentForeignKeys, []);
+      this.#unsentForeignKeys = undefined;
+    }
+    return handle.callAsync(method, ...values);
   }
 
   #enqueue<T>(work: () => Promise<T>): Promise<T> {
@@ -66,13 +98,13 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     if (pragma === undefined || (pragma.name === 'query_only' && !settings.isReadOnly)) return undefined;
     const edits = rewriteWritableSchema(sql);
     if (edits !== sql) return this.#call('rows', edits, [], Infinity);
-    if (enablesAutoVacuum(pragma) && !this.#handle.inTransaction && !settings.isReadOnly)
-      return this.#enableAutoVacuum(sql);
+    if (enablesAutoVacuum(pragma) && !this.#inTransaction && !settings.isReadOnly) return this.#enableAutoVacuum(sql);
     const names = emulatedColumnsOf(pragma);
     if (names === undefined) return undefined;
     const { timeoutMs } = settings;
     const row = settings.run(pragma);
-    if (settings.timeoutMs !== timeoutMs) await this.#call('setLockTimeout', settings.timeoutMs);
+    if (settings.timeoutMs !== timeoutMs && this.#handle !== undefined)
+      await this.#call('setLockTimeout', settings.timeoutMs);
     return { names, rows: names.length > 0 ? [row] : [] };
   }
 
@@ -86,22 +118,48 @@ export class AsyncReplicatedConnection implements AsyncConnection {
 
   async #vacuumInto(query: string, values: readonly RawValue[]): Promise<void> {
     const { rows } = await this.#call('rows', query, values, 1);
-    const target = new VacuumTarget(rows[0]?.[0], this.#handle.inTransaction);
+    const target = new VacuumTarget(rows[0]?.[0], this.#inTransaction);
     await this.#call('export', target.temporaryFile);
     target.finish();
   }
 
+  /** Must precede each statement. Rejects if a pending BEGIN fails again. Resolves with `skip` if the statement was emulated. */
+  async #continuePendingBegin({ sql, statements }: ScriptPart): Promise<'run' | 'skip'> {
+    const pending = this.#pendingBegin;
+    if (pending.sql === undefined) return 'run';
+    if (pending.emulate(sql, statements[0]!)) return 'skip';
+    await this.#call('run', pending.sql, []);
+    for (const emulated of pending.complete()) await this.#call('run', emulated, []);
+    return 'run';
+  }
+
+  /** Runs a statement on the leader. Postpones those that need no lock in SQLite, and whose errors libraries do not expect. */
+  async #runOrPostpone({ sql, statements }: ScriptPart, values: readonly RawValue[]): Promise<void> {
+    const info = statements[0]!;
+    const pragma = info.kind === 'pragma' && !this.#inTransaction ? pragmaOf(sql) : undefined;
+    const setsForeignKeys = pragma?.name === 'foreign_keys' && pragma.value !== undefined;
+    try {
+      if (setsForeignKeys && this.#handle === undefined) this.#unsentForeignKeys = sql;
+      else this.#lastCounters = await this.#call('run', sql, values);
+    } catch (error) {
+      if (setsForeignKeys && isBusyFailure(error)) this.#unsentForeignKeys = sql;
+      else if (this.#inTransaction || !this.#pendingBegin.postpone(sql, info, error)) throw error;
+    }
+  }
+
   async #run(statement: ScriptPart, values: readonly RawValue[]): Promise<RunCounters> {
+    if ((await this.#continuePendingBegin(statement)) === 'skip') return this.#lastCounters;
     const query = statement.statements[0]!.verb === 'VACUUM' ? vacuumTargetQueryOf(statement.sql) : undefined;
     if (query !== undefined) await this.#vacuumInto(query, values);
-    else if ((await this.#emulatePragma(statement)) === undefined)
-      this.#lastCounters = await this.#call('run', statement.sql, values);
+    else if ((await this.#emulatePragma(statement)) === undefined) await this.#runOrPostpone(statement, values);
     return this.#lastCounters;
   }
 
   async #rows(statement: ScriptPart, values: readonly RawValue[]): Promise<RowSet> {
-    if (statement.statements[0]!.returnsRows)
+    if (statement.statements[0]!.returnsRows) {
+      await this.#continuePendingBegin(statement);
       return (await this.#emulatePragma(statement)) ?? this.#call('rows', statement.sql, values, Infinity);
+    }
     await this.#run(statement, values);
     return NO_ROWS;
   }
@@ -130,11 +188,12 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   async cursor(statement: ScriptPart, values: readonly RawValue[]): Promise<AsyncCursor> {
-    const first = await this.#enqueue(async () =>
-      statement.statements[0]!.isRead
-        ? this.#call('iterate', statement.sql, values)
-        : { ...(await this.#rows(statement, values)), isLast: true, cursor: 0 },
-    );
+    const first = await this.#enqueue(async () => {
+      if (!statement.statements[0]!.isRead)
+        return { ...(await this.#rows(statement, values)), isLast: true, cursor: 0 };
+      await this.#continuePendingBegin(statement);
+      return this.#call('iterate', statement.sql, values);
+    });
     let { rows, isLast } = first;
     let position = 0;
     return {
@@ -154,17 +213,25 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     };
   }
 
-  exec(sql: string): Promise<void> {
+  async #runBatch(batch: ScriptPart): Promise<void> {
+    await this.#continuePendingBegin(batch);
+    await this.#call('script', batch.sql);
+  }
+
+  exec(sql: string, isEndedLater = false): Promise<void> {
     return this.#enqueue(async () => {
       const parts = joinBatchable(splitScript(sql));
+      const lastEnd = isEndedLater ? Infinity : lastTransactionEndOf(parts);
       for (const [i, part] of parts.entries()) {
         try {
-          await (part.statements.length > 1 ? this.#call('script', part.sql) : this.#run(part, []));
+          await (part.statements.length > 1 ? this.#runBatch(part) : this.#run(part, []));
+          // The script's next statement would fail, and leave open a transaction that the application expects the script to end.
+          if (part.statements[0]!.kind === 'begin' && i < lastEnd) this.#pendingBegin.reject();
         } catch (error) {
           // If a failover aborted a transaction that this script would have committed, roll back for the application.
           const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK;
           const wouldEnd = parts.slice(i + 1).some(({ statements }) => statements[0]!.kind === 'commit');
-          if (isLost && wouldEnd && this.#handle.inTransaction) await this.#call('run', 'ROLLBACK', []);
+          if (isLost && wouldEnd && this.#inTransaction) await this.#call('run', 'ROLLBACK', []);
           throw error;
         }
       }
@@ -176,6 +243,11 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   close(): Promise<void> {
-    return this.#enqueue(() => this.#call('close'));
+    return this.#enqueue(async () => {
+      if (this.#isClosed) throw closedError();
+      this.#isClosed = true;
+      connectionFinalizer.unregister(this);
+      await this.#handle?.callAsync('close');
+    });
   }
 }
