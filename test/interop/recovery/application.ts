@@ -17,6 +17,7 @@ export type Step =
 
 export type Order =
   | { readonly kind: 'open'; readonly module: string }
+  | { readonly kind: 'read' }
   | { readonly kind: 'write'; readonly texts: readonly string[] }
   | { readonly kind: 'transaction'; readonly steps: readonly Step[] }
   | { readonly kind: 'close' };

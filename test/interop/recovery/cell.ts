@@ -62,6 +62,7 @@ export class Cell {
     const thrown: Step = { kind: 'throw' };
     await this.#expectFreeLock();
     // These precede the next explicit transaction, which resets the state of some libraries.
+    assert.deepEqual(await this.application.send({ kind: 'read' }), {}, 'a query succeeds');
     await this.#expectCommit({ kind: 'write', texts: ['later 1'] });
     await this.#expectRollback({ kind: 'write', texts: ['half', 'invalid'] }, /CHECK constraint|Validation error/);
     await this.#expectRollback(transaction(insert('thrown'), thrown), /declined/);

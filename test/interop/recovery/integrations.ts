@@ -109,7 +109,8 @@ const HTTP: readonly Integration[] = [
   {
     name: 'libsql over HTTP',
     source: `import Database from 'libsql';
-      export default libraries.onBetterSqlite3(${cell(ORMS, '`libsql` 0.5')});`,
+      ${example(ORMS, 'let db = new Database(url)')}
+      export default libraries.onBetterSqlite3(() => db, transaction);`,
   },
   {
     name: '@tursodatabase/serverless over HTTP',
@@ -195,7 +196,8 @@ const HOOKED: readonly Integration[] = [
   {
     name: 'better-sqlite3 under the hook',
     source: `import Database from 'better-sqlite3';
-      export default libraries.onBetterSqlite3(new Database('app.db'));`,
+      const db = new Database('app.db');
+      export default libraries.onBetterSqlite3(() => db);`,
   },
   {
     name: 'node:sqlite under the hook',

@@ -30,6 +30,8 @@ async function execute(id, order) {
     case 'open':
       library = (await import(order.module)).default;
       return;
+    case 'read':
+      return library.read();
     case 'write':
       return library.write(order.texts);
     case 'transaction':

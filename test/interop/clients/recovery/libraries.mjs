@@ -1,9 +1,11 @@
 /**
- * One interface for all libraries. `write(texts)` inserts notes with one call outside a transaction. `transaction(work)`
- * runs the library's transaction, and passes `work` a function that inserts a note. `work` must be synchronous if `isBlocking`.
+ * One interface for all libraries. Outside a transaction, `read()` runs a query, and `write(texts)` inserts notes with one
+ * call. `transaction(work)` runs the library's transaction, and passes `work` a function that inserts a note. `work` must be
+ * synchronous if `isBlocking`.
  */
 
 const INSERT = 'INSERT INTO note (text) VALUES (?)';
+const SELECT = 'SELECT * FROM note';
 const insertAll = texts => `INSERT INTO note (text) VALUES ${texts.map(() => '(?)').join()}`;
 const rowsOf = texts => texts.map(text => ({ text }));
 
@@ -16,6 +18,7 @@ export async function onDrizzle(db, { isBlocking = false } = {}) {
   const note = await drizzleTable();
   return {
     isBlocking,
+    read: () => db.select().from(note).all(),
     write: texts => db.insert(note).values(rowsOf(texts)).run(),
     transaction: work => db.transaction(tx => work(text => tx.insert(note).values({ text }).run())),
     close: () => db.$client.close(),
@@ -23,18 +26,21 @@ export async function onDrizzle(db, { isBlocking = false } = {}) {
 }
 
 export const onKysely = db => ({
+  read: () => db.selectFrom('note').selectAll().execute(),
   write: texts => db.insertInto('note').values(rowsOf(texts)).execute(),
   transaction: work => db.transaction().execute(tx => work(text => tx.insertInto('note').values({ text }).execute())),
   close: () => db.destroy(),
 });
 
 export const onKnex = db => ({
+  read: () => db('note').select(),
   write: texts => db('note').insert(rowsOf(texts)),
   transaction: work => db.transaction(tx => work(text => tx('note').insert({ text }))),
   close: () => db.destroy(),
 });
 
 export const onPrisma = prisma => ({
+  read: () => prisma.note.findMany(),
   write: texts => prisma.$executeRawUnsafe(insertAll(texts), ...texts),
   transaction: work =>
     prisma.$transaction(tx => work(text => tx.note.create({ data: { text } })), { maxWait: 30_000, timeout: 30_000 }),
@@ -49,6 +55,7 @@ export const mikroOrmEntities = EntitySchema => [
 ];
 
 export const onMikroOrm = orm => ({
+  read: () => orm.em.fork().findAll('Note'),
   write: texts => orm.em.fork().insertMany('Note', rowsOf(texts)),
   transaction: work => orm.em.fork().transactional(em => work(text => em.insert('Note', { text }))),
   close: () => orm.close(),
@@ -62,6 +69,7 @@ export const typeOrmEntities = EntitySchema => [
 ];
 
 export const onTypeOrm = source => ({
+  read: () => source.manager.find('note'),
   // One statement for each row, in a transaction that TypeORM begins unless it believes that one is open.
   write: texts => source.manager.save('note', rowsOf(texts)),
   transaction: work => source.transaction(manager => work(text => manager.save('note', { text }))),
@@ -71,6 +79,7 @@ export const onTypeOrm = source => ({
 export function onSequelize(db) {
   const Note = db.define('note', { text: 'TEXT' }, { tableName: 'note', timestamps: false });
   return {
+    read: () => Note.findAll(),
     async write(texts) {
       // Sequelize turns foreign keys on only once for each connection, and does not wait for the result.
       const { foreign_keys: isOn } = await db.query('PRAGMA foreign_keys', { type: 'SELECT', plain: true });
@@ -83,6 +92,7 @@ export function onSequelize(db) {
 }
 
 export const onLibsqlClient = client => ({
+  read: () => client.execute(SELECT),
   write: texts => client.execute({ sql: insertAll(texts), args: texts }),
   async transaction(work) {
     const tx = await client.transaction('write');
@@ -97,21 +107,24 @@ export const onLibsqlClient = client => ({
 });
 
 export const onServerless = db => ({
+  read: async () => (await db.prepare(SELECT)).all(),
   write: async texts => (await db.prepare(insertAll(texts))).run(texts),
   transaction: work => db.transaction(() => work(async text => (await db.prepare(INSERT)).run([text])))(),
   close: () => db.close(),
 });
 
-/** Also for `libsql`, which has the same API. */
-export const onBetterSqlite3 = db => ({
+/** Also for `libsql`, whose connection the application may replace. */
+export const onBetterSqlite3 = (getDb, transaction = work => getDb().transaction(work)()) => ({
   isBlocking: true,
-  write: texts => db.prepare(insertAll(texts)).run(texts),
-  transaction: work => db.transaction(() => work(text => db.prepare(INSERT).run([text])))(),
-  close: () => db.close(),
+  read: () => getDb().prepare(SELECT).all(),
+  write: texts => getDb().prepare(insertAll(texts)).run(texts),
+  transaction: work => transaction(() => work(text => getDb().prepare(INSERT).run([text]))),
+  close: () => getDb().close(),
 });
 
 export const onNodeSqlite = db => ({
   isBlocking: true,
+  read: () => db.prepare(SELECT).all(),
   write: texts => db.prepare(insertAll(texts)).run(...texts),
   transaction(work) {
     db.exec('BEGIN');
