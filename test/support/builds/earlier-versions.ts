@@ -54,7 +54,8 @@ export function releasesSince(version: Release['version']): readonly Release[] {
 
 /** The last commit without client permissions. */
 const WITHOUT_RIGHTS = 'cb29a02';
-const CONSOLE_SCRIPT = 'scripts/console.ts';
+/** The steps after the compiler: since 0.5.0 the web console, and since 1.0.0-rc.2 the bundle, which reads the CommonJS entry points. */
+const BUILD_SCRIPTS = ['console', 'require', 'bundle'];
 /** Inside the checkout, so that a release finds its optional peer dependencies in the checkout's `node_modules`. */
 const COMPILED = path.join(ROOT, 'dist/earlier-versions');
 /** Increment this when the contents of a build change, so that cached builds are not reused. */
@@ -70,7 +71,7 @@ export const version010 = (): string | undefined => versionAt(releaseOf('0.1.0')
 export const versionWithoutRights = (): string | undefined => versionAt(WITHOUT_RIGHTS);
 
 /** Returns the directory of a compiled release, including its documentation. */
-export function releaseFolder({ version, commit }: Release): string {
+export function releaseFolder({ version, commit }: { readonly version: string; readonly commit: string }): string {
   const folder = versionAt(commit);
   if (folder !== undefined) return folder;
   throw new Error(`this copy of the repository lacks commit ${commit}, version ${version}: run git fetch --unshallow`);
@@ -112,6 +113,8 @@ function versionAt(commit: string): string | undefined {
 }
 
 function compile(folder: string): void {
+  const hasScript = (name: string): boolean => existsSync(path.join(folder, `scripts/${name}.ts`));
+  const scripts = hasScript('bundle') ? BUILD_SCRIPTS : ['console'].filter(hasScript);
   const project = path.join(folder, 'tsconfig.src.json');
   const compilerOptions = {
     declaration: false,
@@ -125,15 +128,13 @@ function compile(folder: string): void {
     JSON.stringify({
       extends: './tsconfig.json',
       compilerOptions,
-      include: ['src', CONSOLE_SCRIPT],
+      include: ['src', ...scripts.map(name => `scripts/${name}.ts`)],
       exclude: ['src/**/*.test.*'],
     }),
   );
   const compiler = path.join(ROOT, 'node_modules/typescript/bin/tsc');
   execFileSync(process.execPath, [compiler, '-p', project, '--noCheck'], { cwd: folder });
-  // Since 0.5.0, the build bundles the web console.
-  if (!existsSync(path.join(folder, CONSOLE_SCRIPT))) return;
-  execFileSync(process.execPath, ['dist/scripts/console.js'], { cwd: folder });
+  for (const name of scripts) execFileSync(process.execPath, [`dist/scripts/${name}.js`], { cwd: folder });
 }
 
 /**
