@@ -157,7 +157,6 @@ export class Client extends Executor implements AsyncDisposable {
       onStatementEnd: this.#dispatcher.onStatementEnd,
       tracer: this.#pool.tracer,
       finalize: plan => this.finalize(plan),
-      onAttemptStart: session => this.#pool.functionStarted(session),
       onAttemptEnd: (session, startMs, failure) => {
         if (session !== undefined) {
           this.#replica?.recordWrite(session, failure === undefined);

@@ -106,7 +106,7 @@ export interface QueryResult<R = Row> extends ExecResult {
 export interface PoolOptions {
   /** The number of connections kept open while idle. Default 0. */
   readonly minConnections?: number | undefined;
-  /** The maximum number of connections. Writes leave one of them free for reads. Default 16. Writes then do not count against the reads' 16, so the pool can grow to 32. */
+  /** The size of the pool. Unless it is 1, a full pool opens up to four extra connections, so that single statements do not wait for transactions. Default 16, and reads then have another 16. */
   readonly maxConnections?: number | undefined;
   /** Whether the connections share one socket, if the leader supports that. Default true. */
   readonly multiplex?: boolean | undefined;

@@ -213,7 +213,7 @@ test('aborting interrupts the first statement, which is pipelined after BEGIN', 
 
 for (const [limit, options, connections] of [
   ['the default limit', {}, 21],
-  ['an explicit limit', { maxConnections: 3 }, 3],
+  ['an explicit limit', { maxConnections: 3 }, 4],
 ] as const) {
   test(`a read does not wait behind transactions that queue for the lock, with ${limit}`, async () => {
     await using client = await node.connect('concurrent.db', options);
@@ -273,14 +273,18 @@ test('calls wait behind a long transaction if the node allows fewer connections 
   await queued;
 });
 
-test('a transaction takes the last connection instead of timing out beside it', async () => {
-  await using client = await node.connect('concurrent.db', { maxConnections: 2, acquireTimeoutMs: 1000 });
-  let queued!: Promise<string>;
+test('transactions leave a connection for reads if the node allows no more than maxConnections', async t => {
+  const address = `127.0.0.1:${await freePort()}`;
+  await using _limited = await Node.start({ address, directory: temporaryDirectory(t), maxConnections: 4 });
+  await using client = await connect({ servers: [address], database: 'limited.db', maxConnections: 4 });
+  let queued!: Promise<unknown>;
   await client.transaction(async () => {
-    queued = client.transaction(async () => 'committed');
-    await until(() => client.pool.busy === 2, 'both connections are in use');
+    queued = Promise.all(Array.from({ length: 20 }, () => client.transaction(async () => {})));
+    await until(() => client.pool.busy + client.pool.idle === 4, 'the node accepts no more connections');
+    assert.equal(client.pool.busy, 3);
+    await client.query('SELECT 1');
   });
-  assert.equal(await queued, 'committed');
+  await queued;
 });
 
 test('a lone optimistic transaction reuses the ids that it has deleted, as SQLite does', async () => {

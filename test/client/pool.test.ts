@@ -40,7 +40,7 @@ test('the pool enforces its minimum and maximum size and its acquire timeout', a
   );
   await until(() => db.pool.busy === 3, 'three are busy');
   const error = await servers.run(
-    rejects(db.exec('DELETE FROM t'), { code: 'TIMEOUT', committed: false, message: /3 are in use/ }),
+    rejects(db.query('SELECT 2').then(), { code: 'TIMEOUT', message: /3 are in use \(3 reads\)/ }),
   );
   assert.match(error.hint!, /maxConnections/);
   assert.equal(count(a, 'open'), 3);

@@ -30,9 +30,7 @@ for (const [name, write] of Object.entries(WRITES)) {
     LockWorld.run(async (world, operator) => {
       for (const maxConnections of [2, 3]) {
         await using db = await world.client({ maxConnections, lockTimeoutMs: 5000 });
-        // At a limit of 2, nothing shows whether the holder is awaiting a transaction that begins without the lock.
-        const isAmbiguous = maxConnections === 2 && (name === 'deferred' || name === 'concurrent');
-        for (const holder of isAmbiguous ? [operator] : [operator, db])
+        for (const holder of [operator, db])
           assert.deepEqual(await world.behindLock(holder, 800, () => times(4, () => write(db)), db), []);
       }
     }));
@@ -78,16 +76,16 @@ test('a script is not resent after SQLITE_BUSY', () =>
     assert.equal(error?.sqliteName, 'SQLITE_BUSY');
   }));
 
-test('reserve() can take the whole pool, and busyTimeoutMs does not extend a wait without writers', () =>
+test('reserve() can take maxConnections, and busyTimeoutMs does not extend a wait without writers', () =>
   LockWorld.run(async world => {
     await using db = await world.client({ ...PATIENT, maxConnections: 2 });
     await using _first = await db.reserve();
     await db.exec(INSERT, [], { timeoutMs: PROMPT_MS });
     await using _second = await db.reserve({ timeoutMs: PROMPT_MS });
-    await assert.rejects(db.exec(INSERT), { message: /within 10000 ms/, hint: /open stream/ });
+    await assert.rejects(db.reserve(), { message: /within 10000 ms.*2 reserved connections/, hint: /open stream/ });
   }));
 
-test('a transaction without the lock can await writes on the last connection', () =>
+test('a transaction without the lock can await writes', () =>
   LockWorld.run(async world => {
     await using db = await world.client({ maxConnections: 2 });
     async function writeOutside(): Promise<void> {
@@ -175,11 +173,8 @@ test('a transaction without the lock gets a prompt response to the writes that i
   LockWorld.run(async world => {
     await using db = await world.client({ maxConnections: 2 });
     for (const mode of ['deferred', 'concurrent', 'lazy'] as const) {
-      for (const [name, write] of Object.entries(WRITES)) {
-        // These could also be peers, which would leave no connection for the reads that both may await.
-        const timeoutMs = PROMPT_MS + (name === 'deferred' || name === 'concurrent' ? 200 : 0);
-        await db.transaction(async () => write(db), { mode, timeoutMs });
-      }
+      for (const write of Object.values(WRITES))
+        await db.transaction(async () => write(db), { mode, timeoutMs: PROMPT_MS });
     }
   }));
 
@@ -207,10 +202,4 @@ test('a reserved connection that has written only a temporary table can await a 
     await db.exec(INSERT, [], { timeoutMs: PROMPT_MS });
     await connection.exec('INSERT INTO scratch VALUES (1)');
     await db.exec(INSERT, [], { timeoutMs: PROMPT_MS });
-  }));
-
-test('the only waiting write takes the last connection instead of timing out beside it', () =>
-  LockWorld.run(async (world, operator) => {
-    await using db = await world.client({ maxConnections: 2, acquireTimeoutMs: 1000 });
-    assert.deepEqual(await world.behindLock(operator, 3000, () => times(2, () => db.exec(INSERT))), []);
   }));

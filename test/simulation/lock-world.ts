@@ -1,4 +1,4 @@
-/** One simulated node with a table `t`, for tests of a client's pool beside the write lock. */
+/** A simulated cluster with a table `t`, by default of one node, for tests of a client's pool beside the write lock. */
 
 import { Client } from '../../src/client/client.ts';
 import type { ConnectOptions, DqliteError } from '../../src/client/index.ts';
@@ -11,10 +11,11 @@ export class LockWorld extends ClusterWorld {
   static async run(
     scenario: (world: LockWorld, operator: Client) => Promise<void>,
     lockTimeouts?: ClusterWorldOptions['lockTimeouts'],
+    { seed = 1, nodes = 1 }: { seed?: number; nodes?: number } = {},
   ): Promise<void> {
     const storage = { snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20, fileLatencyMs: () => 2 };
     const world = new LockWorld(
-      { seed: 1, nodes: 1, hasDefaultTimes: true, lockTimeouts, latencyMs: () => 0.5, ...storage },
+      { seed, nodes, hasDefaultTimes: true, lockTimeouts, latencyMs: () => 0.5, ...storage },
       () => {},
     );
     async function live(): Promise<void> {

@@ -1,89 +1,113 @@
-/** Decides which call gets a pool's next connection, and keeps one for reads while writes wait (design rules, "Pool admission"). */
+/** Decides which call gets a pool's next connection, from the number of connections in each use (design rules, "Pool admission"). */
 
 import { Queue } from '../../base/lib/queue.ts';
 import type { PooledSession } from './pooled-session.ts';
 
 /**
- * `write` is a statement or transaction that needs the write lock. `snapshot` is a transaction that begins without the lock, and
- * may never ask for it. `reserve` is `Client.reserve`.
+ * `read` and `write` are single calls, which end without the application's help. The others are *holders*, which keep their
+ * connection while the application runs, and may await other calls. `locked` is a transaction or row loop that begins with
+ * the write lock, and `snapshot` a transaction that begins without it. `stream` is a row loop that only reads.
  */
-export type ConnectionUse = 'read' | 'write' | 'snapshot' | 'reserve';
+export type ConnectionUse = 'read' | 'write' | 'locked' | 'snapshot' | 'reserve' | 'stream';
+
+export type UseCounts = Record<ConnectionUse, number>;
+
+const HOLDER_USES: readonly ConnectionUse[] = ['locked', 'snapshot', 'reserve', 'stream'];
+const USES: readonly ConnectionUse[] = ['read', 'write', ...HOLDER_USES];
+
+export interface AdmissionLimits {
+  readonly maxConnections: number;
+  /** Whether `maxConnections` applies to reads and to other calls separately. */
+  readonly isDefault: boolean;
+  /** The number of connections that the pool must never exceed, or Infinity. */
+  readonly ceiling: number;
+  /** Whether the pool is sure to get this many connections. Writes and transactions leave one of those for reads. */
+  readonly isAssured: (count: number) => boolean;
+}
 
 interface Waiting {
   readonly sequence: number;
   readonly use: ConnectionUse;
 }
 
-/** A connection that is lent to a call other than a read. */
-interface Loan {
-  readonly use: ConnectionUse;
-  /** When the transaction's function started, or Infinity. */
-  startMs: number;
-  /** The sequence number of the latest call before that. */
-  sequenceAtStart: number;
-  /** Whether the borrower may keep the connection for long, or await any call of this pool. */
-  isLongLived: boolean;
-  bytesAtLastCheck: number;
-  /** The time of the latest check at which the borrower was not idle. */
-  activeMs: number;
+/** Whether one more call fits. A use that holders are more likely to await may exceed the limit further. */
+function fits(use: ConnectionUse, inUse: UseCounts, limit: number): boolean {
+  if (inUse[use] >= limit) return false;
+  const { read, write, locked, snapshot, reserve, stream } = inUse;
+  // The first single read and the first single write have spare connections.
+  const counted = Math.max(0, read - 1) + Math.max(0, write - 1) + locked + snapshot + reserve + stream;
+  switch (use) {
+    case 'read':
+    case 'write':
+      return inUse[use] === 0 || counted < limit;
+    case 'locked':
+      // The first ranks with snapshots, so that a backlog of other holders cannot starve it.
+      return counted < (locked === 0 ? limit + 1 : limit);
+    case 'snapshot':
+      return counted < limit + 1;
+    case 'reserve':
+    case 'stream':
+      // Together they must not keep the count above the limit, which would starve transactions.
+      return counted < limit + 2 && reserve + stream <= limit;
+  }
 }
 
-const USES: readonly ConnectionUse[] = ['write', 'snapshot', 'reserve', 'read'];
-/** After this time, a transaction may be awaiting a call that was made before it began. */
-const LONG_LIVED_MS = 200;
-/** How long an idle lock holder keeps the last connection for reads, if the waiting transactions seem to be unrelated to it. */
-const PEER_WAIT_MS = 1000;
-
 export class Admission<Waiter extends Waiting> {
-  readonly #maxConnections: number;
-  readonly #isLimitExplicit: boolean;
+  readonly #limits: AdmissionLimits;
   readonly #waiters: Readonly<Record<ConnectionUse, Queue<Waiter>>> = {
     read: new Queue(),
     write: new Queue(),
+    locked: new Queue(),
     snapshot: new Queue(),
     reserve: new Queue(),
+    stream: new Queue(),
   };
-  /** The waiting call that gets the last connection, because a borrower may be awaiting it. */
-  #awaited: Waiter | undefined = undefined;
-  readonly #loans = new Map<PooledSession, Loan>();
-  /** The connections of open read streams, which last as long as the application wants. */
-  readonly #streams = new Set<PooledSession>();
+  #waitingCount = 0;
+  readonly #loans = new Map<PooledSession, ConnectionUse>();
+  readonly #inUse: UseCounts = { read: 0, write: 0, locked: 0, snapshot: 0, reserve: 0, stream: 0 };
 
-  /** Writes leave the last connection of an explicit limit free. Beside writes, reads may exceed the default limit. */
-  constructor(maxConnections: number, isLimitExplicit: boolean) {
-    this.#maxConnections = maxConnections;
-    this.#isLimitExplicit = isLimitExplicit;
+  constructor(limits: AdmissionLimits) {
+    this.#limits = limits;
   }
 
-  /** The number of connections that the pool may have now. */
-  get capacity(): number {
-    const max = this.#maxConnections;
-    if (this.#isLimitExplicit || this.#loans.size === 0) return max;
-    return Math.min(2 * max, this.#loans.size + Math.max(max, this.#streams.size + 1));
+  get inUse(): Readonly<UseCounts> {
+    return this.#inUse;
   }
 
+  /** Whether a call may take a connection now. */
   admits(use: ConnectionUse): boolean {
-    return this.#roomFor(use) > 0;
+    return this.hasRoomFor(use) && !this.#leavesNoneForReads(use, this.#inUse);
   }
 
-  #roomFor(use: ConnectionUse): number {
-    if (use === 'read') return Infinity;
-    const used = this.#loans.size + (this.#isLimitExplicit ? this.#streams.size : 0);
-    const room = Math.max(0, this.#maxConnections - used);
-    if (use === 'reserve' || !this.#isLimitExplicit || room === 0) return room;
-    if (room > 1) return room - 1;
-    return this.#hasLoan((session, { isLongLived }) => !isLongLived || session.mayUseLock) ? 0 : 1;
+  /** Like `admits`, but the call may take the connection that is kept for reads. */
+  hasRoomFor(use: ConnectionUse): boolean {
+    return this.#loans.size < this.#limits.ceiling && this.#fits(use, this.#inUse);
   }
 
-  #hasLoan(matches: (session: PooledSession, loan: Loan) => boolean): boolean {
-    for (const [session, loan] of this.#loans) if (matches(session, loan)) return true;
+  #fits(use: ConnectionUse, inUse: UseCounts): boolean {
+    const { maxConnections, isDefault } = this.#limits;
+    if (!isDefault) return fits(use, inUse, maxConnections);
+    if (!fits(use, inUse, 2 * maxConnections)) return false;
+    if (use === 'stream') return true;
+    if (use === 'read') return inUse.read < maxConnections;
+    return fits(use, { ...inUse, read: 0, stream: 0 }, maxConnections);
+  }
+
+  /** Whether a write or transaction would take the last assured connection, and might then wait for the lock or await a read. */
+  #leavesNoneForReads(use: ConnectionUse, { write, locked, snapshot, reserve, stream }: UseCounts): boolean {
+    if (use === 'read' || use === 'reserve' || use === 'stream') return false;
+    if (this.#limits.isAssured(write + locked + snapshot + reserve + stream + 2)) return false;
+    return write + locked > 0 || (use !== 'write' && snapshot > 0) || this.#hasLoan(session => session.mayUseLock);
+  }
+
+  #hasLoan(matches: (session: PooledSession) => boolean): boolean {
+    for (const session of this.#loans.keys()) if (matches(session)) return true;
     return false;
   }
 
   /** Whether a call has to wait for connections of which at least one holds the write lock or waits for it. */
   isBehindWriters(use: ConnectionUse, isNodeFull = false): boolean {
-    const isFull = use === 'read' ? this.#loans.size + this.#streams.size >= this.capacity : !this.admits(use);
-    return (isFull || isNodeFull) && this.#hasLoan(session => session.mayUseLock);
+    return (isNodeFull || !this.admits(use)) && this.#hasLoan(session => session.mayUseLock);
   }
 
   /** Whether a write is waiting for the server. */
@@ -91,113 +115,102 @@ export class Admission<Waiter extends Waiting> {
     return this.#hasLoan(session => session.isWriting);
   }
 
-  /** The number of writes and transactions that wait although a connection may be left, which is kept for reads. */
-  get heldBackCount(): number {
-    if (!this.#isLimitExplicit || this.#maxConnections === 1 || this.#roomFor('reserve') !== 1) return 0;
-    return this.#waiters.write.length + this.#waiters.snapshot.length;
-  }
-
-  /** Admits a call that the borrowers may be awaiting, if they have been idle since the last check. */
-  checkForStall(nowMs: number): void {
-    const idle: Loan[] = [];
-    let holder: Loan | undefined;
-    for (const [session, loan] of this.#loans) {
-      const { receivedBytes } = session.connection;
-      const isIdle = !session.awaitsServer && receivedBytes === loan.bytesAtLastCheck;
-      if (isIdle) idle.push(loan);
-      else loan.activeMs = nowMs;
-      if (isIdle && session.mayUseLock) holder = loan;
-      loan.bytesAtLastCheck = receivedBytes;
-      loan.isLongLived ||= nowMs - loan.startMs >= LONG_LIVED_MS;
-    }
-    this.#awaited = undefined;
-    if (holder === undefined && idle.length === this.#loans.size) this.#awaited = this.#awaitedBy(idle, 'write');
-    if (holder !== undefined && (!this.#hasPeersBehind(holder) || nowMs - holder.activeMs >= PEER_WAIT_MS))
-      this.#awaited = this.#awaitedBy([holder], 'snapshot');
-  }
-
-  /** Whether several transactions wait beside others of their kind. The next of them would probably wait for the lock too. */
-  #hasPeersBehind(holder: Loan): boolean {
-    return this.#waiters.snapshot.length > 1 && this.#hasLoan((_, loan) => loan !== holder && loan.use === 'snapshot');
-  }
-
-  /** Prefers the first call since the borrowers' functions started, because older calls are more likely to be their peers. */
-  #awaitedBy(borrowers: readonly Loan[], use: ConnectionUse): Waiter | undefined {
-    const queue = this.#waiters[use];
-    const sequence = Math.max(...borrowers.map(loan => loan.sequenceAtStart));
-    let position = queue.length;
-    while (position > 0 && queue.at(position - 1)!.sequence > sequence) position--;
-    return queue.at(position) ?? (borrowers.every(loan => loan.isLongLived) ? queue.peek() : undefined);
-  }
-
   lent(session: PooledSession, use: ConnectionUse): void {
-    if (use === 'read') return;
-    this.#loans.set(session, {
-      use,
-      startMs: Infinity,
-      sequenceAtStart: Infinity,
-      isLongLived: use === 'reserve',
-      bytesAtLastCheck: 0,
-      activeMs: 0,
-    });
-  }
-
-  /** Records that a transaction's function starts. `sequence` is that of the latest call so far. */
-  functionStarted(session: PooledSession, sequence: number, nowMs: number): void {
-    Object.assign(this.#loans.get(session)!, { startMs: nowMs, sequenceAtStart: sequence, isLongLived: false });
-  }
-
-  streamOpened(session: PooledSession): void {
-    if (!this.#loans.has(session)) this.#streams.add(session);
+    this.#loans.set(session, use);
+    this.#inUse[use]++;
   }
 
   returned(session: PooledSession): void {
-    this.#streams.delete(session);
+    const use = this.#loans.get(session);
+    if (use === undefined) return;
     this.#loans.delete(session);
+    this.#inUse[use]--;
+  }
+
+  /** Whether a call of this use can be waiting for a connection that a holder has. */
+  mayWaitForHolders(use: ConnectionUse): boolean {
+    return HOLDER_USES.includes(use) || this.#inUse[use] === 0;
+  }
+
+  hasHolder(matches: (session: PooledSession) => boolean): boolean {
+    for (const [session, use] of this.#loans) if (HOLDER_USES.includes(use) && matches(session)) return true;
+    return false;
+  }
+
+  *removeHolders(): Generator<Waiter> {
+    for (const use of HOLDER_USES) yield* this.#removeFrom(use, Infinity);
   }
 
   add(waiter: Waiter): void {
     this.#waiters[waiter.use].push(waiter);
+    this.#waitingCount++;
   }
 
   /** Returns false if the call is not waiting. */
   remove(waiter: Waiter): boolean {
-    if (waiter === this.#awaited) this.#awaited = undefined;
     const queue = this.#waiters[waiter.use];
-    return queue.peek() === waiter ? queue.shift() !== undefined : queue.remove(waiter);
+    const wasWaiting = queue.peek() === waiter ? queue.shift() !== undefined : queue.remove(waiter);
+    if (wasWaiting) this.#waitingCount--;
+    return wasWaiting;
   }
 
   /** Removes the calls up to this sequence number. */
   *removeThrough(sequence: number): Generator<Waiter> {
-    for (const queue of Object.values(this.#waiters)) {
-      for (let first = queue.peek(); first !== undefined && first.sequence <= sequence; first = queue.peek()) {
-        this.remove(first);
-        yield first;
-      }
+    for (const use of USES) yield* this.#removeFrom(use, sequence);
+  }
+
+  *#removeFrom(use: ConnectionUse, sequence: number): Generator<Waiter> {
+    const queue = this.#waiters[use];
+    for (let first = queue.peek(); first !== undefined && first.sequence <= sequence; first = queue.peek()) {
+      this.remove(first);
+      yield first;
     }
   }
 
   /** The call that has waited longest among those that may take a connection now. */
   get next(): Waiter | undefined {
-    if (this.#awaited !== undefined && this.admits('reserve')) return this.#awaited;
+    return this.#oldest(use => this.admits(use));
+  }
+
+  /** The call that has waited longest among the single reads, and the calls that they may be keeping from a connection. */
+  get nextBesideReads(): Waiter | undefined {
+    const isFull = this.#loans.size >= this.#limits.ceiling;
+    return this.#oldest(use => use === 'read' || isFull || this.admits(use));
+  }
+
+  #oldest(isEligible: (use: ConnectionUse) => boolean): Waiter | undefined {
+    if (this.#waitingCount === 0) return undefined;
     let oldest: Waiter | undefined;
     for (const use of USES) {
       const first = this.#waiters[use].peek();
-      if (first !== undefined && first.sequence < (oldest?.sequence ?? Infinity) && this.admits(use)) oldest = first;
+      if (first !== undefined && first.sequence < (oldest?.sequence ?? Infinity) && isEligible(use)) oldest = first;
     }
     return oldest;
   }
 
   get waitingCount(): number {
-    const { read, write, snapshot, reserve } = this.#waiters;
-    return read.length + write.length + snapshot.length + reserve.length;
+    return this.#waitingCount;
   }
 
-  /** The number of waiting calls that may take a connection now. */
-  get admittedCount(): number {
-    const { read, write, snapshot, reserve } = this.#waiters;
-    const room = Math.max(this.#roomFor('write'), this.#awaited === undefined ? 0 : 1);
-    const unreserved = Math.min(room, write.length + snapshot.length);
-    return read.length + Math.min(this.#roomFor('reserve'), reserve.length + unreserved);
+  /**
+   * The number of connections that the running calls use, and that the waiting calls could use now. With `canAssureMore`, opening
+   * a connection makes it assured, so the result includes the one that a write or transaction must leave for reads.
+   */
+  wantedCount(canAssureMore: boolean): number {
+    let count = this.#loans.size;
+    if (this.#waitingCount === 0) return count;
+    const inUse = { ...this.#inUse };
+    let needsOneForReads = false;
+    for (const use of USES) {
+      for (let left = this.#waiters[use].length; left > 0 && this.#fits(use, inUse); left--) {
+        const isHeldBack = this.#leavesNoneForReads(use, inUse);
+        if (isHeldBack && !canAssureMore) break;
+        needsOneForReads ||= isHeldBack;
+        inUse[use]++;
+        count++;
+      }
+    }
+    if (needsOneForReads && inUse.read === 0) count++;
+    return Math.min(count, this.#limits.ceiling);
   }
 }

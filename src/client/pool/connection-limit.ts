@@ -3,6 +3,7 @@
 export interface LimitedPool {
   /** The number of the pool's connections, including those being opened. */
   readonly size: number;
+  readonly idleCount: number;
   readonly needsConnection: boolean;
   grow(): void;
   /** Closes the pool's oldest idle connection. Returns false if there is none. */
@@ -18,6 +19,13 @@ export class ConnectionLimit {
 
   constructor(max: number) {
     this.max = max;
+  }
+
+  /** The number of connections that a pool could get now: the free slots, and those of idle connections. */
+  get availableCount(): number {
+    let count = this.max - this.#openCount;
+    for (const pool of this.#idlePools) count += pool.idleCount;
+    return count;
   }
 
   /** Reserves a slot for a new connection. If none is free, returns false and calls the pool's `grow` when one is. */

@@ -5,7 +5,7 @@ import { sleep, waitAtMost } from '../../base/host/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
+import { DqliteError, isError } from '../../base/lib/errors.ts';
 import type { ClientSettings } from '../options.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';
@@ -14,7 +14,7 @@ import { CallTracer } from '../tracing/traces.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { EventLoopMonitor } from '../transport/event-loop.ts';
-import { withOutcome } from '../transport/failure.ts';
+import { isBusy, withOutcome } from '../transport/failure.ts';
 import { isAtConnectionLimit, type ServerFinder } from '../transport/leader.ts';
 import { Admission, type ConnectionUse } from './admission.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
@@ -23,6 +23,7 @@ import { SharedSocket, type Connector } from './shared-socket.ts';
 import { ReadSharing } from './sharing.ts';
 import { SocketProber } from './socket-prober.ts';
 import { WaitBudget } from './wait-budget.ts';
+import { deadlockError, fullPoolError, noResponseError, totalLimitError, writeQueueError } from './wait-errors.ts';
 
 type PoolSettings = ClientSettings &
   PooledSessionOptions & {
@@ -60,8 +61,8 @@ interface Waiter {
 const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 /** Connections opened within this interval share one request for the member list. */
 const MEMBER_LIST_MAX_AGE_MS = 100;
-/** While the pool holds back calls, it checks at this interval whether a transaction may be awaiting one of them. */
-const STALL_CHECK_MS = 5;
+/** A lock holder that is idle for less does not suggest a deadlock, because short lock timeouts make SQLITE_BUSY routine. */
+const IDLE_LOCK_HOLDER_MS = 2000;
 
 export class Pool implements LimitedPool {
   #settings: PoolSettings;
@@ -78,8 +79,6 @@ export class Pool implements LimitedPool {
   readonly #eventLoop: EventLoopMonitor;
   readonly #admission: Admission<Waiter>;
   #lastWaiterSequence = 0;
-  /** `#lastWaiterSequence` when a wait for a connection last expired. */
-  #sequenceAtLastTimeout = 0;
   #openingCount = 0;
   /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
   #activeCalls = 0;
@@ -88,7 +87,6 @@ export class Pool implements LimitedPool {
   #closing: Promise<void> | undefined = undefined;
   #onDrained: (() => void) | undefined = undefined;
   #healthCheckTimer: Timer | undefined = undefined;
-  #hasStallTimer = false;
   /** Unresponsive servers for which the pool is looking for a replacement leader. */
   readonly #unresponsiveServers = new Set<string>();
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
@@ -101,11 +99,27 @@ export class Pool implements LimitedPool {
     this.#eventLoop = new EventLoopMonitor(settings.host.clock);
     this.#finder = finder;
     const { maxConnections, isLimitExplicit, limit } = settings;
-    const isTotalLimit = limit !== undefined && limit.max <= maxConnections;
-    this.#admission = isTotalLimit ? new Admission(limit.max, true) : new Admission(maxConnections, isLimitExplicit);
+    const ceiling = maxConnections === 1 ? 1 : (limit?.max ?? Infinity);
+    this.#admission = new Admission({
+      maxConnections,
+      isDefault: !isLimitExplicit,
+      ceiling,
+      isAssured: count => count <= ceiling && this.#isAssured(count),
+    });
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
     this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
     this.tracer = new CallTracer(settings.database, () => finder.leader, !settings.doubleQuotedStrings);
+  }
+
+  /** Whether the pool can count on this many connections. The node or the total limit can refuse those beyond `maxConnections`. */
+  #isAssured(count: number): boolean {
+    const { maxConnections, isLimitExplicit, limit } = this.#settings;
+    if (!isLimitExplicit || count <= maxConnections) return true;
+    return count <= (limit === undefined ? this.#sessions.size : this.size - this.idleCount + limit.availableCount);
+  }
+
+  get idleCount(): number {
+    return this.#idleSessions.length;
   }
 
   get state(): PoolState {
@@ -125,6 +139,9 @@ export class Pool implements LimitedPool {
     this.#activeCalls++;
     try {
       return await call();
+    } catch (error) {
+      this.#checkLockTimeout(error);
+      throw error;
     } finally {
       this.#activeCalls--;
       this.#notifyIfDrained();
@@ -133,30 +150,23 @@ export class Pool implements LimitedPool {
 
   takeIdle(use: ConnectionUse): PooledSession | undefined {
     const session = this.#admission.admits(use) ? this.#idleSessions.pop() : undefined;
-    if (session !== undefined) this.#admission.lent(session, use);
+    if (session !== undefined) this.#lend(session, use);
     return session;
+  }
+
+  #lend(session: PooledSession, use: ConnectionUse): void {
+    session.lastActiveMs = this.#settings.host.clock.monotonicMs();
+    this.#admission.lent(session, use);
   }
 
   /** Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already waiting. */
   takeShared(): PooledSession | undefined {
-    if (this.#admission.admittedCount > 0) return undefined;
+    if (this.#admission.nextBesideReads !== undefined) return undefined;
     const shared = this.#readSharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
     if (shared !== undefined || this.#idleSessions.at(-1)?.canShareReads !== true) return shared;
-    const session = this.#idleSessions.pop()!;
-    this.#readSharing.startSharing(session);
+    const session = this.takeIdle('read');
+    if (session !== undefined) this.#readSharing.startSharing(session);
     return session;
-  }
-
-  /** Records that a borrowed connection serves a stream, so that other reads cannot count on it. */
-  streamOpened(session: PooledSession): void {
-    if (session.sharedCallCount > 0) return;
-    this.#admission.streamOpened(session);
-    this.grow();
-  }
-
-  /** Records that a transaction's function is about to run on a borrowed connection, and may await other calls. */
-  functionStarted(session: PooledSession): void {
-    this.#admission.functionStarted(session, this.#lastWaiterSequence, this.#settings.host.clock.monotonicMs());
   }
 
   createWaitBudget(): WaitBudget {
@@ -206,14 +216,10 @@ export class Pool implements LimitedPool {
         if (admission.remove(waiter)) waiter.reject(error);
       };
       const expire = (): void => {
-        // The last connection could not save several writes, so it then stays with the reads.
-        const isAlone = admission.heldBackCount === 1 && this.#sequenceAtLastTimeout < waiter.sequence;
-        this.#sequenceAtLastTimeout = this.#lastWaiterSequence;
-        if (!isAlone && admission.hasPendingWrite && admission.isBehindWriters(use))
-          return leave(eventLoop.explain(this.#writeQueueError(budget)));
-        if (admission.admits(use) || !admission.admits('reserve'))
-          return leave(eventLoop.explain(this.#timeoutError(budget)));
-        // Take the connection that was kept for reads, instead of failing beside it.
+        if (!this.#mayTakeLastConnection(use)) {
+          leave(eventLoop.explain(this.#timeoutError(use, budget)));
+          return this.#checkWaitTimeout(use);
+        }
         admission.remove(waiter);
         end();
         const { host, connectTimeoutMs } = this.#settings;
@@ -225,35 +231,52 @@ export class Pool implements LimitedPool {
     });
   }
 
-  #writeQueueError({ refundedMs }: WaitBudget): DqliteError {
-    const { acquireTimeoutMs, isAcquireTimeoutExplicit } = this.#settings;
-    const options = isAcquireTimeoutExplicit ? 'acquireTimeoutMs and busyTimeoutMs' : 'busyTimeoutMs';
-    const message = `no connection became available within ${Math.round(acquireTimeoutMs + refundedMs)} ms: ${this.state.busy} are in use`;
-    return new DqliteError('TIMEOUT', message, {
-      hint: `earlier writes are still running or waiting for the write lock: raise ${options} to outlast a long write`,
-      committed: false,
-    });
+  /** Whether a call whose wait has expired takes the connection that was kept for reads, instead of failing beside it. */
+  #mayTakeLastConnection(use: ConnectionUse): boolean {
+    const admission = this.#admission;
+    if (!admission.hasRoomFor(use) || admission.admits(use) || admission.hasPendingWrite) return false;
+    return this.idleCount > 0 || this.#openingCount === 0;
   }
 
-  #timeoutError({ refundedMs }: WaitBudget): DqliteError {
-    const { acquireTimeoutMs, maxConnections, limit } = this.#settings;
-    if (this.#openingCount > 0) {
-      if (this.#lastOpenError instanceof DqliteError) return this.#lastOpenError;
-      return new DqliteError('TIMEOUT', `no server responded within ${acquireTimeoutMs} ms`, {
-        hint: 'check whether the servers are overloaded, or raise acquireTimeoutMs',
-        committed: false,
-      });
-    }
-    const isTotalLimit = limit !== undefined && this.size < maxConnections;
-    const option = isTotalLimit ? `maxTotalConnections (${limit.max})` : `maxConnections (${maxConnections})`;
-    return new DqliteError(
-      'TIMEOUT',
-      `no connection became available within ${Math.round(acquireTimeoutMs + refundedMs)} ms: ${isTotalLimit ? limit.max : this.#sessions.size} are in use`,
-      {
-        hint: `check whether an open stream or transaction holds a connection while it awaits this call, or raise ${option}`,
-        committed: false,
-      },
-    );
+  #timeoutError(use: ConnectionUse, { refundedMs }: WaitBudget): DqliteError {
+    const admission = this.#admission;
+    const settings = this.#settings;
+    const waitedMs = Math.round(settings.acquireTimeoutMs + refundedMs);
+    if (admission.hasPendingWrite && admission.isBehindWriters(use))
+      return writeQueueError(settings, waitedMs, admission.inUse);
+    if (this.#awaitsOpening(use))
+      return this.#lastOpenError instanceof DqliteError ? this.#lastOpenError : noResponseError(settings);
+    const { limit, maxConnections } = settings;
+    if (limit !== undefined && (this.size < maxConnections || admission.admits(use)))
+      return totalLimitError(limit.max, waitedMs);
+    return fullPoolError(settings, waitedMs, admission.inUse);
+  }
+
+  #awaitsOpening(use: ConnectionUse): boolean {
+    return this.#openingCount > 0 && this.#admission.hasRoomFor(use);
+  }
+
+  /** Called when a wait for a connection has expired. While writes wait for the lock, only its holder can be the cause. */
+  #checkWaitTimeout(use: ConnectionUse): void {
+    if (this.#awaitsOpening(use) && !isAtConnectionLimit(this.#lastOpenError)) return;
+    if (!this.#admission.mayWaitForHolders(use)) return;
+    this.#breakDeadlock(this.#settings.acquireTimeoutMs / 2, this.#admission.hasPendingWrite);
+  }
+
+  /** Called when a call has failed. An ORM that runs inside a transaction wraps the client's errors. */
+  #checkLockTimeout(error: unknown): void {
+    const cause = isError(error) && !(error instanceof DqliteError) ? error.cause : error;
+    if (cause instanceof DqliteError && isBusy(cause)) this.#breakDeadlock(IDLE_LOCK_HOLDER_MS, true);
+  }
+
+  /** Fails the waiting holders if a holder is idle. It may be awaiting one, and the next would block in the same way. */
+  #breakDeadlock(idleMs: number, mustHoldLock: boolean): void {
+    const admission = this.#admission;
+    const sinceMs = this.#settings.host.clock.monotonicMs() - idleMs;
+    const isStalled = ({ connection, lastActiveMs, mayUseLock }: PooledSession): boolean =>
+      !connection.awaitsResponse && lastActiveMs <= sinceMs && (mayUseLock || !mustHoldLock);
+    if (!admission.hasHolder(isStalled)) return;
+    for (const holder of admission.removeHolders()) holder.reject(deadlockError(admission.inUse));
   }
 
   /** Whether all calls must use the pool's only connection, because it has temporary tables or settings. */
@@ -284,7 +307,7 @@ export class Pool implements LimitedPool {
     }
     const { host, checkIntervalMs, limit } = this.#settings;
     const isRetired = this.#connector.isRetired?.(session.connection) === true;
-    if (isRetired || limit?.isNeededElsewhere(this, this.#admission.admittedCount > 0) === true)
+    if (isRetired || limit?.isNeededElsewhere(this, this.#admission.next !== undefined) === true)
       return this.discard(session);
     session.lastUsedMs = host.clock.monotonicMs();
     this.#finder.refreshMembers(session.connection, checkIntervalMs);
@@ -296,6 +319,7 @@ export class Pool implements LimitedPool {
    * that server first: a search could find a deposed leader instead.
    */
   releaseReserved(session: PooledSession): void {
+    this.#checkLockTimeout(session.reservedError);
     if (!isLeaderLoss(session.reservedError)) return this.release(session);
     this.#removeIdle(({ connection }) => connection.memberAddress === session.connection.memberAddress);
     this.discard(session);
@@ -337,11 +361,23 @@ export class Pool implements LimitedPool {
     } else if (this.#phase !== 'open' || limit?.isNeededElsewhere(this, false) === true) {
       this.#closeAndRemove(session);
     } else {
-      if (this.#holdsTemporaryObjects(this.#idleSessions.at(-1))) this.#idleSessions.splice(-1, 0, session);
+      if (this.#isPreferred(this.#idleSessions.at(-1), session)) this.#idleSessions.splice(-1, 0, session);
       else this.#idleSessions.push(session);
       limit?.markIdle(this);
     }
-    this.#watchForStall();
+  }
+
+  /** Whether the next call must get `first` instead of `other`, because it has the temporary tables or the counters of the latest write. */
+  #isPreferred(first: PooledSession | undefined, other: PooledSession): boolean {
+    if (first === undefined || this.#holdsTemporaryObjects(other)) return false;
+    return this.#holdsTemporaryObjects(first) || this.#settings.singleCaller?.isLastWriter(first) === true;
+  }
+
+  /** Makes the connection of the latest write the next to be lent, if it is idle. */
+  preferLastWriter(): void {
+    const { singleCaller } = this.#settings;
+    const position = this.#idleSessions.findIndex(session => singleCaller?.isLastWriter(session));
+    if (position !== -1) this.#idleSessions.push(...this.#idleSessions.splice(position, 1));
   }
 
   #lendToNext(session: PooledSession): void {
@@ -349,12 +385,12 @@ export class Pool implements LimitedPool {
     let waiter = admission.next;
     const isShared = waiter!.canShare && session.canShareReads;
     if (isShared) this.#readSharing.startSharing(session);
-    admission.lent(session, waiter!.use);
+    this.#lend(session, waiter!.use);
     do {
       admission.remove(waiter!);
       waiter!.resolve(session);
-      waiter = admission.next;
-    } while (isShared && waiter?.canShare === true && this.#readSharing.join(() => true) !== undefined);
+      waiter = isShared ? admission.nextBesideReads : undefined;
+    } while (waiter?.canShare === true && this.#readSharing.join(() => true) !== undefined);
   }
 
   closeIdle(): boolean {
@@ -412,14 +448,13 @@ export class Pool implements LimitedPool {
     const error = this.#lastOpenError;
     const isRefused =
       isAtConnectionLimit(error) || (error !== undefined && this.#sessions.size >= this.#settings.maxConnections);
-    return Math.min(this.#admission.admittedCount, isRefused ? 1 : Infinity);
+    const missing = this.#admission.wantedCount(this.#settings.limit === undefined) - this.#sessions.size;
+    return Math.min(missing, isRefused ? 1 : Infinity);
   }
 
   get needsConnection(): boolean {
     const { minConnections } = this.#settings;
-    const isWanted =
-      this.#openingCount < this.#wantedOpenings || (this.#phase === 'open' && this.size < minConnections);
-    return isWanted && this.size < this.#admission.capacity;
+    return this.#openingCount < this.#wantedOpenings || (this.#phase === 'open' && this.size < minConnections);
   }
 
   grow(): void {
@@ -427,18 +462,6 @@ export class Pool implements LimitedPool {
     while (this.#idleSessions.length > 0 && this.#admission.next !== undefined)
       this.#lendToNext(this.#idleSessions.pop()!);
     while (this.needsConnection && this.#settings.limit?.tryReserve(this) !== false) void this.#openWithRetries();
-    this.#watchForStall();
-  }
-
-  #watchForStall(): void {
-    if (this.#hasStallTimer || this.#admission.heldBackCount === 0) return;
-    this.#hasStallTimer = true;
-    const { clock } = this.#settings.host;
-    clock.setTimer(STALL_CHECK_MS, () => {
-      this.#hasStallTimer = false;
-      if (this.#admission.heldBackCount > 0) this.#admission.checkForStall(clock.monotonicMs());
-      this.grow();
-    });
   }
 
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */

@@ -7,7 +7,7 @@ import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import { RowStream } from '../transport/row-stream.ts';
+import type { RowStream } from '../transport/row-stream.ts';
 import { LeaderSession, type SessionConfig } from '../transport/session.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { SingleCallerGuard } from './single-caller.ts';
@@ -40,6 +40,8 @@ export class PooledSession extends LeaderSession {
   sharedCallCount = 0;
   /** When this session was last returned to the pool. */
   lastUsedMs = 0;
+  /** When this session was last lent, or sent a statement. */
+  lastActiveMs = 0;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   bytesAtLastCheck = -1;
   /** Like `bytesAtLastCheck`, but for the whole socket, which may carry other channels too. */
@@ -58,11 +60,6 @@ export class PooledSession extends LeaderSession {
 
   protected override get isShared(): boolean {
     return this.sharedCallCount > 0;
-  }
-
-  /** Whether a request is in flight. A stream does not count, because its loop runs application code meanwhile. */
-  get awaitsServer(): boolean {
-    return this.oldestCall !== undefined && !(this.oldestCall instanceof RowStream);
   }
 
   /** Whether a write is waiting for the server. */
@@ -145,6 +142,7 @@ export class PooledSession extends LeaderSession {
   }
 
   #recordEffects({ plan, beginsTransaction = false }: BoundSql): void {
+    this.lastActiveMs = this.#options.host.clock.monotonicMs();
     const continuesWrite = this.#hasWritten && (!this.isIdle || this.isWriting);
     this.#hasWritten = continuesWrite || plan.mayTakeLock || beginsTransaction;
     const mayBeTemporary = this.createdTempObjects.length + plan.stateUse.created.length > 0;

@@ -10,7 +10,7 @@ import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { isBusy, canRetryOnAnotherServer, notSentError, RetryElsewhere } from '../transport/failure.ts';
-import { BEGIN } from '../transport/session.ts';
+import { BEGIN, BEGIN_IMMEDIATE } from '../transport/session.ts';
 import type { ConnectionUse } from './admission.ts';
 import type { Pool } from './pool.ts';
 import type { PooledSession } from './pooled-session.ts';
@@ -25,8 +25,20 @@ const MAX_SERVER_FAILURES = 2;
 
 type SessionWork<T> = (session: PooledSession, pool: Pool) => Promise<T>;
 
-function useOf(plan: ParsedSql): ConnectionUse {
+interface RunOptions {
+  readonly budget?: WaitBudget;
+  /** The read token. */
+  readonly after?: string | undefined;
+  /** A connection that the caller already holds, to use for the first attempt. */
+  readonly acquired?: PooledSession;
+  /** Whether `work` opens a row loop. */
+  readonly isStream?: boolean;
+}
+
+function useOf(plan: ParsedSql, isStream: boolean): ConnectionUse {
   if (plan === BEGIN.plan) return 'snapshot';
+  if (plan === BEGIN_IMMEDIATE.plan) return 'locked';
+  if (isStream) return plan.mayTakeLock ? 'locked' : 'stream';
   return plan.mayTakeLock ? 'write' : 'read';
 }
 
@@ -51,24 +63,22 @@ export class RetryRunner {
 
   /**
    * Runs `work` on a connection, and retries it if it had no effect. Releases the connection after each failure. On success,
-   * `work` or the caller must release it. `after` is the read token, if any. `acquired` is a connection that the caller
-   * already holds, to use for the first attempt.
+   * `work` or the caller must release it.
    */
   async run<T>(
     plan: ParsedSql,
     cancellation: Cancellation | undefined,
     work: SessionWork<T>,
-    budget: WaitBudget = this.createWaitBudget(),
-    after?: string,
-    acquired?: PooledSession,
+    { budget = this.createWaitBudget(), after, acquired, isStream = false }: RunOptions = {},
   ): Promise<T> {
     const { clock } = this.#host;
+    const use = useOf(plan, isStream);
     const mayBeLocal = plan.isRead && !plan.needsLeader && this.#replica?.isFresh === true;
     const replica = mayBeLocal && !this.#pool.hasConnectionState ? this.#replica : undefined;
     if (replica !== undefined && (after === undefined || (await replica.waitForToken(after, cancellation)))) {
       let session: PooledSession | undefined;
       try {
-        session = replica.pool.takeIdle('read') ?? (await replica.pool.acquire('read', cancellation));
+        session = replica.pool.takeIdle(use) ?? (await replica.pool.acquire(use, cancellation));
         return await work(session, replica.pool);
       } catch (error) {
         if (session !== undefined) replica.pool.release(session, error);
@@ -79,14 +89,15 @@ export class RetryRunner {
     let firstTryMs: number | undefined;
     let lostServers = 0;
     for (let attempt = 1; ; attempt++) {
-      // A call that can be canceled must not share a connection: an interrupt could stop another call's statement.
-      const canShare = plan.isFastRead && !plan.isCold && cancellation === undefined;
+      if (plan.stateUse.hazard?.state === 'counters') this.#pool.preferLastWriter();
+      // A row loop or a call that can be canceled must not share a connection: an interrupt could stop another call's statement.
+      const canShare = plan.isFastRead && !plan.isCold && cancellation === undefined && !isStream;
       const session =
         (attempt === 1 ? acquired : undefined) ??
         (canShare ? this.#pool.takeShared() : undefined) ??
-        this.#pool.takeIdle(useOf(plan)) ??
-        (await this.#acquire(plan, cancellation, budget, canShare, after));
-      if (session === undefined) return this.run(plan, cancellation, work, budget, after);
+        this.#pool.takeIdle(use) ??
+        (await this.#acquire(plan, use, cancellation, budget, canShare, after));
+      if (session === undefined) return this.run(plan, cancellation, work, { budget, after, isStream });
       budget.stop();
       const startMs = clock.monotonicMs();
       firstTryMs ??= startMs;
@@ -118,13 +129,14 @@ export class RetryRunner {
   /** Waits for a connection. Returns undefined if the read should use the local replica instead. */
   async #acquire(
     plan: ParsedSql,
+    use: ConnectionUse,
     cancellation: Cancellation | undefined,
     budget: WaitBudget,
     canShare: boolean,
     after: string | undefined,
   ): Promise<PooledSession | undefined> {
     try {
-      return await this.#pool.acquire(useOf(plan), cancellation, budget, canShare);
+      return await this.#pool.acquire(use, cancellation, budget, canShare);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;

@@ -26,6 +26,10 @@ export class SingleCallerGuard {
     if (this.#hasOverlappingCalls) this.#lastWriter = 'unknown';
   }
 
+  isLastWriter(connection: TempObjectOwner): boolean {
+    return connection === this.#lastWriter;
+  }
+
   holdsTempObjects(connection: TempObjectOwner): boolean {
     return connection === this.#temporaryObjects.ownerConnection;
   }

@@ -1,4 +1,4 @@
-/** `for await` over a stream of rows. It holds a connection from the first row to the last. */
+/** `for await` over a stream of rows. It holds a connection until the last row has arrived. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Column } from '../types.ts';
@@ -6,7 +6,7 @@ import type { RowStream } from '../transport/row-stream.ts';
 
 export interface OpenedStream {
   readonly stream: RowStream;
-  /** Waits for the end of the stream and releases its connection. Rejects if the stream failed. */
+  /** Waits until the stream has ended and its connection is released. Rejects if the stream failed. */
   end(): Promise<void>;
 }
 

@@ -55,7 +55,7 @@ export class StatementDispatcher {
     const run = (session: PooledSession, pool: Pool): Promise<CollectingCall> =>
       this.#execute(session, pool, bound, options, cancellation);
     try {
-      return await this.#deps.retries.run(bound.plan, cancellation, run, undefined, options.after ?? undefined);
+      return await this.#deps.retries.run(bound.plan, cancellation, run, { after: options.after ?? undefined });
     } finally {
       cancellation?.end();
     }
@@ -113,7 +113,8 @@ export class StatementDispatcher {
     try {
       const open = (session: PooledSession, pool: Pool): Promise<OpenedStream> =>
         this.#openStreamOn(session, pool, bound, options, cancellation);
-      return await this.#deps.retries.run(bound.plan, cancellation, open, undefined, options.after ?? undefined);
+      const after = options.after ?? undefined;
+      return await this.#deps.retries.run(bound.plan, cancellation, open, { after, isStream: true });
     } catch (error) {
       cancellation?.end();
       throw error;
@@ -128,7 +129,7 @@ export class StatementDispatcher {
     cancellation: Cancellation | undefined,
   ): Promise<OpenedStream> {
     const { plan } = bound;
-    const { clock } = this.#deps;
+    const { clock, replica } = this.#deps;
     const startMs = clock.monotonicMs();
     this.#deps.singleCaller?.checkStatement(session, plan);
     const stream = await session.stream(bound, this.#deps.format(options), cancellation);
@@ -137,22 +138,28 @@ export class StatementDispatcher {
     await stream.waitForFirstRows();
     if (stream.end?.kind === 'failed' || stream.end?.kind === 'broken') {
       unwatch?.();
+      if (!plan.isRead) replica?.recordWrite(session, false);
       const error = session.errorOf(plan, stream.end, cancellation);
       this.#retryOnParkedConnection(error);
       throw error;
     }
-    if (stream.end === undefined) pool.streamOpened(session);
-    const finish = async (): Promise<void> => {
-      // If the caller stopped iterating, close the connection unless the server stops the statement soon.
-      const timer = stream.isStopped ? session.closeAfterGrace() : undefined;
-      const end = await stream.ended;
-      timer?.cancel();
+    // Release the connection as soon as the result has arrived. The loop gets an error only after the rows before it.
+    const released = stream.ended.then(end => {
       unwatch?.();
       cancellation?.end();
       const isDone = end.kind === 'done' || (stream.isStopped && cancellation?.error === undefined);
       const error = isDone ? undefined : session.errorOf(plan, end, cancellation);
-      this.onStatementEnd(session, plan, startMs, stream.rowCount, error);
+      if (!plan.isRead) replica?.recordWrite(session, end.kind === 'done');
       pool.release(session, error);
+      return error;
+    });
+    const finish = async (): Promise<void> => {
+      // If the caller stopped iterating, close the connection unless the server stops the statement soon.
+      const timer = stream.end === undefined ? session.closeAfterGrace() : undefined;
+      const failure = await released;
+      timer?.cancel();
+      const error = stream.isStopped && cancellation?.error === undefined ? undefined : failure;
+      this.onStatementEnd(session, plan, startMs, stream.rowCount, error);
       if (error !== undefined) throw error;
     };
     return { stream, end: finish };

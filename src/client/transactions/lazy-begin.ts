@@ -4,7 +4,6 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { Pool } from '../pool/pool.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { WaitBudget } from '../pool/wait-budget.ts';
@@ -27,8 +26,7 @@ export class LazyBegin {
 
   /** Calls `send`, which must begin the transaction. If `send` fails and leaves no transaction open, `state` becomes `failed`. */
   async run<T>(send: (session: PooledSession) => Promise<T>, cancellation: Cancellation | undefined): Promise<T> {
-    const attempt = async (session: PooledSession, pool: Pool): Promise<{ result: T } | { error: unknown }> => {
-      if (session !== this.session) pool.functionStarted(session);
+    const attempt = async (session: PooledSession): Promise<{ result: T } | { error: unknown }> => {
       this.session = session;
       try {
         return { result: await send(session) };
@@ -42,14 +40,8 @@ export class LazyBegin {
     };
     let outcome;
     try {
-      outcome = await this.#retries.run(
-        BEGIN_IMMEDIATE.plan,
-        cancellation,
-        attempt,
-        this.#budget,
-        undefined,
-        this.session,
-      );
+      const options = { budget: this.#budget, acquired: this.session };
+      outcome = await this.#retries.run(BEGIN_IMMEDIATE.plan, cancellation, attempt, options);
     } catch (error) {
       this.state = 'failed';
       throw error;

@@ -23,8 +23,6 @@ export interface AttemptOptions extends TransactionOptions {
 export interface TransactionContext extends TransactionServices {
   readonly retries: RetryRunner;
   readonly isOptimistic: boolean;
-  /** Called before each run of the callback. */
-  onAttemptStart(session: PooledSession): void;
   /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
   onAttemptEnd(session: PooledSession | undefined, startMs: number, failure: unknown): void;
 }
@@ -53,9 +51,8 @@ export async function runTransaction<T>(
       const startMs = clock.monotonicMs();
       // BEGIN can always be retried, because the callback has not run yet.
       const first = plan.mode === 'immediate' || plan.mode === 'lazy' ? BEGIN_IMMEDIATE : BEGIN;
-      const session = await client.retries.run(first.plan, cancellation, begin, budget);
+      const session = await client.retries.run(first.plan, cancellation, begin, { budget });
       trace?.setServer(session.address);
-      client.onAttemptStart(session);
       const lazy = plan.mode === 'lazy' ? new LazyBegin(session, client.retries, budget) : undefined;
       const attempt = await runAttempt(
         new Transaction(client, lazy ?? session, cancellation),

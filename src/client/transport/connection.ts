@@ -223,8 +223,11 @@ export class WireConnection implements ConnectionHandlers {
     else this.writer.clear();
   }
 
-  /** Removes the most recently submitted receiver, because its request gets no separate response. */
+  /** Removes the receiver behind the current one, because its request gets no separate response. It must be the last. */
   removeLastReceiver(): void {
+    // Otherwise, later responses would reach the wrong receivers.
+    if (this.#receivers.length !== 2)
+      throw new DecodeError('an INTERRUPT stopped one of several pipelined requests', 0);
     this.#receivers.pop();
     this.socket.#abandonedBytes += this.#requestSizes.pop() ?? 0;
   }

@@ -82,7 +82,7 @@ export class RowStream extends StatementCall {
   /** Buffers the remaining rows, because another statement is waiting for the connection. */
   bufferRemainingRows(): void {
     this.#buffersRemainingRows = true;
-    this.#connection.resume();
+    this.#resume();
   }
 
   /** Returns the next row; undefined if none has arrived yet or the stream has ended. May throw RangeError. */
@@ -99,7 +99,7 @@ export class RowStream extends StatementCall {
       const message = this.#messages.shift();
       if (message === undefined) return undefined;
       this.#bufferedBytes -= message.body.length;
-      if (this.#bufferedBytes <= HIGH_WATER_BYTES / 2) this.#connection.resume();
+      if (this.#bufferedBytes <= HIGH_WATER_BYTES / 2) this.#resume();
       this.#rowDecoder.beginMessage(message);
       this.#isInMessage = true;
     }
@@ -131,6 +131,11 @@ export class RowStream extends StatementCall {
 
   override interrupt(connection: WireConnection): void {
     super.interrupt(connection);
-    connection.resume();
+    this.#resume();
+  }
+
+  /** Once the stream has ended, another one may have paused the connection. */
+  #resume(): void {
+    if (this.end === undefined) this.#connection.resume();
   }
 }

@@ -77,6 +77,12 @@ test('reads run on the local node and all other statements on the leader', async
   assert.equal((await db.query('PRAGMA user_version')).length, 1);
   assert.equal(await db.transaction(async tx => (await tx.query('SELECT a FROM t')).length, { mode: 'deferred' }), 50);
   byNumber.close();
+
+  for (let i = 51; i <= 70; i++) {
+    await local(t, db, follower);
+    for await (const _ of db.sql`INSERT INTO t VALUES (${i}) RETURNING a`);
+    assert.equal(await count(db), i, 'a client sees the writes of its row loops');
+  }
 });
 
 test('a partitioned node reports that its replica is stale', async t => {

@@ -1098,7 +1098,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
       }),
     );
     assert.equal(client.pool.busy, 0);
-    assert.ok(client.pool.idle <= 4);
+    assert.ok(client.pool.idle <= 4 + 4, 'at most four extra connections');
     const rows = await client.sql<{ id: number; v: number }>`SELECT id, v FROM t`;
     const found = new Set(rows.map(({ id }) => id));
     for (const { v } of rows) assert.equal(v, 1, 'no transaction in part');

@@ -1,0 +1,149 @@
+/** The rules for a pool's size, beside holders and a node or total limit that refuses connections (design rules, "Pool admission"). */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Databases } from '../../src/client/databases/databases.ts';
+import type { Client, DqliteError } from '../../src/client/index.ts';
+import { LockWorld, PROMPT_MS } from './lock-world.ts';
+
+const INSERT = 'INSERT INTO t VALUES (1)';
+const LARGE = 'WITH c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c LIMIT 40) SELECT zeroblob(100000) FROM c';
+const PROMPT = { timeoutMs: PROMPT_MS };
+const DEFAULT_TIMEOUTS = {};
+
+const times = <T>(length: number, call: () => T): T[] => Array.from({ length }, call);
+const sizeOf = ({ pool }: Client): number => pool.busy + pool.idle + pool.opening;
+
+/** Each keeps a connection until `body` resolves. */
+const HOLDERS: Record<string, (db: Client, body: () => Promise<unknown>) => Promise<unknown>> = {
+  lazy: (db, body) => db.transaction(body, { mode: 'lazy' }),
+  deferred: (db, body) => db.transaction(body, { mode: 'deferred' }),
+  async reserve(db, body) {
+    await using _ = await db.reserve();
+    await body();
+  },
+  async loop(db, body) {
+    for await (const _ of db.query(LARGE)) return await body();
+    return undefined;
+  },
+};
+
+test('single reads and writes do not wait for holders, and the extra connections close when idle', () =>
+  LockWorld.run(async world => {
+    for (const maxConnections of [2, 5, undefined]) {
+      await using db = await world.client({ maxConnections, idleTimeoutMs: 1000, checkIntervalMs: 500 });
+      const ended = world.sleep(1000);
+      const holding = Object.values(HOLDERS).flatMap(hold => times(40, () => hold(db, () => ended)));
+      await world.sleep(500);
+      await Promise.all(times(3, () => [db.query('SELECT x FROM t', [], PROMPT), db.exec(INSERT, [], PROMPT)]).flat());
+      assert.equal(sizeOf(db), (maxConnections ?? 32) + 4);
+      await Promise.all(holding);
+      for (let i = 0; i < 20; i++) await Promise.all([db.exec(INSERT), world.sleep(100)]);
+      assert.equal(sizeOf(db), 1);
+    }
+  }, DEFAULT_TIMEOUTS));
+
+test('one kind of call alone uses at most maxConnections, besides one for reads', () =>
+  LockWorld.run(async world => {
+    for (const hold of Object.values(HOLDERS)) {
+      await using db = await world.client({ maxConnections: 3 });
+      const holding = times(10, () => hold(db, () => world.sleep(300)));
+      await world.sleep(200);
+      assert.equal(db.pool.busy, 3);
+      assert.ok(sizeOf(db) <= 4);
+      await Promise.all(holding);
+    }
+  }));
+
+test('a backlog of other holders does not starve a transaction that takes the lock', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2 });
+    let isOver = false;
+    const holding = ['deferred', 'reserve', 'loop'].flatMap(name =>
+      times(6, async () => {
+        while (!isOver) await HOLDERS[name]!(db, () => world.sleep(20));
+      }),
+    );
+    await world.sleep(100);
+    await db.transaction(tx => tx.exec(INSERT), { timeoutMs: 1000 }).finally(() => (isOver = true));
+    await Promise.all(holding);
+  }));
+
+test('a lock holder can await a read while optimistic transactions wait for its lock', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 5 });
+    let others!: Promise<unknown>;
+    await db.transaction(async () => {
+      others = Promise.all(times(20, () => db.transaction(tx => tx.exec(INSERT), { retries: 3 })));
+      await world.sleep(300);
+      await db.query('SELECT x FROM t', [], PROMPT);
+    });
+    await others;
+  }, DEFAULT_TIMEOUTS));
+
+test('a deadlock of nested loops fails all waiting holders at once, and names the loops', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2 });
+    const { loop } = HOLDERS;
+    const nested = (): Promise<unknown> => loop!(db, () => loop!(db, async () => {}));
+    const startMs = world.scheduler.nowMs;
+    const outcomes = await Promise.allSettled([nested(), nested(), world.sleep(9000).then(nested)]);
+    assert.ok(world.scheduler.nowMs - startMs < 11_000);
+    for (const outcome of outcomes) {
+      const error = (outcome as PromiseRejectedResult).reason as DqliteError;
+      assert.equal(error.code, 'TIMEOUT');
+      assert.match(error.message, /2 are in use \(2 row loops\)/);
+    }
+    await nested();
+  }));
+
+test('an expired wait does not fail other holders while the pool makes progress', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2, acquireTimeoutMs: 1000 });
+    const reserve = (): Promise<unknown> => HOLDERS['reserve']!(db, () => world.sleep(300));
+    const late = world.sleep(900).then(reserve);
+    const outcomes = await Promise.allSettled(times(10, reserve));
+    assert.equal(outcomes.filter(({ status }) => status === 'rejected').length, 2);
+    await late;
+  }));
+
+test("an idle reserved connection does not make another client's lock look like a deadlock", () =>
+  LockWorld.run(async (world, operator) => {
+    await using db = await world.client({ maxConnections: 3, acquireTimeoutMs: 1000 });
+    await using _idle = await db.reserve();
+    const write = (): Promise<unknown> => db.transaction(tx => tx.exec(INSERT));
+    const errors = await world.behindLock(operator, 1200, () => [...times(3, write), world.sleep(900).then(write)]);
+    assert.equal(errors.length, 1);
+  }, DEFAULT_TIMEOUTS));
+
+/** Transactions that each await a read fill the pool. */
+async function checkReadsUnderLock(world: LockWorld, clients: readonly Client[]): Promise<void> {
+  const work = (db: Client) => async () => {
+    await world.sleep(30);
+    await db.query('SELECT 1', [], PROMPT);
+  };
+  await Promise.all(clients.flatMap(db => times(12, () => db.transaction(work(db)))));
+}
+
+test('transactions leave a connection for reads if the total limit allows no extra one', () =>
+  LockWorld.run(async world => {
+    for (const [names, limits] of [
+      [['a'], { maxTotalConnections: 2 }],
+      [['a'], { maxTotalConnections: 4, maxConnections: 4 }],
+      [['a', 'b'], { maxTotalConnections: 6, maxConnections: 3 }],
+    ] as const) {
+      await using all = new Databases({ servers: world.addresses, ...limits }, world.clientHost);
+      const clients = names.map(name => all.get(name));
+      await checkReadsUnderLock(world, clients);
+      assert.ok(clients.reduce((sum, db) => sum + sizeOf(db), 0) <= limits.maxTotalConnections);
+    }
+  }));
+
+test('a transaction takes the last connection of the total limit instead of timing out beside it', () =>
+  LockWorld.run(async world => {
+    const options = { servers: world.addresses, maxTotalConnections: 2, acquireTimeoutMs: 1000 };
+    await using all = new Databases(options, world.clientHost);
+    const db = all.get('x.db');
+    await db.transaction(() => db.transaction(tx => tx.exec(INSERT)), { mode: 'deferred' });
+    assert.deepEqual(await db.query('SELECT x FROM t'), [{ x: 1 }]);
+  }));
