@@ -369,7 +369,13 @@ export class Transaction extends Executor {
       throw error;
     }
     inner.close(undefined);
-    await run(`RELEASE ${name}`);
+    try {
+      await run(`RELEASE ${name}`);
+    } catch (error) {
+      // On a reserved connection, RELEASE can be the commit. A deferred constraint then leaves the transaction open.
+      for (const sql of [`ROLLBACK TO ${name}`, `RELEASE ${name}`]) await run(sql).catch(() => {});
+      throw error;
+    }
     return result;
   }
 

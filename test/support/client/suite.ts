@@ -976,6 +976,17 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     });
   });
 
+  suiteTest('a batch on a dedicated connection leaves no transaction open if its commit fails', async () => {
+    await using client = await fresh();
+    await client.exec('CREATE TABLE child (parent REFERENCES t (id) DEFERRABLE INITIALLY DEFERRED)');
+    {
+      await using own = await client.reserve();
+      await rejects(own.batch(['INSERT INTO child VALUES (7)']), { code: 'SQLITE', message: /FOREIGN KEY/ });
+      await own.exec('INSERT INTO t (v) VALUES (1)');
+    }
+    assert.deepEqual([await values(client), await client.query('SELECT * FROM child')], [[1], []]);
+  });
+
   suiteTest('a dedicated connection returns to the pool unless it has leftover state', async () => {
     await using client = await fresh({ maxConnections: 1 });
     const idleAfter = async (work: (own: Reserved) => Promise<unknown>): Promise<number> => {
