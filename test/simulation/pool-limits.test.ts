@@ -99,7 +99,8 @@ test('a deadlock of nested loops fails all waiting holders at once, and names th
 
 test('an expired wait does not fail other holders while the pool makes progress', () =>
   LockWorld.run(async world => {
-    await using db = await world.client({ maxConnections: 2, acquireTimeoutMs: 1000 });
+    await using db = await world.client({ maxConnections: 3, acquireTimeoutMs: 1000 });
+    await using _idle = await db.reserve();
     const reserve = (): Promise<unknown> => HOLDERS['reserve']!(db, () => world.sleep(300));
     const late = world.sleep(900).then(reserve);
     const outcomes = await Promise.allSettled(times(10, reserve));
@@ -115,6 +116,48 @@ test("an idle reserved connection does not make another client's lock look like 
     const errors = await world.behindLock(operator, 1200, () => [...times(3, write), world.sleep(900).then(write)]);
     assert.equal(errors.length, 1);
   }, DEFAULT_TIMEOUTS));
+
+test('a lock timeout ends a deadlock behind the lock holder, but spares calls that have only just queued', () =>
+  LockWorld.run(async world => {
+    for (const [delayMs, expected] of [
+      [100, 'TIMEOUT'],
+      [4500, undefined],
+    ] as const) {
+      await using db = await world.client({ maxConnections: 2 });
+      const holding = db.transaction(() => world.sleep(6000));
+      const busy = assert.rejects(
+        world.sleep(10).then(() => db.exec(INSERT)),
+        { sqliteName: 'SQLITE_BUSY' },
+      );
+      await world.sleep(delayMs);
+      const outcomes = await Promise.allSettled(times(5, () => db.transaction(tx => tx.exec(INSERT))));
+      assert.equal((outcomes.at(-1) as PromiseRejectedResult).reason?.code, expected);
+      await Promise.all([holding, busy]);
+    }
+  }, DEFAULT_TIMEOUTS));
+
+test('close() lets waiting calls and open loops finish', () =>
+  LockWorld.run(async world => {
+    const db = await world.client({ maxConnections: 2 });
+    let rowCount = 0;
+    async function loop(): Promise<void> {
+      for await (const _ of db.query('VALUES (1), (2), (3)')) await world.sleep(100).then(() => rowCount++);
+    }
+    const looping = loop();
+    await world.sleep(10);
+    const holding = db.transaction(() => waiting);
+    const waiting = db.transaction(tx => tx.query('SELECT 1'), { mode: 'deferred' });
+    await db.close({ timeoutMs: 400 });
+    assert.equal(rowCount, 3);
+    await Promise.all([holding, looping]);
+  }));
+
+test('a waiting transaction starts at once after the connection for reads has closed as idle', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 2, idleTimeoutMs: 1000 });
+    const lazy = (ms: number, options = {}) => db.transaction(() => world.sleep(ms), { mode: 'lazy', ...options });
+    await Promise.all([lazy(5500), lazy(9000), lazy(0, { timeoutMs: 5500 + PROMPT_MS })]);
+  }));
 
 /** Transactions that each await a read fill the pool. */
 async function checkReadsUnderLock(world: LockWorld, clients: readonly Client[]): Promise<void> {
@@ -137,6 +180,26 @@ test('transactions leave a connection for reads if the total limit allows no ext
       await checkReadsUnderLock(world, clients);
       assert.ok(clients.reduce((sum, db) => sum + sizeOf(db), 0) <= limits.maxTotalConnections);
     }
+  }));
+
+test('a write leaves the last connection of the total limit only to a transaction that uses the lock', () =>
+  LockWorld.run(async world => {
+    await using all = new Databases({ servers: world.addresses, maxTotalConnections: 2 }, world.clientHost);
+    const db = all.get('x.db');
+    await db.transaction(() => db.exec(INSERT, [], PROMPT), { mode: 'lazy' });
+    const reading = () => db.transaction(() => world.sleep(30).then(() => db.query('SELECT 1', [], PROMPT)));
+    await Promise.all(times(6, () => [reading(), db.exec(INSERT)]).flat());
+  }));
+
+test('a transaction that was held back starts when another database frees its connections', () =>
+  LockWorld.run(async world => {
+    const limits = { maxConnections: 2, maxTotalConnections: 4 };
+    await using all = new Databases({ servers: world.addresses, ...limits }, world.clientHost);
+    const others = times(2, () => HOLDERS['reserve']!(all.get('other.db'), () => world.sleep(100)));
+    await world.sleep(10);
+    const db = all.get('x.db');
+    await db.transaction(() => db.transaction(async () => {}, { mode: 'deferred', timeoutMs: 100 + PROMPT_MS }));
+    await Promise.all(others);
   }));
 
 test('a transaction takes the last connection of the total limit instead of timing out beside it', () =>

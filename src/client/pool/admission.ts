@@ -97,7 +97,8 @@ export class Admission<Waiter extends Waiting> {
   #leavesNoneForReads(use: ConnectionUse, { write, locked, snapshot, reserve, stream }: UseCounts): boolean {
     if (use === 'read' || use === 'reserve' || use === 'stream') return false;
     if (this.#limits.isAssured(write + locked + snapshot + reserve + stream + 2)) return false;
-    return write + locked > 0 || (use !== 'write' && snapshot > 0) || this.#hasLoan(session => session.mayUseLock);
+    if (write > 0 || (use !== 'write' && locked + snapshot > 0)) return true;
+    return this.#hasLoan(session => session.mayUseLock || session.isAboutToLock);
   }
 
   #hasLoan(matches: (session: PooledSession) => boolean): boolean {
@@ -125,6 +126,15 @@ export class Admission<Waiter extends Waiting> {
     if (use === undefined) return;
     this.#loans.delete(session);
     this.#inUse[use]--;
+  }
+
+  /** Whether a call waits only because a connection is kept for reads. */
+  get holdsBackWaiter(): boolean {
+    return this.#oldest(use => this.hasRoomFor(use) && !this.admits(use)) !== undefined;
+  }
+
+  get oldestHolder(): Waiter | undefined {
+    return this.#oldest(use => HOLDER_USES.includes(use));
   }
 
   /** Whether a call of this use can be waiting for a connection that a holder has. */

@@ -16,6 +16,8 @@ export class ConnectionLimit {
   /** The pools that may have idle connections, the least recently used first. */
   readonly #idlePools = new Set<LimitedPool>();
   readonly #waitingPools = new Set<LimitedPool>();
+  /** The pools that hold back a call until `availableCount` rises. */
+  readonly #watchingPools = new Set<LimitedPool>();
 
   constructor(max: number) {
     this.max = max;
@@ -26,6 +28,18 @@ export class ConnectionLimit {
     let count = this.max - this.#openCount;
     for (const pool of this.#idlePools) count += pool.idleCount;
     return count;
+  }
+
+  /** Calls the pool's `grow` once, when `availableCount` may have risen. */
+  watch(pool: LimitedPool): void {
+    this.#watchingPools.add(pool);
+  }
+
+  #notifyWatchers(): void {
+    if (this.#watchingPools.size === 0) return;
+    const pools = [...this.#watchingPools];
+    this.#watchingPools.clear();
+    for (const pool of pools) pool.grow();
   }
 
   /** Reserves a slot for a new connection. If none is free, returns false and calls the pool's `grow` when one is. */
@@ -55,12 +69,14 @@ export class ConnectionLimit {
       this.#waitingPools.delete(next);
       next.grow();
     }
+    this.#notifyWatchers();
   }
 
   /** Must be called when one of the pool's connections becomes idle. */
   markIdle(pool: LimitedPool): void {
     this.#idlePools.delete(pool);
     this.#idlePools.add(pool);
+    this.#notifyWatchers();
   }
 
   /** Returns whether a pool must close a released connection, because another pool is waiting to open one. */

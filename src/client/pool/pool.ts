@@ -47,6 +47,7 @@ export interface PoolState {
 
 interface Waiter {
   readonly sequence: number;
+  readonly startMs: number;
   readonly use: ConnectionUse;
   /** Whether the call may be pipelined with other calls on one connection. */
   readonly canShare: boolean;
@@ -78,10 +79,14 @@ export class Pool implements LimitedPool {
   readonly #prober: SocketProber;
   readonly #eventLoop: EventLoopMonitor;
   readonly #admission: Admission<Waiter>;
+  /** When a call of each use last got a connection. */
+  readonly #lastLentMs: Partial<Record<ConnectionUse, number>> = {};
   #lastWaiterSequence = 0;
   #openingCount = 0;
   /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
   #activeCalls = 0;
+  /** The number of row loops that have not ended, with or without a connection. */
+  #openLoops = 0;
   /** While `draining`, running calls continue and new ones are rejected. */
   #phase: 'open' | 'draining' | 'closed' = 'open';
   #closing: Promise<void> | undefined = undefined;
@@ -114,7 +119,8 @@ export class Pool implements LimitedPool {
   /** Whether the pool can count on this many connections. The node or the total limit can refuse those beyond `maxConnections`. */
   #isAssured(count: number): boolean {
     const { maxConnections, isLimitExplicit, limit } = this.#settings;
-    if (!isLimitExplicit || count <= maxConnections) return true;
+    // A draining pool closes idle connections, so it cannot keep one for reads.
+    if (!isLimitExplicit || count <= maxConnections || this.#phase !== 'open') return true;
     return count <= (limit === undefined ? this.#sessions.size : this.size - this.idleCount + limit.availableCount);
   }
 
@@ -148,6 +154,15 @@ export class Pool implements LimitedPool {
     }
   }
 
+  /** Makes `close` wait for a row loop, until the returned function is called. */
+  trackLoop(): () => void {
+    this.#openLoops++;
+    return () => {
+      this.#openLoops--;
+      this.#notifyIfDrained();
+    };
+  }
+
   takeIdle(use: ConnectionUse): PooledSession | undefined {
     const session = this.#admission.admits(use) ? this.#idleSessions.pop() : undefined;
     if (session !== undefined) this.#lend(session, use);
@@ -155,7 +170,8 @@ export class Pool implements LimitedPool {
   }
 
   #lend(session: PooledSession, use: ConnectionUse): void {
-    session.lastActiveMs = this.#settings.host.clock.monotonicMs();
+    session.lastActiveMs = this.#lastLentMs[use] = this.#settings.host.clock.monotonicMs();
+    session.isAboutToLock = use === 'locked';
     this.#admission.lent(session, use);
   }
 
@@ -201,6 +217,7 @@ export class Pool implements LimitedPool {
       };
       const waiter: Waiter = {
         sequence: ++this.#lastWaiterSequence,
+        startMs: this.#settings.host.clock.monotonicMs(),
         use,
         canShare,
         resolve: session => {
@@ -253,30 +270,38 @@ export class Pool implements LimitedPool {
   }
 
   #awaitsOpening(use: ConnectionUse): boolean {
-    return this.#openingCount > 0 && this.#admission.hasRoomFor(use);
+    if (this.#openingCount === 0) return false;
+    return this.#lastOpenError === undefined ? this.#admission.admits(use) : this.#admission.hasRoomFor(use);
   }
 
-  /** Called when a wait for a connection has expired. While writes wait for the lock, only its holder can be the cause. */
+  /** Called when a wait for a connection has expired. */
   #checkWaitTimeout(use: ConnectionUse): void {
+    const admission = this.#admission;
     if (this.#awaitsOpening(use) && !isAtConnectionLimit(this.#lastOpenError)) return;
-    if (!this.#admission.mayWaitForHolders(use)) return;
-    this.#breakDeadlock(this.#settings.acquireTimeoutMs / 2, this.#admission.hasPendingWrite);
+    if (!admission.mayWaitForHolders(use)) return;
+    const sinceMs = this.#settings.host.clock.monotonicMs() - this.#settings.acquireTimeoutMs / 2;
+    // If the queue moves, or writes wait for the lock, only the lock's holder can be the cause.
+    const isMoving = (this.#lastLentMs[use] ?? -Infinity) > sinceMs;
+    this.#breakDeadlock(sinceMs, isMoving || admission.hasPendingWrite);
   }
 
   /** Called when a call has failed. An ORM that runs inside a transaction wraps the client's errors. */
   #checkLockTimeout(error: unknown): void {
     const cause = isError(error) && !(error instanceof DqliteError) ? error.cause : error;
-    if (cause instanceof DqliteError && isBusy(cause)) this.#breakDeadlock(IDLE_LOCK_HOLDER_MS, true);
+    if (!(cause instanceof DqliteError) || !isBusy(cause)) return;
+    const sinceMs = this.#settings.host.clock.monotonicMs() - IDLE_LOCK_HOLDER_MS;
+    if ((this.#admission.oldestHolder?.startMs ?? Infinity) <= sinceMs) this.#breakDeadlock(sinceMs, true);
   }
 
-  /** Fails the waiting holders if a holder is idle. It may be awaiting one, and the next would block in the same way. */
-  #breakDeadlock(idleMs: number, mustHoldLock: boolean): void {
+  /** Fails the waiting holders if a holder has been idle since then. It may be awaiting one, and the next would block likewise. */
+  #breakDeadlock(sinceMs: number, mustHoldLock: boolean): void {
     const admission = this.#admission;
-    const sinceMs = this.#settings.host.clock.monotonicMs() - idleMs;
     const isStalled = ({ connection, lastActiveMs, mayUseLock }: PooledSession): boolean =>
       !connection.awaitsResponse && lastActiveMs <= sinceMs && (mayUseLock || !mustHoldLock);
     if (!admission.hasHolder(isStalled)) return;
-    for (const holder of admission.removeHolders()) holder.reject(deadlockError(admission.inUse));
+    const refusal = isAtConnectionLimit(this.#lastOpenError) ? (this.#lastOpenError as DqliteError) : undefined;
+    for (const holder of admission.removeHolders())
+      holder.reject(refusal ? withOutcome(refusal, { committed: false }) : deadlockError(admission.inUse));
   }
 
   /** Whether all calls must use the pool's only connection, because it has temporary tables or settings. */
@@ -364,6 +389,8 @@ export class Pool implements LimitedPool {
       if (this.#isPreferred(this.#idleSessions.at(-1), session)) this.#idleSessions.splice(-1, 0, session);
       else this.#idleSessions.push(session);
       limit?.markIdle(this);
+      // A waiting call may fit now, and need another connection to be left for reads.
+      if (this.#admission.waitingCount > 0) this.grow();
     }
   }
 
@@ -462,6 +489,7 @@ export class Pool implements LimitedPool {
     while (this.#idleSessions.length > 0 && this.#admission.next !== undefined)
       this.#lendToNext(this.#idleSessions.pop()!);
     while (this.needsConnection && this.#settings.limit?.tryReserve(this) !== false) void this.#openWithRetries();
+    if (this.#settings.limit !== undefined && this.#admission.holdsBackWaiter) this.#settings.limit.watch(this);
   }
 
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
@@ -657,6 +685,7 @@ export class Pool implements LimitedPool {
     this.#phase = 'draining';
     this.#healthCheckTimer?.cancel();
     this.#parkedSession?.close();
+    this.grow();
     for (const session of this.#idleSessions.splice(0)) this.#closeAndRemove(session);
     const drained = new Promise<void>(resolve => (this.#onDrained = resolve));
     this.#notifyIfDrained();
@@ -669,7 +698,8 @@ export class Pool implements LimitedPool {
 
   /** Lets `close` continue once no call is running and no connection is open. */
   #notifyIfDrained(): void {
-    if (this.#phase === 'draining' && this.#activeCalls === 0 && this.#sessions.size === 0) this.#onDrained?.();
+    if (this.#phase === 'draining' && this.#activeCalls + this.#openLoops + this.#sessions.size === 0)
+      this.#onDrained?.();
   }
 }
 

@@ -42,6 +42,8 @@ export class PooledSession extends LeaderSession {
   lastUsedMs = 0;
   /** When this session was last lent, or sent a statement. */
   lastActiveMs = 0;
+  /** Whether the session is lent to a call that begins with the write lock, and has not reached it yet. */
+  isAboutToLock = false;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   bytesAtLastCheck = -1;
   /** Like `bytesAtLastCheck`, but for the whole socket, which may carry other channels too. */

@@ -98,6 +98,7 @@ export class RetryRunner {
         this.#pool.takeIdle(use) ??
         (await this.#acquire(plan, use, cancellation, budget, canShare, after));
       if (session === undefined) return this.run(plan, cancellation, work, { budget, after, isStream });
+      session.isAboutToLock = false;
       budget.stop();
       const startMs = clock.monotonicMs();
       firstTryMs ??= startMs;

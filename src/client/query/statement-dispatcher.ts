@@ -153,11 +153,13 @@ export class StatementDispatcher {
       pool.release(session, error);
       return error;
     });
+    const untrack = pool.trackLoop();
     const finish = async (): Promise<void> => {
       // If the caller stopped iterating, close the connection unless the server stops the statement soon.
       const timer = stream.end === undefined ? session.closeAfterGrace() : undefined;
       const failure = await released;
       timer?.cancel();
+      untrack();
       const error = stream.isStopped && cancellation?.error === undefined ? undefined : failure;
       this.onStatementEnd(session, plan, startMs, stream.rowCount, error);
       if (error !== undefined) throw error;
