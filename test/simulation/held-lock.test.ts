@@ -82,7 +82,10 @@ test('reserve() can take maxConnections, and busyTimeoutMs does not extend a wai
     await using _first = await db.reserve();
     await db.exec(INSERT, [], { timeoutMs: PROMPT_MS });
     await using _second = await db.reserve({ timeoutMs: PROMPT_MS });
-    await assert.rejects(db.reserve(), { message: /within 10000 ms.*2 reserved connections/, hint: /open stream/ });
+    await assert.rejects(db.reserve(), {
+      message: /within 10000 ms.*2 reserved connections/,
+      hint: /row loop or transaction/,
+    });
   }));
 
 test('a transaction without the lock can await writes', () =>

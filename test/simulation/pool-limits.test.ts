@@ -136,6 +136,20 @@ test('a lock timeout ends a deadlock behind the lock holder, but spares calls th
     }
   }, DEFAULT_TIMEOUTS));
 
+test('a lock timeout does not fail holders that only wait for a connection to open', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ multiplex: false, connectTimeoutMs: 10_000 });
+    const holding = db.transaction(() => world.sleep(6000));
+    await world.sleep(10);
+    const busy = assert.rejects(db.exec(INSERT), { sqliteName: 'SQLITE_BUSY' });
+    await world.sleep(10);
+    const { net } = world.clientHost;
+    const connect = net.connect.bind(net);
+    const reopened = world.sleep(5500);
+    net.connect = (address, timeoutMs) => reopened.then(() => connect(address, timeoutMs));
+    await Promise.all([holding, busy, ...times(3, () => HOLDERS['reserve']!(db, () => world.sleep(100)))]);
+  }, DEFAULT_TIMEOUTS));
+
 test('close() lets waiting calls and open loops finish', () =>
   LockWorld.run(async world => {
     const db = await world.client({ maxConnections: 2 });

@@ -147,8 +147,8 @@ export class Admission<Waiter extends Waiting> {
     return false;
   }
 
-  *removeHolders(): Generator<Waiter> {
-    for (const use of HOLDER_USES) yield* this.#removeFrom(use, Infinity);
+  *removeHolders(isBlocked: (use: ConnectionUse) => boolean): Generator<Waiter> {
+    for (const use of HOLDER_USES.filter(isBlocked)) yield* this.#removeFrom(use, Infinity);
   }
 
   add(waiter: Waiter): void {

@@ -23,7 +23,14 @@ import { SharedSocket, type Connector } from './shared-socket.ts';
 import { ReadSharing } from './sharing.ts';
 import { SocketProber } from './socket-prober.ts';
 import { WaitBudget } from './wait-budget.ts';
-import { deadlockError, fullPoolError, noResponseError, totalLimitError, writeQueueError } from './wait-errors.ts';
+import {
+  deadlockError,
+  fullPoolError,
+  noResponseError,
+  readQueueError,
+  totalLimitError,
+  writeQueueError,
+} from './wait-errors.ts';
 
 type PoolSettings = ClientSettings &
   PooledSessionOptions & {
@@ -259,6 +266,8 @@ export class Pool implements LimitedPool {
     const admission = this.#admission;
     const settings = this.#settings;
     const waitedMs = Math.round(settings.acquireTimeoutMs + refundedMs);
+    if (use === 'read' && admission.inUse.read > 0 && !admission.admits(use))
+      return readQueueError(waitedMs, admission.inUse);
     if (admission.hasPendingWrite && admission.isBehindWriters(use))
       return writeQueueError(settings, waitedMs, admission.inUse);
     if (this.#awaitsOpening(use))
@@ -300,7 +309,7 @@ export class Pool implements LimitedPool {
       !connection.awaitsResponse && lastActiveMs <= sinceMs && (mayUseLock || !mustHoldLock);
     if (!admission.hasHolder(isStalled)) return;
     const refusal = isAtConnectionLimit(this.#lastOpenError) ? (this.#lastOpenError as DqliteError) : undefined;
-    for (const holder of admission.removeHolders())
+    for (const holder of admission.removeHolders(use => refusal !== undefined || !this.#awaitsOpening(use)))
       holder.reject(refusal ? withOutcome(refusal, { committed: false }) : deadlockError(admission.inUse));
   }
 

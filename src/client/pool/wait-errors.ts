@@ -20,10 +20,18 @@ export function writeQueueError(settings: ClientSettings, waitedMs: number, inUs
   );
 }
 
-export function fullPoolError({ maxConnections }: ClientSettings, waitedMs: number, inUse: UseCounts): DqliteError {
+export function readQueueError(waitedMs: number, inUse: UseCounts): DqliteError {
   return timeoutError(
     `no connection became available within ${waitedMs} ms: ${describeUses(inUse)}`,
-    holderHint(`maxConnections (${maxConnections})`),
+    'earlier reads are still running: check for slow queries, or raise acquireTimeoutMs or maxConnections',
+  );
+}
+
+export function fullPoolError(settings: ClientSettings, waitedMs: number, inUse: UseCounts): DqliteError {
+  const { maxConnections, isLimitExplicit } = settings;
+  return timeoutError(
+    `no connection became available within ${waitedMs} ms: ${describeUses(inUse)}`,
+    holderHint(isLimitExplicit ? `maxConnections (${maxConnections})` : `maxConnections above ${2 * maxConnections}`),
   );
 }
 
@@ -43,7 +51,7 @@ export function deadlockError(inUse: UseCounts): DqliteError {
 }
 
 const holderHint = (option: string): string =>
-  `check whether an open stream or transaction holds a connection while it awaits this call, or raise ${option}`;
+  `check whether a row loop or transaction holds a connection while it awaits this call, or raise ${option}`;
 
 function describeUses({ read, write, locked, snapshot, reserve, stream }: UseCounts): string {
   const counts = {
@@ -55,7 +63,7 @@ function describeUses({ read, write, locked, snapshot, reserve, stream }: UseCou
   };
   const used = Object.entries(counts).filter(([, count]) => count > 0);
   const total = used.reduce((sum, [, count]) => sum + count, 0);
-  return `${total} are in use (${used.map(([noun, count]) => countWithNoun(count, noun)).join(', ')})`;
+  return `${total} ${total === 1 ? 'is' : 'are'} in use (${used.map(([noun, count]) => countWithNoun(count, noun)).join(', ')})`;
 }
 
 function timeoutError(message: string, hint: string): DqliteError {
