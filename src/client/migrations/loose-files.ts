@@ -39,7 +39,7 @@ export function checkLooseFile(
 function hasLayoutOf({ layout }: MigrationTool, migrations: readonly Migration[]): boolean {
   const count = migrations.filter(({ format }) => format === layout!.format).length;
   // A plain directory can have a few .up.sql files, because that name turns section markers off.
-  return layout!.format === 'up/down' ? count >= migrations.length / 2 : count > 0;
+  return layout!.format === 'up/down' ? count > migrations.length / 2 : count > 0;
 }
 
 function blockedFile({ tool, table }: MatchedHistory): LooseFile {

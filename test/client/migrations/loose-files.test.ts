@@ -105,6 +105,7 @@ const PLAIN_FILES = { [`${FIRST}.sql`]: log(1), [`${LAST}.sql`]: log(3) };
 const MIXTURES: Readonly<Record<string, [files: Files, history: string, log: number[]]>> = {
   'plain files and subdirectories': [{ [`${FIRST}/migration.sql`]: log(1), [`${LAST}.sql`]: log(3) }, '', [1, 2, 3]],
   'plain files and one .up.sql file': [{ [`${FIRST}.up.sql`]: log(1), [`${LAST}.sql`]: log(3) }, '', [1, 2, 3]],
+  'one plain file and one .up.sql file': [{ [`${FIRST}.up.sql`]: log(1) }, '', [1, 2]],
   'simple and reversible migrations of sqlx': [UP_FILES, SQLX_HISTORY, [2, 3]],
   'only numbered files and the lock file of Prisma': [
     { 'migration_lock.toml': '', ...PLAIN_FILES },
