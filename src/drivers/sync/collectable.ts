@@ -67,6 +67,10 @@ export class CollectableConnection implements SyncConnection {
     this.#connection.rejectPendingBegin();
   }
 
+  completePendingBegin(): void {
+    this.#connection.completePendingBegin();
+  }
+
   define(definition: UserDefinition): void {
     this.#connection.define(definition);
   }

@@ -128,6 +128,8 @@ export interface SyncConnection {
   exec(sql: string, log?: (sql: string) => void): void;
   /** If the latest BEGIN is still pending, ends its transaction and throws the error that it has met. */
   rejectPendingBegin(): void;
+  /** If the latest BEGIN is still pending, tries it again. If that throws, the BEGIN stays pending. */
+  completePendingBegin(): void;
   define(definition: UserDefinition): void;
   /** Returns the database as the contents of a SQLite file. */
   serialize(schema: string): Uint8Array;

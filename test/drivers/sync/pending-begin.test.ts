@@ -84,6 +84,32 @@ test('transaction() never calls its function without the write lock', () => {
   }
 });
 
+test('a nested transaction() completes a pending BEGIN before it calls its function', () => {
+  const { db, holder, name } = openLocked();
+  const libsql = new Libsql(name, { database: name, SqliteError });
+  for (const owner of [db, libsql]) {
+    owner.exec('BEGIN');
+    assert.throws(owner.transaction(() => assert.fail('the function was called')) as () => void, BUSY);
+    assert.equal(owner.inTransaction, true);
+    holder.exec('COMMIT');
+    (owner.transaction(() => assert.throws(() => holder.exec('BEGIN IMMEDIATE'), BUSY)) as () => void)();
+    owner.exec('COMMIT');
+    holder.exec('BEGIN');
+  }
+});
+
+test('invalid transaction control fails, and leaves a pending BEGIN as it was', () => {
+  const { db, holder } = openLocked();
+  db.exec('BEGIN; SAVEPOINT a');
+  for (const sql of ['COMMIT nonsense', 'ROLLBACK nonsense', 'SAVEPOINT a b c', 'RELEASE a a', 'ROLLBACK TO a a']) {
+    assert.throws(() => db.exec(sql), /syntax error/, sql);
+    assert.equal(db.inTransaction, true, sql);
+  }
+  holder.exec('COMMIT');
+  db.exec('INSERT INTO t VALUES (1); ROLLBACK TO a; COMMIT');
+  assert.deepEqual(valuesOf(holder), []);
+});
+
 test('the node:sqlite and libsql APIs report a pending BEGIN as a transaction', () => {
   const { name } = openLocked();
   const [builtIn, libsql] = [new DatabaseSync(name, options), new Libsql(name, { database: name, SqliteError })];

@@ -29,12 +29,14 @@ test('connections and transactions that begin during an outage work after it', a
     openApp(),
     openApp(),
   ]);
+  const [queried, mistyped, malformed] = await Promise.all([openApp(), openApp(), openApp()]);
   await call(postponed, 'exec', 'CREATE TABLE t (v)');
   for (const { server } of others) await server.kill();
 
   // The first open of a file blocks this thread, so it cannot overlap with the other calls.
   const [created, missing] = [await open('new.db'), await open('missing.db', OPEN_READWRITE)];
   await call(created, 'run', 'PRAGMA foreign_keys = ON');
+  await assert.rejects(call(created, 'run', 'PRAGMA nosuch.foreign_keys = OFF'), /unknown database nosuch/);
   const reopen = async (): Promise<Database> => {
     const db = await openApp();
     await call(db, 'run', 'BEGIN');
@@ -56,6 +58,9 @@ test('connections and transactions that begin during an outage work after it', a
     failScript(script),
     failScript(traced.on('trace', () => {})),
     call(configured, 'run', 'PRAGMA foreign_keys = ON'),
+    call(queried, 'all', 'PRAGMA foreign_keys = ON').then(rows => assert.deepEqual(rows, [])),
+    assert.rejects(call(mistyped, 'run', 'PRAGMA nosuch.foreign_keys = ON'), /unknown database nosuch/),
+    assert.rejects(call(malformed, 'run', 'BEGIN DEFERRED WORK'), /syntax error/),
   ]);
 
   for (const member of others) await cluster.restart(member);
@@ -77,11 +82,11 @@ test('connections and transactions that begin during an outage work after it', a
     await call(reopened, 'run', 'ROLLBACK');
   });
   await t.test('an ended transaction or a failed script leaves no transaction open', async () => {
-    for (const db of [empty, script, traced])
+    for (const db of [empty, script, traced, mistyped, malformed])
       await assert.rejects(call(db, 'run', 'COMMIT'), /no transaction is active/);
   });
   await t.test('PRAGMA foreign_keys takes effect', async () => {
-    for (const db of [created, configured])
+    for (const db of [created, configured, queried])
       assert.deepEqual(await call(db, 'get', 'PRAGMA foreign_keys'), { foreign_keys: 1 });
     assert.deepEqual(await call(reopened, 'get', 'PRAGMA foreign_keys'), { foreign_keys: 0 });
   });

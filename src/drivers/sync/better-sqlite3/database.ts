@@ -137,8 +137,12 @@ export class Database {
   transaction<F extends (...values: never[]) => unknown>(work: F): TransactionFunction<F, this> {
     const state = this.#state;
     checkOpen(state);
-    const rejectPendingBegin = (): void => runOnConnection(state, () => state.connection.rejectPendingBegin());
-    return wrapInTransaction(this, sql => void this.exec(sql), rejectPendingBegin, work);
+    return wrapInTransaction(
+      this,
+      sql => void this.exec(sql),
+      use => runOnConnection(state, () => use(state.connection)),
+      work,
+    );
   }
 
   /**

@@ -1,6 +1,6 @@
 /** Implements `db.transaction(fn)`, which wraps a function in a transaction. */
 
-import { isPromise } from '../connection.ts';
+import { isPromise, type SyncConnection } from '../connection.ts';
 
 interface TransactionOwner {
   readonly inTransaction: boolean;
@@ -28,19 +28,20 @@ const MODES = { default: '', deferred: ' DEFERRED', immediate: ' IMMEDIATE', exc
 /** All nested transactions use this savepoint name. SQLite resolves it to the innermost savepoint. */
 const SAVEPOINT_NAME = '"dqlite-node/sync"';
 
-/** `rejectPendingBegin` is that of `SyncConnection`. It ensures that `work` runs only with the write lock. */
+/** `withConnection` converts the connection's errors to those of the API. `work` never runs under a pending BEGIN. */
 export function wrapInTransaction<F extends Work, Database extends TransactionOwner>(
   database: Database,
   run: (sql: string) => void,
-  rejectPendingBegin: () => void,
+  withConnection: (use: (connection: SyncConnection) => void) => void,
   work: F,
 ): TransactionFunction<F, Database> {
   if (typeof work !== 'function') throw new TypeError('transaction() requires a function');
   const wrap = (mode: string): Work =>
     function transaction(this: unknown, ...values: unknown[]): unknown {
       const isNested = database.inTransaction;
+      if (isNested) withConnection(connection => connection.completePendingBegin());
       run(isNested ? `SAVEPOINT ${SAVEPOINT_NAME}` : `BEGIN${mode}`);
-      if (!isNested) rejectPendingBegin();
+      if (!isNested) withConnection(connection => connection.rejectPendingBegin());
       try {
         const result: unknown = Reflect.apply(work, this, values);
         if (isPromise(result)) {

@@ -210,8 +210,12 @@ export class Database {
 
   transaction(work: (...values: never[]) => unknown): unknown {
     const state = this.#state;
-    const rejectPendingBegin = (): void => state.call(() => state.connection.rejectPendingBegin());
-    return wrapInTransaction(this, sql => this.exec(sql), rejectPendingBegin, work);
+    return wrapInTransaction(
+      this,
+      sql => this.exec(sql),
+      use => state.call(() => use(state.connection)),
+      work,
+    );
   }
 
   defaultSafeIntegers(on = true): this {

@@ -349,6 +349,8 @@ export class MemoryConnection implements SyncConnection {
   /** Does nothing, because SQLite itself runs BEGIN. */
   rejectPendingBegin(): void {}
 
+  completePendingBegin(): void {}
+
   setDefensive(isOn: boolean): void {
     this.#configure(DBCONFIG_DEFENSIVE, isOn);
   }

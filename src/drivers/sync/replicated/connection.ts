@@ -226,9 +226,15 @@ export class ReplicatedConnection implements SyncConnection {
       this.#localConnection.defersForeignKeys &&= this.inTransaction;
       return 'skip';
     }
+    this.completePendingBegin();
+    return 'run';
+  }
+
+  completePendingBegin(): void {
+    const pending = this.#pendingBegin;
+    if (pending.sql === undefined) return;
     this.#runControlChecked(pending.sql);
     for (const emulated of pending.complete()) this.#runControlChecked(emulated);
-    return 'run';
   }
 
   rejectPendingBegin(): void {

@@ -4,9 +4,10 @@
  */
 
 import { SavepointStack } from '../../../base/sql/savepoints.ts';
-import type { StatementInfo } from '../../../base/sql/statements.ts';
+import { isTransactionControl, type StatementInfo } from '../../../base/sql/statements.ts';
 import { beginMode } from '../../../base/sql/words.ts';
 import { isBusyFailure, type SqlFailure } from '../connection.ts';
+import { checkSyntax } from './syntax.ts';
 
 const PLAIN_MODES: ReadonlySet<string> = new Set(['', 'deferred']);
 
@@ -26,18 +27,26 @@ export class PendingBegin {
     return this.#postponed?.sql;
   }
 
-  /** Handles the error of a statement outside a transaction. Returns whether it was a BEGIN that is now pending. */
+  /**
+   * Handles the error of a statement outside a transaction. Returns whether it was a BEGIN that is now pending. Throws
+   * SqlFailure if that BEGIN is invalid.
+   */
   postpone(sql: string, info: StatementInfo, error: unknown): boolean {
     if (info.kind !== 'begin' || !PLAIN_MODES.has(beginMode(sql)) || !isBusyFailure(error)) return false;
+    checkSyntax(sql);
     this.#postponed = { sql, error, savepoints: new SavepointStack(), savepointStatements: [] };
     return true;
   }
 
-  /** Emulates transaction control, which needs no leader while the transaction is empty. Returns whether it did. */
+  /**
+   * Emulates transaction control, which needs no leader while the transaction is empty. Returns whether it did. Throws
+   * SqlFailure if the statement is invalid.
+   */
   emulate(sql: string, info: StatementInfo): boolean {
     if (this.#postponed === undefined) return false;
     const { savepoints, savepointStatements } = this.#postponed;
     const { kind } = info;
+    if (isTransactionControl(info) && kind !== 'begin') checkSyntax(sql);
     if (kind === 'commit' || kind === 'rollback') {
       this.#postponed = undefined;
       return true;

@@ -15,6 +15,7 @@ import { PendingBegin } from '../replicated/pending-begin.ts';
 import { enablesAutoVacuum, ignoreShrinkError, IS_NEW_DATABASE_SQL, NO_ROWS } from '../replicated/pragmas.ts';
 import { joinBatchable, lastTransactionEndOf, splitScript, type ScriptPart } from '../replicated/script.ts';
 import { emulatedColumnsOf, PragmaState, rewriteWritableSchema } from '../replicated/settings.ts';
+import { checkSyntax } from '../replicated/syntax.ts';
 import { isBusyFailure, SqlFailure, type RunCounters, type RowSet, type RawValue } from '../connection.ts';
 import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closedError, type AsyncConnection, type AsyncCursor } from './connection.ts';
@@ -26,6 +27,11 @@ export type ConnectionSettings = Pick<OpenRequest, 'timeoutMs' | 'isReadOnly'>;
 
 /** Starts the node and creates the database, if necessary. Throws SqlFailure or TypeError. */
 type Locate = () => { readonly thread: NodeThreadProxy; readonly database: string };
+
+function setsForeignKeys({ sql, statements }: ScriptPart): boolean {
+  const pragma = statements[0]!.kind === 'pragma' ? pragmaOf(sql) : undefined;
+  return pragma?.name === 'foreign_keys' && pragma.value !== undefined;
+}
 
 export class AsyncReplicatedConnection implements AsyncConnection {
   readonly #locate: Locate;
@@ -134,17 +140,22 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   /** Runs a statement on the leader. Postpones those that need no lock in SQLite, and whose errors libraries do not expect. */
-  async #runOrPostpone({ sql, statements }: ScriptPart, values: readonly RawValue[]): Promise<void> {
-    const info = statements[0]!;
-    const pragma = info.kind === 'pragma' && !this.#inTransaction ? pragmaOf(sql) : undefined;
-    const setsForeignKeys = pragma?.name === 'foreign_keys' && pragma.value !== undefined;
+  async #runOrPostpone(statement: ScriptPart, values: readonly RawValue[]): Promise<void> {
+    const { sql, statements } = statement;
+    const isPostponablePragma = !this.#inTransaction && setsForeignKeys(statement);
+    if (isPostponablePragma && this.#handle === undefined) return this.#postponeForeignKeys(sql);
     try {
-      if (setsForeignKeys && this.#handle === undefined) this.#unsentForeignKeys = sql;
-      else this.#lastCounters = await this.#call('run', sql, values);
+      this.#lastCounters = await this.#call('run', sql, values);
     } catch (error) {
-      if (setsForeignKeys && isBusyFailure(error)) this.#unsentForeignKeys = sql;
-      else if (this.#inTransaction || !this.#pendingBegin.postpone(sql, info, error)) throw error;
+      if (isPostponablePragma && isBusyFailure(error)) this.#postponeForeignKeys(sql);
+      else if (this.#inTransaction || !this.#pendingBegin.postpone(sql, statements[0]!, error)) throw error;
     }
+  }
+
+  /** Throws SqlFailure for an invalid PRAGMA, which would make every later statement fail. */
+  #postponeForeignKeys(sql: string): void {
+    checkSyntax(sql);
+    this.#unsentForeignKeys = sql;
   }
 
   async #run(statement: ScriptPart, values: readonly RawValue[]): Promise<RunCounters> {
@@ -156,7 +167,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   async #rows(statement: ScriptPart, values: readonly RawValue[]): Promise<RowSet> {
-    if (statement.statements[0]!.returnsRows) {
+    if (statement.statements[0]!.returnsRows && !setsForeignKeys(statement)) {
       await this.#continuePendingBegin(statement);
       return (await this.#emulatePragma(statement)) ?? this.#call('rows', statement.sql, values, Infinity);
     }
