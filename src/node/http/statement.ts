@@ -24,7 +24,7 @@ export interface SqlHost {
   /** Opens a session for an HTTP client. `key` is the database name as a byte string. Throws SqlError. */
   readonly openSession: (
     key: string,
-    options: Pick<HandshakeOptions, 'isLocal' | 'isReader' | 'wantsSeparateEntries' | 'lacksTransactionStatus'>,
+    options: Pick<HandshakeOptions, 'isLocal' | 'isReader' | 'wantsSeparateEntries' | 'cannotSeeRollbacks'>,
     user: string,
     peer: string | undefined,
   ) => Session;

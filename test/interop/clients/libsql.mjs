@@ -32,6 +32,13 @@ assert.throws(
   db.transaction(() => db.prepare('INSERT INTO part VALUES (99)').run()),
   /FOREIGN KEY constraint failed/,
 );
+// The failed COMMIT has closed the stream, so the missing parent must not commit without its child.
+db.exec('BEGIN');
+db.exec('INSERT INTO part VALUES (99)');
+assert.throws(() => db.exec('COMMIT'), /FOREIGN KEY constraint failed/);
+assert.throws(() => db.prepare('INSERT INTO item (id) VALUES (99)').run(), /closed after a failed COMMIT/);
+assert.throws(() => db.exec('COMMIT'), /rolled back/);
+db.exec('ROLLBACK');
 
 await pause();
 assert.equal(count.get().count, 3);

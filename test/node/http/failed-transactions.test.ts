@@ -38,8 +38,7 @@ async function startNode(t: TestContext): Promise<{ node: TestNode; address: str
 /** Sends one request on a stream, and resolves with its result. */
 type Send = (request: object) => Promise<Pick<Result, 'error' | 'response'>>;
 
-function httpStream(address: () => string, database: string, version: number): Send {
-  let baton: string | null = null;
+function httpStream(address: () => string, database: string, version: number, baton: string | null = null): Send {
   return async request => {
     const body = JSON.stringify({ baton, requests: [request] });
     const { status, text } = await ask(address(), `/${database}/v${version}/pipeline`, { body });
@@ -73,6 +72,42 @@ test('accepts one ROLLBACK after a COMMIT that failed and closed its stream', as
     assert.deepEqual(codesOf(await pipeline(address, [execute('COMMIT'), CLOSE], other.baton)), ['ok', 'ok']);
   }
   assert.deepEqual(valuesOf((await results(address, execute(ITEMS)))[0]), [['1'], ['2']]);
+});
+
+test('rejects writes after `close` has rolled back the transaction of a failed COMMIT, until the client ends it', async t => {
+  const { address } = await startNode(t);
+  const items = async (): Promise<unknown> => valuesOf((await results(address, execute(ITEMS)))[0]);
+  for (const [end, code] of [
+    ['ROLLBACK', undefined],
+    ['BEGIN', undefined],
+    ['COMMIT', 'STREAM_EXPIRED'],
+  ] as const) {
+    const begun = await pipeline(address, [execute('BEGIN'), execute(INSERT), execute(ORPHAN)]);
+    const failed = await pipeline(address, [execute('COMMIT'), CLOSE], begun.baton);
+    const send = httpStream(() => address, 'app', 3, failed.baton);
+    assert.match((await send(execute(INSERT))).error?.message ?? 'ok', /closed after a failed COMMIT/, end);
+    assert.equal((await send(execute('BEGIN NOW'))).error?.code, 'SQLITE_ERROR');
+    assert.equal((await send(execute(INSERT))).error?.code, 'STREAM_EXPIRED', end);
+    assert.deepEqual(await items(), []);
+    const ended = await pipeline(address, [execute(end)], failed.baton);
+    assert.equal(ended.results[0]!.error?.code, code);
+    const next = await pipeline(address, [execute(INSERT), execute('DELETE FROM item')], ended.baton);
+    assert.deepEqual(codesOf(next), ['ok', 'ok'], end);
+    await pipeline(address, [CLOSE], next.baton);
+  }
+});
+
+test('in Hrana 2, a BEGIN that fails or an invalid COMMIT does not allow writes after a rollback', async t => {
+  const { address } = await startNode(t);
+  const send = httpStream(() => address, 'app', 2);
+  for (const sql of ['BEGIN', RAISE]) await send(execute(sql));
+  for (const sql of ['BEGIN NOW', 'BEGIN; SELECT 1', 'COMMIT NOW']) {
+    assert.notEqual((await send(execute(sql))).error, undefined, sql);
+    assert.equal((await send(execute(INSERT))).error?.code, 'SQLITE_ABORT', sql);
+  }
+  for (const sql of ['BEGIN IMMEDIATE', INSERT, 'COMMIT']) assert.equal((await send(execute(sql))).error, undefined);
+  await send(CLOSE);
+  assert.deepEqual(valuesOf((await results(address, execute(ITEMS)))[0]), [['1']]);
 });
 
 test('accepts ROLLBACK in the request of the failed COMMIT, but not after another statement or a failed BEGIN', async t => {

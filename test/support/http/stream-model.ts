@@ -55,11 +55,12 @@ export class StreamModel {
   #runStatement({ sql, kind }: ModelStatement): Outcome {
     if (this.#isRolledBack) {
       this.#reached.add(`${kind} after a rollback`);
-      if (kind === 'begin' || kind === 'commit' || kind === 'rollback') this.#isRolledBack = false;
+      if (kind === 'commit' || kind === 'rollback') this.#isRolledBack = false;
       if (kind === 'rollback') return [];
       if (kind === 'commit' || kind === 'savepoint' || kind === 'write') return ABORTED;
     }
     const { code, rows = [] } = this.#database.attempt(sql.replace('BEGIN CONCURRENT', 'BEGIN'));
+    if (kind === 'begin' && code === undefined) this.#isRolledBack = false;
     return code === undefined ? rows.map(row => row.map(String)) : sqliteCodeName(code & 0xff)!;
   }
 

@@ -122,7 +122,7 @@ export class ClientState implements ClientCounters {
   /** Whether the client has asked for `feature.separateEntries`. */
   wantsSeparateEntries = false;
   /** Whether the client's protocol cannot report that a failed statement has ended its transaction. */
-  lacksTransactionStatus = false;
+  cannotSeeRollbacks = false;
   dropTableGuard: DropTableGuard | undefined = undefined;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
@@ -435,7 +435,7 @@ export class ClientState implements ClientCounters {
   /** Whether the client may continue a transaction that a failed statement of this kind has ended. */
   #mayMissRollback(kind: StatementKind): boolean {
     // A script stops at its first error, so a transaction that it began has no later statements.
-    return this.lacksTransactionStatus && this.transaction.spansRequests && kind !== 'commit' && kind !== 'rollback';
+    return this.cannotSeeRollbacks && this.transaction.spansRequests && kind !== 'commit' && kind !== 'rollback';
   }
 
   /** `nextMode` applies unless the transaction was aborted. */

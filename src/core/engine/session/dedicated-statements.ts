@@ -146,10 +146,8 @@ export class DedicatedStatements implements LockContinuation {
       if (kind === 'rollback') return this.#acknowledgeAbort();
       throw client.abortedError(client.abortCause);
     }
-    if (client.rollbackCause !== undefined && mode !== 'prepare') {
-      if (kind === 'rollback') return this.#acknowledgeAbort();
-      this.#checkAfterRollback(client.rollbackCause, kind);
-    }
+    if (client.rollbackCause !== undefined && mode !== 'prepare' && kind === 'rollback')
+      return this.#acknowledgeAbort();
     if (client.longTransaction !== undefined && !isSizePragma(sql, offset)) {
       this.#movedWrite.movedTransaction.run(kind);
       return 'stop';
@@ -195,12 +193,15 @@ export class DedicatedStatements implements LockContinuation {
 
   /**
    * Handles a statement that may belong to a transaction that has rolled back (design rules, "Unnoticed rollbacks").
-   * Writes are rejected once they are compiled. Throws SqlError.
+   * A BEGIN ends that mode only by opening its transaction. Throws SqlError.
    */
-  #checkAfterRollback(cause: string, kind: StatementKind): void {
-    if (kind === 'begin' || kind === 'commit') this.#client.acknowledgeAbort();
+  #checkAfterRollback(cause: string, compiled: CompiledSql, kind: StatementKind): void {
+    if (kind === 'begin') return;
+    if (kind === 'commit') this.#client.acknowledgeAbort();
+    const { needsLock, isReadOnly, isExplain } = compiled.statement;
+    const isWrite = (needsLock || !isReadOnly) && !isExplain;
     // SAVEPOINT would begin a new transaction, which its RELEASE would commit.
-    if (kind === 'commit' || kind === 'savepoint') throw transactionAborted(cause);
+    if (isWrite || kind === 'commit' || kind === 'savepoint') this.#reject(compiled, transactionAborted(cause));
   }
 
   /**
@@ -283,8 +284,7 @@ export class DedicatedStatements implements LockContinuation {
     const { statement, tail } = compiled;
     const { connection } = statement;
     if (mode === 'query' && hasStatement(sql, tail)) this.#reject(compiled, statementTailError());
-    if (client.rollbackCause !== undefined && (statement.needsLock || !statement.isReadOnly) && !statement.isExplain)
-      this.#reject(compiled, transactionAborted(client.rollbackCause));
+    if (client.rollbackCause !== undefined) this.#checkAfterRollback(client.rollbackCause, compiled, kind);
     if ((statement.sqlFlags & STMT_DELETE_DATABASE) !== 0) {
       this.#finish(compiled);
       return this.#deleteDatabase(connection, tail);

@@ -36,7 +36,7 @@ export interface HandshakeOptions {
   /** Whether each of the client's transactions gets a separate log entry. */
   readonly wantsSeparateEntries?: boolean;
   /** Whether the client's protocol cannot report that a failed statement has ended its transaction. */
-  readonly lacksTransactionStatus?: boolean;
+  readonly cannotSeeRollbacks?: boolean;
   /** The epoch of the supervised application that the client belongs to. */
   readonly epoch?: Epoch | undefined;
 }
@@ -81,7 +81,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
       mustExist = false,
       prefersOptimistic = false,
       wantsSeparateEntries = false,
-      lacksTransactionStatus = false,
+      cannotSeeRollbacks = false,
       epoch,
     }: HandshakeOptions,
     user: string,
@@ -98,7 +98,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#permissionLevel);
     this.client.prefersOptimistic = prefersOptimistic;
     this.client.wantsSeparateEntries = wantsSeparateEntries;
-    this.client.lacksTransactionStatus = lacksTransactionStatus;
+    this.client.cannotSeeRollbacks = cannotSeeRollbacks;
     database.addSession(this);
   }
 

@@ -39,7 +39,7 @@ const TRANSITIONS: Readonly<Record<Kind, readonly Kind[]>> = {
   /** Statements fail until ROLLBACK. An abort first ends the client's result stream, which can itself abort. */
   aborted: ['idle', 'aborted'],
   /** The client's own statement has rolled back its transaction. Writes fail until ROLLBACK, BEGIN or COMMIT. */
-  rolledBack: ['idle'],
+  rolledBack: ['idle', 'local', 'optimistic'],
 };
 
 export const IDLE: ClientTransactionMode = { kind: 'idle' };

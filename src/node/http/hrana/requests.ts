@@ -3,7 +3,7 @@
 import { jsonBeforeRows, noDatabaseError, SqlError } from '../../../core/engine/index.ts';
 import type { Parameters, RowStyle, Session, BoundValue } from '../../../core/engine/index.ts';
 import { scanSql, type StatementKind } from '../../../base/sql/statements.ts';
-import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import type { HttpMemoryBudget } from '../body.ts';
 import { HttpFailure, failureOf, MisdirectedRequest, needsLeader, invalidRequest, type ErrorBody } from '../failure.ts';
 import { StreamLost, lostStreamAction, type StreamLoss, type StreamState } from './loss.ts';
@@ -177,7 +177,7 @@ export class HranaStream {
         this.#storedSql.close(request);
         break;
       case 'get_autocommit':
-        return writeJson(writer, { type, is_autocommit: this.#isAutocommit });
+        return writeJson(writer, { type, is_autocommit: this.isAutocommit });
       default:
         throw invalidRequest(`unknown request type ${describeName(type)}`);
     }
@@ -218,7 +218,8 @@ export class HranaStream {
     }
   }
 
-  get #isAutocommit(): boolean {
+  /** Whether the client has no transaction to end. */
+  get isAutocommit(): boolean {
     if (this.#loss?.state === 'transaction') return this.#hasReportedLoss;
     return this.#session?.isAutocommit !== false;
   }
@@ -306,7 +307,7 @@ export class HranaStream {
       case 'or':
         return listField(condition, 'conds').some(holds);
       case 'is_autocommit':
-        return this.#isAutocommit;
+        return this.isAutocommit;
       default:
         throw invalidRequest(`unknown condition type ${describeName(condition['type'])}`);
     }
@@ -329,13 +330,23 @@ export class HranaStream {
 
   /** Runs a statement or a script. Accepts one ROLLBACK after a failed COMMIT, even if that has ended the transaction. */
   async #execute(request: SqlRequest, output: JsonOutput): Promise<StatementEffect> {
-    const hadTransaction = !this.#isAutocommit;
+    const hadTransaction = !this.isAutocommit;
     const followsFailedCommit = this.#hasFailedCommit;
     this.#hasFailedCommit = false;
-    if (followsFailedCommit && !hadTransaction && isOnly('rollback', request.sql)) return NO_EFFECT;
+    const loss = this.#loss;
+    if (followsFailedCommit && isOnly('rollback', request.sql)) {
+      if (!hadTransaction) return NO_EFFECT;
+      if (loss?.state === 'transaction' && !loss.wasBatonUsed) {
+        this.#loss = undefined;
+        return NO_EFFECT;
+      }
+    }
     try {
       return await this.#runOnSession(request, output);
     } catch (error) {
+      // An invalid BEGIN does not replace a lost transaction.
+      const isInvalid = error instanceof SqlError && error.code === SQLITE_ERROR;
+      if (loss?.state === 'transaction' && isInvalid && isOnly('begin', request.sql)) this.#loss = loss;
       this.#hasFailedCommit = hadTransaction && isOnly('commit', request.sql);
       if (this.#hasFailedCommit) this.#commitError = error;
       throw error;
@@ -400,7 +411,7 @@ export class HranaStream {
     const refusal = isLocal ? undefined : engine.refusal();
     if (refusal !== undefined) throw refusal;
     // Hrana 3 added `get_autocommit` and the condition `is_autocommit`.
-    this.#session = openSession(database, { isLocal, lacksTransactionStatus: version < 3 }, user, peer);
+    this.#session = openSession(database, { isLocal, cannotSeeRollbacks: version < 3 }, user, peer);
     if (this.#isDisconnected) this.#session.disconnected();
     return this.#session;
   }

@@ -18,6 +18,9 @@ const MAX_STREAMS = 10_000;
 const MAX_EXPIRED_BATONS = 10_000;
 /** Precedes the state in a baton, where older versions ignore it. */
 const FAILED_COMMIT_FLAG = '-commitfailed';
+/** These batons follow a stream that ended after a failed COMMIT. They name no node, so any node opens a new stream. */
+const ENDED_BATON = `0.0${FAILED_COMMIT_FLAG}-none.0`;
+const ROLLED_BACK_BATON = `0.0${FAILED_COMMIT_FLAG}-transaction.0`;
 
 /** The baton of a stream that is kept for the next request. The current request must call `release` at its end. */
 export interface IssuedBaton {
@@ -111,6 +114,7 @@ export class StreamRegistry {
   }
 
   #lossOf(baton: string): StreamLoss {
+    if (baton === ROLLED_BACK_BATON) return remoteStreamLoss(baton, CLOSED_AFTER_COMMIT_MESSAGE);
     const [node = '', number = '', signature = ''] = baton.split('.');
     const expected = Buffer.from(this.#sign(`${node}.${number}`));
     const given = Buffer.from(signature);
@@ -137,6 +141,9 @@ export class StreamRegistry {
 }
 
 const UNKNOWN_BATON_MESSAGE = 'the baton does not match any stream on this node: any open transaction was rolled back';
+
+const CLOSED_AFTER_COMMIT_MESSAGE =
+  'the stream was closed after a failed COMMIT, so its transaction was rolled back: send ROLLBACK, then retry the whole transaction';
 
 const idleExpiredError = (): HttpFailure => {
   const limits = `${WRITE_IDLE_TIMEOUT_MS / 1000} s in a write transaction, otherwise ${IDLE_TIMEOUT_MS / 1000} s`;
@@ -168,10 +175,12 @@ function batonState(baton: string): StreamState {
 
 /**
  * Returns the baton for a stream that has ended, normally null. The `libsql` package closes its stream along with COMMIT, so
- * a failed COMMIT must reach its next stream. That baton names no node and no state, so any node opens a new stream for it.
+ * a failed COMMIT must reach its next stream. If the COMMIT left the transaction open, that stream treats it as lost.
  */
-export const finalBaton = ({ hasFailedCommit }: HranaStream): string | null =>
-  hasFailedCommit ? `0.0${FAILED_COMMIT_FLAG}-none.0` : null;
+export function finalBaton({ hasFailedCommit, isAutocommit }: HranaStream): string | null {
+  if (!hasFailedCommit) return null;
+  return isAutocommit ? ENDED_BATON : ROLLED_BACK_BATON;
+}
 
 /** Returns whether a baton was issued after a failed COMMIT. A forged one gains only a ROLLBACK that has no effect. */
 export const followsFailedCommit = (baton: unknown): boolean =>
