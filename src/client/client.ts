@@ -249,6 +249,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   #checkOpen(): void {
     if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
+    this.#host.loadCredentials?.();
   }
 
   /**

@@ -11,6 +11,8 @@ const PROMPT_LOOKUP_MS = 300;
 export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & {
   /** The only cluster that clients accept. By default, each client accepts the first cluster that it finds. */
   readonly clusterId?: string | undefined;
+  /** Set if the credentials are loaded on first use. Each call starts with it. Throws DqliteError CONFIGURATION. */
+  readonly loadCredentials?: () => void;
   /** The address of the embedded node. Streams try it first. */
   readonly embeddedAddress?: string;
   /** The address of a node in this thread. Connections to it need no system calls, so they are not multiplexed. */

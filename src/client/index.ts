@@ -7,11 +7,11 @@
  */
 
 import '../base/host/missing-globals.ts';
-import { createClientHost, nodejsHost, type Dial, type Protection } from '../base/host/index.ts';
+import { createClientHost, createLazyClientHost, nodejsHost, type Dial, type Protection } from '../base/host/index.ts';
 import { Cluster } from './admin/cluster.ts';
 import { Client } from './client.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
-import { checkServers, throwUsageError } from './options.ts';
+import { checkServers, resolveSettings, throwUsageError } from './options.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import type { ConnectOptions } from './types.ts';
 
@@ -20,7 +20,7 @@ export type { LockOptions } from './coordination/index.ts';
 export type { MigrateOptions, StrictMigrations } from './migrations/migrate.ts';
 export type { MigrationState, MigrationStatus } from './migrations/plan.ts';
 export type { MigrationStatusOptions } from './migrations/migrate.ts';
-export type { OnceOptions, OnceResult } from './coordination/index.ts';
+export type { KeyFor, OnceOptions, OnceResult } from './coordination/index.ts';
 export { DqliteError, type ErrorCode } from '../base/lib/errors.ts';
 export type {
   DatabaseStatistics,
@@ -65,6 +65,7 @@ export type { ClusterPermissions, Grant, Permission } from './admin/permissions.
 export type { Quota } from './admin/quotas.ts';
 export { Statement } from './query/statement.ts';
 export type { Trace } from './tracing/trace.ts';
+export type { Returned, UnlessGeneric, WithRows } from './transactions/returned-queries.ts';
 export { Reserved, Transaction } from './transactions/transaction.ts';
 export type {
   BatchStatement,
@@ -98,6 +99,23 @@ export type {
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
   const client = await Client.connect(options, createClientHost(nodejsHost(), options));
+  releaseHotReloadedClient(options, client);
+  return client;
+}
+
+/**
+ * Returns a client that connects on first use, so a module can export it. Until then it reads no file, opens no socket and
+ * keeps no process alive. A call that fails to connect does not affect later ones.
+ *
+ * Throws DqliteError USAGE for invalid options. Calls reject with CONFIGURATION while the secret or the certificates are unusable.
+ *
+ *     export const db = createClient({ servers: ['127.0.0.1:9001'], database: 'app.db' });
+ */
+export function createClient(options: ConnectOptions): Client {
+  if (typeof options !== 'object' || options === null)
+    throwUsageError('createClient() requires an options object', 'pass { servers, database }');
+  const { servers } = resolveSettings(options, true);
+  const client = Client.create({ ...options, servers }, createLazyClientHost(nodejsHost(), options));
   releaseHotReloadedClient(options, client);
   return client;
 }

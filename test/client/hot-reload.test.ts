@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { connect, type Client } from '../../src/client/index.ts';
+import { connect, createClient, type Client } from '../../src/client/index.ts';
 import type * as fragments from '../../src/client/values/fragment.ts';
 import type * as reals from '../../src/client/values/real.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
@@ -29,6 +29,8 @@ test('in development mode, creating a new client makes the previous client relea
   );
   assert.deepEqual(await old.sql`SELECT 1 AS a`, [{ a: 1 }]);
   assert.deepEqual(await stateful.sql`SELECT a FROM t`, []);
+  await using _lazy = createClient({ servers, database: 'app' });
+  assert.equal(latest.pool.idle, 0);
 });
 
 test('the client accepts SQL fragments and number wrappers from another copy of the package', async t => {

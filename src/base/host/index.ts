@@ -47,7 +47,7 @@ export { flushCompileCache } from './compile-cache.ts';
 export { checkRuntime, checkSyncAllowed } from './runtime.ts';
 export { CLIENT_CERTIFICATE_OPTIONS } from './tls/client-certificates.ts';
 export { checkServerCertificate } from './tls/server-certificate.ts';
-export { credentialsOf, createClientHost, secretFileOf, withNet } from './tls/protection.ts';
+export { credentialsOf, createClientHost, createLazyClientHost, secretFileOf, withNet } from './tls/protection.ts';
 export { readCredentialFile, reloadCredentials, type CredentialReader, type SecretFile } from './tls/secret-file.ts';
 export {
   formatClientFile,

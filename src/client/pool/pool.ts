@@ -148,6 +148,7 @@ export class Pool implements LimitedPool {
   /** Runs a call and counts it as active, so that `close` waits for it. Rejects with DqliteError CLOSED after `close`. */
   async run<T>(call: () => Promise<T>): Promise<T> {
     if (this.#phase !== 'open') throw closedError();
+    this.#settings.host.loadCredentials?.();
     this.#settings.singleCaller?.recordCallStart(this.#activeCalls);
     this.#activeCalls++;
     try {

@@ -239,6 +239,7 @@ export class LeaderFinder implements ServerFinder {
 
   /** Asks all servers for the leader, and resolves with a connection to it. Rejects like `connect`. */
   async search(ask = (address: string): Promise<LeaderReply> => this.#askForLeader(address)): Promise<WireConnection> {
+    this.#host.loadCredentials?.();
     this.#hasAnyResponded = false;
     const { clock, serversAt } = this.#host;
     const search = searchLeader(clock, this.servers, ask, serversAt, this.#knownMembers);

@@ -50,7 +50,7 @@ export interface DqliteDialectOptions {
   readonly transactionMode?: 'immediate' | 'lazy' | 'concurrent' | undefined;
 }
 
-/** A Kysely dialect that uses a client from `connect` or `node.connect`. Kysely's `destroy()` closes the client. */
+/** A Kysely dialect that uses a client from `connect`, `createClient` or `node.connect`. Kysely's `destroy()` closes the client. */
 export class DqliteDialect implements Dialect {
   readonly #client: Client;
   readonly #mode: TransactionMode;

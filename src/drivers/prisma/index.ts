@@ -41,27 +41,32 @@ export interface PrismaDqliteOptions {
 }
 
 /**
- * An adapter for `new PrismaClient({ adapter })`. Prisma calls `open` to get a client when it connects, and closes that
- * client when it disconnects.
+ * An adapter for `new PrismaClient({ adapter })`. If `source` is a function, Prisma calls it to get a client when it connects, and
+ * closes that client when it disconnects. If it is a client, disconnecting only closes its idle connections.
  *
  *     const adapter = new PrismaDqlite(() => connect({ servers: ['127.0.0.1:9001'], database: 'app.db' }));
  */
 export class PrismaDqlite implements SqlDriverAdapterFactory {
   readonly provider = 'sqlite';
   readonly adapterName: string = NAME;
-  readonly #open: () => Promise<Client>;
+  readonly #source: Client | (() => Promise<Client>);
   readonly #timestampFormat: TimestampFormat;
   readonly #mode: TransactionOptions['mode'];
 
-  constructor(open: () => Promise<Client>, { timestampFormat = 'iso8601', transactionMode }: PrismaDqliteOptions = {}) {
-    this.#open = open;
+  constructor(
+    source: Client | (() => Promise<Client>),
+    { timestampFormat = 'iso8601', transactionMode }: PrismaDqliteOptions = {},
+  ) {
+    this.#source = source;
     this.#timestampFormat = timestampFormat;
     this.#mode = transactionModeOf(transactionMode);
   }
 
   async connect(): Promise<SqlDriverAdapter> {
-    const client = await withPrismaErrors(false, this.#open);
-    return new Adapter(client, this.#timestampFormat, this.#mode);
+    const source = this.#source;
+    const ownsClient = typeof source === 'function';
+    const client = ownsClient ? await withPrismaErrors(false, source) : source;
+    return new Adapter(client, this.#timestampFormat, this.#mode, ownsClient);
   }
 }
 
@@ -166,10 +171,12 @@ class Adapter extends Queryable implements SqlDriverAdapter {
   protected readonly executor: Client;
   protected readonly inTransaction = false;
   readonly #mode: TransactionOptions['mode'];
+  readonly #ownsClient: boolean;
 
-  constructor(client: Client, timestampFormat: TimestampFormat, mode: TransactionOptions['mode']) {
+  constructor(client: Client, timestampFormat: TimestampFormat, mode: TransactionOptions['mode'], ownsClient: boolean) {
     super(timestampFormat);
     this.#mode = mode;
+    this.#ownsClient = ownsClient;
     this.executor = client;
   }
 
@@ -191,7 +198,8 @@ class Adapter extends Queryable implements SqlDriverAdapter {
   }
 
   async dispose(): Promise<void> {
-    await this.executor.close();
+    if (this.#ownsClient) await this.executor.close();
+    else this.executor.releaseIdle();
   }
 }
 

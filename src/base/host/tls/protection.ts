@@ -1,5 +1,6 @@
 /** Turns the `secret` and `tls` options into credentials. */
 
+import path from 'node:path';
 import { DqliteError } from '../../lib/errors.ts';
 import { ChannelNet } from '../channel-net.ts';
 import type { Credentials, Dial, EncryptedNet, Host, Net, Protection } from '../types.ts';
@@ -20,13 +21,17 @@ export function credentialsOf(
   protection: Protection,
   file: SecretFile | undefined = secretFileOf(protection),
 ): Credentials | undefined {
-  const { secret, secretFile, tls } = protection;
-  if ([secret, secretFile, tls].filter(given => given !== undefined).length > 1) {
-    throw new DqliteError('USAGE', 'secret, secretFile and tls are mutually exclusive');
-  }
+  const { secret, tls } = protection;
+  checkExclusive(protection);
   if (secret !== undefined) return new SecretCredentials(parseSecretFile(secret, 'the secret'));
   if (file !== undefined) return file.readIfChanged();
   return tls === undefined ? undefined : new CertificateCredentials(tls);
+}
+
+function checkExclusive({ secret, secretFile, tls }: Protection): void {
+  if ([secret, secretFile, tls].filter(given => given !== undefined).length > 1) {
+    throw new DqliteError('USAGE', 'secret, secretFile and tls are mutually exclusive');
+  }
 }
 
 /** Returns a copy of `host` that uses `net` as its network. */
@@ -61,6 +66,29 @@ export function createClientHost(
   if (credentials === undefined) return host;
   const net = host.encrypted({ credentials, onHandshakeFailed: () => {}, allowsPlainText });
   return withNet(host, file === undefined ? net : withSecretReload(net, file));
+}
+
+/**
+ * Like `createClientHost`, but reads and parses the credentials only when `loadCredentials` is called, or a connection is opened.
+ * Those throw DqliteError CONFIGURATION until the credentials are usable. Throws DqliteError USAGE.
+ */
+export function createLazyClientHost(
+  host: Host,
+  options: Protection & { readonly dial?: Dial | undefined },
+): Host & { readonly loadCredentials?: () => void } {
+  if (options.dial !== undefined) return createClientHost(host, options);
+  checkExclusive(options);
+  const { secret, secretFile, tls } = options;
+  // The application may change its working directory or its options before the first call.
+  const protection = { secret, secretFile: secretFile && path.resolve(secretFile), tls: tls && { ...tls } };
+  let loaded: Net | undefined;
+  const load = (): Net => (loaded ??= createClientHost(host, protection).net);
+  const net: Net = {
+    listen: async (address, accept) => load().listen(address, accept),
+    connect: async (address, timeoutMs) => load().connect(address, timeoutMs),
+    flush: () => loaded?.flush(),
+  };
+  return { ...withNet(host, net), loadCredentials: load };
 }
 
 /** Reads the secret file again before each connection, because the secret may be replaced while the program runs. */
