@@ -5,7 +5,7 @@
  * as a thread's program, keeps that path. `dist/src` can therefore stand in for `dist/lib`, as it does in patched builds.
  */
 
-import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { build, type Plugin, type PreRenderedChunk, type RenderedChunk } from 'rolldown';
@@ -24,6 +24,8 @@ const OTHER_ENTRY_POINTS = [
   'cli/commands.js',
   'drivers/register/hook/commit-link.js',
 ];
+const TRACED_FILES = 'traced-files.js';
+const OTHER_TRACED_FILES = ['../src/base/lib/version.js', '@sqlite.org/sqlite-wasm/sqlite3.wasm', 're2js'];
 const LOADED_BY_PATH = /(?:new URL|loadModule)\(['"](\.[^'"]+\.js)['"]/g;
 /** Nearly every entry point loads these modules and their imports, which would otherwise be split into dozens of chunks. */
 const BASE_CHUNK = /^(?:base\/(?:lib|sql)\/|protocol\/wire\/|base\/host\/node\.js$)/;
@@ -35,18 +37,41 @@ const read = (file: string): string => readFileSync(file, 'utf8');
 const filesIn = (directory: string): string[] =>
   readdirSync(directory, { recursive: true, encoding: 'utf8' }).map(name => path.join(directory, name));
 
+/** Returns the modules that a source file loads by their paths. `file` is in `dist/src`. */
+const loadedBy = (file: string): string[] =>
+  [...read(file).matchAll(LOADED_BY_PATH)].map(match => nameOf(path.resolve(path.dirname(file), match[1]!)));
+
+function loadedModules(): string[] {
+  const loaded = filesIn(path.join(ROOT, 'src'))
+    .filter(file => /^[^.]+\.ts$/.test(path.basename(file)))
+    .flatMap(file => loadedBy(path.join(SOURCES, path.relative(path.join(ROOT, 'src'), file)).replace(/ts$/, 'js')));
+  return [...new Set([...loaded, ...OTHER_ENTRY_POINTS])].filter(name => !isExecutable(name)).sort();
+}
+
 function entryPoints(): string[] {
   const packageFiles = [path.join(ROOT, 'package.json'), ...filesIn(path.join(ROOT, 'dist/require'))];
   const exported = packageFiles.flatMap(file =>
     [...read(file).matchAll(/(?:dist|\.\.)\/lib\/([\w./-]+\.js)['"]/g)].map(match => match[1]!),
   );
-  const loaded = filesIn(path.join(ROOT, 'src'))
-    .filter(file => /^[^.]+\.ts$/.test(path.basename(file)))
-    .flatMap(file => {
-      const directory = path.join(SOURCES, path.relative(path.join(ROOT, 'src'), path.dirname(file)));
-      return [...read(file).matchAll(LOADED_BY_PATH)].map(match => nameOf(path.resolve(directory, match[1]!)));
-    });
-  return [...new Set([...exported, ...loaded, ...OTHER_ENTRY_POINTS])].filter(name => !isExecutable(name)).sort();
+  return [...new Set([...exported, ...loadedModules()])].sort();
+}
+
+/** Writes the list of files that a tracer such as `@vercel/nft` cannot find, because their paths are computed. It never runs. */
+function writeTracedFiles(): void {
+  const modules = loadedModules().filter(name => !name.startsWith('cli/'));
+  const specifiers = [...modules.map(name => `./${name}`), ...OTHER_TRACED_FILES];
+  const lines = specifiers.map(specifier => `require.resolve('${specifier}');\n`);
+  writeFileSync(
+    path.join(OUTPUT, TRACED_FILES),
+    ['// File tracers read this list. It never runs.\n', ...lines].join(''),
+  );
+}
+
+/** Leads tracers to that list from each chunk that starts a thread: `@vercel/nft` by the URL, and Turbopack by `require.resolve`. */
+function referenceToTracedFiles({ fileName, moduleIds }: RenderedChunk): string {
+  if (!moduleIds.some(id => existsSync(id) && loadedBy(id).length > 0)) return '';
+  const list = path.posix.relative(path.posix.dirname(fileName), TRACED_FILES);
+  return `function tracedFiles() { return [new URL('./${list}', import.meta.url), require.resolve('./${list}')]; }`;
 }
 
 const MODULE_URL = '\0module-url';
@@ -101,6 +126,7 @@ await build({
     format: 'esm',
     chunkFileNames: chunkFileName,
     banner: importOfGlobals,
+    postFooter: referenceToTracedFiles,
     keepNames: true,
     // An application's bundler must find the literal `require` in `re2.ts`.
     polyfillRequire: false,
@@ -108,3 +134,4 @@ await build({
     codeSplitting: { groups: [{ name: 'base', test: id => BASE_CHUNK.test(nameOf(id)) }] },
   },
 });
+writeTracedFiles();

@@ -40,6 +40,24 @@ test("an application's bundler can find the library for REGEXP", () => {
   );
 });
 
+test('file tracers can find the programs of threads, the version file and SQLite', () => {
+  const list = path.join(BUNDLE, 'traced-files.js');
+  const files = [...readFileSync(list, 'utf8').matchAll(/resolve\('(.*)'\)/g)].map(([, specifier]) =>
+    path.basename(createRequire(list).resolve(specifier!)),
+  );
+  for (const name of ['dqlite-node-thread.js', 'node-thread.js', 'read-program.js', 'version.js', 'sqlite3.wasm'])
+    assert.ok(files.includes(name), name);
+  const chunks = readdirSync(path.join(BUNDLE, 'dqlite-node-chunks')).map(name =>
+    path.join(BUNDLE, 'dqlite-node-chunks', name),
+  );
+  const refersToList = (module: string): boolean =>
+    readFileSync(
+      chunks.find(chunk => modulesIn(chunk).some(name => name.startsWith(module)))!,
+      'utf8',
+    ).includes('../traced-files.js');
+  assert.deepEqual(['node/thread/remote-node', 'client/client'].map(refersToList), [true, false]);
+});
+
 test('each entry point exports the same names, and its classes and functions keep theirs', async () => {
   const describe = (module: object) =>
     Object.entries(module).map(([key, value]) => [key, typeof value === 'function' ? value.name : typeof value]);

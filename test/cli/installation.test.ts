@@ -50,6 +50,15 @@ const CASES: [name: string, isInGate: boolean, change: Change, error: RegExp][] 
   ['a missing package', false, node => node.remove('.'), /was removed.*restart/],
 ];
 
+test('an embedded node names a file that a build has left out', async t => {
+  const { root } = install(t);
+  rmSync(path.join(root, 'dist', VERSION_FILE));
+  const program = `const { Node } = await import('./dist/lib/node/index.js');
+    await Node.start({ address: '127.0.0.1:${await freePort()}', directory: 'data' });`;
+  const { stderr } = await run(t, process.execPath, ['--input-type=module', '-e', program], { cwd: root });
+  assert.match(stderr, /version\.js is missing: .*include all of dqlite-node\/dist in the build/);
+});
+
 describe('a running node', () => {
   for (const [name, isInGate, change, error] of CASES) {
     gateTestIf(isInGate)(`survives ${name}, and asks for a restart`, async t => {

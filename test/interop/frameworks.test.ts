@@ -1,7 +1,7 @@
 /** The examples of docs/guides/embedding.md, built and run by Next.js and Vite. */
 
 import assert from 'node:assert/strict';
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -9,6 +9,7 @@ import { createTestDatabase } from '../../src/node/testing/index.ts';
 import { CLIENTS, projectFrom, writeExamples } from '../support/builds/packages.ts';
 import { Child, run } from '../support/child.ts';
 import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 300_000;
@@ -16,6 +17,16 @@ const NEXT = path.join(CLIENTS, 'node_modules/next/dist/bin/next');
 const VITE = path.join(CLIENTS, 'node_modules/vite/bin/vite.js');
 /** Next.js would look for a newer version of itself. */
 const OFFLINE = "--import=data:text/javascript,globalThis.fetch=()=>Promise.reject(Error('offline'))";
+
+/** The long read needs another thread, and REGEXP another package. */
+const VISIT_ROUTE = `import { getDb } from '../../lib/embedded.js';
+
+export async function GET() {
+  const db = await getDb();
+  await db.exec('CREATE TABLE IF NOT EXISTS visit (at); INSERT INTO visit VALUES (datetime())');
+  await db.query('WITH c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c LIMIT 2000000) SELECT sum(i) FROM c');
+  return Response.json(await db.query("SELECT count(*) AS count, 'ab' REGEXP 'a.' AS matches FROM visit").first());
+}`;
 
 /** Creates the project, and a node behind a proxy that counts the open connections. */
 async function setUp(t: TestContext) {
@@ -43,6 +54,7 @@ async function setUp(t: TestContext) {
     ...process.env,
     DQLITE_SERVERS: `127.0.0.1:${(proxy.address() as net.AddressInfo).port}`,
     NODE_ADDRESS: `127.0.0.1:${await freePort()}`,
+    DATA_DIRECTORY: temporaryDirectory(scope),
     NEXT_TELEMETRY_DISABLED: '1',
     NODE_OPTIONS: OFFLINE,
     NO_COLOR: '1',
@@ -65,7 +77,7 @@ async function setUp(t: TestContext) {
     await server.line(/Ready in/, DEADLINE_MS);
     return async page => (await fetch(`http://127.0.0.1:${port}/${page}`)).text();
   };
-  return { cwd, counts, start, node, serve };
+  return { cwd, env, scope, counts, start, node, serve };
 }
 
 test('Next.js builds and runs the client without configuration', async t => {
@@ -95,12 +107,38 @@ test('a hot reload of Next.js leaks no connection', async t => {
 
 test('Next.js builds and runs an embedded node with one setting', async t => {
   const { cwd, node, serve } = await setUp(t);
-  const route = readFileSync(path.join(cwd, 'app/time/route.js'), 'utf8');
+  const route = readFileSync(path.join(cwd, 'app/time/route.js'), 'utf8')
+    .replace(/{ db }(.*)db\.js/, '{ getDb }$1embedded.js')
+    .replace('db.sql', '(await getDb()).sql');
   rmSync(path.join(cwd, 'app'), { recursive: true });
   mkdirSync(path.join(cwd, 'app/time'), { recursive: true });
-  writeFileSync(path.join(cwd, 'app/time/route.js'), route.replace('db.js', 'embedded.js'));
+  writeFileSync(path.join(cwd, 'app/time/route.js'), route);
   await node(NEXT, 'build');
   assert.match(await (await serve('start'))('time'), /^{"time":"20/);
+});
+
+test("Next.js's standalone output runs an embedded node without a list of files, and a build keeps its data", async t => {
+  const { cwd, env, scope, node } = await setUp(t);
+  const config = path.join(cwd, 'next.config.mjs');
+  writeFileSync(config, readFileSync(config, 'utf8').replace('default {', "default { output: 'standalone',"));
+  rmSync(path.join(cwd, 'app'), { recursive: true });
+  mkdirSync(path.join(cwd, 'app/visit'), { recursive: true });
+  writeFileSync(path.join(cwd, 'app/visit/route.js'), VISIT_ROUTE);
+  for (const count of [1, 2]) {
+    await node(NEXT, 'build');
+    const output = temporaryDirectory(scope);
+    cpSync(path.join(cwd, '.next/standalone'), output, { recursive: true, verbatimSymlinks: true });
+    const port = await freePort();
+    const main = readdirSync(output, { recursive: true, encoding: 'utf8' }).find(name =>
+      name.endsWith(`${path.basename(cwd)}/server.js`),
+    );
+    const options = { cwd: output, env: { ...env, HOSTNAME: '127.0.0.1', PORT: String(port) } };
+    const server = new Child(scope, process.execPath, [main!], options);
+    await server.line(/Ready in/, DEADLINE_MS);
+    assert.deepEqual(await (await fetch(`http://127.0.0.1:${port}/visit`)).json(), { count, matches: 1 });
+    server.signal('SIGTERM');
+    await server.end(DEADLINE_MS);
+  }
 });
 
 test('Vite builds and runs the client and an embedded node, and its reloads leak no connection', async t => {
@@ -119,7 +157,7 @@ test('Vite builds and runs the client and an embedded node, and its reloads leak
 test('Vite can bundle the client', async t => {
   const { cwd, node } = await setUp(t);
   writeFileSync(path.join(cwd, 'vite.config.mjs'), 'export default { ssr: { noExternal: true } };');
-  writeFileSync(path.join(cwd, 'lib/embedded.js'), "export { getDb } from './db.js';");
+  writeFileSync(path.join(cwd, 'lib/embedded.js'), "import { db } from './db.js'; export const getDb = () => db;");
   await node(VITE, 'build', '--ssr', 'vite-entry.js');
   rmSync(path.join(cwd, 'node_modules'), { recursive: true });
   assert.equal(await node('dist/vite-entry.mjs'), '[{"a":1}]\n[{"a":1}]\n');

@@ -34,6 +34,7 @@ function findRoot(): string | undefined {
 }
 
 let modules: readonly ModuleSize[] = [];
+let hasReadVersion = false;
 
 export const runningRelease = (): RunningRelease => ({ version: VERSION, modules });
 
@@ -48,7 +49,10 @@ export function checkInstalledVersion(): void {
   if (VERSION_FILE === undefined) return;
   try {
     compareVersion(fs.readFileSync(VERSION_FILE, 'utf8'));
+    hasReadVersion = true;
   } catch (error) {
+    if (!hasReadVersion && modules.length === 0 && errorCodeOf(error) === 'ENOENT')
+      throw missingFileError(VERSION_FILE);
     rethrowIfChanged(VERSION_FILE, error);
   }
 }
@@ -125,6 +129,11 @@ function rethrowIfChanged(file: string, error: unknown): void {
 // These messages include the remedy, because a statement's error has no hint.
 function replacedError(installed: string, running: string): DqliteError {
   const message = `dqlite-node ${installed} was installed over the running ${running}: restart the process`;
+  return new DqliteError('CONFIGURATION', message);
+}
+
+function missingFileError(file: string): DqliteError {
+  const message = `${file} is missing: complete the installation, or include all of dqlite-node/dist in the build, then restart the process`;
   return new DqliteError('CONFIGURATION', message);
 }
 

@@ -1,5 +1,5 @@
-import { getDb } from './lib/db.js';
-import { getDb as getEmbedded } from './lib/embedded.js';
+import { db as client } from './lib/db.js';
+import { getDb } from './lib/embedded.js';
 
-for (const db of [await getDb(), await getEmbedded()]) console.log(JSON.stringify(await db.sql`SELECT 1 AS a`));
+for (const db of [client, await getDb()]) console.log(JSON.stringify(await db.sql`SELECT 1 AS a`));
 process.exit(0);
