@@ -249,7 +249,7 @@ test('the image and the Compose files', { skip: !hasDocker() && 'requires Docker
     // Imitate Node.js 20, whose own count ignores the limit.
     const script = `os.availableParallelism = () => 64;
       require('node:module').syncBuiltinESMExports();
-      require('../node_modules/dqlite-node/dist/src/base/host/index.js').nodejsHost().threads.cores`;
+      require('../node_modules/dqlite-node/dist/lib/base/host/index.js').nodejsHost().threads.cores`;
     assert.equal(await docker('run', '--rm', '--network=none', '--cpus=0.5', app, 'node', '-p', script), '1');
   });
   await t.test('compose.yaml', scope => testNodes(scope, images));

@@ -294,6 +294,30 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     assert.equal(stdout, 'false true\n', stderr);
   });
 
+  test("the image's command, and each module that the Compose test loads, work in a global installation", async t => {
+    const prefix = temporaryDirectory(t);
+    const flags = ['--global', '--prefix', prefix, '--prefer-offline', '--no-audit', '--no-fund'];
+    const installed = await run(t, 'npm', ['install', ...flags, path.resolve(project, tarball)], {
+      deadlineMs: 300_000,
+    });
+    assert.equal(installed.code, 0, installed.stderr);
+    const dockerfile = readFileSync(path.join(ROOT, 'deploy/Dockerfile'), 'utf8').replaceAll('/usr/local', prefix);
+    const [program, ...args] = [...dockerfile.matchAll(/^(?:ENTRYPOINT|CMD) (.*)$/gm)].flatMap(
+      ([, words]) => JSON.parse(words!) as string[],
+    );
+    assert.equal(program, 'node');
+    assert.match((await run(t, process.execPath, args)).stdout, /dqlite-node serve/);
+
+    const composeTest = readFileSync(path.join(ROOT, 'test/interop/compose.test.ts'), 'utf8');
+    const modules = composeTest.match(/node_modules\/dqlite-node\/[\w./-]+/g) ?? [];
+    assert.notEqual(modules.length, 0);
+    for (const module of [...modules.map(name => `./${name}`), 'dqlite-node/client']) {
+      const script = `require(${JSON.stringify(module)})`;
+      const { code, stderr } = await run(t, process.execPath, ['-e', script], { cwd: path.join(prefix, 'lib') });
+      assert.equal(code, 0, stderr);
+    }
+  });
+
   test('the packaged CLI works', async t => {
     const { bin, version } = JSON.parse(readFileSync(path.join(home, 'package.json'), 'utf8')) as {
       bin: Record<string, string>;
