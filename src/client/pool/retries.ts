@@ -89,13 +89,11 @@ export class RetryRunner {
     let firstTryMs: number | undefined;
     let lostServers = 0;
     for (let attempt = 1; ; attempt++) {
-      if (plan.stateUse.hazard?.state === 'counters') this.#pool.preferLastWriter();
       // A row loop or a call that can be canceled must not share a connection: an interrupt could stop another call's statement.
       const canShare = plan.isFastRead && !plan.isCold && cancellation === undefined && !isStream;
       const session =
         (attempt === 1 ? acquired : undefined) ??
-        (canShare ? this.#pool.takeShared() : undefined) ??
-        this.#pool.takeIdle(use) ??
+        this.#take(plan, use, canShare) ??
         (await this.#acquire(plan, use, cancellation, budget, canShare, after));
       if (session === undefined) return this.run(plan, cancellation, work, { budget, after, isStream });
       session.isAboutToLock = false;
@@ -125,6 +123,12 @@ export class RetryRunner {
         if (cancellation?.error !== undefined) throw notSentError(cancellation.error, plan);
       }
     }
+  }
+
+  /** Returns a connection if one is available without waiting. */
+  #take(plan: ParsedSql, use: ConnectionUse, canShare: boolean): PooledSession | undefined {
+    if (plan.stateUse.hazard?.state === 'counters') this.#pool.preferLastWriter();
+    return (canShare ? this.#pool.takeShared() : undefined) ?? this.#pool.takeIdle(use);
   }
 
   /** Waits for a connection. Returns undefined if the read should use the local replica instead. */
