@@ -64,3 +64,23 @@ describe('ORMs on three nodes', { timeout: 300_000 }, () => {
     assert.equal((await child.end(DEADLINE_MS)).code, 0, child.stderr);
   });
 });
+
+test("the guide's mutex keeps TypeORM's writes out of another request's transaction", async t => {
+  const mutex = blocksOf('docs/guides/orms.md').find(({ text }) => text.includes('function exclusive'))!.text;
+  const code = `import libsql from 'libsql';
+    import { setImmediate } from 'node:timers/promises';
+    import { DataSource } from 'typeorm';
+    ${mutex}
+    for (const guard of [work => work(), exclusive]) {
+      const source = await new DataSource({ type: 'better-sqlite3', driver: libsql, database: ':memory:' }).initialize();
+      await source.query('CREATE TABLE note (text)');
+      const insert = manager => manager.query("INSERT INTO note VALUES ('acknowledged')");
+      const failing = guard(() => source.transaction(() => setImmediate().then(() => setImmediate()).then(() => Promise.reject())));
+      await setImmediate();
+      await Promise.all([failing.catch(() => {}), guard(() => source.transaction(insert)), guard(() => insert(source))]);
+      console.log((await source.query('SELECT * FROM note')).length);
+    }`;
+  const program = ['--input-type=module', '--eval', code];
+  const { stdout, stderr } = await run(t, process.execPath, program, { cwd: CLIENTS, deadlineMs: DEADLINE_MS });
+  assert.equal(stdout, '0\n2\n', stderr);
+});

@@ -62,10 +62,9 @@ const libsqlClientWith = (url: string): string =>
   `import { createClient } from '@libsql/client';
   export default libraries.onLibsqlClient(createClient({ url: ${url} }));`;
 
-const sequelizeWith = (option: string): string =>
-  `import { Sequelize } from 'sequelize';
+const SEQUELIZE = `import { Sequelize } from 'sequelize';
   const options = { dialect: 'sqlite', storage: 'app.db', transactionType: 'IMMEDIATE', logging: false };
-  export default libraries.onSequelize(new Sequelize({ ...options, ${option} }));`;
+  export default libraries.onSequelize(new Sequelize(options));`;
 
 const NATIVE: readonly Integration[] = [
   {
@@ -171,8 +170,9 @@ const SYNCHRONOUS: readonly Integration[] = [
 const SQLITE3: readonly Integration[] = [
   {
     name: 'Sequelize with the sqlite3 API',
-    source: `${SQLITE3_IMPORT}
-      ${sequelizeWith(cell(SYNC, 'Sequelize 6'))}`,
+    source: `${example(ORMS, cell(SYNC, 'Sequelize 6'))}
+      sequelize.options.logging = false;
+      export default libraries.onSequelize(sequelize);`,
     isInGate: true,
   },
   {
@@ -205,7 +205,7 @@ const HOOKED: readonly Integration[] = [
       export default libraries.onNodeSqlite(new DatabaseSync('app.db'));`,
   },
   { name: '@libsql/client under the hook', source: libsqlClientWith("'file:app.db'") },
-  { name: 'Sequelize under the hook', source: sequelizeWith('') },
+  { name: 'Sequelize under the hook', source: SEQUELIZE },
   {
     name: 'Prisma with better-sqlite3 under the hook',
     source: `import { PrismaBetterSqlite3 } from '@prisma/adapter-better-sqlite3';
