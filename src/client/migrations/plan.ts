@@ -46,6 +46,8 @@ export interface MigrationStep extends MigrationStatus {
   readonly isRecorded?: boolean;
   /** The history table of another tool, if it determined the state. */
   readonly table?: string;
+  /** Replaces `hint` in the error of `migrate`. The status keeps `hint`, because scripts may read it. */
+  readonly errorHint?: string;
 }
 
 export interface MigrationPlan {
@@ -67,9 +69,12 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
   const all = history.tools.map(tool => ({ ...tool, ...matchHistory(tool, migrations, recorded, names) }));
   const related = all.filter(({ tracksDirectory }) => tracksDirectory);
   const known = migrations.map(migration => withFile.get(migration) ?? stepFromToolHistory(migration, related));
-  const steps = validatePendingSteps(withFlywayBaseline(known)).map(step =>
-    step.state === 'pending' ? { ...step, ...checkLooseFile(step.migration!, migrations, all) } : step,
-  );
+  const steps = validatePendingSteps(withFlywayBaseline(known)).map((step, _, validated) => {
+    if (step.state !== 'pending') return step;
+    const firstPending = validated.find(({ state }) => state === 'pending')!;
+    const earlierPending = firstPending === step ? undefined : firstPending.name;
+    return { ...step, ...checkLooseFile(step.migration!, migrations, all, earlierPending) };
+  });
   const unrelated = [
     ...all.filter(({ tracksDirectory, rows }) => !tracksDirectory && rows.length > 0).map(({ table }) => table.name),
     ...history.unknownSources,

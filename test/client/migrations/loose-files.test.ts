@@ -70,6 +70,24 @@ for (const [tool, { files, history }] of Object.entries(TOOLS)) {
     assert.deepEqual(await logOf(db), [3]);
   });
 
+  test(`suggests a baseline for a loose file beside ${tool} only if it would skip no pending migration`, async () => {
+    const db = await database(history);
+    await assert.rejects(db.migrate(directory({ ...files, ...LOOSE })), {
+      hint: new RegExp(`or mark it as applied with --baseline --to ${LOOSE_NAME}$`),
+    });
+    const late = '20250401000000_d.sql';
+    const folder = directory({ ...files, [late]: log(4) });
+    await assert.rejects(db.migrate(folder), {
+      hint: new RegExp(
+        `^(?!.*--baseline).* first apply the pending migration ${LAST}\\S* with ${late} moved away. Then move it back and baseline up to it`,
+      ),
+    });
+    await db.migrate(directory(files));
+    await db.migrate(folder, { baseline: late });
+    assert.deepEqual(await db.migrate(folder), []);
+    assert.deepEqual(await logOf(db), [3]);
+  });
+
   test(`runs a loose file of a ${tool} directory with a warning, if migrate has applied all other migrations`, async () => {
     const fresh = await database();
     assert.deepEqual(await warningsOf(fresh, { ...files, ...LOOSE }), [warning]);
