@@ -17,6 +17,7 @@ const RETRY_MS = 20;
 const LEADER_CHECK_INTERVAL_MS = 1000;
 /** How long to wait when asking who the leader is. A healthy one responds at once, even if its other threads are busy. */
 const LEADER_CHECK_TIMEOUT_MS = 3000;
+const LEADER_LOOKUP_TIMEOUT_MS = 1000;
 
 export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
 
@@ -109,6 +110,14 @@ export class LeaderLink {
       isDone = true;
       timer.cancel();
     }
+  }
+
+  /** Looks briefly for a leader, without waiting for an election. */
+  hasLeader(): Promise<boolean> {
+    return this.client.cluster.leader({ timeoutMs: LEADER_LOOKUP_TIMEOUT_MS }).then(
+      () => true,
+      () => false,
+    );
   }
 
   async #connect(): Promise<Reserved> {

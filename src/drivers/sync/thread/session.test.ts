@@ -61,6 +61,29 @@ test('BEGIN is retried when its connection breaks, and reports no effect if it t
   await assert.rejects(hasty.run('INSERT INTO a VALUES (1)', []), { committed: 'unknown' });
 });
 
+test('a read that outlasts its timeout on a hung leader is retried once, if there is a new leader', async () => {
+  const read = async (losses: number, hasLeader: boolean): Promise<unknown> => {
+    let attempts = 0;
+    const result = async (): Promise<object> => {
+      if (attempts++ < losses)
+        throw new DqliteError('CONNECTION', 'the leader is not responding', { committed: false });
+      return { columns: [], rows: [] };
+    };
+    const client = {
+      reserve: async () => ({ query: () => ({ result }), session: leader, release: async () => {} }),
+      cluster: { leader: async () => (hasLeader ? {} : Promise.reject(new DqliteError('NO_LEADER', 'no leader'))) },
+    } as unknown as Client;
+    const outcome = await new DriverSession(client, nodejsHost(), 0, true).rows('SELECT 1', [], 1).then(
+      () => 'ok',
+      (error: DqliteError) => error.code,
+    );
+    return [outcome, attempts];
+  };
+  assert.deepEqual(await read(1, true), ['ok', 2]);
+  assert.deepEqual(await read(Infinity, true), ['CONNECTION', 2]);
+  assert.deepEqual(await read(1, false), ['CONNECTION', 1]);
+});
+
 test('a statement that fails midway is treated as a possible write', async () => {
   const failures = [
     new DqliteError('SQLITE', 'UNIQUE constraint failed', { sqliteCode: SQLITE_CONSTRAINT, committed: 'unknown' }),

@@ -467,6 +467,7 @@ export class DriverSession {
     const lastRecovery = link.lostResponseCount + MAX_LOST_RESPONSES;
     let startMs = this.#host.clock.monotonicMs();
     let isReported = false;
+    let hasRetriedLate = false;
     // Reset the effects: a script can take several requests, and an earlier request's log index does not cover this one.
     this.#effects = {};
     this.#checkNotLost(part);
@@ -493,8 +494,13 @@ export class DriverSession {
         if (link.lostResponseCount > lostResponseCount && link.lostResponseCount <= lastRecovery) startMs = nowMs;
         if (!isRetryable(error, statements)) throw error;
         const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.minLeaderWaitMs);
-        if (nowMs - startMs >= limitMs) throw asUncommittedIfBegin(error as DqliteError, statements);
-        if (!isReported && nowMs - startMs >= REPORT_WAIT_AFTER_MS) {
+        if (nowMs - startMs >= limitMs) {
+          // A read has no receipt that restarts its timeout, so it gets one attempt on the new leader.
+          const isLostRead = !isWrite && (error as DqliteError).code === 'CONNECTION';
+          if (!isLostRead || hasRetriedLate || !(await link.hasLeader()))
+            throw asUncommittedIfBegin(error as DqliteError, statements);
+          hasRetriedLate = true;
+        } else if (!isReported && nowMs - startMs >= REPORT_WAIT_AFTER_MS) {
           this.#host.report?.(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
           isReported = true;
         }
