@@ -4,6 +4,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
+import type { ClientSettings } from '../../../client/options.ts';
+import { noResponseError } from '../../../client/pool/wait-errors.ts';
 import { toCallError } from './failures.ts';
 
 test('the error for a transaction lost with its leader advises a retry', () => {
@@ -22,4 +24,12 @@ test('the error for a database that stays locked advises a longer timeout', () =
   const { code, message } = toCallError(locked, undefined);
   assert.equal(code, 'SQLITE_BUSY');
   assert.equal(message, 'database is locked: run the statement again, or open the database with a longer timeout');
+});
+
+test("the error for a cluster that does not respond names the driver's timeout", () => {
+  const error = noResponseError({ acquireTimeoutMs: 5000 } as ClientSettings);
+  assert.equal(
+    toCallError(error, undefined).message,
+    'no server responded within 5000 ms: check whether the servers are overloaded, or open the database with a longer timeout',
+  );
 });

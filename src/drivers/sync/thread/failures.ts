@@ -47,6 +47,8 @@ function hintOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' 
   if (outcome === 'rolled back' && (code !== 'SQLITE' || sqliteCode === SQLITE_ABORT_ROLLBACK)) {
     return 'the transaction was not committed. Retry it from the beginning';
   }
-  if (code !== 'SQLITE') return hint;
+  // The driver derives both of the client's options from its `timeout`.
+  if (code !== 'SQLITE')
+    return hint?.replace(/raise acquireTimeoutMs( and busyTimeoutMs)?/, 'open the database with a longer timeout');
   return sqliteCode === SQLITE_BUSY ? 'run the statement again, or open the database with a longer timeout' : undefined;
 }
