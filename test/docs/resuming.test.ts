@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { runInThisContext } from 'node:vm';
 import { sqliteTable, text } from 'drizzle-orm/sqlite-core';
@@ -21,6 +21,18 @@ const ACQUIRE_TIMEOUT_MS = 2000;
 
 type Source = AsyncIterable<unknown> & { readonly position?: string };
 type Resuming = (start: (after?: string) => Source, after?: string) => AsyncIterable<unknown>;
+
+/** The exports of the guide's resuming.js. */
+interface Helpers {
+  readonly resuming: Resuming;
+  readonly retrying: (work: () => unknown) => Promise<unknown>;
+}
+
+async function importHelpers(t: TestContext): Promise<Helpers> {
+  const module = path.join(temporaryDirectory(t), 'resuming.mjs');
+  writeFileSync(module, blocksOf(LIVE_QUERIES).find(block => block.text.startsWith('// resuming.js\n'))!.text);
+  return (await import(pathToFileURL(module).href)) as Helpers;
+}
 
 /** For each loop, a text that identifies it, and the arguments of the calls that it must make. */
 const EXPECTED: Readonly<Record<string, unknown[][]>> = {
@@ -42,7 +54,7 @@ class Loop {
   readonly ended: Promise<void>;
   #hasEvent = false;
 
-  constructor(code: string, db: Client, resuming: Resuming) {
+  constructor(code: string, db: Client, { resuming, retrying }: Helpers, handle?: () => Promise<unknown>) {
     this.code = code;
     const record = (...values: unknown[]): void => void this.calls.push(values);
     // An event without changes makes the loop that keeps a copy print its size again.
@@ -51,7 +63,8 @@ class Loop {
       if (!isRepeatedSize) record(...values);
     };
     const variables = {
-      ...{ db, live, saved: undefined, signal: undefined, render: record, handle: record, reload: assert.fail },
+      ...{ db, live, saved: undefined, signal: undefined, render: record, reload: assert.fail, retrying },
+      handle: handle ?? record,
       orm: { query: { user: { findMany: () => drizzle(db).select().from(task) } } },
       console: { log },
       cache: { delete: record, clear: assert.fail },
@@ -96,9 +109,7 @@ class Network {
 
 test("the guides' loops resume after an outage, and get what was committed meanwhile", async t => {
   const blocks = [LIVE_QUERIES, 'docs/guides/changes.md'].flatMap(guide => blocksOf(guide));
-  const module = path.join(temporaryDirectory(t), 'resuming.mjs');
-  writeFileSync(module, blocks.find(block => block.text.startsWith('// resuming.js\n'))!.text);
-  const { resuming } = (await import(pathToFileURL(module).href)) as { resuming: Resuming };
+  const helpers = await importHelpers(t);
   const cluster = await TestCluster.start(t, 1);
   const writer = await cluster.client('app.db');
   await writer.exec('CREATE TABLE item (id INTEGER PRIMARY KEY); CREATE TABLE task (title TEXT)');
@@ -108,7 +119,7 @@ test("the guides' loops resume after an outage, and get what was committed meanw
 
   // The TypeScript examples leave their loops at once, and readme.test.ts runs them.
   const examples = blocks.filter(block => block.language === 'js' && /^for await/m.test(block.text));
-  const loops = examples.map(block => new Loop(block.text, db, resuming));
+  const loops = examples.map(block => new Loop(block.text, db, helpers));
   const ended = Promise.all(loops.map(loop => loop.ended));
   const untilAll = (isSo: (loop: Loop) => boolean, what: string): Promise<unknown> =>
     Promise.race([until(() => loops.every(isSo), what), ended]);
@@ -126,4 +137,27 @@ test("the guides' loops resume after an outage, and get what was committed meanw
   await db.close();
   await within(ended, 'closing the client ends the loops');
   for (const loop of loops) assert.deepEqual(loop.calls, expectedOf(loop), loop.code);
+});
+
+test("the guide's listener survives an outage that begins while it handles a message", async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const network = new Network();
+  const dial = (address: string): Promise<net.Socket> => network.dial(address);
+  const db = await cluster.client('app.db', { dial, acquireTimeoutMs: ACQUIRE_TIMEOUT_MS });
+  let attempts = 0;
+  let isHandled = false;
+  const handle = async (): Promise<void> => {
+    network.setDown(++attempts === 1);
+    await db.sql`SELECT 1`;
+    isHandled = true;
+  };
+  const { text } = blocksOf(LIVE_QUERIES).find(block => block.text.includes('resuming(after => db.listen'))!;
+  const loop = new Loop(text, db, await importHelpers(t), handle);
+  await until(() => loop.hasStarted, 'the listener has started');
+
+  await (await cluster.client('app.db')).notify('shipped', 'order');
+  await Promise.race([until(() => isHandled, 'the message is handled'), loop.ended]);
+  assert.equal(attempts, 2);
+  await db.close();
+  await within(loop.ended, 'closing the client ends the loop');
 });
