@@ -47,8 +47,8 @@ function hintOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' 
   if (outcome === 'rolled back' && (code !== 'SQLITE' || sqliteCode === SQLITE_ABORT_ROLLBACK)) {
     return 'the transaction was not committed. Retry it from the beginning';
   }
-  // The driver derives both of the client's options from its `timeout`.
+  // The driver has only `timeout` in place of these client options.
   if (code !== 'SQLITE')
-    return hint?.replace(/raise acquireTimeoutMs( and busyTimeoutMs)?/, 'open the database with a longer timeout');
+    return hint?.replace(/raise acquireTimeoutMs( and busyTimeoutMs| or maxConnections)?/, 'open the database with a longer timeout');
   return sqliteCode === SQLITE_BUSY ? 'run the statement again, or open the database with a longer timeout' : undefined;
 }
