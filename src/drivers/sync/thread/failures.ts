@@ -49,6 +49,9 @@ function hintOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' 
   }
   // The driver has only `timeout` in place of these client options.
   if (code !== 'SQLITE')
-    return hint?.replace(/raise acquireTimeoutMs( and busyTimeoutMs| or maxConnections)?/, 'open the database with a longer timeout');
+    return hint?.replace(
+      /raise acquireTimeoutMs( and busyTimeoutMs| or maxConnections)?/,
+      'open the database with a longer timeout',
+    );
   return sqliteCode === SQLITE_BUSY ? 'run the statement again, or open the database with a longer timeout' : undefined;
 }
