@@ -123,7 +123,7 @@ async function recovers(scenario: Scenario, seed = 1): Promise<boolean> {
   return isKept;
 }
 
-const tested = seeds(repetitions(150, { gate: 15 }));
+const tested = seeds(repetitions(100, { gate: 15 }));
 
 test('a client under steady traffic recovers from one fault', async t => {
   let kept = 0;

@@ -25,7 +25,7 @@ export interface AdmissionLimits {
   readonly isAssured: (count: number) => boolean;
 }
 
-interface Waiting {
+export interface Waiting {
   readonly sequence: number;
   readonly use: ConnectionUse;
 }

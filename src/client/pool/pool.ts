@@ -5,7 +5,7 @@ import { sleep, waitAtMost } from '../../base/host/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
-import { DqliteError, isError } from '../../base/lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientSettings } from '../options.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';
@@ -14,7 +14,7 @@ import { CallTracer } from '../tracing/traces.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { EventLoopMonitor } from '../transport/event-loop.ts';
-import { isBusy, withOutcome } from '../transport/failure.ts';
+import { withOutcome } from '../transport/failure.ts';
 import { isAtConnectionLimit, type ServerFinder } from '../transport/leader.ts';
 import { Admission, type ConnectionUse } from './admission.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
@@ -22,15 +22,8 @@ import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
 import { SharedSocket, type Connector } from './shared-socket.ts';
 import { ReadSharing } from './sharing.ts';
 import { SocketProber } from './socket-prober.ts';
+import { PoolTimeouts, type TimedWaiter } from './timeouts.ts';
 import { WaitBudget } from './wait-budget.ts';
-import {
-  deadlockError,
-  fullPoolError,
-  noResponseError,
-  readQueueError,
-  totalLimitError,
-  writeQueueError,
-} from './wait-errors.ts';
 
 type PoolSettings = ClientSettings &
   PooledSessionOptions & {
@@ -52,14 +45,10 @@ export interface PoolState {
   readonly waiting: number;
 }
 
-interface Waiter {
-  readonly sequence: number;
-  readonly startMs: number;
-  readonly use: ConnectionUse;
+interface Waiter extends TimedWaiter {
   /** Whether the call may be pipelined with other calls on one connection. */
   readonly canShare: boolean;
   readonly resolve: (session: PooledSession) => void;
-  readonly reject: (error: unknown) => void;
 }
 
 /**
@@ -69,8 +58,6 @@ interface Waiter {
 const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 /** Connections opened within this interval share one request for the member list. */
 const MEMBER_LIST_MAX_AGE_MS = 100;
-/** A lock holder that is idle for less does not suggest a deadlock, because short lock timeouts make SQLITE_BUSY routine. */
-const IDLE_LOCK_HOLDER_MS = 2000;
 
 export class Pool implements LimitedPool {
   #settings: PoolSettings;
@@ -86,8 +73,7 @@ export class Pool implements LimitedPool {
   readonly #prober: SocketProber;
   readonly #eventLoop: EventLoopMonitor;
   readonly #admission: Admission<Waiter>;
-  /** When a call of each use last got a connection. */
-  readonly #lastLentMs: Partial<Record<ConnectionUse, number>> = {};
+  readonly #timeouts: PoolTimeouts<Waiter>;
   #lastWaiterSequence = 0;
   #openingCount = 0;
   /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
@@ -118,6 +104,11 @@ export class Pool implements LimitedPool {
       ceiling,
       isAssured: count => count <= ceiling && this.#isAssured(count),
     });
+    this.#timeouts = new PoolTimeouts(settings, settings.host.clock, this.#admission, () => ({
+      count: this.#openingCount,
+      lastError: this.#lastOpenError,
+      poolSize: this.size,
+    }));
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
     this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
     this.tracer = new CallTracer(settings.database, () => finder.leader, !settings.doubleQuotedStrings);
@@ -154,7 +145,7 @@ export class Pool implements LimitedPool {
     try {
       return await call();
     } catch (error) {
-      this.#checkLockTimeout(error);
+      this.#timeouts.callFailed(error);
       throw error;
     } finally {
       this.#activeCalls--;
@@ -178,7 +169,7 @@ export class Pool implements LimitedPool {
   }
 
   #lend(session: PooledSession, use: ConnectionUse): void {
-    session.lastActiveMs = this.#lastLentMs[use] = this.#settings.host.clock.monotonicMs();
+    this.#timeouts.lent(session, use);
     session.isAboutToLock = use === 'locked';
     this.#admission.lent(session, use);
   }
@@ -242,8 +233,8 @@ export class Pool implements LimitedPool {
       };
       const expire = (): void => {
         if (!this.#mayTakeLastConnection(use)) {
-          leave(eventLoop.explain(this.#timeoutError(use, budget)));
-          return this.#checkWaitTimeout(use);
+          leave(eventLoop.explain(this.#timeouts.errorFor(use, budget.refundedMs)));
+          return this.#timeouts.waitExpired(use);
         }
         admission.remove(waiter);
         end();
@@ -261,57 +252,6 @@ export class Pool implements LimitedPool {
     const admission = this.#admission;
     if (!admission.hasRoomFor(use) || admission.admits(use) || admission.hasPendingWrite) return false;
     return this.idleCount > 0 || this.#openingCount === 0;
-  }
-
-  #timeoutError(use: ConnectionUse, { refundedMs }: WaitBudget): DqliteError {
-    const admission = this.#admission;
-    const settings = this.#settings;
-    const waitedMs = Math.round(settings.acquireTimeoutMs + refundedMs);
-    if (use === 'read' && admission.inUse.read > 0 && !admission.admits(use))
-      return readQueueError(waitedMs, admission.inUse);
-    if (admission.hasPendingWrite && admission.isBehindWriters(use))
-      return writeQueueError(settings, waitedMs, admission.inUse);
-    if (this.#awaitsOpening(use))
-      return this.#lastOpenError instanceof DqliteError ? this.#lastOpenError : noResponseError(settings);
-    const { limit, maxConnections } = settings;
-    if (limit !== undefined && (this.size < maxConnections || admission.admits(use)))
-      return totalLimitError(limit.max, waitedMs);
-    return fullPoolError(settings, waitedMs, admission.inUse);
-  }
-
-  #awaitsOpening(use: ConnectionUse): boolean {
-    if (this.#openingCount === 0) return false;
-    return this.#lastOpenError === undefined ? this.#admission.admits(use) : this.#admission.hasRoomFor(use);
-  }
-
-  /** Called when a wait for a connection has expired. */
-  #checkWaitTimeout(use: ConnectionUse): void {
-    const admission = this.#admission;
-    if (this.#awaitsOpening(use) && !isAtConnectionLimit(this.#lastOpenError)) return;
-    if (!admission.mayWaitForHolders(use)) return;
-    const sinceMs = this.#settings.host.clock.monotonicMs() - this.#settings.acquireTimeoutMs / 2;
-    // If the queue moves, or writes wait for the lock, only the lock's holder can be the cause.
-    const isMoving = (this.#lastLentMs[use] ?? -Infinity) > sinceMs;
-    this.#breakDeadlock(sinceMs, isMoving || admission.hasPendingWrite);
-  }
-
-  /** Called when a call has failed. An ORM that runs inside a transaction wraps the client's errors. */
-  #checkLockTimeout(error: unknown): void {
-    const cause = isError(error) && !(error instanceof DqliteError) ? error.cause : error;
-    if (!(cause instanceof DqliteError) || !isBusy(cause)) return;
-    const sinceMs = this.#settings.host.clock.monotonicMs() - IDLE_LOCK_HOLDER_MS;
-    if ((this.#admission.oldestHolder?.startMs ?? Infinity) <= sinceMs) this.#breakDeadlock(sinceMs, true);
-  }
-
-  /** Fails the waiting holders if a holder has been idle since then. It may be awaiting one, and the next would block likewise. */
-  #breakDeadlock(sinceMs: number, mustHoldLock: boolean): void {
-    const admission = this.#admission;
-    const isStalled = ({ connection, lastActiveMs, mayUseLock }: PooledSession): boolean =>
-      !connection.awaitsResponse && lastActiveMs <= sinceMs && (mayUseLock || !mustHoldLock);
-    if (!admission.hasHolder(isStalled)) return;
-    const refusal = isAtConnectionLimit(this.#lastOpenError) ? (this.#lastOpenError as DqliteError) : undefined;
-    for (const holder of admission.removeHolders(use => refusal !== undefined || !this.#awaitsOpening(use)))
-      holder.reject(refusal ? withOutcome(refusal, { committed: false }) : deadlockError(admission.inUse));
   }
 
   /** Whether all calls must use the pool's only connection, because it has temporary tables or settings. */
@@ -354,7 +294,7 @@ export class Pool implements LimitedPool {
    * that server first: a search could find a deposed leader instead.
    */
   releaseReserved(session: PooledSession): void {
-    this.#checkLockTimeout(session.reservedError);
+    this.#timeouts.callFailed(session.reservedError);
     if (!isLeaderLoss(session.reservedError)) return this.release(session);
     this.#removeIdle(({ connection }) => connection.memberAddress === session.connection.memberAddress);
     this.discard(session);

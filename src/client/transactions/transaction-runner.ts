@@ -1,13 +1,13 @@
 /** Runs the callback of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
 
-import { DqliteError, isError } from '../../base/lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
 import { feature, hasReason } from '../../protocol/wire/index.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
-import { isBusy, isHandoverAbort, canRetryOnAnotherServer } from '../transport/failure.ts';
+import { isBusy, isHandoverAbort, canRetryOnAnotherServer, unwrapOrmError } from '../transport/failure.ts';
 import { BEGIN, BEGIN_IMMEDIATE } from '../transport/session.ts';
 import type { TransactionOptions } from '../types.ts';
 import { LazyBegin } from './lazy-begin.ts';
@@ -123,8 +123,7 @@ const isRowidConflict = (error: unknown): boolean => isConflict(error) && hasRea
 
 /** Returns whether a transaction that failed with this error had no effect, so that it can be run again. */
 function hadNoEffect(thrown: unknown): boolean {
-  // Unwrap the error, because an ORM that runs inside the transaction wraps the client's errors.
-  const error = isError(thrown) && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
+  const error = unwrapOrmError(thrown);
   if (!(error instanceof DqliteError) || error.committed === 'unknown' || error.clusterChanged === true) return false;
   if (error.code === 'NO_LEADER' || error.code === 'LEADERSHIP_LOST') return true;
   return isBusy(error) || canRetryOnAnotherServer(error) || isConflict(error);

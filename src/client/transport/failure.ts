@@ -1,6 +1,6 @@
 /** Converts a FAILURE (wire spec section 4.6) into an error that reports whether anything was written. */
 
-import { DqliteError, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
+import { DqliteError, isError, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
 import type { DqliteErrorOptions, ErrorCode } from '../../base/lib/errors.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import {
@@ -189,6 +189,10 @@ export class RetryElsewhere extends Error {}
 export function isShutdownNotice(failure: WireFailure): boolean {
   return failure.code === SQLITE_IOERR_NOT_LEADER && hasReason(failure, 'shuttingDown');
 }
+
+/** Returns the cause of a foreign error, because an ORM that runs inside a transaction wraps the client's errors. */
+export const unwrapOrmError = (thrown: unknown): unknown =>
+  isError(thrown) && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
 
 /** Whether the statement did not run because another client holds the write lock. */
 export function isBusy(error: DqliteError): boolean {

@@ -4,8 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
-import type { ClientSettings } from '../../../client/options.ts';
-import { noResponseError } from '../../../client/pool/wait-errors.ts';
+import { noResponseError } from '../../../client/pool/timeouts.ts';
 import { toCallError } from './failures.ts';
 
 test('the error for a transaction lost with its leader advises a retry', () => {
@@ -27,7 +26,7 @@ test('the error for a database that stays locked advises a longer timeout', () =
 });
 
 test("the error for a cluster that does not respond names the driver's timeout", () => {
-  const error = noResponseError({ acquireTimeoutMs: 5000 } as ClientSettings);
+  const error = noResponseError(5000);
   assert.equal(
     toCallError(error, undefined).message,
     'no server responded within 5000 ms: check whether the servers are overloaded, or open the database with a longer timeout',
