@@ -9,7 +9,6 @@ type MatchedHistory = ToolHistory & ToolMatches;
 
 export interface LooseFile extends MigrationRejection {
   readonly state: 'pending' | 'blocked';
-  readonly errorHint?: string;
 }
 
 /**
@@ -54,8 +53,7 @@ function blockedFile(
   return {
     state: 'blocked',
     reason: `is a file that ${tool.name} ignores, so ${table.name} does not show whether it has already been run`,
-    hint: `${choices}, or mark it and all earlier migrations as applied with --baseline --to`,
-    errorHint:
+    hint:
       earlierPending === undefined
         ? `${choices}, or mark it as applied with --baseline --to ${name}`
         : `${choices}. To mark it as applied, first apply the pending migration ${earlierPending} with ${name} moved away. ` +

@@ -121,8 +121,8 @@ function strictnessOf(strict: StrictMigrations = false): (migration: Migration) 
   throw new DqliteError('USAGE', 'the "strict" option must be true, false or { except: [names of migrations] }');
 }
 
-function throwStepError({ name, reason, hint, errorHint = hint }: MigrationStep): never {
-  throw new DqliteError('CONFIGURATION', `the migration ${name} ${reason}`, { hint: errorHint, committed: false });
+function throwStepError({ name, reason, hint }: MigrationStep): never {
+  throw new DqliteError('CONFIGURATION', `the migration ${name} ${reason}`, { hint, committed: false });
 }
 
 function pendingSteps(steps: readonly MigrationStep[], done: ReadonlySet<Migration>): MigrationStep[] {

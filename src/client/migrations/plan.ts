@@ -46,8 +46,6 @@ export interface MigrationStep extends MigrationStatus {
   readonly isRecorded?: boolean;
   /** The history table of another tool, if it determined the state. */
   readonly table?: string;
-  /** Replaces `hint` in the error of `migrate`. The status keeps `hint`, because scripts may read it. */
-  readonly errorHint?: string;
 }
 
 export interface MigrationPlan {
