@@ -119,6 +119,20 @@ test('connect() and close() time out on a server that accepts connections but ne
   await servers.run(db.close(), PROMPT_MS);
 });
 
+test("a call does not report an earlier call's failure to connect", async () => {
+  const servers = await SimulatedServers.start(1);
+  const [a] = servers.list as [FakeServer];
+  const db = await servers.run(servers.connect({ acquireTimeoutMs: 100 }));
+  a.leader = '';
+  a.hangUp();
+  await servers.scheduler.runUntil(() => db.pool.idle === 0, DEADLINE_MS, 'the connection is lost');
+  await servers.run(rejects(db.exec('DELETE FROM t'), { code: 'NO_LEADER' }));
+  await servers.scheduler.runUntil(() => db.pool.opening === 0, DEADLINE_MS, 'the pool gives up');
+  a.react = () => 'silence';
+  await servers.run(rejects(db.exec('DELETE FROM t'), { code: 'TIMEOUT', message: /no server responded/ }));
+  await servers.run(db.close());
+});
+
 test('a read is retried once if its server dies', async () => {
   const servers = await SimulatedServers.start(5);
   const db = await servers.run(servers.connect());

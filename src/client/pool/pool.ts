@@ -445,6 +445,8 @@ export class Pool implements LimitedPool {
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
   async #openWithRetries(): Promise<void> {
     const { host } = this.#settings;
+    // The error of an earlier call says nothing about this one.
+    if (this.#openingCount === 0 && !isAtConnectionLimit(this.#lastOpenError)) this.#lastOpenError = undefined;
     this.#openingCount++;
     for (let attempt = 0; ; attempt++) {
       const sequence = this.#lastWaiterSequence;
