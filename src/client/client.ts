@@ -243,13 +243,15 @@ export class Client extends Executor implements AsyncDisposable {
       database: this.#settings.database,
       format: overrides => this.rowFormatOf(overrides),
       token: signal => this.token({ signal }),
-      checkOpen: () => this.#checkOpen(),
+      checkOpen: () => {
+        this.#checkOpen();
+        this.#host.loadCredentials?.();
+      },
     };
   }
 
   #checkOpen(): void {
     if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
-    this.#host.loadCredentials?.();
   }
 
   /**

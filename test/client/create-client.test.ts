@@ -39,6 +39,8 @@ test('rejects invalid options at once', () => {
     [{ ...valid, servers: ['9001'] }, /servers:/],
     [{ ...valid, database: '' }, /database/],
     [{ ...valid, maxConnection: 1 }, /unknown option/],
+    [{ ...valid, secretFile: null }, /must be a string/],
+    [{ ...valid, tls: false }, /must be an object/],
     [{ ...valid, secret: SECRET, secretFile: 'missing' }, /mutually exclusive/],
     [{ ...valid, secretFile: 'missing', dial() {} }, /dial cannot be combined/],
   ] as const)
@@ -80,11 +82,12 @@ test('unusable credentials fail every kind of call at once, without a connection
     { secretFile },
     { secretFile: '' },
     { secret: '' },
+    { tls: {} as never },
     { tls: { cert: '', key: '', ca: '' } },
   ]) {
     await using db = createClient({ servers, database: 'app.db', acquireTimeoutMs: 600_000, ...protection });
     for (const [name, call] of Object.entries(CALLS))
-      await assert.rejects(async () => call(db), { code: 'CONFIGURATION' }, name);
+      await assert.rejects(Promise.resolve(call(db)), { code: 'CONFIGURATION', committed: false }, name);
   }
   assert.equal(sockets.length, 0);
 });

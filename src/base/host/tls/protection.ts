@@ -34,6 +34,15 @@ function checkExclusive({ secret, secretFile, tls }: Protection): void {
   }
 }
 
+function checkTypes({ secret, secretFile, tls }: Protection): void {
+  for (const [name, value] of Object.entries({ secret, secretFile })) {
+    if (value !== undefined && typeof value !== 'string')
+      throw new DqliteError('USAGE', `the "${name}" option must be a string`);
+  }
+  if (tls !== undefined && (typeof tls !== 'object' || tls === null))
+    throw new DqliteError('USAGE', 'the "tls" option must be an object with cert, key and ca');
+}
+
 /** Returns a copy of `host` that uses `net` as its network. */
 export function withNet(host: Host, net: Host['net']): Host {
   const { clock, random, files, readPermits, sameBytes, threads, memory, blockingFile, temporaryFile } = host;
@@ -78,17 +87,31 @@ export function createLazyClientHost(
 ): Host & { readonly loadCredentials?: () => void } {
   if (options.dial !== undefined) return createClientHost(host, options);
   checkExclusive(options);
+  checkTypes(options);
   const { secret, secretFile, tls } = options;
   // The application may change its working directory or its options before the first call.
   const protection = { secret, secretFile: secretFile && path.resolve(secretFile), tls: tls && { ...tls } };
   let loaded: Net | undefined;
-  const load = (): Net => (loaded ??= createClientHost(host, protection).net);
+  const load = (): Net => (loaded ??= protectedNet(host, protection));
   const net: Net = {
     listen: async (address, accept) => load().listen(address, accept),
     connect: async (address, timeoutMs) => load().connect(address, timeoutMs),
     flush: () => loaded?.flush(),
   };
   return { ...withNet(host, net), loadCredentials: load };
+}
+
+/** Throws DqliteError CONFIGURATION, with `committed: false` because the call that needs the credentials has not been sent. */
+function protectedNet(host: Host, protection: Protection): Net {
+  const { tls } = protection;
+  const missing = (['cert', 'key', 'ca'] as const).find(name => tls !== undefined && tls[name] === undefined);
+  if (missing !== undefined) throw new DqliteError('CONFIGURATION', `tls.${missing} is not set`, { committed: false });
+  try {
+    return createClientHost(host, protection).net;
+  } catch (error) {
+    if (!(error instanceof DqliteError)) throw error;
+    throw new DqliteError(error.code, error.message, { hint: error.hint, cause: error.cause, committed: false });
+  }
 }
 
 /** Reads the secret file again before each connection, because the secret may be replaced while the program runs. */
