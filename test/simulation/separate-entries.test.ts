@@ -73,6 +73,10 @@ async function simulate(seed: number): Promise<void> {
       });
       for (let burst = 0; burst < BURSTS; burst++) await Promise.all(Array.from({ length: 12 }, write));
       await fault;
+      // A restart discards the retained changes, so the feed must catch up before the next fault.
+      const marker = -2 - round;
+      const mark = (): Promise<unknown> => db.exec('INSERT INTO t VALUES (?, NULL)', [marker]).catch(() => {});
+      while (!entries.some(({ ids }) => ids.includes(marker))) await Promise.all([mark(), world.sleep(200)]);
     }
     await world.sleep(RECOVERY_MS);
     // A power loss after the last write leaves a dead connection. The client retries a SELECT then, but not a PRAGMA.
