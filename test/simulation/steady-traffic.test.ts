@@ -123,6 +123,14 @@ async function recovers(scenario: Scenario, seed = 1): Promise<boolean> {
   return isKept;
 }
 
+test('callers that take a lock at a fixed rate do not starve one that has had to wait', async () => {
+  const mix: Step[] = [
+    { scope: 'largeLoop', body: ['txRead', { scope: 'lock', body: ['txRead'] }, { all: ['txRead', 'batch'] }] },
+  ];
+  const scenario: Scenario = { options: { maxConnections: 5, multiplex: true }, mix, fault: 'pause', faultMs: 2500 };
+  assert.ok(await recovers(scenario, 455_660_232));
+});
+
 const tested = seeds(repetitions(100, { gate: 15 }));
 
 test('a client under steady traffic recovers from one fault', async t => {

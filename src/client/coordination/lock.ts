@@ -125,7 +125,9 @@ class LockAcquisition {
       for (let attempt = 0; ; attempt++) {
         const lease = await this.#tryOnce();
         if (lease !== undefined) return lease;
-        await abortableSleep(this.#host, backoffDelayMs(BACKOFF, attempt), signal);
+        // Without jitter, every poll can coincide with callers that take the lock at a fixed rate.
+        const jitter = 0.5 + this.#host.random.uint32() / 2 ** 33;
+        await abortableSleep(this.#host, backoffDelayMs(BACKOFF, attempt) * jitter, signal);
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
