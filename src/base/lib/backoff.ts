@@ -11,3 +11,8 @@ export interface Backoff {
 export function backoffDelayMs({ firstMs, maxMs, growth = 2 }: Backoff, attempt: number): number {
   return Math.min(firstMs * growth ** attempt, maxMs);
 }
+
+/** Like `backoffDelayMs`, but shortened by up to half. `randomUint32` selects by how much. */
+export function jitteredDelayMs(backoff: Backoff, attempt: number, randomUint32: number): number {
+  return backoffDelayMs(backoff, attempt) * (0.5 + randomUint32 / 2 ** 33);
+}

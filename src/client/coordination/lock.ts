@@ -1,7 +1,7 @@
 /** Distributed locks, each held by one application instance at a time (design rules, "Locks"). */
 
 import { waitAtMost } from '../../base/host/index.ts';
-import { backoffDelayMs } from '../../base/lib/backoff.ts';
+import { jitteredDelayMs } from '../../base/lib/backoff.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
@@ -126,8 +126,7 @@ class LockAcquisition {
         const lease = await this.#tryOnce();
         if (lease !== undefined) return lease;
         // Without jitter, every poll can coincide with callers that take the lock at a fixed rate.
-        const jitter = 0.5 + this.#host.random.uint32() / 2 ** 33;
-        await abortableSleep(this.#host, backoffDelayMs(BACKOFF, attempt) * jitter, signal);
+        await abortableSleep(this.#host, jitteredDelayMs(BACKOFF, attempt, this.#host.random.uint32()), signal);
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);

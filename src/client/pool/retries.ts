@@ -1,7 +1,7 @@
 /** Retries calls that had no effect: the server was not the leader, the connection broke, or the database was locked. */
 
 import { sleep } from '../../base/host/index.ts';
-import { backoffDelayMs } from '../../base/lib/backoff.ts';
+import { jitteredDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
@@ -152,7 +152,7 @@ export class RetryRunner {
 
   /** Waits before a retry, and publishes the retry event. */
   async backOff(attempt: number, error: unknown): Promise<void> {
-    const delayMs = backoffDelayMs(BACKOFF, attempt) * (0.5 + this.#host.random.uint32() / 2 ** 33);
+    const delayMs = jitteredDelayMs(BACKOFF, attempt, this.#host.random.uint32());
     const { retry } = eventChannels;
     if (retry.hasSubscribers) retry.publish({ database: this.#settings.database, attempt, delayMs, error });
     await sleep(this.#host.clock, delayMs, true);
