@@ -41,13 +41,13 @@ function fits(use: ConnectionUse, inUse: UseCounts, limit: number): boolean {
     case 'write':
       return inUse[use] === 0 || counted < limit;
     case 'locked':
-      // The first ranks with snapshots, so that a backlog of other holders cannot starve it.
+      // The first such call may exceed the limit by one, so that a backlog of other holders cannot starve it.
       return counted < (locked === 0 ? limit + 1 : limit);
     case 'snapshot':
       return counted < limit + 1;
     case 'reserve':
     case 'stream':
-      // Together they must not keep the count above the limit, which would starve transactions.
+      // These two uses together get at most one extra connection. A backlog of both would otherwise starve transactions.
       return counted < limit + 2 && reserve + stream <= limit;
   }
 }
@@ -96,6 +96,7 @@ export class Admission<Waiter extends Waiting> {
   /** Whether a write or transaction would take the last assured connection, and might then wait for the lock or await a read. */
   #leavesNoneForReads(use: ConnectionUse, { write, locked, snapshot, reserve, stream }: UseCounts): boolean {
     if (use === 'read' || use === 'reserve' || use === 'stream') return false;
+    // Add one connection for this call, and one for reads.
     if (this.#limits.isAssured(write + locked + snapshot + reserve + stream + 2)) return false;
     if (write > 0 || (use !== 'write' && locked + snapshot > 0)) return true;
     return this.#hasLoan(session => session.mayUseLock || session.isAboutToLock);

@@ -445,7 +445,7 @@ export class Pool implements LimitedPool {
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
   async #openWithRetries(): Promise<void> {
     const { host } = this.#settings;
-    // The error of an earlier call says nothing about this one.
+    // Do not report an earlier call's error for this attempt.
     if (this.#openingCount === 0 && !isAtConnectionLimit(this.#lastOpenError)) this.#lastOpenError = undefined;
     this.#openingCount++;
     for (let attempt = 0; ; attempt++) {

@@ -42,7 +42,7 @@ export class PooledSession extends LeaderSession {
   lastUsedMs = 0;
   /** When this session was last lent, or sent a statement. */
   lastActiveMs = 0;
-  /** Whether the session is lent to a call that begins with the write lock, and has not reached it yet. */
+  /** Whether the session is lent to a call that begins with the write lock, and that call has not started yet. */
   isAboutToLock = false;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   bytesAtLastCheck = -1;
