@@ -69,6 +69,7 @@ const INTEROP_NOT_IN_GATE = [
   'test/interop/drizzle.',
   'test/interop/environments.',
   'test/interop/fastify.',
+  'test/interop/framework-guide.',
   'test/interop/frameworks.',
   'test/interop/knex-rebuild.',
   'test/interop/kysely.',

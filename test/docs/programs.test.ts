@@ -1,4 +1,4 @@
-/** The programs in docs/guides/embedding.md work as printed. */
+/** The programs in docs/guides/embedding.md and docs/reference/custom-transports.md work as printed. */
 
 import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -23,7 +23,7 @@ const END_OF_HEAD = '\r\n\r\n';
 
 /** GUIDES is the folder of an earlier version, whose programs are run then (test/stress/compatibility-programs.test.ts). */
 const GUIDES = process.env['GUIDES'] ?? ROOT;
-const programs = ['guides/lxd.md', 'guides/embedding.md', 'HTTPS.md', 'EMBEDDING.md']
+const programs = ['guides/lxd.md', 'guides/embedding.md', 'reference/custom-transports.md', 'HTTPS.md', 'EMBEDDING.md']
   .filter(name => existsSync(path.join(GUIDES, 'docs', name)))
   .flatMap(name => blocksOf(`docs/${name}`, GUIDES))
   .filter(({ language }) => language === 'js');

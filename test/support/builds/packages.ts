@@ -67,7 +67,7 @@ export function projectFrom(scope: Scope, name: string): string {
 /** Writes a guide's examples into a project, if their first line is a comment with a file name. */
 export function writeExamples(project: string, guide: string): void {
   for (const { text } of blocksOf(guide)) {
-    const name = /^\/\/ (\S+\.m?js)\n/.exec(text)?.[1];
+    const name = /^\/\/ (\S+\.(?:m?js|ts))\n/.exec(text)?.[1];
     if (name === undefined) continue;
     mkdirSync(path.dirname(path.join(project, name)), { recursive: true });
     writeFileSync(path.join(project, name), text);
