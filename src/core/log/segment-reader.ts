@@ -17,6 +17,8 @@ interface RequestedEntry {
 
 interface OpenSegmentFile {
   readonly segment: SegmentLayout;
+  /** The segment's name when the file was opened. */
+  readonly name: string;
   readonly file: File;
   /** The offset of the batch that was checked last. */
   checkedOffset: number;
@@ -39,11 +41,11 @@ export class SegmentReader {
     return this.#enqueue(async () => {
       const entries: RaftEntry[] = [];
       let ahead: BufferedReader | undefined;
-      let current: SegmentLayout | undefined;
+      let current: OpenSegmentFile | undefined;
       for (const { segment, index } of wanted) {
         const open = await this.#openFor(segment);
-        if (ahead === undefined || segment !== current) ahead = new BufferedReader(open.file);
-        current = segment;
+        if (ahead === undefined || open !== current) ahead = new BufferedReader(open.file);
+        current = open;
         await this.#verifyBatch(open, ahead, index);
         const { term, type, offset, size } = segment.locate(index);
         entries.push({ term, type, data: await readExactly(ahead, offset, size) });
@@ -88,9 +90,11 @@ export class SegmentReader {
   }
 
   async #openFor(segment: SegmentLayout): Promise<OpenSegmentFile> {
-    if (this.#openSegment?.segment === segment) return this.#openSegment;
+    const { name } = segment;
+    // Reopen a renamed file: on a Windows drive under WSL 2, `fstat` fails on the old descriptor.
+    if (this.#openSegment?.segment === segment && this.#openSegment.name === name) return this.#openSegment;
     await this.#closeFile();
-    this.#openSegment = { segment, file: await this.#openFile(segment), checkedOffset: -1 };
+    this.#openSegment = { segment, name, file: await this.#openFile(segment), checkedOffset: -1 };
     return this.#openSegment;
   }
 
