@@ -9,7 +9,7 @@ import type { ReplicaPosition } from '../protocol/read-token.ts';
 import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
-import { type Configuration, findServer, type RaftPeer } from '../core/raft/index.ts';
+import { type Configuration, findServer, type RaftPeer, type RaftServer } from '../core/raft/index.ts';
 import { createRoleManager } from './membership.ts';
 import { ConnectionSecurity } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
@@ -26,6 +26,11 @@ import { createAppliedWaiters, closeAfterFailedStart, createServices, type Servi
 const MAX_SUCCESSOR_SILENCE_MS = 1000;
 /** How long a stopping leader waits for the handover. It then stops anyway, because the other voters may be stopping too. */
 const HANDOVER_TIMEOUT_MS = 2000;
+/** How long a stopping leader waits to learn which voters are stopping too. */
+const SUCCESSOR_PROBE_MS = 250;
+/** How often a node that is handing over its vote checks whether it has become the leader. */
+const LEADERSHIP_POLL_MS = 20;
+
 export class LocalNode implements RunningNode {
   readonly self: NodeIdAndAddresses;
   readonly #parts: NodeParts;
@@ -227,13 +232,46 @@ export class LocalNode implements RunningNode {
     const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.lastReplyMs ?? -Infinity) > heardMs;
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
     // A handover needs a majority of the voters, counting this node.
-    if (1 + voters.filter(isUp).length > voters.length / 2)
-      await waitAtMost(clock, HANDOVER_TIMEOUT_MS, this.handover());
+    const hasMajority = 1 + voters.filter(isUp).length > voters.length / 2;
+    if (hasMajority) await waitAtMost(clock, HANDOVER_TIMEOUT_MS, this.#handOverLeadership(voters.filter(isUp)));
     await this.#services.replica.witness.leave();
     await this.#services.acceptor.drainClients();
-    const { servers } = this.#parts.raft.configuration;
-    const hasStandby = servers.some(({ role }) => role === 'standby');
-    if (this.#parts.raft.role !== 'leader' && hasStandby) await this.#roleManager?.handOverVote(servers);
+    // One or two voters have no successor, and a leader without a majority cannot get one.
+    const isStuck = voters.length <= 2 || (progress !== undefined && !hasMajority);
+    if (this.#parts.raft.role !== 'leader' || !isStuck) await this.#handOverVote();
+  }
+
+  /** Like `handover`, but avoids a successor that is stopping too (design rules, "Stopping voters"). */
+  async #handOverLeadership(followers: readonly RaftServer[]): Promise<boolean> {
+    const { replica } = this.#services;
+    // With three members or fewer, the quorum is lost anyway if two stop.
+    if (this.#roleManager === undefined || this.#parts.raft.configuration.servers.length <= 3) return this.handover();
+    const listening = await waitAtMost(replica.clock, SUCCESSOR_PROBE_MS, this.#roleManager.findListening(followers));
+    const target = listening?.length === followers.length ? undefined : listening?.[0];
+    if (target === undefined) return this.handover();
+    return new Promise(resolve =>
+      replica.transferLeadership(target, error => resolve(error === undefined), 'handover'),
+    );
+  }
+
+  /** Hands this node's vote to a standby. Another stopping node may make this one the leader meanwhile. */
+  async #handOverVote(): Promise<void> {
+    const { raft } = this.#parts;
+    const { replica } = this.#services;
+    const roleManager = this.#roleManager;
+    if (roleManager === undefined) return;
+    const done = roleManager.handOverVote(raft.configuration.servers).then(() => true as const);
+    while ((await waitAtMost(replica.clock, LEADERSHIP_POLL_MS, done)) === undefined) {
+      if (raft.role !== 'leader') continue;
+      const voters = raft.configuration.servers.filter(({ id, role }) => role === 'voter' && id !== raft.id);
+      const listening = await Promise.race([done, roleManager.findListening(voters)]);
+      if (listening === true) return;
+      // A voter without a link to this node cannot open one now. Leadership then reaches it through another stopping voter.
+      const linked = voters.map(({ id }) => id).filter(id => (raft.progress?.get(id)?.match ?? 0) > 0);
+      const target = linked.find(id => listening.includes(id)) ?? linked[0];
+      if (target === undefined || listening.length === 0) continue;
+      await Promise.race([done, new Promise(resolve => replica.transferLeadership(target, resolve, 'handover'))]);
+    }
   }
 
   /** Writes "leases none" to `dqlite-node-id` after one election timeout, when any lease from the previous run has expired. */

@@ -50,6 +50,7 @@ test('every wire message keeps its text and is recognized', () => {
     [FAILURES.noStatement.text, 'no statement with the given id', 'noStatement'],
     [FAILURES.unknownRequest.text, 'unrecognized request type', 'unknownRequest'],
     [FAILURES.nothingToDump.text, 'database does not exists', 'nothingToDump'],
+    [FAILURES.invalidRole.text, 'server role is not valid', 'invalidRole'],
     [FAILURES.shuttingDown.text, 'this node is shutting down', 'shuttingDown'],
     [FAILURES.handover.text, 'leadership is being transferred to another node', 'handover'],
     [

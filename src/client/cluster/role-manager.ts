@@ -6,11 +6,13 @@
 import type { Logger, Timer } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { REPLACE_AFTER_MS, type RoleOptions } from '../../protocol/report.ts';
-import type { ClientHost } from '../host.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
+import { sleep, type ClientHost } from '../host.ts';
 import type { Server, ServerRole } from '../index.ts';
+import type { Cluster } from '../admin/cluster.ts';
 import { LeaderAccess } from '../admin/leader-access.ts';
 import { describeMember, unresponsiveMember } from './dial.ts';
-import { nextRoleChange, successorOf, type RoleMember } from './roles.ts';
+import { hasSurplusVoter, MIN_VOTERS, nextRoleChange, successorOf, type RoleMember } from './roles.ts';
 
 /** The parts of the node that the role manager needs. */
 export interface LeaderNode {
@@ -38,9 +40,20 @@ export interface RoleManagerOptions {
   readonly roles: RoleOptions;
 }
 
+/** The state that the attempts of one `handOverVote` share. */
+interface VoteHandover {
+  readonly cluster: Cluster;
+  readonly endMs: number;
+  /** The standby that this node has promoted, or may have promoted. */
+  successor: bigint | undefined;
+}
+
 const MAX_CHECK_INTERVAL_MS = 10_000;
-/** The timeout for each request in `handOverVote`. */
+/** The timeout for each request in `handOverVote`, and the time within which a retry can begin. */
 const HANDOVER_TIMEOUT_MS = 5000;
+const HANDOVER_RETRY_MS = 50;
+/** How long a voter without a successor keeps running, because the handover of another voter may need its vote. */
+const OTHER_HANDOVER_WAIT_MS = 1000;
 /** The members are checked at least this many times within `replaceAfterMs`. */
 const CHECKS_PER_REPLACE_DELAY = 4;
 
@@ -66,24 +79,72 @@ export class RoleManager {
     this.#timer?.cancel();
   }
 
-  /** Hands this node's vote to a standby before a planned stop. The node must not be the leader. On any failure it remains a voter. */
-  async handOverVote(members: readonly { readonly address: string }[]): Promise<void> {
-    const { host, node, logger } = this.#options;
-    const options = { timeoutMs: HANDOVER_TIMEOUT_MS };
+  /**
+   * Hands this node's vote to a standby before a planned stop. Another node must be or become the leader. Retries if another
+   * membership change or a leader change interferes. On any other failure the node remains a voter (design rules, "Stopping voters").
+   */
+  async handOverVote(members: readonly Server[]): Promise<void> {
+    const { host, logger } = this.#options;
+    if (!members.some(({ role }) => role === 'standby') && !hasSurplusVoter(members)) return;
     const addresses = members.map(({ address }) => address);
+    const startMs = host.clock.monotonicMs();
+    const endMs = startMs + HANDOVER_TIMEOUT_MS;
     try {
       const { cluster } = new LeaderAccess(host, addresses);
-      const described = (await cluster.servers(options)).map(async member =>
-        member.id === node.id ? unresponsiveMember(member) : describeMember(host, member),
-      );
-      const successor = successorOf(node.id, await Promise.all(described));
-      if (successor === undefined) return;
-      await cluster.assign(successor, 'voter', options);
-      await cluster.assign(node.id, 'standby', options);
-      logger.info({ successor: String(successor) }, 'another node votes in place of this one, which stops');
+      const handover: VoteHandover = { cluster, endMs, successor: undefined };
+      for (;;) {
+        try {
+          if ((await this.#tryHandOverVote(handover)) === 'done') return;
+          if (host.clock.monotonicMs() - startMs >= OTHER_HANDOVER_WAIT_MS) return;
+        } catch (error) {
+          if (!isTransient(error) || host.clock.monotonicMs() + HANDOVER_RETRY_MS >= endMs) throw error;
+        }
+        await sleep(host.clock, HANDOVER_RETRY_MS, true);
+      }
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       logger.info({ error: error.message }, 'this node stops, and keeps its vote');
+    }
+  }
+
+  /** Resolves with the ids of the members that accept connections. A stopping node does not. */
+  async findListening(members: readonly Server[]): Promise<bigint[]> {
+    const described = await Promise.all(members.map(member => describeMember(this.#options.host, member)));
+    return described.filter(({ isUp }) => isUp).map(({ id }) => id);
+  }
+
+  async #tryHandOverVote(handover: VoteHandover): Promise<'done' | 'wait'> {
+    const { host, node, logger } = this.#options;
+    const { cluster, endMs } = handover;
+    // A timeout of 0 would mean no limit.
+    const servers = await cluster.servers({ timeoutMs: Math.max(1, Math.ceil(endMs - host.clock.monotonicMs())) });
+    const voters = servers.filter(({ role }) => role === 'voter').map(({ id }) => id);
+    if (!voters.includes(node.id)) return 'done';
+    // Check the count too: the leader may have demoted another voter as surplus since the promotion.
+    const isReplaced = voters.length > MIN_VOTERS && voters.some(id => id === handover.successor);
+    if (!isReplaced && !(await this.#promoteSuccessor(handover, servers)))
+      return hasSurplusVoter(servers) ? 'wait' : 'done';
+    await cluster.assign(node.id, 'standby', { timeoutMs: HANDOVER_TIMEOUT_MS });
+    logger.info({ successor: String(handover.successor) }, 'another node votes in place of this one, which stops');
+    return 'done';
+  }
+
+  /** Resolves with false if no standby is available. */
+  async #promoteSuccessor(handover: VoteHandover, servers: readonly Server[]): Promise<boolean> {
+    const { host, node } = this.#options;
+    const described = servers.map(async member =>
+      member.id === node.id ? unresponsiveMember(member) : describeMember(host, member),
+    );
+    const successor = successorOf(node.id, await Promise.all(described));
+    handover.successor = successor;
+    if (successor === undefined) return false;
+    try {
+      await handover.cluster.assign(successor, 'voter', { timeoutMs: HANDOVER_TIMEOUT_MS });
+      return true;
+    } catch (error) {
+      // If this standby becomes a voter despite a rejection, it replaces another node.
+      if (error instanceof DqliteError && error.code === 'SQLITE') handover.successor = undefined;
+      throw error;
     }
   }
 
@@ -151,4 +212,11 @@ export class RoleManager {
       }),
     );
   }
+}
+
+/** Whether a request failed because of a leader change or another membership change. NO_LEADER has been retried already. */
+function isTransient(error: unknown): boolean {
+  if (!(error instanceof DqliteError)) return false;
+  if (error.code === 'SQLITE') return hasReason(error, 'changeInProgress') || hasReason(error, 'invalidRole');
+  return error.code === 'LEADERSHIP_LOST' || error.code === 'CONNECTION';
 }

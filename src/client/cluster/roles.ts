@@ -12,7 +12,7 @@
 import type { ServerRole } from '../index.ts';
 
 /** The minimum number of voters that tolerates one failure. */
-const MIN_VOTERS = 3;
+export const MIN_VOTERS = 3;
 const DEFAULT_STANDBYS = 3;
 
 /** The target number of members in each role. An unset target means at least three: surplus members keep their role. */
@@ -89,6 +89,12 @@ export function successorOf(self: bigint, members: readonly RoleMember[]): bigin
   if (voters.length < MIN_VOTERS || !voters.some(({ id }) => id === self)) return undefined;
   const others = voters.filter(({ id }) => id !== self);
   return candidatesFor('voter', membersWithRole(members, 'standby'), others)[0]?.id;
+}
+
+/** Whether the number of voters is even and at least four, as between the two changes that replace a voter. */
+export function hasSurplusVoter(members: readonly Pick<RoleMember, 'role'>[]): boolean {
+  const { length } = members.filter(({ role }) => role === 'voter');
+  return length > MIN_VOTERS && length % 2 === 0;
 }
 
 /** Demotes an offline voter if the number of voters is even, because its vote then only raises the quorum. */

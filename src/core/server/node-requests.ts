@@ -304,7 +304,7 @@ const RAFT_FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
   duplicateId: { code: SQLITE_ERROR, message: 'server ID already in use' },
   duplicateAddress: { code: SQLITE_ERROR, message: 'server address already in use' },
   badId: { code: SQLITE_ERROR, message: 'server ID is not valid' },
-  badRole: { code: SQLITE_ERROR, message: 'server role is not valid' },
+  badRole: { code: SQLITE_ERROR, message: FAILURES.invalidRole.text },
   notFound: { code: SQLITE_ERROR, message: 'Resource not found' },
   noConnection: { code: SQLITE_ERROR, message: FAILURES.memberUnreachable.text },
   notClosed: {

@@ -28,6 +28,8 @@ export const FAILURES = {
     text: 'a configuration change is already in progress',
     pattern: /^a configuration change/ as RegExp,
   },
+  /** The member has the role already, or the role is unknown. */
+  invalidRole: { text: 'server role is not valid' },
   memberUnreachable: {
     text: 'no connection to remote server available',
     pattern: /^no connection to remote server/ as RegExp,
