@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { administer } from '../../src/client/index.ts';
+import { administer, connect } from '../../src/client/index.ts';
 import { CLIENTS } from '../support/builds/packages.ts';
 import { Child, run } from '../support/child.ts';
 import { blocksOf } from '../support/docs/readme.ts';
@@ -29,7 +29,12 @@ interface Framework {
   readonly build: string;
 }
 
-const NEXT = { fixture: 'next', modules: 'lib', files: ['instrumentation.ts', 'next.config.ts'], build: 'next' };
+const NEXT = {
+  fixture: 'next',
+  modules: 'lib',
+  files: ['instrumentation.ts', 'lib/next.ts', 'next.config.ts'],
+  build: 'next',
+};
 const SVELTEKIT = { fixture: 'sveltekit', modules: 'src/lib/server', files: ['src/hooks.server.ts'], build: 'vite' };
 const NUXT = { fixture: 'nuxt', modules: 'server/utils', files: ['server/plugins/database.ts'], build: 'nuxt' };
 const NEST = { fixture: 'nest', modules: 'src', files: ['src/main.ts'], build: 'nest' };
@@ -131,7 +136,8 @@ async function createDeployment(t: TestContext, framework: Framework, install: s
     }
     return { child, visit, stop };
   }
-  return { build, start, servers, nodeVariables, cluster: administer({ servers, secretFile }) };
+  const openClient = () => connect({ servers, secretFile, database: 'app.db' });
+  return { build, start, servers, nodeVariables, openClient, cluster: administer({ servers, secretFile }) };
 }
 
 const visited = (count: number) => ({ count, matches: 1, isDrizzleError: true });
@@ -141,7 +147,7 @@ const hasOpenSegment = (directory: string): boolean => readdirSync(directory).so
 
 for (const [name, framework, install] of SETUPS) {
   test(name, async t => {
-    const { build, start, servers, nodeVariables, cluster } = await createDeployment(t, framework, install);
+    const { build, start, servers, nodeVariables, openClient, cluster } = await createDeployment(t, framework, install);
     await build();
     const instances = [await start(nodeVariables[0]!)];
 
@@ -170,15 +176,18 @@ for (const [name, framework, install] of SETUPS) {
       assert.match(relative.child.stderr, /absolute path/);
     });
 
-    await t.test('SIGTERM closes the node', async () => {
+    await t.test('SIGTERM finishes a running request, and closes the node', async () => {
       const leader = servers.indexOf((await cluster.leader()).address);
-      for (const offset of [0, 1, 2]) {
-        const index = (leader + offset) % 3;
-        if (offset === 1) assert.deepEqual(await instances[index]!.visit(), visited(5));
+      const running = instances[leader]!.visit();
+      const db = await openClient();
+      await until(async () => (await db.query('SELECT * FROM visit')).length === 5, 'the request has begun');
+      await db.close();
+      for (const index of [leader, (leader + 1) % 3, (leader + 2) % 3]) {
         assert.ok(hasOpenSegment(nodeVariables[index]!.DQLITE_DIRECTORY));
         await instances[index]!.stop();
         assert.ok(!hasOpenSegment(nodeVariables[index]!.DQLITE_DIRECTORY));
       }
+      assert.deepEqual(await running, visited(5));
     });
 
     await t.test('a new build finds the data', async () => {
