@@ -10,4 +10,5 @@ class VisitController {
 }
 
 @Module({ controllers: [VisitController] })
+// oxlint-disable-next-line typescript/no-extraneous-class -- NestJS requires it
 export class AppModule {}
