@@ -54,6 +54,10 @@ export class PageSet {
   toArray(): Int32Array {
     return listBits(this.#words, this.size);
   }
+
+  [Symbol.iterator](): Iterator<number> {
+    return this.toArray()[Symbol.iterator]();
+  }
 }
 
 export const lowestBit = (word: number): number => 31 - Math.clz32(word & -word);

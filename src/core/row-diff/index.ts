@@ -1,7 +1,8 @@
 export { diffRows } from './diff.ts';
+export { BtreeFile, isSameBytes, TreePage } from './file.ts';
 export { PageHints } from './hints.ts';
 export { LargeValue } from './large-values.ts';
-export type { FieldValue } from './record.ts';
+export { decodeRecord, type FieldValue } from './record.ts';
 export { byPrimaryKey, fieldsOf, hasSameValues, valuesOf, type DiffRow, type RowDelta } from './rows.ts';
 export {
   changedTables,

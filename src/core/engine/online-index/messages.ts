@@ -1,0 +1,50 @@
+/** The messages between the node's thread and the thread of an index build. */
+
+import type { PackedPages, SpaceUsage } from '../../pages/index.ts';
+import type { RunnerFailure } from '../runners/read-messages.ts';
+import type { WriteBase, WriteSettings } from '../runners/write-messages.ts';
+
+/** The client's statements. They commit together. */
+export interface IndexScript {
+  /** Statements that record the migration. */
+  readonly record: string;
+  /** CREATE INDEX statements. */
+  readonly indexes: string;
+  readonly strictNames: boolean;
+}
+
+/**
+ * `build` creates the indexes privately. `stage` returns a commit that stores some of their pages as free pages. `finish`
+ * brings them up to date, and returns the last commit unless too many pages are not staged. The node may discard any commit.
+ */
+export type StepAction = 'build' | 'stage' | 'finish';
+
+export interface BuildStep {
+  readonly kind: 'step';
+  readonly job: number;
+  readonly action: StepAction;
+  readonly base: WriteBase;
+  readonly wallMs: number;
+  /** The pages that other commits have written since the previous step, and those of a discarded staging commit. */
+  readonly changed: Int32Array;
+}
+
+export type BuildSettings = Pick<
+  WriteSettings,
+  'limits' | 'spill' | 'maxSchemaBytes' | 'control' | 'tempUsed' | 'slot'
+>;
+
+export type ToBuildThread = ({ readonly kind: 'begin'; readonly script: IndexScript } & BuildSettings) | BuildStep;
+
+export interface StepResult {
+  /** A commit on the step's version. It has passed the checker. */
+  readonly commit?: (PackedPages & { readonly usage: SpaceUsage }) | undefined;
+  /** The number of index pages that are staged, once `commit` is published. */
+  readonly stagedPages: number;
+  /** The number of index pages that are not. After `build`, it is the size of the indexes. Infinity means many. */
+  readonly unstagedPages: number;
+}
+
+export type FromBuildThread =
+  | ({ readonly kind: 'done' } & StepResult)
+  | { readonly kind: 'failed'; readonly failure: RunnerFailure };
