@@ -1,0 +1,84 @@
+/** The steps of one build, on its thread. The builder plans each commit, and the checker judges its bytes. */
+
+import { packPages, spaceUsage } from '../../pages/index.ts';
+import type { WriteBase } from '../runners/write-messages.ts';
+import { IndexBuilder } from './builder.ts';
+import { CommitChecker } from './checker.ts';
+import type { BuildStep, IndexScript, StepResult } from './messages.ts';
+import type { PlannedCommit } from './placement.ts';
+import { PrivateDatabase, type Pages, type PrivateResources } from './private-database.ts';
+import { ScriptRunner } from './script.ts';
+
+export interface StepLimits {
+  /** The most index pages in a staging commit. */
+  readonly stagingPages: number;
+  /** The most index pages in the last commit. */
+  readonly lastPages: number;
+}
+
+/** Four staging commits fill a trunk of the freelist. Each has 1 MiB. */
+export const STEP_LIMITS: StepLimits = { stagingPages: 254, lastPages: 1024 };
+
+/**
+ * After a step, the thread keeps reading three versions: that of the build, that of the latest `finish`, and that of the latest
+ * `finish` with a commit. Methods throw SqlError, after which the object is unusable.
+ */
+export class BuildSteps {
+  readonly #resources: PrivateResources;
+  readonly #script: ScriptRunner;
+  readonly #builder: IndexBuilder;
+  readonly #checker = new CommitChecker();
+  /** The databases of the two `finish` steps. They can be the same. */
+  #indexed: PrivateDatabase | undefined = undefined;
+  #checked: PrivateDatabase | undefined = undefined;
+
+  /** Runs the step `build`. */
+  constructor(resources: PrivateResources, base: WriteBase, script: IndexScript, maxSchemaBytes: number) {
+    const trial = new PrivateDatabase(resources, base);
+    this.#resources = resources;
+    this.#script = new ScriptRunner(trial, script, maxSchemaBytes);
+    const run = this.#script.run(trial);
+    trial.close();
+    this.#builder = new IndexBuilder(new PrivateDatabase(resources, base), this.#script, run);
+  }
+
+  get built(): StepResult {
+    return { stagedPages: 0, unstagedPages: this.#builder.builtPages };
+  }
+
+  /** Runs the step `stage` or `finish`. */
+  run({ action, base, changed }: Pick<BuildStep, 'action' | 'base' | 'changed'>, limits: StepLimits): StepResult {
+    const db = new PrivateDatabase(this.#resources, base);
+    this.#builder.noteChanges(changed);
+    this.#checker.noteChanges(changed);
+    const result = action === 'stage' ? this.#stage(db, limits.stagingPages) : this.#finish(db, limits.lastPages);
+    return { ...result, stagedPages: this.#builder.placement.stagedPages };
+  }
+
+  #stage(db: PrivateDatabase, limit: number): Omit<StepResult, 'stagedPages'> {
+    const plan = this.#builder.placement.stage(db.base, limit);
+    const commit = plan.writes.size === 0 ? undefined : commitOf(db.base, plan);
+    if (commit !== undefined) this.#checker.checkStaging(db.base, commit);
+    db.close();
+    return { commit, unstagedPages: plan.isComplete ? 0 : Infinity };
+  }
+
+  #finish(db: PrivateDatabase, limit: number): Omit<StepResult, 'stagedPages'> {
+    const run = this.#script.run(db);
+    this.#builder.catchUp(run);
+    if (this.#indexed !== this.#checked) this.#indexed?.close();
+    this.#indexed = db;
+    const plan = this.#builder.planLast(run, limit);
+    if (plan === undefined) return { unstagedPages: Infinity };
+    const commit = commitOf(db.base, plan);
+    this.#checker.checkLast(run, commit);
+    this.#checked?.close();
+    this.#checked = db;
+    return { commit, unstagedPages: plan.placed };
+  }
+}
+
+function commitOf(base: Pages, { writes, size }: PlannedCommit): NonNullable<StepResult['commit']> {
+  const pages = packPages([...writes.keys()], page => writes.get(page)!);
+  return { size, pages, usage: spaceUsage(size, writes.get(1) ?? base.page(1)) };
+}
