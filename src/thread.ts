@@ -4,7 +4,7 @@
  */
 
 import { packerMain as packer } from './recovery/archive/index.ts';
-import { runnerMain as runner, writerMain as writer } from './core/engine/index.ts';
+import { indexMain as indexer, runnerMain as runner, writerMain as writer } from './core/engine/index.ts';
 import { runThread } from './base/host/index.ts';
 import { main as node } from './node/thread/node-thread.ts';
 import { main as restorePoint } from './recovery/point-in-time/restore-point-program.ts';
@@ -16,6 +16,7 @@ await runThread({
   'node-thread.js': node,
   'read-program.js': runner,
   'write-program.js': writer,
+  'index-program.js': indexer,
   'pack-program.js': packer,
   'restore-point-program.js': restorePoint,
   'query-program.js': query,

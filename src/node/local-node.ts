@@ -318,6 +318,7 @@ export class LocalNode implements RunningNode {
     this.#leaseExpiryTimer?.cancel();
     await this.#writeLeasesNote(undefined);
     await this.#parts.engine.writeRunners?.close();
+    await this.#parts.engine.indexBuilds?.whenStopped();
     await this.#parts.log.close();
     this.#parts.encryption.close();
   }

@@ -85,6 +85,20 @@ export interface StatisticsFilter {
   readonly explain?: boolean | undefined;
 }
 
+/** An online index build that is running or waiting. */
+export interface IndexBuildActivity {
+  readonly database: string;
+  /** The beginning of its CREATE INDEX statements. */
+  readonly sql: string;
+  /** `staging` and `checking` alternate until the build has caught up with the writers. */
+  readonly phase: 'waiting' | 'building' | 'staging' | 'checking';
+  readonly runsForMs: number;
+  /** How much of the indexes is replicated. */
+  readonly stagedBytes: number;
+  /** The size of the indexes, or 0 until they are built. */
+  readonly totalBytes: number;
+}
+
 export interface StatisticsReport {
   /** The address of the node that ran the statements. */
   readonly node: string;
@@ -97,6 +111,8 @@ export interface StatisticsReport {
   readonly databases: readonly DatabaseStatistics[];
   /** How many statements of these databases were evicted to limit memory. */
   readonly evicted: number;
+  /** The online index builds in these databases, if there are any. */
+  readonly indexBuilds?: readonly IndexBuildActivity[];
 }
 
 export const DEFAULT_STATEMENT_LIMIT = 50;

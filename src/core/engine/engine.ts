@@ -40,6 +40,7 @@ import type {
   SessionEngine,
 } from './interfaces.ts';
 import { LiveQueries } from './live/live-queries.ts';
+import { IndexBuilds } from './online-index/index-builds.ts';
 import { EngineMaintenance } from './memory/maintenance.ts';
 import {
   largeBufferBytes,
@@ -114,6 +115,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readRunners: ReadRunners | undefined = undefined;
   readCount = 0;
   writeRunners: WriteRunners | undefined = undefined;
+  indexBuilds: IndexBuilds | undefined = undefined;
   #mayShrink = true;
   #membersHavePageFiles = true;
   /** The log index of the last applied command, or of the last entry in the restored snapshot. */
@@ -167,6 +169,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   useThreads(threads: Threads, directory?: string): void {
     this.readRunners = new ReadRunners(threads, this.clock, this.options, this.#logger, this.unread);
     this.writeRunners = new WriteRunners(threads, this.clock, this.options, this.#logger);
+    this.indexBuilds = new IndexBuilds(threads, this.writeRunners);
     if (directory === undefined) return;
     this.readRunners.spill = this.writeRunners.spill = { directory, afterBytes: this.options.tempSpillBytes };
   }

@@ -21,6 +21,8 @@ export { historyLimitOf, isHistoryOpen, type HistoryLimit } from './admin/histor
 export type { LiveSubscriber, LiveSubscription } from './live/live-queries.ts';
 export { LongWrite } from './session/long-write.ts';
 export { largeBufferBytes, defaultEngineOptions, SEPARATE_ENTRY_ROWS, type EngineOptions } from './options.ts';
+export type { IndexBuild } from './online-index/index-build.ts';
+export { main as indexMain } from './online-index/index-program.ts';
 export { main as runnerMain } from './runners/read-program.ts';
 export { main as writerMain } from './runners/write-program.ts';
 export { runFreezeCommand, FREEZE_KINDS, type FreezeChange } from './admin/freeze.ts';

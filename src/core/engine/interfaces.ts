@@ -151,6 +151,8 @@ export interface VersionHolder {
   readonly heapBytes: number;
   /** Whether a runner is producing the next rows, so that the read does not currently need the main thread. */
   readonly waitsForRunner?: boolean;
+  /** Whether it is canceled before any read if old versions exceed their limit. */
+  readonly isCanceledFirst?: boolean;
   cancelRead(cause: string): void;
 }
 

@@ -47,6 +47,7 @@ import { FileReceiver, handleDriverRequest } from './driver-requests.ts';
 import { DatabaseWatchSender, FeedSender, handleRetain } from './feed-sender.ts';
 import { DumpStream, type ChunkSource } from './dump.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
+import { IndexRequests } from './index-requests.ts';
 import { LiveSender } from './live-sender.ts';
 import { handleNodeRequest } from './node-requests.ts';
 import type { ClientStream } from './stream.ts';
@@ -90,6 +91,8 @@ export class Dispatcher implements ResponseSink {
   /** The name of the database that the client opened last, as a byte string. */
   #databaseKey: string | undefined = undefined;
   readonly #fileReceiver: FileReceiver;
+  /** Created at first use. */
+  #indexRequests: IndexRequests | undefined = undefined;
   /** Set if the client belongs to a supervised application. */
   #epoch: Epoch | undefined = undefined;
   /** Whether the last LEADER response named this node. If so, the client expects the leader's data. */
@@ -116,6 +119,7 @@ export class Dispatcher implements ResponseSink {
 
   close(): void {
     this.#fileReceiver.close();
+    this.#indexRequests?.close();
     this.#removeLocalReader?.();
     this.session?.terminate(DISCONNECTED);
   }
@@ -180,6 +184,8 @@ export class Dispatcher implements ResponseSink {
         return this.#whenServing(() => this.#runOrFail(() => this.#fork(request)));
       case 'changes':
         return this.#whenServing(() => this.#runOrFail(() => this.#shipPages(request)));
+      case 'buildIndexes':
+        return this.#buildIndexes(request);
       case 'session':
       case 'tag':
       case 'outcome':
@@ -390,6 +396,18 @@ export class Dispatcher implements ResponseSink {
     if (session === undefined) throw noDatabaseError();
     session.shipPages(request, this.#node.commitIndex());
     this.#respondEmpty();
+  }
+
+  #buildIndexes(request: Extract<WireRequest, { kind: 'buildIndexes' }>): void {
+    const requests = (this.#indexRequests ??= new IndexRequests());
+    // A deposed leader still reports the outcome of its build.
+    if (request.indexes === '') return requests.poll(this.#respond);
+    this.#whenServing(() =>
+      this.#runOrFail(() => {
+        requests.start(this.#node.engine, this.#currentSession(), request, this.#negotiated.dialect.strictNames);
+        requests.poll(this.#respond);
+      }),
+    );
   }
 
   #handleDriverRequest(request: Parameters<typeof handleDriverRequest>[0]): void {

@@ -34,6 +34,8 @@ export const requestType = {
   transfer: 17,
   describe: 18,
   weight: 19,
+  /** A dqlite-node extension that requires the feature `indexBuilds`. */
+  buildIndexes: 227,
   /** dqlite-node extensions that configure the witness and exchange its state. */
   witness: 228,
   witnessSync: 229,
@@ -146,6 +148,8 @@ export const feature = {
   coldStatements: 134_217_728,
   /** Granted only while the server's disk is full, which can explain why there is no leader. */
   diskFull: 268_435_456,
+  /** The server supports BUILD_INDEXES. */
+  indexBuilds: 536_870_912,
 } as const;
 
 /** What a LIVE request does. */

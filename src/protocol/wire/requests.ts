@@ -90,6 +90,8 @@ const requestFields = {
   retain: { json: 'text' },
   /** Makes the empty database `name` a copy of the current state of `source`. */
   fork: { name: 'textBytes', source: 'textBytes' },
+  /** Starts an online index build in the open database. If `indexes` is empty, waits for the connection's build. */
+  buildIndexes: { record: 'text', indexes: 'text' },
   /** Controls live queries. `action` is a `liveAction`, `after` is a read token, and `digest` identifies the client's last result. */
   live: {
     action: 'word',

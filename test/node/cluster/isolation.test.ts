@@ -109,6 +109,10 @@ function wireRequests(
       { name: none, notBefore: 0, json: '{"match":"*"}' },
     ],
     retain: json([database]),
+    buildIndexes: [
+      { record: '', indexes: 'CREATE INDEX i ON t (x)' },
+      { record: '', indexes: '' },
+    ],
     fork: [
       { name, source: own },
       { name: own, source: name },
@@ -130,7 +134,7 @@ async function wireResponses({ tenant }: Scene, database: string): Promise<strin
   for (const request of all) {
     const needsDatabase =
       !FINAL_KINDS.includes(request.kind) &&
-      ('database' in request || 'writer' in request || request.kind === 'session');
+      ('database' in request || 'writer' in request || 'indexes' in request || request.kind === 'session');
     const sent = needsDatabase ? [hello, requests.open(database), request] : [hello, request];
     responses.push(`${request.kind}: ${await tenant.wire(sent)}`);
   }

@@ -40,6 +40,10 @@ export class OldReadLimiter {
     if (reads.length > 0 && !this.#limitMemory(reads[0]!)) this.#limitDisk(reads, nowMs);
   }
 
+  #cancel(oldest: VersionHolder, cause: string): void {
+    ([...this.#engine.streams].find(({ isCanceledFirst }) => isCanceledFirst) ?? oldest).cancelRead(cause);
+  }
+
   /** Cancels the oldest read if old page versions use too much memory. Returns whether it was canceled. */
   #limitMemory(oldest: VersionHolder): boolean {
     const { options, databases } = this.#engine;
@@ -48,7 +52,7 @@ export class OldReadLimiter {
     if (retained * PAGE_SIZE <= options.maxOldVersionBytes) return false;
     const cause = `${CANCELED_MESSAGE}: old page versions used more than ${options.maxOldVersionBytes} bytes`;
     this.#logger.warn({ retainedBytes: retained * PAGE_SIZE }, cause);
-    oldest.cancelRead(cause);
+    this.#cancel(oldest, cause);
     return true;
   }
 
@@ -69,7 +73,7 @@ export class OldReadLimiter {
     this.#nextCancelMs = nowMs + CANCEL_INTERVAL_MS;
     const cause = `${CANCELED_MESSAGE}: old page versions were filling the disk`;
     this.#logger.warn({ ...this.heldSpace, freeBytes }, cause);
-    reads[0]!.cancelRead(cause);
+    this.#cancel(reads[0]!, cause);
   }
 }
 

@@ -81,15 +81,17 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
 const MAX_BUSY_THREADS = 4;
 /** The maximum number of threads. At this limit, threads that hold idle transactions also run other writes. */
 const MAX_TOTAL_THREADS = 8;
-/** The number of slots in `tempUsed`. */
+/** The number of slots in `tempUsed` for the main thread and this pool. */
 const THREAD_SLOTS = 16;
+/** The slot of an online index build. */
+export const INDEX_BUILD_SLOT: number = THREAD_SLOTS;
 
 const isIdle = ({ running, transactions }: WriteRunner): boolean => running === undefined && transactions.size === 0;
 
 export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteExecutor {
   readonly limits: SqliteLimits;
   /** The size of each thread's temporary files (`SharedMemoryBudget`). */
-  readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
+  readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * (INDEX_BUILD_SLOT + 1)));
   readonly #queuedWrites = new Queue<RunnerWrite>();
   /** The position of each write in the order of arrival. */
   readonly #arrivals = new WeakMap<RunnerWrite, number>();

@@ -72,7 +72,12 @@ export async function reportStatistics(
         explanation: await explanationOf(engine, user, key, endMs, statement.sql, evidence),
       });
   }
-  return { node, since, ...(match === undefined ? {} : { match }), statements, databases, evicted };
+  const indexBuilds = (engine.indexBuilds?.active ?? [])
+    .filter(({ databaseKey }) => engine.permissions.refusal(user, databaseKey, 'read') === undefined)
+    .map(({ activity }) => activity)
+    .filter(({ database }) => database === (filter.database ?? database) && (matches?.(database) ?? true));
+  const report = { node, since, ...(match === undefined ? {} : { match }), statements, databases, evicted };
+  return indexBuilds.length === 0 ? report : { ...report, indexBuilds };
 }
 
 function readableDatabases(
