@@ -8,6 +8,7 @@ import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-
 import { MATCH_OPTIONS, matchOption, printAboveProgress, runOnMatchingDatabases } from './match.ts';
 import { flag, repeated, text, optionsHelp, parseArguments, type OptionValues } from './options.ts';
 import { printNotice, printLine, printText, printErrorText } from './print.ts';
+import { describeIndexBuild, withProgress } from './progress.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -18,11 +19,15 @@ const OPTIONS = {
   to: text('NAME')`with --baseline, stop after this name or version`,
   strict: flag`roll back a migration that loses a trigger without DROP TRIGGER`,
   'strict-except': repeated('NAME')`like --strict, but only warn about this migration; can be repeated`,
+  online: flag`build the indexes of a file with only CREATE INDEX statements without blocking writers`,
   'ignore-history': repeated('TABLE')`ignore another tool's history table (or user_version); can be repeated`,
   'double-quoted-strings': flag`treat a double-quoted name that is not a column as a string`,
   ...MATCH_OPTIONS,
   ...CONNECTION_OPTIONS,
 };
+
+/** How often to print a progress line if stderr is not a terminal. */
+const PROGRESS_LINE_MS = 5000;
 
 export const USAGE: string = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
 dqlite-node migrate -s <host:port,...> [options] --match <pattern> <directory>
@@ -53,14 +58,18 @@ export async function run(args: string[]): Promise<number> {
   if (/[*?]/.test(database)) await checkNotPattern(database, access());
   await using db = await connect({ ...access(), database, create: values['no-create'] !== true });
   if (status) return await printStatus(db, directory, { ignoreHistory });
-  const names = await db.migrate(directory, {
-    baseline: to ?? baseline,
-    dryRun,
-    ignoreHistory,
-    strict: strictOf(values),
-    applying: name => printText(name),
-    warning: message => printNotice(`dqlite-node: warning: ${message}`),
-  });
+  const names = await withBuildProgress(building =>
+    db.migrate(directory, {
+      baseline: to ?? baseline,
+      dryRun,
+      ignoreHistory,
+      strict: strictOf(values),
+      online: values.online,
+      building,
+      applying: name => printAboveProgress(printText, name),
+      warning: message => printAboveProgress(printNotice, `dqlite-node: warning: ${message}`),
+    }),
+  );
   if (dryRun && names.length > 0) {
     // Print the summary to stderr, because scripts read the migration names from stdout.
     const count = countWithNoun(names.length, 'migration');
@@ -69,6 +78,19 @@ export async function run(args: string[]): Promise<number> {
   if (names.length === 0) printText(baseline ? 'nothing to mark' : 'nothing to apply');
   else if (baseline || dryRun) printText(names.join('\n'));
   return 0;
+}
+
+/** Shows the progress of online index builds: as a bar on a terminal, and otherwise as occasional lines. */
+function withBuildProgress<T>(work: (building: MigrateOptions['building']) => Promise<T>): Promise<T> {
+  let nextLineMs = 0;
+  return withProgress('indexing', update =>
+    work((name, activity) => {
+      update(activity.stagedBytes, activity.totalBytes || 1, describeIndexBuild(activity));
+      if (process.stderr.isTTY || performance.now() < nextLineMs) return;
+      nextLineMs = performance.now() + PROGRESS_LINE_MS;
+      printNotice(`${name}: ${describeIndexBuild(activity)}`);
+    }),
+  );
 }
 
 const strictOf = ({ strict, 'strict-except': except }: OptionValues<typeof OPTIONS>): MigrateOptions['strict'] =>
@@ -114,6 +136,7 @@ function migrateMatching(
         dryRun,
         ignoreHistory,
         strict: strictOf(values),
+        online: values.online,
         warning,
       }),
     formatResult: names => names,

@@ -1,6 +1,7 @@
 /** Draws a progress bar on stderr if stderr is a terminal. */
 
 import { formatBytes } from '../base/lib/bytes-text.ts';
+import type { IndexBuildActivity } from '../base/lib/statement-statistics.ts';
 import { onOneLine } from '../base/lib/terminal-text.ts';
 
 const REDRAW_INTERVAL_MS = 100;
@@ -8,6 +9,16 @@ const BAR_WIDTH = 24;
 
 /** Updates the progress bar. `detail` is shown after the bar. Without it, `done` and `total` must be bytes. */
 type ProgressCallback = (done: number, total: number, detail?: string) => void;
+
+export function describeIndexBuild({ phase, runsForMs, stagedBytes, totalBytes }: IndexBuildActivity): string {
+  const work = {
+    waiting: 'waiting for another index build',
+    building: 'building',
+    staging: `replicating, ${formatBytes(stagedBytes)} of ${formatBytes(totalBytes)}`,
+    checking: 'checking and catching up',
+  }[phase];
+  return `${work} (${Math.round(runsForMs / 1000)} s)`;
+}
 
 /** Shows a progress bar while `work` runs, and erases it afterwards. */
 export async function withProgress<T>(title: string, work: (update: ProgressCallback) => Promise<T>): Promise<T> {

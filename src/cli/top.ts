@@ -8,6 +8,7 @@ import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { addressOption, CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { matchOption } from './match.ts';
 import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';
+import { describeIndexBuild } from './progress.ts';
 import { ShellOutput } from './shell/io.ts';
 import { planLines } from './shell/plan.ts';
 import { displayWidth, padEnd, padStart } from './shell/width.ts';
@@ -115,12 +116,16 @@ export async function run(args: string[]): Promise<number> {
   return 0;
 }
 
-function summaryLines({ node, since, databases, evicted }: StatisticsReport): string[] {
+function summaryLines({ node, since, databases, evicted, indexBuilds = [] }: StatisticsReport): string[] {
   const sum = (name: keyof StatementTotals): number => databases.reduce((total, each) => total + (each[name] ?? 0), 0);
   const calls = `${countWithNoun(sum('calls'), 'call')} in ${countWithNoun(databases.length, 'database')}`;
   const dropped = evicted === 0 ? '' : ` ${countWithNoun(evicted, 'cheap statement')} had to be evicted from the list.`;
   return [
     `${node} has run ${calls} since ${since.replace(/\.\d+Z/, 'Z')}, in ${timeText(sum('executionMs'))}.${dropped}`,
+    ...indexBuilds.flatMap(build => [
+      `Online index build in ${onOneLine(build.database)}: ${describeIndexBuild(build)}`,
+      `  ${onOneLine(build.sql)}`,
+    ]),
     '',
   ];
 }
@@ -195,6 +200,7 @@ function detailLines(statement: StatementStatistics, rank: number, showsPlan: bo
   if (advice.length > 0) {
     lines.push('Proposed:', ...advice.map(index => `  ${onOneLine(index.sql)};`));
     lines.push('The plan would be:', ...planLines(advice[0]!.plan));
+    lines.push('To keep writers running, apply it with "dqlite-node migrate --online".');
   }
   return ['', `#${rank} in ${onOneLine(database)}:`, ...lines.map(line => `  ${line}`)];
 }

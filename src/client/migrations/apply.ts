@@ -3,6 +3,7 @@
 import { sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../base/lib/sqlite-codes.ts';
+import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import { searchNameWarnings } from '../../base/sql/search-names.ts';
 import { scanSql } from '../../base/sql/statements.ts';
@@ -14,14 +15,12 @@ import { isHandoverAbort } from '../transport/failure.ts';
 import type { CallOptions } from '../types.ts';
 import { RECORDS_TABLE } from './history.ts';
 import type { ToolFormat, Migration } from './migration.ts';
+import { buildIndexes, planIndexes, type IndexPlan, type MigrationConnection } from './online.ts';
 import { orphanCheckOf } from './orphan-check.ts';
 import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
 import { parseScript, type MigrationScript } from './script.ts';
 import { describeLosses, LostTriggerCheck, mayRebuild, readSchemaState, type SchemaState } from './rebuild-losses.ts';
-
-/** A dedicated connection, from `Client.reserve`. */
-export interface MigrationConnection extends StatementExecutor, AsyncDisposable {}
 
 export interface MigrationTarget extends StatementExecutor {
   reserve(options?: CallOptions): Promise<MigrationConnection>;
@@ -36,9 +35,13 @@ export interface ApplyContext {
   readonly warn: (message: string) => void;
   /** Whether a migration must keep the triggers that it does not drop deliberately. */
   readonly isStrict: (migration: Migration) => boolean;
+  /** See `MigrateOptions`. */
+  readonly online: boolean;
+  readonly building: ((name: string, activity: IndexBuildActivity) => void) | undefined;
 }
 
 type ForeignKeysSetting = 'on' | 'off';
+type Attempt = (connection: MigrationConnection) => Promise<void>;
 
 const FIND_UPDATE_ACTION_SQL = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
   WHERE t.type = 'table' AND k.on_update NOT IN ('NO ACTION', 'RESTRICT') LIMIT 1`;
@@ -59,13 +62,22 @@ export async function applyMigration(
   const { db, call, warn } = context;
   const { name } = migration;
   const script = parseScript(migration.sql);
+  const plan = context.online ? await planOnline(context, script) : undefined;
+  if (plan?.kind === 'blocking') warn(`the migration ${name} ${plan.reason}`);
+  if (plan?.kind === 'rejected') {
+    const hint = 'run it without --online (online: true) at a quiet time';
+    throw new DqliteError('UNSUPPORTED', `the migration ${name} ${plan.reason}`, { hint, committed: false });
+  }
   let before: SchemaState | undefined;
   let triggerCheck: LostTriggerCheck | undefined;
   try {
     if (mayRebuild(script.statements)) before = await readSchemaState(db, call);
     if (before !== undefined && context.isStrict(migration))
       triggerCheck = new LostTriggerCheck(before, script.statements);
-    if (!(await runWithForeignKeys(context, recorder, migration, script, triggerCheck))) return false;
+    const isApplied = await (plan?.kind === 'online'
+      ? runOnline(context, recorder, migration, script)
+      : runWithForeignKeys(context, recorder, migration, script, triggerCheck));
+    if (!isApplied) return false;
   } catch (error) {
     throw error instanceof DqliteError ? migrationError(triggerCheck?.explain(error) ?? error, migration) : error;
   }
@@ -90,6 +102,41 @@ export async function applyMigration(
   return true;
 }
 
+/** Returns how a migration would run now with the `online` option. */
+export async function planOnline(context: ApplyContext, script: MigrationScript): Promise<IndexPlan> {
+  let plan: IndexPlan = { kind: 'ordinary' };
+  await retryOnLeader(context, async connection => {
+    plan = await planIndexes(connection, script, context.call);
+  });
+  return plan;
+}
+
+/** Lets the leader build the migration's indexes, and commit them with its record. */
+async function runOnline(
+  context: ApplyContext,
+  recorder: MigrationRecorder,
+  migration: Migration,
+  { statements }: MigrationScript,
+): Promise<boolean> {
+  const { db, host, call, building } = context;
+  const { name } = migration;
+  const script = {
+    record: `${recorder.prologueSql(migration)}\n${recorder.epilogueSql(migration)}`,
+    indexes: statements.map(({ text }) => text).join('\n'),
+  };
+  try {
+    return await runWithQuoteFallback(context, migration, ({ session }) =>
+      buildIndexes(session, script, host.clock, call, activity => building?.(name, activity)),
+    );
+  } catch (error) {
+    if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
+    // An instance without the option ends the build by applying the migration itself.
+    const sql = `SELECT 1 FROM ${RECORDS_TABLE} WHERE name = ? AND checksum = ?`;
+    if ((await db.query(sql, [name, migration.checksum], { ...call, rows: 'array' })).length > 0) return false;
+    throw error;
+  }
+}
+
 /** Runs the migration with the preferred `foreign_keys` setting, and retries with the other one if foreign keys require it. */
 async function runWithForeignKeys(
   context: ApplyContext,
@@ -104,7 +151,7 @@ async function runWithForeignKeys(
   const run = async (keys: ForeignKeysSetting, warning?: string): Promise<boolean> => {
     const checked = keys === 'off' && warning === undefined ? check : undefined;
     const sql = buildTransaction(recorder, migration, script, keys, checked, triggerCheck);
-    const isApplied = await runWithQuoteFallback(context, migration, keys, sql);
+    const isApplied = await runWithQuoteFallback(context, migration, transactionOf(context, keys, sql));
     if (isApplied && warning !== undefined) context.warn(`the migration ${migration.name} ${warning}`);
     return isApplied;
   };
@@ -217,16 +264,15 @@ function withoutResultRows(text: string, recordCondition: string): string {
 async function runWithQuoteFallback(
   context: ApplyContext,
   { name, format }: Migration,
-  keys: ForeignKeysSetting,
-  sql: string,
+  attempt: Attempt,
 ): Promise<boolean> {
   try {
-    return await commitWithRetries(context, keys, sql);
+    return await retryOnLeader(context, attempt);
   } catch (error) {
     const quoted = error instanceof DqliteError ? DOUBLE_QUOTED_STRING_ERROR.exec(error.message)?.[1] : undefined;
     if (quoted === undefined || STRICT_QUOTING_FORMATS.has(format)) throw error;
     await using db = context.openLenientClient();
-    const isApplied = await commitWithRetries({ ...context, db }, keys, sql);
+    const isApplied = await retryOnLeader({ ...context, db }, attempt);
     if (isApplied)
       context.warn(
         `the migration ${name} uses the double-quoted name ${quoted}, which is not a column, so it was treated as a string`,
@@ -236,16 +282,23 @@ async function runWithQuoteFallback(
 }
 
 /** Runs the transaction, which is safe to retry because it records the migration. Returns false if already recorded. */
-export async function commitWithRetries(
-  { db, host, call }: ApplyContext,
-  keys: ForeignKeysSetting,
-  sql: string,
-): Promise<boolean> {
+export function commitWithRetries(context: ApplyContext, keys: ForeignKeysSetting, sql: string): Promise<boolean> {
+  return retryOnLeader(context, transactionOf(context, keys, sql));
+}
+
+function transactionOf({ call }: ApplyContext, keys: ForeignKeysSetting, sql: string): Attempt {
+  return async connection => {
+    if (keys === 'off') await connection.exec('PRAGMA foreign_keys = OFF', [], call);
+    await connection.exec(sql, [], call);
+  };
+}
+
+/** Repeats an attempt after a leader change or a lock timeout. Returns false if it finds the migration recorded. */
+async function retryOnLeader({ db, host, call }: ApplyContext, attempt: Attempt): Promise<boolean> {
   for (;;) {
     await using connection = await db.reserve(call);
     try {
-      if (keys === 'off') await connection.exec('PRAGMA foreign_keys = OFF', [], call);
-      await connection.exec(sql, [], call);
+      await attempt(connection);
       return true;
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;

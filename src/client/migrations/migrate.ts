@@ -1,18 +1,20 @@
 /** Applies each migration in a directory exactly once, even if many instances start at the same time. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
 import { escapeControls } from '../../base/lib/terminal-text.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import { withHelperTable } from '../coordination/helper-table.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
-import { applyMigration, commitWithRetries, type ApplyContext } from './apply.ts';
+import { applyMigration, commitWithRetries, planOnline, type ApplyContext } from './apply.ts';
 import { readMigrationDirectory, type MigrationDirectory } from './directory.ts';
 import { readHistory, RECORDS_TABLE } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
 import { isProblem, buildPlan, type MigrationStatus, type MigrationStep } from './plan.ts';
 import { CREATE_RECORDS_SQL, MigrationRecorder } from './records.ts';
 import { RunTime } from './run-time.ts';
+import { parseScript } from './script.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
   /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
@@ -35,6 +37,13 @@ export interface MigrateOptions extends MigrationStatusOptions {
    * migrations that only cause a warning, as all do by default.
    */
   readonly strict?: StrictMigrations | undefined;
+  /**
+   * Builds the indexes of a file that has only `CREATE INDEX` statements without blocking writers, if one of its tables has more
+   * than 50,000 rows. With `dryRun`, warns about each file that would block writers or be rejected.
+   */
+  readonly online?: boolean | undefined;
+  /** Called several times a second during an online build. @internal */
+  readonly building?: ((name: string, activity: IndexBuildActivity) => void) | undefined;
 }
 
 export const emitMigrationWarning = (message: string): void =>
@@ -66,10 +75,10 @@ export async function migrate(
   options: MigrateOptions = {},
 ): Promise<string[]> {
   const { applying, baseline = false, dryRun = false, ignoreHistory = [], signal, timeoutMs } = options;
-  const { warning: warn = emitMigrationWarning } = options;
+  const { warning: warn = emitMigrationWarning, online = false, building } = options;
   const { db } = clients;
   const call = { signal, timeoutMs };
-  const context = { ...clients, host, call, warn, isStrict: strictnessOf(options.strict) };
+  const context = { ...clients, host, call, warn, online, building, isStrict: strictnessOf(options.strict) };
   const applied: string[] = [];
   /** The migrations that this call has attempted. They are not retried, even if a stale replica is missing their records. */
   const done = new Set<Migration>();
@@ -89,6 +98,7 @@ export async function migrate(
       for (const warning of [reason, migration!.warning])
         if (warning !== undefined) warn(`the migration ${name} ${warning}`);
     const names = steps.map(({ name }) => name);
+    if (dryRun && online && baseline === false) await warnOfBlockingFiles(context, steps);
     if (dryRun || steps.length === 0) return [...applied, ...names];
     await withHelperTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, CREATE_RECORDS_SQL, async () =>
       db.query(`SELECT 1 FROM ${RECORDS_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
@@ -110,6 +120,13 @@ export async function migrate(
       if (!isCurrent) break;
     }
     if (isCurrent) return applied;
+  }
+}
+
+async function warnOfBlockingFiles(context: ApplyContext, steps: readonly MigrationStep[]): Promise<void> {
+  for (const { name, migration } of steps) {
+    const plan = await planOnline(context, parseScript(migration!.sql));
+    if ('reason' in plan) context.warn(`the migration ${name} ${plan.reason}`);
   }
 }
 

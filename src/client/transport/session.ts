@@ -133,6 +133,7 @@ export class LeaderSession {
         feature.transactionStatus |
         feature.lazyBegin |
         feature.coldStatements |
+        feature.indexBuilds |
         (options.optimistic === true ? feature.optimistic : 0) |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
