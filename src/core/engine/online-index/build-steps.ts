@@ -4,7 +4,7 @@ import { packPages, spaceUsage } from '../../pages/index.ts';
 import type { WriteBase } from '../runners/write-messages.ts';
 import { IndexBuilder } from './builder.ts';
 import { CommitChecker } from './checker.ts';
-import type { BuildStep, IndexScript, StepResult } from './messages.ts';
+import type { BuildStep, IndexScript, BuildStepResult } from './messages.ts';
 import type { PlannedCommit } from './placement.ts';
 import { PrivateDatabase, type Pages, type PrivateResources } from './private-database.ts';
 import { ScriptRunner } from './script.ts';
@@ -42,12 +42,12 @@ export class BuildSteps {
     this.#builder = new IndexBuilder(new PrivateDatabase(resources, base), this.#script, run);
   }
 
-  get built(): StepResult {
+  get built(): BuildStepResult {
     return { stagedPages: 0, unstagedPages: this.#builder.builtPages };
   }
 
   /** Runs the step `stage` or `finish`. */
-  run({ action, base, changed }: Pick<BuildStep, 'action' | 'base' | 'changed'>, limits: StepLimits): StepResult {
+  run({ action, base, changed }: Pick<BuildStep, 'action' | 'base' | 'changed'>, limits: StepLimits): BuildStepResult {
     const db = new PrivateDatabase(this.#resources, base);
     this.#builder.noteChanges(changed);
     this.#checker.noteChanges(changed);
@@ -55,7 +55,7 @@ export class BuildSteps {
     return { ...result, stagedPages: this.#builder.placement.stagedPages };
   }
 
-  #stage(db: PrivateDatabase, limit: number): Omit<StepResult, 'stagedPages'> {
+  #stage(db: PrivateDatabase, limit: number): Omit<BuildStepResult, 'stagedPages'> {
     const plan = this.#builder.placement.stage(db.base, limit);
     const commit = plan.writes.size === 0 ? undefined : commitOf(db.base, plan);
     if (commit !== undefined) this.#checker.checkStaging(db.base, commit);
@@ -63,7 +63,7 @@ export class BuildSteps {
     return { commit, unstagedPages: plan.isComplete ? 0 : Infinity };
   }
 
-  #finish(db: PrivateDatabase, limit: number): Omit<StepResult, 'stagedPages'> {
+  #finish(db: PrivateDatabase, limit: number): Omit<BuildStepResult, 'stagedPages'> {
     const run = this.#script.run(db);
     this.#builder.catchUp(run);
     if (this.#indexed !== this.#checked) this.#indexed?.close();
@@ -78,7 +78,7 @@ export class BuildSteps {
   }
 }
 
-function commitOf(base: Pages, { writes, size }: PlannedCommit): NonNullable<StepResult['commit']> {
+function commitOf(base: Pages, { writes, size }: PlannedCommit): NonNullable<BuildStepResult['commit']> {
   const pages = packPages([...writes.keys()], page => writes.get(page)!);
   return { size, pages, usage: spaceUsage(size, writes.get(1) ?? base.page(1)) };
 }

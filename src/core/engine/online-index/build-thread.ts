@@ -6,7 +6,7 @@ import { errorOf } from '../runners/read-messages.ts';
 import { RunnerThread } from '../runners/runner-thread.ts';
 import { INDEX_BUILD_SLOT, type WriteRunners } from '../runners/write-runners.ts';
 import { main } from './index-program.ts';
-import type { BuildStep, FromBuildThread, IndexScript, StepResult, ToBuildThread } from './messages.ts';
+import type { BuildStep, FromBuildThread, IndexScript, BuildStepResult, ToBuildThread } from './messages.ts';
 
 const PROGRAM = {
   module: new URL('./index-program.js', import.meta.url).href,
@@ -20,7 +20,7 @@ export class BuildThread extends RunnerThread<ToBuildThread, FromBuildThread> {
   #resolveExited!: () => void;
   readonly #runners: WriteRunners;
   readonly #failed: (error: SqlError) => void;
-  #running: { readonly job: number; readonly done: (result: StepResult) => void } | undefined = undefined;
+  #running: { readonly job: number; readonly done: (result: BuildStepResult) => void } | undefined = undefined;
   #isClosed = false;
 
   /** The thread shares the limits of `runners`. `failed` is called if a step fails or the thread exits, unless it was closed. */
@@ -34,7 +34,7 @@ export class BuildThread extends RunnerThread<ToBuildThread, FromBuildThread> {
     this.post({ kind: 'begin', script, control: this.control, ...settings });
   }
 
-  run(step: Omit<BuildStep, 'kind' | 'job'>, done: (result: StepResult) => void): void {
+  run(step: Omit<BuildStep, 'kind' | 'job'>, done: (result: BuildStepResult) => void): void {
     const job = this.#runners.nextJobNumber();
     this.#running = { job, done };
     this.post({ kind: 'step', job, ...step });

@@ -98,7 +98,7 @@ export class IndexBuild implements DatabaseSession {
   async #buildAndPublish(steps: StepRunner): Promise<LockedResult> {
     const { clock } = this.#client.engine;
     this.#phase = 'building';
-    this.#builtPages = (await steps.runUnlocked('build')).unstagedPages;
+    this.#builtPages = (await steps.build()).unstagedPages;
     this.#checkSpace();
     const stepsPerCopy = Math.ceil(this.#builtPages / STEP_LIMITS.stagingPages);
     this.#stagingStepsLeft = MAX_STAGING_FACTOR * stepsPerCopy + EXTRA_STAGING_STEPS;
@@ -106,7 +106,7 @@ export class IndexBuild implements DatabaseSession {
       // A rehearsal of the last step leaves that step only the changes of one round to apply and to check.
       const startMs = clock.monotonicMs();
       if (round > 0) this.#phase = 'checking';
-      const { commit, unstagedPages } = await steps.runUnlocked('finish');
+      const { commit, unstagedPages } = await steps.rehearse();
       if (unstagedPages > STEP_LIMITS.stagingPages) await this.#stage(steps);
       if (commit === undefined || (round < MAX_ROUNDS / 2 && clock.monotonicMs() - startMs > LOCK_BUDGET_MS)) continue;
       const result = await this.#runLocked(steps, 'finish');

@@ -6,7 +6,7 @@ import { pageFileError, SharedMemoryBudget, Sqlite, SqlError } from '../../sqlit
 import { failureOf, RunnerClock } from '../runners/runner-clock.ts';
 import { BuildSteps, STEP_LIMITS } from './build-steps.ts';
 import { buildError } from './errors.ts';
-import type { BuildStep, FromBuildThread, StepResult, ToBuildThread } from './messages.ts';
+import type { BuildStep, FromBuildThread, BuildStepResult, ToBuildThread } from './messages.ts';
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -45,7 +45,7 @@ class IndexProgram {
     this.#clock.begin(step.job);
     this.#clock.wallMs = step.wallMs;
     try {
-      const run = (): StepResult => this.#run(step);
+      const run = (): BuildStepResult => this.#run(step);
       return { kind: 'done', ...sqlite.run(() => sqlite.withTimeLimits({ maxStepMs: 0, timeoutScope: 'pages' }, run)) };
     } catch (cause) {
       // Any error ends only the build, because nothing of it is in use yet.
@@ -54,7 +54,7 @@ class IndexProgram {
     }
   }
 
-  #run(step: BuildStep): StepResult {
+  #run(step: BuildStep): BuildStepResult {
     if (step.action !== 'build') return this.#steps!.run(step, STEP_LIMITS);
     const { script, maxSchemaBytes } = this.#settings;
     const resources = { sqlite: this.#sqlite, openFile: this.#host.blockingFile, spareBuffers: [] };

@@ -36,7 +36,7 @@ export type BuildSettings = Pick<
 
 export type ToBuildThread = ({ readonly kind: 'begin'; readonly script: IndexScript } & BuildSettings) | BuildStep;
 
-export interface StepResult {
+export interface BuildStepResult {
   /** A commit on the step's version. It has passed the checker. */
   readonly commit?: (PackedPages & { readonly usage: SpaceUsage }) | undefined;
   /** The number of index pages that are staged, once `commit` is published. */
@@ -46,5 +46,5 @@ export interface StepResult {
 }
 
 export type FromBuildThread =
-  | ({ readonly kind: 'done' } & StepResult)
+  | ({ readonly kind: 'done' } & BuildStepResult)
   | { readonly kind: 'failed'; readonly failure: RunnerFailure };

@@ -4,7 +4,7 @@
  */
 
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
-import { SQLITE_DONE, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_DONE, SQLITE_MISUSE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { isLargeTableSql, parseCreateIndex } from '../../../base/sql/indexes.ts';
 import { foldCase } from '../../../base/sql/quote.ts';
 import { splitStatements } from '../../../base/sql/words.ts';
@@ -136,6 +136,7 @@ export class ScriptRunner {
         isDefinition && new SchemaSizeLimiter().limitError(connection, sql.length, this.#maxSchemaBytes);
       if (rejection instanceof SqlError) throw rejection;
       const code = statement.step();
+      if (code === SQLITE_ROW) throw new SqlError(SQLITE_MISUSE, 'a statement of the index build returns rows');
       if (code !== SQLITE_DONE) throw connection.error(code);
     } finally {
       statement.finalize();

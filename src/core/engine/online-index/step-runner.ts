@@ -15,12 +15,12 @@ import { RunnerPages } from '../session/runner-pages.ts';
 import { PERMISSION_LEVEL } from '../settings/permissions.ts';
 import type { BuildThread } from './build-thread.ts';
 import { buildError, schemaChangedError } from './errors.ts';
-import type { StepAction, StepResult } from './messages.ts';
+import type { StepAction, BuildStepResult } from './messages.ts';
 
 /** The longest time that a step holds the write lock. A slower step loses the lock, and its commit is discarded. */
 export const LOCK_BUDGET_MS = 500;
 
-export interface LockedResult extends StepResult {
+export interface LockedResult extends BuildStepResult {
   /** False if the step has lost the lock. */
   readonly wasInTime: boolean;
   /** Set if the commit was published. Resolves when a quorum has stored it, or with the reason why it was undone. */
@@ -62,7 +62,9 @@ export class StepRunner implements LockOwner, VersionHolder {
   constructor(client: ClientState, startThread: (failed: (error: SqlError) => void) => BuildThread) {
     const { database, engine } = client;
     const { store } = database;
-    const cookie = store.schemaCookieAt(store.committed);
+    // The previous build's last commit may still be in flight.
+    const firstVersion = store.newest;
+    const cookie = store.schemaCookieAt(firstVersion);
     this.#thread = startThread(error => this.abort(error));
     this.#client = client;
     this.readStartMs = engine.clock.monotonicMs();
@@ -73,7 +75,7 @@ export class StepRunner implements LockOwner, VersionHolder {
     };
     this.#listener = {
       committed: ({ batch }) => {
-        if (batch.version === this.#ownVersion) return;
+        if (batch.version <= firstVersion || batch.version === this.#ownVersion) return;
         if (batch.shrinks || store.schemaCookieAt(batch.version) !== cookie) fail(schemaChangedError());
         else for (const page of batch.pages) this.#changed.add(page);
       },
@@ -85,9 +87,15 @@ export class StepRunner implements LockOwner, VersionHolder {
     engine.streams.add(this);
   }
 
-  /** Runs a step without the lock, and discards its commit. */
-  runUnlocked(action: 'build' | 'finish'): Promise<StepResult> {
-    return this.#run(action, result => result);
+  /** Runs the first step. Must be called right after the constructor. */
+  async build(): Promise<BuildStepResult> {
+    await this.whenCommitted(this.#outcomeOf(this.#client.database.store.newest));
+    return this.#run('build', result => result);
+  }
+
+  /** Runs the last step without the lock, and discards its commit. */
+  rehearse(): Promise<BuildStepResult> {
+    return this.#run('finish', result => result);
   }
 
   /** Runs a step under the lock, and publishes its commit. Resolves without waiting for a quorum. */
@@ -181,7 +189,7 @@ export class StepRunner implements LockOwner, VersionHolder {
   }
 
   /** Runs a step on the committed version. `handle` is called in the same turn as the last check of the build. */
-  #run<T>(action: StepAction, handle: (result: StepResult, pages: RunnerPages) => T): Promise<T> {
+  #run<T>(action: StepAction, handle: (result: BuildStepResult, pages: RunnerPages) => T): Promise<T> {
     return this.#wait((resolve, reject) => {
       const pages = new RunnerPages(this.#client);
       const changed = this.#changed.toArray();
@@ -201,7 +209,7 @@ export class StepRunner implements LockOwner, VersionHolder {
   }
 
   /** Releases the versions that the thread does not read after this step. */
-  #keepVersions(action: StepAction, { commit }: StepResult, pages: RunnerPages): void {
+  #keepVersions(action: StepAction, { commit }: BuildStepResult, pages: RunnerPages): void {
     const lent = this.#lent;
     const before = new Set(lent.values());
     lent.delete('running');
