@@ -18,7 +18,7 @@ import { TreeCursor } from '../../../../src/core/row-diff/cursor.ts';
 import { defaultEngineOptions } from '../../../../src/core/engine/options.ts';
 import type { WriteBase } from '../../../../src/core/engine/runners/write-messages.ts';
 import { BuildSteps, STEP_LIMITS, type StepLimits } from '../../../../src/core/engine/online-index/build-steps.ts';
-import type { StepResult } from '../../../../src/core/engine/online-index/messages.ts';
+import type { BuildStepResult } from '../../../../src/core/engine/online-index/messages.ts';
 import {
   PrivateDatabase,
   resultOf,
@@ -71,7 +71,7 @@ export class StepWorld {
   }
 
   /** Runs a step, and publishes or discards its commit. */
-  step(action: 'stage' | 'finish', publishes: boolean, limits: Partial<StepLimits> = {}): StepResult {
+  step(action: 'stage' | 'finish', publishes: boolean, limits: Partial<StepLimits> = {}): BuildStepResult {
     const changed = this.changed.toArray();
     this.changed = new PageSet();
     const result = this.#steps!.run({ action, base: this.#lend(), changed }, { ...STEP_LIMITS, ...limits });

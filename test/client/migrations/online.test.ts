@@ -1,0 +1,167 @@
+/** `migrate` with the `online` option, on a real node. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Client, MigrateOptions } from '../../../src/client/index.ts';
+import { Child, run } from '../../support/child.ts';
+import { journal, workspace, type Files } from '../../support/client/migrations.ts';
+import { MAIN } from '../../support/paths.ts';
+import { until } from '../../support/wait.ts';
+
+const { address, database, another, directory } = workspace();
+const INDEX = 'CREATE INDEX i ON t (v);';
+
+const table = (rows: number, options = ''): string => `CREATE TABLE t (id INTEGER PRIMARY KEY, v) ${options};
+  WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${rows}) INSERT INTO t SELECT i, -i FROM n;`;
+const LARGE = table(50_001);
+
+async function indexesOf(db: Client): Promise<string[]> {
+  assert.deepEqual(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }]);
+  const rows = await db.query<{ name: string }>("SELECT name FROM sqlite_schema WHERE type = 'index' AND sql NOT NULL");
+  return rows.map(({ name }) => name);
+}
+
+/** Returns the applied names, the warnings, and whether the leader has run a build. */
+async function migrate(db: Client, files: Files, options: MigrateOptions = {}) {
+  const warnings: string[] = [];
+  const requests: string[] = [];
+  const reserve = db.reserve.bind(db);
+  db.reserve = async call => {
+    const reserved = await reserve(call);
+    const { connection } = reserved.session;
+    const send = connection.call.bind(connection);
+    connection.call = request => (requests.push(request.kind), send(request));
+    return reserved;
+  };
+  const applied = await db.migrate(directory(files), {
+    online: true,
+    warning: text => warnings.push(text),
+    ...options,
+  });
+  return { applied, warnings, isOnline: requests.includes('buildIndexes') };
+}
+
+/** Returns a database whose write lock is held, so that a build cannot finish before `release`. */
+async function lockedDatabase() {
+  const db = await database(LARGE);
+  const folder = { '1.sql': 'SELECT 1' };
+  await db.migrate(directory(folder));
+  const holder = await (await another()).reserve();
+  await holder.exec('BEGIN IMMEDIATE');
+  return { db, holder, folder: directory({ ...folder, '2.sql': INDEX }) };
+}
+
+test('only a table with more than 50,000 rows is indexed online, and only with the option', async () => {
+  const cases = [
+    [50_000, true, false],
+    [50_001, true, true],
+    [50_001, undefined, false],
+  ] as const;
+  for (const [rows, online, isOnline] of cases) {
+    const db = await database(table(rows));
+    assert.deepEqual(await migrate(db, { '1.sql': INDEX }, { online }), { applied: ['1.sql'], warnings: [], isOnline });
+    assert.deepEqual(await indexesOf(db), ['i']);
+  }
+});
+
+const SEVERAL = `-- CreateIndex
+CREATE UNIQUE INDEX \`a\` ON \`t\` (\`v\`);--> statement-breakpoint
+CREATE INDEX IF NOT EXISTS "old" ON "t"("id", "v");
+CREATE INDEX b ON T (abs(v) DESC) WHERE v % 2;
+CREATE INDEX c ON log (n)`;
+
+const LAYOUTS: Readonly<Record<string, [files: Files, history: string]>> = {
+  Drizzle: [{ ...journal({ first: 1 }), 'first.sql': SEVERAL }, '__drizzle_migrations'],
+  Prisma: [
+    { 'migration_lock.toml': 'provider = "sqlite"', '20270101_first/migration.sql': SEVERAL },
+    '_prisma_migrations',
+  ],
+};
+
+for (const [tool, [files, history]] of Object.entries(LAYOUTS)) {
+  test(`a file of ${tool} commits all its indexes together with both records`, async () => {
+    const db = await database(`${LARGE} CREATE INDEX old ON log (n)`);
+    assert.ok((await migrate(db, files)).isOnline);
+    assert.deepEqual(await indexesOf(db), ['old', 'a', 'b', 'c']);
+    for (const name of ['dqlite_migration', history]) assert.equal((await db.query(`SELECT * FROM ${name}`)).length, 1);
+    assert.deepEqual((await migrate(db, files)).applied, []);
+  });
+}
+
+test('a duplicate in the last index leaves no index and no record', async () => {
+  const db = await database(LARGE);
+  const files = { '1.sql': `${INDEX} CREATE UNIQUE INDEX u ON t (v / 2)` };
+  await assert.rejects(migrate(db, files), { message: /1\.sql failed: UNIQUE constraint failed/, committed: false });
+  assert.deepEqual([await indexesOf(db), await db.query('SELECT * FROM dqlite_migration')], [[], []]);
+});
+
+test('a file with other statements runs with a warning if it indexes a large table', async () => {
+  const db = await database(LARGE);
+  const files = { '1.sql': `ALTER TABLE t ADD w; ${INDEX}`, '2.sql': 'CREATE TABLE u (v); CREATE INDEX j ON u (v)' };
+  const warnings = [
+    'the migration 1.sql blocks writers while it indexes t, because it has other statements than CREATE INDEX',
+  ];
+  const expected = { applied: ['1.sql', '2.sql'], warnings, isOnline: false };
+  assert.deepEqual(await migrate(db, files, { dryRun: true }), expected);
+  assert.deepEqual(await indexesOf(db), []);
+  assert.deepEqual(await migrate(db, files), expected);
+  assert.deepEqual(await indexesOf(db), ['i', 'j']);
+});
+
+for (const [reason, setup] of [
+  ['WITHOUT ROWID', table(50_001, 'WITHOUT ROWID')],
+  ['auto_vacuum', `${LARGE} PRAGMA auto_vacuum = FULL; VACUUM`],
+] as const) {
+  test(`a large table with ${reason} is rejected, and a dry run warns of that`, async () => {
+    const db = await database(setup);
+    assert.match((await migrate(db, { '1.sql': INDEX }, { dryRun: true })).warnings.join(), new RegExp(reason));
+    await assert.rejects(migrate(db, { '1.sql': INDEX }), { code: 'UNSUPPORTED', message: new RegExp(reason) });
+    assert.deepEqual(await indexesOf(db), []);
+  });
+}
+
+test('instances that start together build an index once', async () => {
+  const db = await database(LARGE);
+  const folder = directory({ '1.sql': INDEX, '2.sql': 'CREATE INDEX j ON t (id, v)' });
+  const clients = await Promise.all([1, 2, 3].map(another));
+  const applied = await Promise.all(clients.map(client => client.migrate(folder, { online: true })));
+  assert.deepEqual(applied.flat().sort(), ['1.sql', '2.sql']);
+  assert.deepEqual(await indexesOf(db), ['i', 'j']);
+});
+
+test('a build succeeds if an instance without the option overtakes it', async () => {
+  const { db, holder, folder } = await lockedDatabase();
+  const blocking = (await another()).migrate(folder);
+  let isBuilding = false;
+  const online = db.migrate(folder, { online: true, building: () => (isBuilding = true) });
+  await until(() => isBuilding, 'the build has begun');
+  await holder.release();
+  assert.deepEqual(await Promise.all([blocking, online]), [['2.sql'], []]);
+});
+
+test('an abort signal ends a build', async () => {
+  const { db, holder, folder } = await lockedDatabase();
+  const controller = new AbortController();
+  const options = { online: true, signal: controller.signal, building: () => controller.abort() };
+  await assert.rejects(db.migrate(folder, options), { code: 'ABORTED' });
+  await until(async () => (await db.cluster.statementStatistics()).indexBuilds === undefined, 'the build has ended');
+  await holder.release();
+  assert.deepEqual(await indexesOf(db), []);
+});
+
+test('the command shows its progress, top shows the build, and Ctrl+C ends it', async t => {
+  const { db, holder, folder } = await lockedDatabase();
+  const name = (await db.cluster.databases()).map(each => each.name).sort((a, b) => parseInt(b) - parseInt(a))[0]!;
+  const args = [MAIN, 'migrate', '-s', address(), '--online', name, folder];
+  const top = async (): Promise<string> => (await run(t, process.execPath, [MAIN, 'top', '-s', address()])).stdout;
+  const command = new Child(t, process.execPath, args);
+  await command.line(/^2\.sql: (?:building|replicating|checking)/);
+  assert.match(await top(), new RegExp(`^Online index build in ${name}: .*\\n  CREATE INDEX i ON t`, 'm'));
+  command.signal('SIGINT');
+  await command.end();
+  await until(async () => !(await top()).includes('Online index build'), 'the build has ended');
+  await holder.release();
+  assert.deepEqual(await indexesOf(db), []);
+  assert.equal((await run(t, process.execPath, args)).code, 0);
+  assert.deepEqual(await indexesOf(db), ['i']);
+});

@@ -1,0 +1,217 @@
+/** Each test plants a bug in the builder. The checker must fail the build, and the database must stay whole. */
+
+import assert from 'node:assert/strict';
+import { test, type TestContext } from 'node:test';
+import { IndexBuilder } from '../../../../src/core/engine/online-index/builder.ts';
+import { FreelistEditor } from '../../../../src/core/engine/online-index/freelist.ts';
+import { Placement, type PlannedCommit } from '../../../../src/core/engine/online-index/placement.ts';
+import { PrivateDatabase } from '../../../../src/core/engine/online-index/private-database.ts';
+import { PrivateIndex } from '../../../../src/core/engine/online-index/private-index.ts';
+import type { ScriptRun } from '../../../../src/core/engine/online-index/script.ts';
+import { readUint32, writeUint32 } from '../../../../src/core/pages/index.ts';
+import { contentOf, StepWorld } from './step-world.ts';
+
+const INDEXES = 'CREATE INDEX part ON t (a COLLATE NOCASE) WHERE live; CREATE UNIQUE INDEX whole ON t (b);';
+const TABLE_ROOT = 2;
+/** A leaf of the table. */
+const LIVE_PAGE = 5;
+const RIGHT_CHILD = 8;
+
+function worldWithBuild(t: TestContext): StepWorld {
+  const world = new StepWorld();
+  t.after(() => world.close());
+  world.exec(`CREATE TABLE t (a, b, live); CREATE TABLE other (v);
+    WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000) INSERT INTO t SELECT printf('k%030d', i), i, 1 FROM n`);
+  world.build(INDEXES, "INSERT INTO other VALUES ('record')");
+  return world;
+}
+
+/** Makes `edit` change each plan for the last commit. */
+function editLastCommit(t: TestContext, edit: (writes: PlannedCommit['writes'], run: ScriptRun) => void): void {
+  const { planLast } = IndexBuilder.prototype;
+  t.mock.method(IndexBuilder.prototype, 'planLast', function (this: IndexBuilder, run: ScriptRun, limit: number) {
+    const plan = planLast.call(this, run, limit)!;
+    edit(plan.writes, run);
+    return plan;
+  });
+}
+
+function skipCollecting(t: TestContext, skipped: 'old' | 'new'): void {
+  const { collect } = PrivateIndex.prototype;
+  t.mock.method(PrivateIndex.prototype, 'collect', function (this: PrivateIndex, side: 'old' | 'new') {
+    if (side !== skipped) collect.call(this, side);
+  });
+}
+
+/** Makes the builder's internal SQL differ, from the next build on. */
+function editHelperSql(t: TestContext, from: string, to: string): void {
+  const { execute } = PrivateDatabase.prototype;
+  t.mock.method(PrivateDatabase.prototype, 'execute', function (this: PrivateDatabase, sql: string) {
+    execute.call(this, sql.includes('dqlite_build') ? sql.replace(from, to) : sql);
+  });
+}
+
+/** Makes the builder keep the staged pages that other commits have written since the last step. */
+function ignoreWriters(t: TestContext, world: StepWorld): void {
+  const { abandon } = Placement.prototype;
+  const { changed } = world;
+  t.mock.method(Placement.prototype, 'abandon', function (this: Placement, pages: Iterable<number>) {
+    abandon.call(
+      this,
+      [...pages].filter(page => !changed.has(page)),
+    );
+  });
+}
+
+function assertRejected(world: StepWorld, action: 'stage' | 'finish'): void {
+  const before = world.privately(contentOf);
+  assert.throws(() => world.step(action, true), /its check failed/);
+  assert.deepEqual(world.privately(contentOf), before);
+  world.exec('INSERT INTO other VALUES (zeroblob(500000))');
+  assert.deepEqual(world.integrity(), ['ok']);
+}
+
+type Bug = (t: TestContext, world: StepWorld) => void;
+
+const LAST_STEP_BUGS: Readonly<Record<string, Bug>> = {
+  'a live page on the freelist': t =>
+    editLastCommit(t, writes => {
+      const [first, trunk] = [writes.get(1)!, writes.get(readUint32(writes.get(1)!, 32))!];
+      writeUint32(trunk, 8 + 4 * readUint32(trunk, 4), LIVE_PAGE);
+      writeUint32(trunk, 4, readUint32(trunk, 4) + 1);
+      writeUint32(first, 36, readUint32(first, 36) + 1);
+    }),
+  'an index page that stays on the freelist': t => t.mock.method(FreelistEditor.prototype, 'usePages', () => {}),
+  'a child pointer to a table page': t =>
+    editLastCommit(t, (writes, { indexes }) => writeUint32(writes.get(indexes[0]!.root)!, RIGHT_CHILD, LIVE_PAGE)),
+  'two swapped child pointers': t =>
+    editLastCommit(t, (writes, { indexes }) => {
+      const root = writes.get(indexes[0]!.root)!;
+      const firstCell = 256 * root[12]! + root[13]!;
+      const [left, right] = [readUint32(root, firstCell), readUint32(root, RIGHT_CHILD)];
+      writeUint32(root, firstCell, right);
+      writeUint32(root, RIGHT_CHILD, left);
+    }),
+  'a child pointer into the other index': t =>
+    editLastCommit(t, (writes, { indexes }) => {
+      const [one, other] = indexes.map(({ root }) => writes.get(root)!);
+      writeUint32(one!, RIGHT_CHILD, readUint32(other!, RIGHT_CHILD));
+    }),
+  'a table root that stays empty': t =>
+    editLastCommit(t, writes => writes.set(TABLE_ROOT, new Uint8Array(4096).fill(13, 0, 1).fill(16, 5, 6))),
+  'a missing record': t => editLastCommit(t, writes => writes.delete(TABLE_ROOT + 1)),
+  'a lost row': (t, world) => {
+    world.exec("INSERT INTO t VALUES ('new', -1, 1)");
+    skipCollecting(t, 'new');
+  },
+  'a missed removal in a partial index': (t, world) => {
+    world.exec('UPDATE t SET live = 0 WHERE b = 77');
+    const { apply } = PrivateIndex.prototype;
+    let calls = 0;
+    t.mock.method(PrivateIndex.prototype, 'apply', function (this: PrivateIndex) {
+      if (++calls > 1) apply.call(this);
+    });
+  },
+  'a missed change of letter case in a NOCASE index': (t, world) => {
+    world.exec('UPDATE t SET a = upper(a) WHERE b = 77');
+    t.mock.method(PrivateIndex.prototype, 'apply', () => {});
+  },
+  'a changed page that is not staged again': (t, world) => {
+    world.exec('DELETE FROM t WHERE b = 77');
+    t.mock.method(Placement.prototype, 'invalidate', () => {});
+  },
+  'a staged page that a writer has taken': (t, world) => {
+    world.exec('INSERT INTO other VALUES (zeroblob(20000))');
+    ignoreWriters(t, world);
+  },
+  'a staged page that a writer has taken and freed': (t, world) => {
+    world.exec('INSERT INTO other VALUES (zeroblob(20000))');
+    world.exec('DELETE FROM other');
+    ignoreWriters(t, world);
+  },
+};
+
+for (const isIncremental of [false, true]) {
+  const check = isIncremental ? 'the check after a rehearsal' : 'the first check';
+  const prepare = (t: TestContext): StepWorld => {
+    const world = worldWithBuild(t);
+    world.stageAll();
+    if (isIncremental) world.step('finish', false);
+    return world;
+  };
+
+  test(`${check} accepts a build without a bug`, t => {
+    const world = prepare(t);
+    world.exec('UPDATE t SET live = 0, b = -b WHERE b % 100 = 0; INSERT INTO other VALUES (zeroblob(20000))');
+    assert.notEqual(world.step('finish', true).commit, undefined);
+    assert.equal(world.privately(contentOf)['part']!.length, 1 + 2970);
+    assert.deepEqual(world.integrity(), ['ok']);
+  });
+
+  for (const [name, plant] of Object.entries(LAST_STEP_BUGS)) {
+    test(`${check} rejects ${name}`, t => {
+      const world = prepare(t);
+      plant(t, world);
+      assertRejected(world, 'finish');
+    });
+  }
+}
+
+test('the check after a rehearsal rejects an entry in the wrong place', t => {
+  editHelperSql(t, 'COLLATE "NOCASE"', 'COLLATE "BINARY"');
+  const world = worldWithBuild(t);
+  world.step('finish', false);
+  world.exec("INSERT INTO t VALUES ('Z', -1, 1)");
+  assertRejected(world, 'finish');
+});
+
+test('the check after a rehearsal rejects a duplicate in a UNIQUE index', t => {
+  editHelperSql(t, 'CREATE UNIQUE', 'CREATE');
+  const world = worldWithBuild(t);
+  world.step('finish', false);
+  world.exec("INSERT INTO t VALUES ('new', 77, 1)");
+  assert.throws(() => world.step('finish', true), /UNIQUE constraint failed: t\.b/);
+});
+
+test('the last step rejects a page with the right bytes if another commit has written it', t => {
+  const world = worldWithBuild(t);
+  const { size } = world.store;
+  world.stageAll();
+  world.changed.add(size + 10);
+  ignoreWriters(t, world);
+  assert.throws(() => world.step('finish', true), /which this build has not written/);
+});
+
+const STAGING_BUGS: Readonly<Record<string, (writes: PlannedCommit['writes']) => void>> = {
+  'a write to a live page': writes => writes.set(LIVE_PAGE, new Uint8Array(4096)),
+  'a live page on the freelist': writes => writeUint32(writes.get(readUint32(writes.get(1)!, 32))!, 8, LIVE_PAGE),
+  'a changed schema cookie': writes => writeUint32(writes.get(1)!, 40, 99),
+  'a wrong number of free pages': writes => writeUint32(writes.get(1)!, 36, 1),
+};
+
+for (const [name, edit] of Object.entries(STAGING_BUGS)) {
+  test(`a staging step rejects ${name}`, t => {
+    const world = worldWithBuild(t);
+    const { stage } = Placement.prototype;
+    t.mock.method(Placement.prototype, 'stage', function (this: Placement, ...args: Parameters<typeof stage>) {
+      const plan = stage.apply(this, args);
+      edit(plan.writes);
+      return plan;
+    });
+    assertRejected(world, 'stage');
+  });
+}
+
+test('the check after a rehearsal reads only a few pages', t => {
+  const world = worldWithBuild(t);
+  world.exec(
+    "WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 40000) INSERT INTO t SELECT printf('m%0100d', i), -i, 1 FROM n",
+  );
+  world.step('finish', false, { lastPages: 0 });
+  world.stageAll();
+  const { stagedPages } = world.step('finish', false);
+  world.exec('UPDATE t SET a = 1 WHERE rowid = 77');
+  const reads = t.mock.method(Object.getPrototypeOf(world.store), 'page');
+  assert.notEqual(world.step('finish', true).commit, undefined);
+  assert.ok(stagedPages > 1000 && reads.mock.callCount() < 200, `${reads.mock.callCount()} of ${stagedPages} pages`);
+});
