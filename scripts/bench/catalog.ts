@@ -14,6 +14,7 @@ import { kubernetes } from './kubernetes.ts';
 import { cold, forks, large, maintenance, many } from './large.ts';
 import { long } from './long-statements.ts';
 import { notify } from './notify.ts';
+import { onlineIndex } from './online-index.ts';
 import { pair } from './pair.ts';
 import { peers, peersOnSecondNode } from './peers.ts';
 import type { Benchmark } from './plan.ts';
@@ -43,6 +44,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   'start-up': startUp,
   kubernetes,
   failover,
+  'online-index': onlineIndex,
   'peers-node': peersOnSecondNode,
   sync,
   release,
