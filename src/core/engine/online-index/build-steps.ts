@@ -4,7 +4,7 @@ import { packPages, spaceUsage } from '../../pages/index.ts';
 import type { WriteBase } from '../runners/write-messages.ts';
 import { IndexBuilder } from './builder.ts';
 import { CommitChecker } from './checker.ts';
-import type { BuildStep, IndexScript, BuildStepResult } from './messages.ts';
+import type { BuildStep, BuildStepResult, IndexScript, ScriptLimits } from './messages.ts';
 import type { PlannedCommit } from './placement.ts';
 import { PrivateDatabase, type Pages, type PrivateResources } from './private-database.ts';
 import { ScriptRunner } from './script.ts';
@@ -33,10 +33,10 @@ export class BuildSteps {
   #checked: PrivateDatabase | undefined = undefined;
 
   /** Runs the step `build`. */
-  constructor(resources: PrivateResources, base: WriteBase, script: IndexScript, maxSchemaBytes: number) {
+  constructor(resources: PrivateResources, base: WriteBase, script: IndexScript, limits: ScriptLimits) {
     const trial = new PrivateDatabase(resources, base);
     this.#resources = resources;
-    this.#script = new ScriptRunner(trial, script, maxSchemaBytes);
+    this.#script = new ScriptRunner(trial, script, limits);
     const run = this.#script.run(trial);
     trial.close();
     this.#builder = new IndexBuilder(new PrivateDatabase(resources, base), this.#script, run);

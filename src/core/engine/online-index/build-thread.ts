@@ -30,7 +30,8 @@ export class BuildThread extends RunnerThread<ToBuildThread, FromBuildThread> {
     this.#runners = runners;
     this.#failed = failed;
     const { limits, spill, tempUsed, options } = runners;
-    const settings = { limits, spill, tempUsed, slot: INDEX_BUILD_SLOT, maxSchemaBytes: options.maxSchemaBytes };
+    const { maxSchemaBytes, maxStatementMs } = options;
+    const settings = { limits, spill, tempUsed, slot: INDEX_BUILD_SLOT, maxSchemaBytes, maxStatementMs };
     this.post({ kind: 'begin', script, control: this.control, ...settings });
   }
 

@@ -44,7 +44,7 @@ const wrongEntries = ({ run, position }: IndexVersion, problem: string): Error =
 /** Lets SQLite index the table that `table` describes. The result is valid until the next call. */
 function reindex({ run, position }: IndexVersion, table: PageWrites): Generator<TreeItem, undefined> {
   const { name, root } = run.indexes[position]!;
-  run.db.write(table.set(root, run.result.page(root)));
+  run.db.write(table);
   run.db.execute(`REINDEX main.${quoteName(name)}`);
   return itemsOf(run.db, root);
 }
@@ -57,6 +57,8 @@ export function checkAllEntries(index: IndexVersion): void {
   for (const entry of itemsOf(candidate, root))
     if (!isSameItem(entry, expected.next().value)) throw wrongEntries(index, 'differs from its table');
   if (expected.next().done !== true) throw wrongEntries(index, 'is missing entries');
+  // Abandon the copy, because the next REINDEX would read all of it in order to free it.
+  run.db.write(new Map([[root, run.result.page(root)]]));
   run.db.connection.releaseMemory();
 }
 

@@ -51,7 +51,18 @@ function readCell(bytes: Uint8Array, offset: number, isLeaf: boolean): IndexCell
   return { child: isLeaf ? 0 : readUint32(bytes, offset), start, end, recordBytes };
 }
 
-/** Parses a page, and checks that its cells and free space add up. */
+/** Returns the bytes from `start` to the end of a page that no range covers, or -1 if ranges overlap or lie outside. */
+function gapBytesOf(ranges: [start: number, end: number][], start: number): number {
+  let [gaps, position] = [0, start];
+  for (const [from, to] of ranges.sort(([a], [b]) => a - b)) {
+    if (from < position) return -1;
+    gaps += from - position;
+    position = to;
+  }
+  return position > PAGE_SIZE ? -1 : gaps + PAGE_SIZE - position;
+}
+
+/** Parses a page, and checks that its cells and free space add up without overlapping. */
 function readIndexPage(db: Pages, page: number): IndexPage {
   const bytes = readPage(db, page);
   const isLeaf = bytes[0] === LEAF;
@@ -59,24 +70,24 @@ function readIndexPage(db: Pages, page: number): IndexPage {
   const count = readUint16(bytes, 3);
   const contentStart = readUint16(bytes, 5);
   let isValid = (isLeaf || bytes[0] === INTERIOR) && pointers + 2 * count <= contentStart && contentStart <= PAGE_SIZE;
-  let contentBytes = bytes[7]!;
   const cells: IndexCell[] = [];
+  const ranges: [start: number, end: number][] = [];
   for (let position = 0; isValid && position < count; position++) {
     const offset = readUint16(bytes, pointers + 2 * position);
     const cell = readCell(bytes, offset, isLeaf);
     const cellEnd = cell.recordBytes > MAX_LOCAL_BYTES ? cell.end + 4 : cell.end;
-    isValid = offset >= contentStart && cellEnd <= PAGE_SIZE && (isLeaf || cell.child !== 0);
-    contentBytes += Math.max(MIN_CELL_BYTES, cellEnd - offset);
+    isValid = isLeaf || cell.child !== 0;
+    ranges.push([offset, Math.max(offset + MIN_CELL_BYTES, cellEnd)]);
     cells.push(cell);
   }
   for (let block = readUint16(bytes, 1), end = contentStart; isValid && block !== 0; block = readUint16(bytes, block)) {
     const size = readUint16(bytes, block + 2);
-    isValid = block >= end && size >= 4 && block + size <= PAGE_SIZE;
-    contentBytes += size;
+    isValid = block >= end && size >= 4;
     end = block + size;
+    ranges.push([block, end]);
   }
   const rightChild = isLeaf ? 0 : readUint32(bytes, 8);
-  if (!isValid || contentStart + contentBytes !== PAGE_SIZE || (!isLeaf && rightChild === 0))
+  if (!isValid || gapBytesOf(ranges, contentStart) !== bytes[7] || (!isLeaf && rightChild === 0))
     throw checkError(`page ${page} is not a valid index page`);
   return { bytes, cells, rightChild };
 }

@@ -133,7 +133,8 @@ export class IndexBuild implements DatabaseSession {
     this.#lateSteps = result.wasInTime ? 0 : this.#lateSteps + 1;
     if (this.#lateSteps < MAX_LATE_STEPS) return result;
     throw buildError(
-      `its steps need the write lock for more than ${LOCK_BUDGET_MS} ms. Run the migration again when the cluster is less busy`,
+      `its steps need the write lock for more than ${LOCK_BUDGET_MS} ms. ` +
+        'Run the migration again when the cluster is less busy, or after VACUUM if the database has gigabytes of free pages',
     );
   }
 

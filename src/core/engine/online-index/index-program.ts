@@ -56,9 +56,8 @@ class IndexProgram {
 
   #run(step: BuildStep): BuildStepResult {
     if (step.action !== 'build') return this.#steps!.run(step, STEP_LIMITS);
-    const { script, maxSchemaBytes } = this.#settings;
     const resources = { sqlite: this.#sqlite, openFile: this.#host.blockingFile, spareBuffers: [] };
-    this.#steps = new BuildSteps(resources, step.base, script, maxSchemaBytes);
+    this.#steps = new BuildSteps(resources, step.base, this.#settings.script, this.#settings);
     return this.#steps.built;
   }
 }

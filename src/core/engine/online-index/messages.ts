@@ -1,6 +1,7 @@
 /** The messages between the node's thread and the thread of an index build. */
 
 import type { PackedPages, SpaceUsage } from '../../pages/index.ts';
+import type { EngineOptions } from '../options.ts';
 import type { RunnerFailure } from '../runners/read-messages.ts';
 import type { WriteBase, WriteSettings } from '../runners/write-messages.ts';
 
@@ -29,10 +30,9 @@ export interface BuildStep {
   readonly changed: Int32Array;
 }
 
-export type BuildSettings = Pick<
-  WriteSettings,
-  'limits' | 'spill' | 'maxSchemaBytes' | 'control' | 'tempUsed' | 'slot'
->;
+export type ScriptLimits = Pick<EngineOptions, 'maxSchemaBytes' | 'maxStatementMs'>;
+
+export type BuildSettings = ScriptLimits & Pick<WriteSettings, 'limits' | 'spill' | 'control' | 'tempUsed' | 'slot'>;
 
 export type ToBuildThread = ({ readonly kind: 'begin'; readonly script: IndexScript } & BuildSettings) | BuildStep;
 

@@ -8,7 +8,7 @@ import { setHeaderPageCount } from '../../pages/index.ts';
 import { SqlConnection, SqlError, type Sqlite } from '../../sqlite/index.ts';
 import type { WriteBase } from '../runners/write-messages.ts';
 
-/** One version of a database. The bytes must not be modified. */
+/** One version of a database. */
 export interface Pages {
   readonly size: number;
   page(page: number): Uint8Array;
@@ -29,7 +29,7 @@ export const pageAfter = (size: number): number => (size + 1 === LOCK_BYTE_PAGE 
 /** Returns the result of a row diff function, which never pauses on `Pages`. */
 export const resultOf = <T>(work: Generator<undefined, T, void>): T => work.next().value as T;
 
-/** As `Pages`, it is its newest version, whose bytes are valid until the next write. */
+/** As `Pages`, it is its newest version. It returns copies of pages, so that no bug can overwrite the node's memory. */
 export class PrivateDatabase implements Pages {
   /** The committed version. */
   readonly base: Pages;
@@ -54,14 +54,14 @@ export class PrivateDatabase implements Pages {
   }
 
   page(page: number): Uint8Array {
-    return this.#store.page(page, this.#store.newest);
+    return this.#copyOf(page, this.#store.newest);
   }
 
   /** Returns the newest version, which stays readable until `close`. */
   snapshot(): Pages {
     const store = this.#store;
     const { version } = store.pin(store.newest);
-    return { size: store.size, page: page => store.page(page, version) };
+    return { size: store.size, page: page => this.#copyOf(page, version) };
   }
 
   /** Throws SqlError. */
@@ -138,6 +138,13 @@ export class PrivateDatabase implements Pages {
   close(): void {
     this.#connection?.close();
     this.#store.pool.slabs.clear();
+  }
+
+  #copyOf(page: number, version: number): Uint8Array {
+    const copy = new Uint8Array(PAGE_SIZE);
+    const bytes = this.#store.page(page, version, copy);
+    if (bytes !== copy) copy.set(bytes);
+    return copy;
   }
 
   /** Frees the images that SQLite's commits and `write` have replaced. */

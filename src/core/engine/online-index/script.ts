@@ -16,7 +16,7 @@ import { SchemaSizeLimiter } from '../database/schema-size.ts';
 import { statementTailError } from '../failure.ts';
 import { hasStatement, statementName } from '../text/sql-text.ts';
 import { buildError, schemaChangedError } from './errors.ts';
-import type { IndexScript } from './messages.ts';
+import type { IndexScript, ScriptLimits } from './messages.ts';
 import { resultOf, type Pages, type PrivateDatabase } from './private-database.ts';
 
 /** An index that SQLite has created empty. */
@@ -41,8 +41,8 @@ export interface ScriptRun {
   readonly schema: DiffSchema;
 }
 
-/** The most pages that SQLite may write for the last commit (8 MiB). */
-const MAX_SCRIPT_PAGES = 2048;
+/** The most pages that SQLite may write for the last commit. It takes staged pages, which that commit must then place again. */
+const MAX_SCRIPT_PAGES = 512;
 const RECORD_STATEMENTS: ReadonlySet<string> = new Set(['INSERT', 'REPLACE', 'UPDATE', 'DELETE', 'CREATE TABLE']);
 const SCHEMA_SQL = 'SELECT type, name, tbl_name, rootpage, sql FROM sqlite_schema';
 const NEWEST_OBJECT_SQL = 'SELECT type, name, tbl_name, rootpage FROM sqlite_schema ORDER BY rowid DESC LIMIT 1';
@@ -58,15 +58,15 @@ const statementsOf = (sql: string): string[] =>
 /** Methods throw SqlError. */
 export class ScriptRunner {
   readonly #script: IndexScript;
-  readonly #maxSchemaBytes: number;
+  readonly #limits: ScriptLimits;
   /** The rows of the schema table when the build began. */
   readonly #schemaRows: string;
   /** The tables, by case-folded name. */
   readonly #tables = new Map<string, DiffTable>();
 
-  constructor(db: PrivateDatabase, script: IndexScript, maxSchemaBytes: number) {
+  constructor(db: PrivateDatabase, script: IndexScript, limits: ScriptLimits) {
     this.#script = script;
-    this.#maxSchemaBytes = maxSchemaBytes;
+    this.#limits = limits;
     this.#schemaRows = JSON.stringify(db.query(SCHEMA_SQL));
     for (const table of resultOf(readSchema(db.base)).tables.values()) this.#tables.set(foldCase(table.name), table);
   }
@@ -94,13 +94,15 @@ export class ScriptRunner {
   #runRecord(db: PrivateDatabase): void {
     // A schema cookie can be reused, so compare the definitions.
     if (JSON.stringify(db.query(SCHEMA_SQL)) !== this.#schemaRows) throw schemaChangedError();
+    const { sqlite } = db.connection;
     db.execute('BEGIN');
     for (const sql of statementsOf(this.#script.record)) {
       if (!RECORD_STATEMENTS.has(statementName(encodeUtf8(sql), 0)))
         throw new SqlError(SQLITE_MISUSE, 'the record of an index build can only change rows and create tables');
-      this.#runStatement(db, sql);
+      sqlite.withTimeLimits({ maxStepMs: this.#limits.maxStatementMs }, () => this.#runStatement(db, sql));
     }
-    db.execute('COMMIT');
+    // This also lifts the limit for the rest of the step.
+    sqlite.withTimeLimits({ maxStepMs: 0 }, () => db.execute('COMMIT'));
   }
 
   /** Returns undefined if nothing is left to build. */
@@ -133,7 +135,7 @@ export class ScriptRunner {
     try {
       const isDefinition = (statement.sqlFlags & STMT_DEFINES_SCHEMA) !== 0;
       const rejection =
-        isDefinition && new SchemaSizeLimiter().limitError(connection, sql.length, this.#maxSchemaBytes);
+        isDefinition && new SchemaSizeLimiter().limitError(connection, sql.length, this.#limits.maxSchemaBytes);
       if (rejection instanceof SqlError) throw rejection;
       const code = statement.step();
       if (code === SQLITE_ROW) throw new SqlError(SQLITE_MISUSE, 'a statement of the index build returns rows');

@@ -316,7 +316,7 @@ const BAD_SCRIPTS: readonly [indexes: string, record: string, message: RegExp][]
   [INDEX, 'COMMIT; VACUUM', /can only change rows/],
   [INDEX, 'ALTER TABLE t RENAME TO u', /can only change rows/],
   [INDEX, 'INSERT INTO history VALUES (1) RETURNING name', /returns rows/],
-  [INDEX, 'INSERT INTO t VALUES (zeroblob(9000000))', /last commit would be too large/],
+  [INDEX, 'INSERT INTO t VALUES (zeroblob(2200000))', /last commit would be too large/],
 ];
 
 test('an invalid script is rejected before anything is committed', async t => {
@@ -330,6 +330,15 @@ test('an invalid script is rejected before anything is committed', async t => {
   assert.match(await outcomeOf(world, new Build(world, INDEX, RECORD, inTransaction)), /inside a transaction/);
   assert.match(await outcomeOf(world, new Build(world, '')), /has no index build/);
   assert.equal(store.committed, committed);
+});
+
+test('the record has the time limit of a statement, and the index has none', async t => {
+  const world = await prepare(t, { maxStatementMs: 1000 });
+  world.threads.clockReadMs = () => (activityOf(world)[0]?.phase === 'building' ? 50 : 0);
+  const endless =
+    'INSERT INTO history WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n WHERE i < 0';
+  assert.match(await outcomeOf(world, new Build(world, INDEX, endless)), /maxStatementMs/);
+  assert.equal(await outcomeOf(world, new Build(world)), 'done');
 });
 
 test('the leader itself rejects auto_vacuum and a large WITHOUT ROWID table', async t => {

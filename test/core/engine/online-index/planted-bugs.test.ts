@@ -97,6 +97,15 @@ const LAST_STEP_BUGS: Readonly<Record<string, Bug>> = {
       const [one, other] = indexes.map(({ root }) => writes.get(root)!);
       writeUint32(one!, RIGHT_CHILD, readUint32(other!, RIGHT_CHILD));
     }),
+  'a cell that overlaps a freeblock': t =>
+    editLastCommit(t, (writes, { indexes }) => {
+      const root = new DataView(writes.get(indexes[0]!.root)!.buffer);
+      const start = root.getUint16(5) - 4;
+      // The sizes still add up.
+      root.setUint16(5, start - 4);
+      root.setUint16(1, start);
+      root.setUint32(start, 8);
+    }),
   'a table root that stays empty': t =>
     editLastCommit(t, writes => writes.set(TABLE_ROOT, new Uint8Array(4096).fill(13, 0, 1).fill(16, 5, 6))),
   'a missing record': t => editLastCommit(t, writes => writes.delete(TABLE_ROOT + 1)),
@@ -201,6 +210,28 @@ for (const [name, edit] of Object.entries(STAGING_BUGS)) {
     assertRejected(world, 'stage');
   });
 }
+
+test('a builder that writes to a page that it has read changes no committed version', t => {
+  const world = worldWithBuild(t);
+  editLastCommit(t, (_writes, { result }) => result.page(LIVE_PAGE).fill(0));
+  world.step('finish', true);
+  assert.deepEqual(world.integrity(), ['ok']);
+});
+
+test('the check after a rehearsal reuses its private pages', t => {
+  const world = worldWithBuild(t);
+  world.exec(
+    "WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 10000) INSERT INTO t SELECT printf('m%0500d', i), -i, 1 FROM n",
+  );
+  world.step('finish', false, { lastPages: 0 });
+  world.stageAll();
+  world.step('finish', false);
+  world.exec('UPDATE t SET live = 2');
+  let run!: ScriptRun;
+  editLastCommit(t, (_writes, current) => (run = current));
+  world.step('finish', false);
+  assert.ok(run.db.takeChanged().length < 400);
+});
 
 test('the check after a rehearsal reads only a few pages', t => {
   const world = worldWithBuild(t);

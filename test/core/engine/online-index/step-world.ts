@@ -67,7 +67,7 @@ export class StepWorld {
 
   build(indexes: string, record = ''): void {
     this.changed = new PageSet();
-    this.#steps = new BuildSteps(resources, this.#lend(), { indexes, record, strictNames: true }, Infinity);
+    this.#steps = new BuildSteps(resources, this.#lend(), { indexes, record, strictNames: true }, defaultEngineOptions);
   }
 
   /** Runs a step, and publishes or discards its commit. */
