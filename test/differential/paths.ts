@@ -52,6 +52,8 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
     'autocommit',
   ),
   'write whose journal is on disk': path('runners', 'base/host/blocking-file', 'read'),
+  'online index': path('online-index', 'core/engine/online-index/checker', 'checkLast'),
+  'staged pages of an index': path('online-index', 'core/engine/online-index/checker', 'checkStaging'),
   'file upload': path('inline', 'core/engine/database/upload', '#publishFinalTransaction'),
 
   'locked transaction': path('inline', 'core/engine/rows/run-statement', 'inSavepoint'),
@@ -138,6 +140,7 @@ export const EXECUTES: RegExp = /\b(?:bindParameters|runRequest|runStatement|new
 export const SHARED: readonly string[] = [
   'core/engine/database/database',
   'core/engine/database/write-group',
+  'core/engine/online-index/script',
   'core/engine/rows/bind',
   'core/engine/rows/spool',
   'core/engine/session/runner-pages',

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { administer, connect } from '../../src/client/index.ts';
 import { supportsUpload, LeaderAccess, uploadChunk } from '../../src/client/internal.ts';
+import { buildIndexes } from '../../src/client/migrations/online.ts';
 import { TRANSACTION_MOVE_FACTOR } from '../../src/core/engine/options.ts';
 import { nodejsHost } from '../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
@@ -278,6 +279,43 @@ const sqlite3Route: Route = {
   },
 };
 
+/** Builds the indexes of autocommit statements online first, through a separate connection. */
+function buildIndexesOnline(subject: Subject, address: string, database: string): void {
+  const { run } = subject;
+  subject.run = async step => {
+    // A temporary table can hide `d`.
+    if (!step.sql.startsWith('CREATE INDEX') || subject.inTransaction || / ON d /.test(step.sql)) return run(step);
+    const host = nodejsHost();
+    const session = await new LeaderAccess(host, [address]).openSession(database);
+    const built = buildIndexes(session, { record: '', indexes: step.sql }, host.clock, {}, () => {});
+    const error = await built.catch((reason: Error) => reason).finally(() => session.close());
+    if (error === undefined) return run({ ...step, sql: step.sql.replace(/INDEX (?!IF)/, 'INDEX IF NOT EXISTS ') });
+    const answer = await run(step);
+    assert.equal('error' in answer && answer.error, error.message);
+    return answer;
+  };
+}
+
+function onlineIndexRoute(engine: Engine): Route {
+  const start: Route['start'] = async (scope, directory) => {
+    const address = await freeAddress();
+    const node = await Node.start({ address, directory, engine, ...snapshotsOf(engine) });
+    scope.after(() => node.close());
+    return async database => {
+      const subject = clientSubject(await node.connect(database, ONE_CONNECTION));
+      const stage = await stageOf(address, database, subject, {
+        transactions: 'locked',
+        hasFunctions: false,
+        hasTime: false,
+      });
+      for (const each of [subject, stage.other]) buildIndexesOnline(each, address, database);
+      return stage;
+    };
+  };
+  const everyPageStaged = { find: 'stagingPages: 254, lastPages: 1024', replace: 'stagingPages: 1, lastPages: 1024' };
+  return { start, patches: [{ file: 'core/engine/online-index/build-steps', ...everyPageStaged }] };
+}
+
 export const ROUTES: Readonly<Record<string, Route>> = {
   inline: serverRoute(INLINE, 'locked'),
   runners: serverRoute(RUNNERS, 'locked'),
@@ -311,6 +349,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   sqlite3: sqlite3Route,
   libsql: libsqlRoute,
   cluster: clusterRoute,
+  'online-index': onlineIndexRoute({ ...INLINE, ...PAGED }),
   'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
   'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),
   'paged-local-reads': serverRoute({ ...INLINE, ...PAGED }, 'optimistic', 'local reads'),
