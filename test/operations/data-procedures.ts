@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
+import { MAX_SMALL_TABLE_ROWS } from '../../src/base/sql/indexes.ts';
 import { DATABASE, type Deployment } from './deployment.ts';
 import type { Site } from './procedure.ts';
 import { INITIAL_TICKETS, TICKET_COLUMNS, TICKET_INDEX, TICKET_SCHEMA } from './tickets.ts';
@@ -28,10 +29,10 @@ export async function createSchema(deployment: Deployment): Promise<void> {
   await deployment.succeed('migrate', DATABASE, 'migrations');
 }
 
-async function migrate({ deployment }: Site, sql: string): Promise<void> {
+async function migrate({ deployment }: Site, sql: string, ...flags: string[]): Promise<void> {
   const name = `${readdirSync(deployment.pathOf('migrations')).length + 1}_change.sql`;
   deployment.writeFile(`migrations/${name}`, sql);
-  const output = await deployment.succeed('migrate', DATABASE, 'migrations');
+  const output = await deployment.succeed('migrate', ...flags, DATABASE, 'migrations');
   assert.ok(output.includes(name), output);
 }
 
@@ -46,12 +47,29 @@ export const addColumn = (site: Site): Promise<void> => migrate(site, 'ALTER TAB
 
 export const addIndex = (site: Site): Promise<void> => migrate(site, 'CREATE INDEX event_payload ON event (payload);');
 
-/** Drops the column of `addColumn`. */
+/** One large table makes all indexes of the file build online, also that of the small table which the application writes. */
+export async function addIndexesOnline(site: Site): Promise<void> {
+  const { db, application } = site;
+  await db.exec(`CREATE TABLE sample AS
+    WITH RECURSIVE n(i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n WHERE i < ${MAX_SMALL_TABLE_ROWS})
+    SELECT hex(randomblob(20)) AS value FROM n`);
+  const indexes = `
+    CREATE INDEX online_sample ON sample (value);
+    CREATE INDEX online_event ON event (source);
+    CREATE INDEX online_ticket ON ticket (children, key);`;
+  await application.atPeak(() => migrate(site, indexes, '--online'));
+  assert.equal(await numberFrom(site, "SELECT count(*) FROM sqlite_schema WHERE name GLOB 'online_*'"), 3);
+  await application.untilProgress('write');
+  assert.deepEqual(await db.query('PRAGMA integrity_check', [], { rows: 'array' }), [['ok']]);
+  await db.exec('DROP TABLE sample');
+}
+
+/** Drops the column of `addColumn`, and an index of `addIndexesOnline`. */
 export function rebuildTickets(site: Site): Promise<void> {
   return migrate(site, `${rebuildSql('ticket', TICKET_COLUMNS, 'id, key, parent, status, children')} ${TICKET_INDEX};`);
 }
 
-/** Drops the index of `addIndex`. */
+/** Drops the index of `addIndex`, and one of `addIndexesOnline`. */
 export async function rebuildEvents(site: Site): Promise<void> {
   const count = await eventCount(site);
   await migrate(site, rebuildSql('event', EVENT_COLUMNS, '*'));
