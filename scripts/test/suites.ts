@@ -93,6 +93,7 @@ const STRESS_IN_GATE = [
   'test/stress/chaos.',
   'test/stress/compatibility-data/',
   'test/stress/compatibility-functions.',
+  'test/stress/compatibility-online-index.',
   'test/stress/compatibility-programs.',
   'test/stress/compatibility-surface.',
   'test/stress/hung-disk.',
