@@ -53,7 +53,6 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   ),
   'write whose journal is on disk': path('runners', 'base/host/blocking-file', 'read'),
   'online index': path('online-index', 'core/engine/online-index/checker', 'checkLast'),
-  'staged pages of an index': path('online-index', 'core/engine/online-index/checker', 'checkStaging'),
   'file upload': path('inline', 'core/engine/database/upload', '#publishFinalTransaction'),
 
   'locked transaction': path('inline', 'core/engine/rows/run-statement', 'inSavepoint'),

@@ -312,8 +312,7 @@ function onlineIndexRoute(engine: Engine): Route {
       return stage;
     };
   };
-  const everyPageStaged = { find: 'stagingPages: 254, lastPages: 1024', replace: 'stagingPages: 1, lastPages: 1024' };
-  return { start, patches: [{ file: 'core/engine/online-index/build-steps', ...everyPageStaged }] };
+  return { start };
 }
 
 export const ROUTES: Readonly<Record<string, Route>> = {
