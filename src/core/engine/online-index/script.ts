@@ -41,8 +41,8 @@ export interface ScriptRun {
   readonly schema: DiffSchema;
 }
 
-/** The most pages that SQLite may write for the last commit. It takes staged pages, which that commit must then place again. */
-const MAX_SCRIPT_PAGES = 512;
+/** The most pages that SQLite may write for the last commit. It writes them under the lock, and may take as many staged pages. */
+const MAX_SCRIPT_PAGES = 200;
 const RECORD_STATEMENTS: ReadonlySet<string> = new Set(['INSERT', 'REPLACE', 'UPDATE', 'DELETE', 'CREATE TABLE']);
 const SCHEMA_SQL = 'SELECT type, name, tbl_name, rootpage, sql FROM sqlite_schema';
 const NEWEST_OBJECT_SQL = 'SELECT type, name, tbl_name, rootpage FROM sqlite_schema ORDER BY rowid DESC LIMIT 1';
