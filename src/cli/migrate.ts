@@ -28,6 +28,7 @@ const OPTIONS = {
 
 /** How often to print a progress line if stderr is not a terminal. */
 const PROGRESS_LINE_MS = 5000;
+const INTERRUPTED_EXIT_CODE = 130;
 
 export const USAGE: string = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
 dqlite-node migrate -s <host:port,...> [options] --match <pattern> <directory>
@@ -81,16 +82,32 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Shows the progress of online index builds: as a bar on a terminal, and otherwise as occasional lines. */
-function withBuildProgress<T>(work: (building: MigrateOptions['building']) => Promise<T>): Promise<T> {
+async function withBuildProgress<T>(work: (building: MigrateOptions['building']) => Promise<T>): Promise<T> {
   let nextLineMs = 0;
-  return withProgress('indexing', update =>
-    work((name, activity) => {
-      update(activity.stagedBytes, activity.totalBytes || 1, describeIndexBuild(activity));
-      if (process.stderr.isTTY || performance.now() < nextLineMs) return;
-      nextLineMs = performance.now() + PROGRESS_LINE_MS;
-      printNotice(`${name}: ${describeIndexBuild(activity)}`);
-    }),
-  );
+  let last: { readonly name: string; readonly runsForMs: number } | undefined;
+  const notice = (text: string): void => printAboveProgress(printNotice, text);
+  const onInterrupt = (): void => {
+    notice('Interrupted. A running index build is canceled. "migrate --status" shows what was applied.');
+    process.exit(INTERRUPTED_EXIT_CODE);
+  };
+  try {
+    const result = await withProgress('indexing', update =>
+      work((name, activity) => {
+        if (last === undefined) process.once('SIGINT', onInterrupt);
+        if (last?.name === name && activity.runsForMs < last.runsForMs)
+          notice(`${name}: the leader has changed, so the build starts again`);
+        last = { name, runsForMs: activity.runsForMs };
+        update(activity.stagedBytes, activity.totalBytes || 1, describeIndexBuild(activity));
+        if (process.stderr.isTTY || performance.now() < nextLineMs) return;
+        nextLineMs = performance.now() + PROGRESS_LINE_MS;
+        notice(`${name}: ${describeIndexBuild(activity)}`);
+      }),
+    );
+    if (last !== undefined) notice(`${last.name}: applied`);
+    return result;
+  } finally {
+    process.off('SIGINT', onInterrupt);
+  }
 }
 
 const strictOf = ({ strict, 'strict-except': except }: OptionValues<typeof OPTIONS>): MigrateOptions['strict'] =>

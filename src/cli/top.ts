@@ -124,7 +124,7 @@ function summaryLines({ node, since, databases, evicted, indexBuilds = [] }: Sta
     `${node} has run ${calls} since ${since.replace(/\.\d+Z/, 'Z')}, in ${timeText(sum('executionMs'))}.${dropped}`,
     ...indexBuilds.flatMap(build => [
       `Online index build in ${onOneLine(build.database)}: ${describeIndexBuild(build)}`,
-      `  ${onOneLine(build.sql)}`,
+      ...build.sql.split('\n').map(line => `  ${onOneLine(line)}`),
     ]),
     '',
   ];

@@ -99,7 +99,7 @@ test('a file with other statements runs with a warning if it indexes a large tab
   const db = await database(LARGE);
   const files = { '1.sql': `ALTER TABLE t ADD w; ${INDEX}`, '2.sql': 'CREATE TABLE u (v); CREATE INDEX j ON u (v)' };
   const warnings = [
-    'the migration 1.sql blocks writers while it indexes t, because it has other statements than CREATE INDEX',
+    'the migration 1.sql blocks writers while it indexes t, because it contains other statements: move the indexes to their own migration',
   ];
   const expected = { applied: ['1.sql', '2.sql'], warnings, isOnline: false };
   assert.deepEqual(await migrate(db, files, { dryRun: true }), expected);
@@ -158,7 +158,8 @@ test('the command shows its progress, top shows the build, and Ctrl+C ends it', 
   await command.line(/^2\.sql: (?:building|replicating|checking)/);
   assert.match(await top(), new RegExp(`^Online index build in ${name}: .*\\n  CREATE INDEX i ON t`, 'm'));
   command.signal('SIGINT');
-  await command.end();
+  assert.equal((await command.end()).code, 130);
+  assert.match(command.stderr, /^Interrupted/m);
   await until(async () => !(await top()).includes('Online index build'), 'the build has ended');
   await holder.release();
   assert.deepEqual(await indexesOf(db), []);
