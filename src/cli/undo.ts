@@ -178,7 +178,8 @@ async function revert(
 
 /** Prints what would change. Throws DqliteError CONFIGURATION if the change is not allowed. */
 function showPreviewOrThrow({ differences, refusal }: Awaited<ReturnType<Past['preview']>>, missing: boolean): void {
-  for (const difference of differences) printLine(`  ${differenceText(difference, missing)}`);
+  const will = refusal === undefined ? 'will' : 'would';
+  for (const difference of differences) printLine(`  ${differenceText(difference, missing, will)}`);
   if (refusal === undefined) return;
   throw new DqliteError('CONFIGURATION', `${refusal.message}; nothing was changed`, { hint: refusal.hint });
 }
@@ -198,31 +199,31 @@ async function confirmUndo(command: string | undefined): Promise<boolean> {
   return false;
 }
 
-function differenceText(difference: TableDifference, missing: boolean): string {
+function differenceText(difference: TableDifference, missing: boolean, will: 'will' | 'would'): string {
   const { table, type, state, added, removed, changed, conflicts } = difference;
-  if (type === 'pragma') return `${table} will be reset to its earlier value`;
-  if (type === 'sequence') return `the AUTOINCREMENT counter of ${table} will be reset to its earlier value`;
+  if (type === 'pragma') return `${table} ${will} be reset to its earlier value`;
+  if (type === 'sequence') return `the AUTOINCREMENT counter of ${table} ${will} be reset to its earlier value`;
   if (type !== undefined) {
     const what = `the ${type === 'fts5' ? 'search index' : type} ${table}`;
-    if (state === 'new') return `${what} is newer and will be dropped`;
-    if (state === 'gone') return `${what} will be recreated`;
-    return type === 'fts5' ? `${what} will be rebuilt` : `${what} will be reset to its earlier definition`;
+    if (state === 'new') return `${what} is newer and ${will} be dropped`;
+    if (state === 'gone') return `${what} ${will} be recreated`;
+    return type === 'fts5' ? `${what} ${will} be rebuilt` : `${what} ${will} be reset to its earlier definition`;
   }
-  const leftOut = missing && changed > 0 ? [`${countWithNoun(changed, 'row')} will be skipped`] : [];
-  if (state === 'new') return `${table} is newer and will be dropped with its ${countWithNoun(added, 'row')}`;
+  const leftOut = missing && changed > 0 ? [`${countWithNoun(changed, 'row')} ${will} be skipped`] : [];
+  if (state === 'new') return `${table} is newer and ${will} be dropped with its ${countWithNoun(added, 'row')}`;
   if (state === 'gone')
-    return [`${table} will be recreated with ${countWithNoun(removed, 'row')}`, ...leftOut].join(', ');
+    return [`${table} ${will} be recreated with ${countWithNoun(removed, 'row')}`, ...leftOut].join(', ');
   if (state === 'other') {
-    return `${table} was altered and will be recreated with ${countWithNoun(removed, 'row')}, replacing its current ${countWithNoun(added, 'row')}`;
+    return `${table} was altered and ${will} be recreated with ${countWithNoun(removed, 'row')}, replacing its current ${countWithNoun(added, 'row')}`;
   }
   const parts = [
-    ...(removed > 0 ? [`${countWithNoun(removed, 'deleted row')} will be restored`] : []),
+    ...(removed > 0 ? [`${countWithNoun(removed, 'deleted row')} ${will} be restored`] : []),
     ...leftOut,
-    ...(!missing && changed > 0 ? [`${countWithNoun(changed, 'changed row')} will be reverted`] : []),
+    ...(!missing && changed > 0 ? [`${countWithNoun(changed, 'changed row')} ${will} be reverted`] : []),
     ...(added > 0
-      ? [`${countWithNoun(added, conflicts === undefined ? 'newer row' : 'inserted row')} will be deleted`]
+      ? [`${countWithNoun(added, conflicts === undefined ? 'newer row' : 'inserted row')} ${will} be deleted`]
       : []),
-    ...(conflicts ? [`${countWithNoun(conflicts, 'conflict')} will be skipped`] : []),
+    ...(conflicts ? [`${countWithNoun(conflicts, 'conflict')} ${will} be skipped`] : []),
   ];
   return `${table}: ${parts.join(', ')}`;
 }

@@ -141,6 +141,8 @@ test('with --all-or-nothing, the command and HTTP never revert half of a transfe
   const refused = await undo();
   assert.equal(refused.code, 1);
   assert.match(refused.stderr, /later writes changed them: id 2\); nothing was changed[^]*omit --all-or-nothing/);
+  assert.match(refused.stdout, /changed rows? would be reverted, 1 conflict would be skipped/);
+  assert.doesNotMatch(refused.stdout, / will /);
   assert.match((await undo('--force')).stderr, /--all-or-nothing cannot be combined with --force/);
   const body = JSON.stringify({ do: 'undo', entry, allOrNothing: true });
   const request = { method: 'POST', body, headers: { 'content-type': 'application/json' } };
