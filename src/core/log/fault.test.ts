@@ -234,11 +234,17 @@ test('a segment that could not be closed on a full disk is closed once there is 
   await log.close();
 });
 
-test('an append that fails while a snapshot releases the reserve is retried', async () => {
+/** Returns a log with one entry in its open segment. */
+async function logWithReserve(reserveBytes: number): Promise<{ files: SimulatedFiles; log: Log }> {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await log.append([entryOf(2, 40)]);
-  await log.reserve.grow(1_000_000);
+  await log.reserve.grow(reserveBytes);
+  return { files, log };
+}
+
+test('an append that fails while a snapshot releases the reserve is retried', async () => {
+  const { files, log } = await logWithReserve(1_000_000);
   files.inject({ code: 'ENOSPC', at: 1, kinds: ['write'] });
   files.delay({ kinds: ['truncate'], file: /open-/, ms: Infinity });
   const appended = log.append([entryOf(3, 40)]);
@@ -251,10 +257,7 @@ test('an append that fails while a snapshot releases the reserve is retried', as
 });
 
 test('an append larger than the reserve waits for a running release before it is repaired and retried', async () => {
-  const files = new SimulatedFiles();
-  const log = await newLog(files);
-  await log.append([entryOf(2, 40)]);
-  await log.reserve.grow(1000);
+  const { files, log } = await logWithReserve(1000);
   files.delay({ kinds: ['remove'], ms: Infinity });
   files.inject({ code: 'ENOSPC', at: 1, kinds: ['write', 'sync'], repeat: true });
   const released = log.reserve.release(Infinity);
@@ -266,10 +269,7 @@ test('an append larger than the reserve waits for a running release before it is
 });
 
 test('a segment is not synced while the reserve is being released', async () => {
-  const files = new SimulatedFiles();
-  const log = await newLog(files);
-  await log.append([entryOf(2, 40)]);
-  await log.reserve.grow(1_000_000);
+  const { files, log } = await logWithReserve(1_000_000);
   files.delay({ kinds: ['remove'], ms: Infinity });
   files.inject({ code: 'ENOSPC', at: 1, kinds: ['sync'], repeat: true });
   const released = log.reserve.release(Infinity);
@@ -294,10 +294,7 @@ async function releaseDuringTruncation(files: SimulatedFiles, log: Log): Promise
 }
 
 test('closing a segment waits for a release that begins during the truncation', async () => {
-  const files = new SimulatedFiles();
-  const log = await newLog(files);
-  await log.append([entryOf(2, 40)]);
-  await log.reserve.grow(1_000_000);
+  const { files, log } = await logWithReserve(1_000_000);
   files.delay({ kinds: ['truncate'], file: /open-/, ms: Infinity });
   log.endSegment();
   await releaseDuringTruncation(files, log);
@@ -306,10 +303,7 @@ test('closing a segment waits for a release that begins during the truncation', 
 });
 
 test('repairing a segment waits for a release that begins during the truncation', async () => {
-  const files = new SimulatedFiles();
-  const log = await newLog(files);
-  await log.append([entryOf(2, 40)]);
-  await log.reserve.grow(1_000_000);
+  const { files, log } = await logWithReserve(1_000_000);
   files.inject({ code: 'ENOSPC', at: 1, kinds: ['write'] });
   files.delay({ kinds: ['truncate'], file: /open-/, ms: Infinity });
   await Promise.all([log.append([entryOf(3, 40)]), releaseDuringTruncation(files, log)]);

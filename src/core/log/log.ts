@@ -136,7 +136,13 @@ export class Log {
     snapshots.isIntact = name => this.#isSnapshotIntact(name);
     this.#segmentSize = options.segmentSize ?? OPEN_SEGMENT_SIZE;
     const nextIndex = (): LogIndex => this.#lastIndex + 1;
-    this.#preparer = new SegmentPreparer({ ...options, files, segmentSize: this.#segmentSize, nextIndex });
+    this.#preparer = new SegmentPreparer({
+      ...options,
+      files,
+      reserve: this.reserve,
+      segmentSize: this.#segmentSize,
+      nextIndex,
+    });
     this.#lock = lock;
     this.#metadata = metadata;
     this.#snapshots = snapshots;
@@ -144,7 +150,7 @@ export class Log {
     this.#reader = new SegmentReader(files, options.directory);
     this.#segments = [...loaded.segments];
     this.#obsoleteSegments = new ObsoleteSegments(files, options.directory, loaded.supersededSegments);
-    this.#segmentCloser = new SegmentCloser({ ...options, files, reserve: this.reserve }, ({ index }) => {
+    this.#segmentCloser = new SegmentCloser({ ...options, files }, ({ index }) => {
       this.#segments = this.#segments.filter(segment => segment !== index);
     });
     this.#firstIndex = loaded.firstIndex;
@@ -504,7 +510,7 @@ export class Log {
       await this.#unfinishedStep();
       this.#unfinishedStep = undefined;
     } else if (this.#activeSegment !== undefined) {
-      await this.#activeSegment.writer.repair(this.reserve);
+      await this.#activeSegment.writer.repair();
       this.#retireActiveSegment();
       await this.#segmentCloser.idle;
     }
@@ -729,7 +735,7 @@ export class Log {
   /** Removes a failed batch from the disk, and returns whether that worked. The batch may be complete if only its padding did not fit. */
   async #removeFailedBatch(): Promise<boolean> {
     try {
-      await this.#activeSegment?.writer.repair(this.reserve);
+      await this.#activeSegment?.writer.repair();
       // The retry can need the space that the reserve is releasing.
       await this.reserve.waitUntilIdle();
       return true;

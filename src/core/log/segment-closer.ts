@@ -10,7 +10,6 @@ import { isOutOfResources, ignoreMissingFile, type Files, type Logger } from '..
 import { messageOf } from '../../base/lib/errors.ts';
 import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
-import type { ReserveFile } from './reserve-file.ts';
 import type { SegmentLayout } from './segment-layout.ts';
 import type { SegmentWriter } from './segment-writer.ts';
 
@@ -24,7 +23,6 @@ export interface SegmentCloserOptions {
   readonly files: Files;
   readonly directory: string;
   readonly logger: Logger;
-  readonly reserve: ReserveFile;
 }
 
 export class SegmentCloser {
@@ -98,14 +96,14 @@ export class SegmentCloser {
   }
 
   async #close(segment: WrittenSegment): Promise<void> {
-    const { files, directory, reserve } = this.#options;
+    const { files, directory } = this.#options;
     const { writer, index } = segment;
     if (index.isEmpty) {
       await writer.abandon();
       await removeIfExists(files, files.join(directory, writer.name));
       this.#onRemoved(segment);
     } else {
-      await writer.finish(reserve);
+      await writer.finish();
       const name = formatFileName({ kind: 'closed', first: index.firstIndex, last: index.lastIndex });
       while (index.name !== name) {
         if (!(await writer.isInPlace())) await replaceFile(files, directory, writer.name, copy => writer.copyTo(copy));

@@ -5,12 +5,14 @@ import type { LogIndex } from '../raft/index.ts';
 import { formatFileName } from '../disk-format/index.ts';
 import type { Files, Logger } from '../../base/host/types.ts';
 import { removeIfExists } from '../../base/host/index.ts';
+import type { ReserveFile } from './reserve-file.ts';
 import { SegmentWriter } from './segment-writer.ts';
 
 export interface SegmentPreparerOptions {
   readonly files: Files;
   readonly directory: string;
   readonly logger: Logger;
+  readonly reserve: ReserveFile;
   readonly segmentSize: number;
   /** Returns the index of the next entry of the log. */
   readonly nextIndex: () => LogIndex;
@@ -55,11 +57,11 @@ export class SegmentPreparer {
   }
 
   async #create(name: string, isAhead: boolean): Promise<SegmentWriter> {
-    const { files, directory, logger, segmentSize } = this.#options;
+    const { files, directory, logger, reserve, segmentSize } = this.#options;
     const path = files.join(directory, name);
     const file = await files.open(path, { mode: 'create', durable: true });
     try {
-      const writer = await SegmentWriter.create(name, file, segmentSize);
+      const writer = await SegmentWriter.create(name, file, reserve, segmentSize);
       await files.syncDirectory(directory);
       if (isAhead) writer.preallocate();
       return writer;

@@ -7,7 +7,7 @@
 
 import { readExactly, type File } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
-import { crc32, encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } from '../disk-format/index.ts';
+import { crc32, encodeSegmentHeader, SEGMENT_HEADER_SIZE } from '../disk-format/index.ts';
 import type { ReserveFile } from './reserve-file.ts';
 
 /** When a batch exceeds the allocated part, zeros are added up to a multiple of this size. */
@@ -27,6 +27,7 @@ interface Batch {
 export class SegmentWriter {
   readonly name: string;
   readonly #file: File;
+  readonly #reserve: ReserveFile;
   /** A segment is full when it has this many bytes. */
   readonly #segmentSize: number;
   readonly #preallocationStep: number;
@@ -44,16 +45,17 @@ export class SegmentWriter {
   /** Whether a sync has failed. Then the content on the disk is unknown, and another sync would prove nothing. */
   syncFailed = false;
 
-  private constructor(name: string, file: File, segmentSize: number) {
+  private constructor(name: string, file: File, reserve: ReserveFile, segmentSize: number) {
     this.name = name;
     this.#file = file;
+    this.#reserve = reserve;
     this.#segmentSize = segmentSize;
     this.#preallocationStep = Math.min(PREALLOCATION_STEP, segmentSize);
   }
 
   /** Prepares a newly created file: allocates the first step, so that there is space for the first batch. */
-  static async create(name: string, file: File, segmentSize: number = OPEN_SEGMENT_SIZE): Promise<SegmentWriter> {
-    const writer = new SegmentWriter(name, file, segmentSize);
+  static async create(name: string, file: File, reserve: ReserveFile, segmentSize: number): Promise<SegmentWriter> {
+    const writer = new SegmentWriter(name, file, reserve, segmentSize);
     await file.write([zeros.subarray(0, writer.#preallocationStep)], 0);
     writer.#allocatedBytes = writer.#preallocationStep;
     return writer;
@@ -112,16 +114,16 @@ export class SegmentWriter {
   }
 
   /** Removes what a failed write left after the last complete batch. */
-  async repair(reserve: ReserveFile): Promise<void> {
-    await this.#truncateBeforeSync(reserve);
+  async repair(): Promise<void> {
+    await this.#truncateBeforeSync();
     await this.#file.sync();
     this.#allocatedBytes = this.usedBytes;
   }
 
   /** Cuts the file at the end of the last batch. Can be called again after a failure. */
-  async finish(reserve: ReserveFile): Promise<void> {
+  async finish(): Promise<void> {
     if (this.#finished) return;
-    await this.#truncateBeforeSync(reserve);
+    await this.#truncateBeforeSync();
     try {
       await this.#file.sync();
     } catch (error) {
@@ -132,10 +134,10 @@ export class SegmentWriter {
   }
 
   /** The truncation and the sync can each need the space that the reserve is releasing, and a failed sync is final. */
-  async #truncateBeforeSync(reserve: ReserveFile): Promise<void> {
-    await reserve.waitUntilIdle();
+  async #truncateBeforeSync(): Promise<void> {
+    await this.#reserve.waitUntilIdle();
     await this.#file.truncate(this.usedBytes);
-    await reserve.waitUntilIdle();
+    await this.#reserve.waitUntilIdle();
   }
 
   isInPlace(): Promise<boolean> {
