@@ -179,8 +179,9 @@ function recoverableBytes(space: SpaceMeasurement, facts: SpaceFacts): number {
 // --- Making room ------------------------------------------------------------------------------------------------
 
 /**
- * Returns what a write that must keep `keptBytes` leaves on a voter of a pair. The voter must stay healthy to claim the witness.
- * Its peer may never make room again, so deletes need space above that limit.
+ * Returns the free space that a write must leave on a voter of a pair, if it must leave `keptBytes` in other clusters. A voter
+ * needs `MIN_FREE_BYTES` to claim the witness, so deletes stop there. Other writes stop earlier by the usual margin, so that
+ * deletes still succeed if the peer's disk stays full.
  */
 export function pairFloorBytes(keptBytes: number): number {
   return MIN_FREE_BYTES + Math.max(0, keptBytes - DELETE_FLOOR_BYTES);

@@ -27,7 +27,7 @@ export async function runPrismaGenerate(scope: Scope, project: string, installed
   assert.equal(code, 0, stderr);
 }
 
-/** A copy, because a link would find the packages of this project. */
+/** Installs this package in a project as a copy. Through a link, its imports would resolve to this repository's `node_modules`. */
 function copyPackageInto(project: string): void {
   for (const part of [...RUNTIME_PARTS, 'dist/types']) {
     cpSync(path.join(ROOT, part), path.join(project, 'node_modules/dqlite-node', part), { recursive: true });
