@@ -123,7 +123,16 @@ for (const [what, work, message] of [
     }));
 }
 
-test('a query in a returned object causes a warning', () =>
+// A process warns once for each kind of mistake, so this test must precede the next.
+test('a read in a returned object causes no warning, and rejects if it is awaited after the commit', t =>
+  LockWorld.run(async (_, db) => {
+    const emitWarning = t.mock.method(process, 'emitWarning');
+    const { rows } = await db.transaction(async tx => ({ rows: tx.sql`SELECT x FROM t` }));
+    assert.equal(emitWarning.mock.callCount(), 0);
+    await assert.rejects(async () => await rows, { code: 'CLOSED', message: 'the transaction has ended' });
+  }));
+
+test('a write in a returned object causes a warning', () =>
   LockWorld.run(async (_, db) => {
     const warned = once(process, 'warning');
     await db.transaction(async tx => ({ rows: insert(tx, 1) }));
