@@ -1,17 +1,16 @@
 /**
  * Latency and memory under a steady load on a large database, on three nodes and on PostgreSQL with two standbys. The
- * systems take turns, because the p99 of one window mostly shows how the machine's disk behaved at that time.
+ * systems take turns and their windows are pooled, because a single pause can decide the p99 of one window.
  */
 
 import { connect } from '../../src/client/index.ts';
-import { median } from '../../test/support/median.ts';
 import { dqliteDatabase, firstRow, postgresDatabase, type Database } from './database.ts';
 import { checkInvariants, type Totals } from './mixes/mix.ts';
 import { interleave, type Benchmark, type Plan } from './plan.ts';
 import { postgresPool, postgresPrograms, startPostgres } from './postgres.ts';
 import { anonymousMib, listProcesses, output, processTree } from './processes.ts';
 import { leaderPid, newFolder, portOf, startOurCluster, stop } from './servers.ts';
-import { INVARIANTS, loadRows, offerLoad, RATE, ROWS_PER_MEGABYTE } from './sustained-workload.ts';
+import { INVARIANTS, loadRows, offerLoad, RATE, ROWS_PER_MEGABYTE, type Timings } from './sustained-workload.ts';
 import { number, percentile, type CaptionedTable, type Tables } from './tables.ts';
 
 const CONNECTIONS = 32;
@@ -27,6 +26,10 @@ const METRICS = [
   'longest stall',
   "leader's peak MiB",
 ];
+
+interface Window extends Timings {
+  readonly peakMib: number;
+}
 
 interface System {
   readonly name: string;
@@ -82,33 +85,42 @@ async function startSystems(directory: string, rows: number, plan: Plan): Promis
   return systems;
 }
 
-function percentilesMs(times: Float64Array, parts: readonly number[]): number[] {
-  const sorted = [...times.toSorted()];
-  return parts.map(part => percentile(sorted, part) / 1000);
-}
-
-/** Returns the `METRICS` of one window, and adds its writes to `acknowledged`. Throws if a call fails. */
-async function measureWindow(system: System, acknowledged: Totals, rows: number, seconds: number): Promise<number[]> {
+/** Adds the window's writes to `acknowledged`. Throws if a call fails. */
+async function measureWindow(system: System, acknowledged: Totals, rows: number, seconds: number): Promise<Window> {
   // Listing the processes for each sample would delay the calls.
   const pids = [...processTree(listProcesses(), await system.leaderPid())];
   const memory = [anonymousMib(pids)];
   const sampler = setInterval(() => memory.push(anonymousMib(pids)), MEMORY_INTERVAL_MS);
-  const { writes, reads, stalls } = await offerLoad(system.db, rows, seconds).finally(() => clearInterval(sampler));
-  for (const total of Object.keys(acknowledged)) acknowledged[total]! += writes.length;
+  const timings = await offerLoad(system.db, rows, seconds).finally(() => clearInterval(sampler));
+  for (const total of Object.keys(acknowledged)) acknowledged[total]! += timings.writes.length;
+  return { ...timings, peakMib: Math.max(...memory, anonymousMib(pids)) };
+}
+
+/** Returns the `METRICS` of all calls in `windows`. */
+function pooledMetrics(windows: readonly Window[]): number[] {
+  const percentilesMs = (kind: keyof Timings, parts: readonly number[]): number[] => {
+    const sorted = windows.flatMap(window => [...window[kind]]).sort((a, b) => a - b);
+    return parts.map(part => percentile(sorted, part) / 1000);
+  };
   return [
-    ...percentilesMs(writes, PERCENTILES),
-    ...percentilesMs(reads, PERCENTILES),
-    ...percentilesMs(stalls, [1]),
-    Math.max(...memory, anonymousMib(pids)),
+    ...percentilesMs('writes', PERCENTILES),
+    ...percentilesMs('reads', PERCENTILES),
+    ...percentilesMs('stalls', [1]),
+    Math.max(...windows.map(({ peakMib }) => peakMib)),
   ];
 }
 
-function medianAndRange(values: readonly number[]): string {
-  return `${number(median(values))} (${number(Math.min(...values))}-${number(Math.max(...values))})`;
+/** Returns a cell for each metric: its pooled value, and its range in single windows. */
+function pooledCells(windows: readonly Window[]): string[] {
+  const byWindow = windows.map(window => pooledMetrics([window]));
+  return pooledMetrics(windows).map((pooled, metric) => {
+    const values = byWindow.map(metrics => metrics[metric]!);
+    return `${number(pooled)} (${number(Math.min(...values))}-${number(Math.max(...values))})`;
+  });
 }
 
-function windowTable({ name }: System, windows: readonly number[][]): CaptionedTable {
-  const rows = windows.map((metrics, index) => [String(index + 1), ...metrics.map(number)]);
+function windowTable({ name }: System, windows: readonly Window[]): CaptionedTable {
+  const rows = windows.map((window, index) => [String(index + 1), ...pooledMetrics([window]).map(number)]);
   return [`By window: ${name}.`, [['window', ...METRICS], ...rows]];
 }
 
@@ -134,20 +146,19 @@ async function measureSustained(directory: string, plan: Plan): Promise<Tables> 
     await system.stop();
   }
   const load = `${RATE} transactions and ${RATE} reads per second on ${number(plan.size)} MB`;
-  const caption = `${load}. Median and range of ${plan.rounds} alternating windows of ${plan.seconds} s. Times are in ms.`;
-  const cellsOf = (metric: number): string[] =>
-    windows.map(side => medianAndRange(side.map(metrics => metrics[metric]!)));
+  const caption = `${load}. Pooled over ${plan.rounds} alternating windows of ${plan.seconds} s, with the range of single windows. Times are in ms.`;
+  const cells = windows.map(pooledCells);
   const table = [
     ['metric', ...systems.map(({ name }) => name)],
-    ...METRICS.map((name, metric) => [name, ...cellsOf(metric)]),
+    ...METRICS.map((name, metric) => [name, ...cells.map(side => side[metric]!)]),
   ];
   return { tables: [[caption, table]], details: systems.map((system, side) => windowTable(system, windows[side]!)) };
 }
 
 export const sustained: Benchmark = {
   summary: 'Latency and memory under a steady load on --size MB, compared with PostgreSQL',
-  defaults: { rounds: 5, seconds: 24, 'warm-up-seconds': 10, size: 1000, sides: ['ours', 'postgres'], baseline: '' },
+  defaults: { rounds: 10, seconds: 24, 'warm-up-seconds': 10, size: 1000, sides: ['ours', 'postgres'], baseline: '' },
   sides: ['ours', 'postgres'],
-  limitSeconds: 720,
+  limitSeconds: 960,
   measure: measureSustained,
 };
