@@ -22,16 +22,14 @@ import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
 /** The last release without online builds. */
-const RC_2 = { version: '1.0.0-rc.2', commit: '5ab66f68' };
-/** The gate compiles this release for other tests too. */
-const IN_GATE = releaseOf('1.0.0-rc.1');
+const RC_2 = releaseOf('1.0.0-rc.2');
 /** It has no page file. */
 const OLDEST = releaseOf('0.4.0');
 
 const MARKED_SQL = 'SELECT count(*) FROM large WHERE n >= 1000';
 
-for (const release of [OLDEST, IN_GATE, RC_2]) {
-  gateTestIf(release === IN_GATE)(
+for (const release of [OLDEST, releaseOf('1.0.0-rc.1'), RC_2]) {
+  gateTestIf(release === RC_2)(
     `nodes with version ${release.version} receive an online build, lead afterwards, and reject a build of their own`,
     t => {
       const main = mainOf(releaseFolder(release));
@@ -107,7 +105,7 @@ async function checkArchive(t: TestContext, main: string): Promise<void> {
 
 fullTest('restore, history and undo work across an online build', t => checkArchive(t, MAIN));
 
-for (const release of [IN_GATE, RC_2]) {
+for (const release of [releaseOf('1.0.0-rc.1'), RC_2]) {
   fullTest(`restore, history and undo of version ${release.version} work across an online build`, t =>
     checkArchive(t, mainOf(releaseFolder(release))),
   );

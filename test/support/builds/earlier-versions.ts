@@ -37,6 +37,7 @@ export const RELEASES = [
   { version: '0.14.1', commit: 'bcfcd91d' },
   { version: '0.15.0', commit: 'bf9c87ad' },
   { version: '1.0.0-rc.1', commit: '49004621' },
+  { version: '1.0.0-rc.2', commit: '5ab66f68' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
