@@ -293,6 +293,15 @@ const throughKysely =
 
 const UNREAD_INSERTS: Readonly<Record<string, readonly [attempts: number, run: UnreadInsert]>> = {
   'a batch': [1, throughClient(tx => tx.batch([ADD_LAST, 'DELETE FROM other']))],
+  'INSERT ... SELECT': [1, throughClient(tx => tx.exec("INSERT INTO t (v) SELECT 'last'"))],
+  'a transaction that takes the lock halfway': [
+    2,
+    (db, pause) =>
+      db.transaction(async tx => {
+        await tx.exec(ADD_LAST).then(pause);
+        await tx.exec('PRAGMA user_version = 1');
+      }),
+  ],
   'a savepoint': [1, throughClient(tx => tx.transaction(inner => inner.query(ADD_LAST).result()))],
   "RETURNING another table's id": [1, throughClient(tx => tx.query(`${ADD_LAST} RETURNING (SELECT id FROM other)`))],
   "RETURNING another row's id": [
@@ -379,6 +388,7 @@ async function orderAfter(t: TestContext, mine: string, theirs: (plain: Client) 
 }
 
 for (const [mine, theirs = 'INSERT INTO child VALUES (NULL)'] of [
+  ["SELECT v FROM t WHERE v = 'none'"],
   ['SELECT * FROM latest'],
   ['SELECT * FROM joined'],
   ['SELECT k FROM state JOIN t USING (v)'],
@@ -400,24 +410,36 @@ for (const [mine, theirs = 'INSERT INTO child VALUES (NULL)'] of [
   ['DELETE FROM state', SET],
   ['INSERT INTO job VALUES (1)', 'INSERT INTO job VALUES (2)'],
   ['UPDATE keyed SET v = 1', 'UPDATE keyed SET v = 2'],
+  ['UPDATE keyed SET v = 1 WHERE k = 1', 'INSERT INTO keyed VALUES (2, 0); UPDATE keyed SET v = 2 WHERE k = 2'],
+  ['INSERT INTO child SELECT NULL FROM state', 'INSERT INTO job VALUES (1)'],
+  ["INSERT INTO t (v) SELECT 'none' WHERE 0"],
+  ['INSERT INTO state VALUES (3, 0)', 'DELETE FROM state WHERE k = 2'],
+  ['INSERT INTO state SELECT 3, 0', 'INSERT INTO state VALUES (4, 0)'],
+  [SET, 'INSERT INTO probe VALUES (1); DELETE FROM probe'],
 ] as const) {
   test(`a new row is the last one after "${mine}", beside "${theirs}"`, async t => {
     assert.equal(await orderAfter(t, mine, plain => plain.exec(theirs)), 'b a');
   });
 }
 
+test('a new row is the last one if an earlier row of its transaction has an unread id', async t => {
+  assert.equal(await orderAfter(t, "INSERT INTO t (v) VALUES ('c')", () => {}), 'b c a');
+});
+
 test('a new row is the last one if a runner has changed the same row first', async t => {
   assert.equal(await orderAfter(t, SET, plain => onRunner(() => plain.exec(SET))), 'b a');
 });
 
-for (const [mine, theirs] of [
+for (const [mine, theirs, order = 'a b'] of [
   [SET, 'UPDATE state SET v = 1 WHERE k = 2'],
+  ['SELECT v FROM state WHERE k = 2', SET],
+  ["INSERT INTO t (v) VALUES ('c') ON CONFLICT DO NOTHING RETURNING id", SET, 'c a b'],
   ['INSERT INTO keyed VALUES (2, (SELECT count(*) FROM state))', SET],
   ['INSERT INTO keyed VALUES (2, 0)', 'INSERT INTO keyed VALUES (3, 0)'],
   ['INSERT INTO child VALUES (NULL), (NULL)', 'INSERT INTO child VALUES (NULL)'],
 ] as const) {
   test(`a new row keeps its id after "${mine}", beside "${theirs}"`, async t => {
-    assert.equal(await orderAfter(t, mine, plain => plain.exec(theirs)), 'a b');
+    assert.equal(await orderAfter(t, mine, plain => plain.exec(theirs)), order);
   });
 }
 
@@ -454,7 +476,8 @@ test('ids that a client claims in sqlite_sequence are not used', async t => {
   assert.equal(await rowsOf(db), '1:a 102:b');
 });
 
-for (const [what, schema, sql] of [
+for (const [what, schema, sql, more = []] of [
+  ['an id that is a parameter', TABLE, 'INSERT INTO t (v, id) VALUES (?, ?) RETURNING id', [null]],
   ['INSERT ... SELECT', TABLE, 'INSERT INTO t (v) SELECT ? RETURNING id'],
   ['a BEFORE trigger', `${TABLE}; CREATE TRIGGER b BEFORE INSERT ON t BEGIN SELECT new.id; END`, INSERT],
   ['a column named rowid', 'CREATE TABLE t (rowid)', 'INSERT INTO t VALUES (?) RETURNING oid'],
@@ -464,10 +487,10 @@ for (const [what, schema, sql] of [
     const { db, name } = await open(t, schema);
     const locks: boolean[] = [];
     const work = async (tx: Transaction): Promise<void> => {
-      await insert('a', sql)(tx);
+      await tx.query(sql, ['a', ...more]);
       locks.push(node.engine.databases.get(name)!.lock.owner !== undefined);
     };
-    await around(db, work, () => db.transaction(insert('b', sql)));
+    await around(db, work, () => db.transaction(async tx => await tx.query(sql, ['b', ...more])));
     assert.deepEqual(locks, [false, true]);
   });
 }
