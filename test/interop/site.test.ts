@@ -117,6 +117,29 @@ suite('the documentation site', { skip }, () => {
     await page.shows(/These are all timing options/);
   });
 
+  test('in a window of 1,400 pixels, no example scrolls, only very long lines wrap, and prose stays narrow', async t => {
+    const page = await open(t, 1400);
+    const problemsOfPage = `(() => {
+      const all = selector => [...document.querySelectorAll('.vp-doc ' + selector)];
+      const report = (what, elements) => elements.map(({ textContent }) => what + ': ' + textContent.slice(0, 40));
+      const wraps = line => line.offsetHeight > 1.5 * parseFloat(getComputedStyle(line).lineHeight);
+      return [
+        ...report('scrolls', all('pre').filter(block => block.scrollWidth > block.clientWidth)),
+        ...report('wraps', all('pre .line').filter(line => line.textContent.length <= 120 && wraps(line))),
+        ...report('too wide', all('p').filter(paragraph => paragraph.offsetWidth > 800)),
+      ];
+    })()`;
+    const problems: string[] = [];
+    let blocks = 0;
+    for (const url of [BASE, `${BASE}CONTRIBUTING.html`, ...PAGES.map(({ url }) => url)]) {
+      await visit(page, url);
+      for (const problem of await page.evaluate<string[]>(problemsOfPage)) problems.push(`${url} ${problem}`);
+      blocks += await page.evaluate<number>("document.querySelectorAll('.vp-doc pre').length");
+    }
+    assert.deepEqual(problems, []);
+    assert.ok(blocks >= 500, `${blocks} code blocks`);
+  });
+
   test('on a phone, every page draws its diagrams and charts, and fits the screen', async t => {
     const width = 390;
     const page = await open(t, width);
