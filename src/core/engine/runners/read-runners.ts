@@ -1,6 +1,7 @@
 /** The pool of threads for reads. Decides which read runs next, and on which thread (design rules, "Read scheduling"). */
 
 import type { Clock, Logger, Threads } from '../../../base/host/types.ts';
+import { assert } from '../../../base/lib/assert.ts';
 import { MIB } from '../../../base/lib/bytes.ts';
 import { SLICE_MS, type EngineOptions } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
@@ -8,17 +9,18 @@ import { BatchBuffers } from '../memory/batch-buffers.ts';
 import type { UnreadResponses } from '../memory/unread.ts';
 import { FairQueue } from './fair-queue.ts';
 import { ReadHistory } from './read-history.ts';
-import {
-  hasRoom,
-  LANES,
-  lanesOf,
-  LOW_PRIORITY_AFTER_MS,
-  MAX_AGE_MS,
-  sharedThreadsOf,
-  SHORT_LANES,
-  type Lane,
-} from './read-lanes.ts';
+import { LANES, lanesOf, MAX_AGE_MS, sharedThreadsOf, SHORT_LANES, type Lane } from './read-lanes.ts';
 import type { ReadJob } from './read-messages.ts';
+import {
+  isUrgent,
+  lanesByPriority,
+  maxTargetSize,
+  mayAdmit,
+  nextSize,
+  shouldLowerPriority,
+  sizeLimit,
+  type PoolFacts,
+} from './read-policy.ts';
 import { ReadRunner } from './read-runner.ts';
 import type { LongReadExecutor, PinnedVersion, ReadScheduler, RunnerRead } from './runner-read.ts';
 import { IDLE_TIMEOUT_MS, RunnerPool } from './runner-pool.ts';
@@ -148,21 +150,11 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     for (const queue of this.#queues.values()) queue.delete(read);
   }
 
-  /** A lock holder must not wait for a thread with a low priority, so each such thread makes room for one holder's long read. */
-  #hasRoom(lane: Lane, holdsWriteLock = false, except?: ReadRunner): boolean {
-    const busy = this.#busyRunners.filter(runner => runner !== except);
-    const lowered = busy.filter(({ hasLowPriority }) => hasLowPriority).length;
-    const holders = busy.filter(runner => runner.lane === 'long' && runner.running!.holdsWriteLock).length;
-    const added = Math.min(lowered, holders + Number(holdsWriteLock && lane === 'long'));
-    const occupied = busy.map(runner => runner.lane);
-    return hasRoom(lane, occupied, this.#sharedThreads + added);
-  }
-
   /** Lets a read that has outgrown its lane continue in the next one, or preempts it if that lane is full. */
   #changeLane(runner: ReadRunner, read: ScheduledRead): void {
     const lane = this.#lanesOf(read)[0]!;
     if (lane === 'long') this.#history.record(read);
-    if (this.#hasRoom(lane, read.holdsWriteLock, runner)) runner.lane = lane;
+    if (mayAdmit(this.#facts, lane, read.holdsWriteLock, runner)) runner.lane = lane;
     else runner.interruptRead();
     // Start threads ahead of need, because that takes longer than a short read.
     if (!this.#queues.get('new')!.isEmpty) this.#ensureIdleRunners(SHORT_LANES.length + 1);
@@ -174,7 +166,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const runner = this.#runnerOf(read);
     if (runner === undefined || !runner.isIdle || !this.#lanesOf(read).includes('long')) return false;
     read.turnEndMs ??= read.computedMs + TURN_MS;
-    if (read.computedMs >= read.turnEndMs || !this.#hasRoom('long', read.holdsWriteLock)) return false;
+    if (read.computedMs >= read.turnEndMs || !mayAdmit(this.#facts, 'long', read.holdsWriteLock)) return false;
     runner.run(read, 'long');
     this.#lowerPriorityIfDue(runner);
     return true;
@@ -182,24 +174,17 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   #dispatch(): void {
     if (this.isClosed) return;
-    while (this.#lanesByPriority().some(lane => this.#serveQueue(lane)));
+    while (lanesByPriority(this.#facts).some(lane => this.#serveQueue(lane)));
     // New reads cannot use a thread with a low priority.
     for (const runner of this.runners) if (runner.hasLowPriority && runner.jobs.size === 0) this.#retire(runner);
     this.updateIdleTimer(({ jobs }) => jobs.size === 0);
   }
 
-  /** Unused reservations are first, in case threads are still starting. Long reads are next, because they have none. */
-  #lanesByPriority(): Lane[] {
-    const busy = this.#busyRunners;
-    const unused = SHORT_LANES.filter(lane => busy.every(runner => runner.lane !== lane));
-    return [...unused, ...LANES];
-  }
-
   /** Takes one read from a lane's queue. Returns false if none can run now. */
   #serveQueue(lane: Lane): boolean {
     const queue = this.#queues.get(lane)!;
-    if (queue.isEmpty || !this.#hasRoom(lane, true)) return false;
-    const isForHolders = !this.#hasRoom(lane);
+    if (queue.isEmpty || !mayAdmit(this.#facts, lane, true)) return false;
+    const isForHolders = !mayAdmit(this.#facts, lane, false);
     if (isForHolders && queue.peek([], read => read.holdsWriteLock) === undefined) return false;
     this.#ensureIdleRunners(1);
     // Prefer a thread that already has a low priority, so that the read need not lower another.
@@ -211,9 +196,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const running = this.#busyRunners.filter(runner => runner.lane === lane).map(runner => runner.running!);
     const successor = this.#successor;
     const isPromised = successor !== undefined && queue.has(successor) && mayRun(successor);
-    // A lock holder that produces rows takes turns like any other read, or two of them could keep the lane forever.
-    const isUrgent = (read: ScheduledRead): boolean => read.holdsWriteLock && read.rows === 0 && mayRun(read);
-    const first = isPromised ? successor : queue.peek(running, isUrgent);
+    const first = isPromised ? successor : queue.peek(running, read => isUrgent(read) && mayRun(read));
     const read = queue.take(running, waiting => (first === undefined ? mayRun(waiting) : waiting === first));
     if (read === undefined) return false;
     // Check the lane again, because the statement's history may have changed while the read waited.
@@ -240,13 +223,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   }
 
   #lowerPriorityIfDue(runner: ReadRunner): void {
-    if (runner.hasLowPriority || runner.lane !== 'long' || (runner.running?.ageMs ?? 0) < LOW_PRIORITY_AFTER_MS) return;
-    if ([...runner.jobs.keys()].some(({ holdsWriteLock }) => holdsWriteLock)) return;
-    // The system may refuse to start a replacement, and short reads need a thread.
-    const hasOther = [...this.runners].some(other => other !== runner && other.hasReplied && !other.hasLowPriority);
-    if (!hasOther || this.#systemThreadLimit !== Infinity) return;
-    // Each such thread lets the pool grow by one, so their number needs a limit.
-    if (this.#loweredRunners.length >= this.#sharedThreads) return;
+    if (!shouldLowerPriority(this.#facts, runner)) return;
     const size = Math.max(this.runners.size, this.#targetSize);
     runner.lowerPriority();
     // Start its replacement now, or later reads would wait for one.
@@ -258,7 +235,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
   /** Interrupts one long read if a database without a running long read has waited too long. */
   #displaceIfNeeded(): void {
     const runners = this.#busyRunners.filter(({ lane }) => lane === 'long');
-    if (this.#hasRoom('long') || runners.some(({ isInterrupted }) => isInterrupted)) return;
+    if (mayAdmit(this.#facts, 'long', false) || runners.some(({ isInterrupted }) => isInterrupted)) return;
     const running = runners.map(runner => runner.running!);
     const runningBeside = (read: ScheduledRead): ScheduledRead[] =>
       running.filter(other => other !== read && other.databaseKey === read.databaseKey);
@@ -321,6 +298,15 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     return isWanted ? [...this.runners].find(({ memoryBytes }) => memoryBytes <= LARGE_MEMORY_BYTES) : undefined;
   }
 
+  get #facts(): PoolFacts {
+    return {
+      runners: this.runners,
+      sharedThreads: this.#sharedThreads,
+      systemThreadLimit: this.#systemThreadLimit,
+      cores: this.threads.cores ?? 1,
+    };
+  }
+
   get #busyRunners(): ReadRunner[] {
     return [...this.runners].filter(({ running }) => running !== undefined);
   }
@@ -359,23 +345,20 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   #growTo(size: number): void {
     if (this.runners.size === 0) this.#systemThreadLimit = Infinity;
-    const lowered = this.#loweredRunners;
-    const maxSize = Math.min(this.#sharedThreads + SHORT_LANES.length + lowered.length, this.#systemThreadLimit);
-    this.#targetSize = Math.min(maxSize, Math.max(this.#targetSize, size));
+    this.#targetSize = Math.min(maxTargetSize(this.#facts), Math.max(this.#targetSize, size));
     this.#grow();
   }
 
-  /** A thread loads its code at normal priority, so those that start together must leave a core for the main thread. */
   #grow(): void {
     if (this.#targetSize === 0) return;
-    const started = [...this.runners].filter(({ hasReplied }) => hasReplied).length;
-    const size = Math.min(this.#targetSize, started + Math.max(1, (this.threads.cores ?? 1) - 1));
+    const size = nextSize(this.#facts, this.#targetSize);
     if (size === this.#targetSize) this.#targetSize = 0;
     try {
       while (this.runners.size < size) this.runners.add(new ReadRunner(this.threads, this));
     } catch (error) {
       this.#startFailed(error);
     }
+    assert(this.runners.size <= sizeLimit(this.#sharedThreads), 'the pool stays within its size limit');
   }
 
   /** Continues with the existing threads, or disables the pool if there are none. */
