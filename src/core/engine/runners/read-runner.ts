@@ -2,7 +2,7 @@
 
 import type { Threads } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
-import type { BatchBuffers } from '../memory/batch-buffers.ts';
+import type { BatchBuffers, BufferLoan } from '../memory/batch-buffers.ts';
 import { JobStopwatch } from './job-stopwatch.ts';
 import { LONG_READ_MS, runnerLimitsOf, type Lane } from './read-lanes.ts';
 import {
@@ -56,8 +56,8 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   /** The databases to which the runner may have idle connections. */
   readonly #databaseKeys = new Set<string>();
   #stopwatch: JobStopwatch | undefined = undefined;
-  /** Whether the thread has one of the `batchBuffers`. */
-  #hasBuffer = false;
+  /** Set while the thread has one of the `batchBuffers`. */
+  #loan: BufferLoan | undefined = undefined;
 
   constructor(threads: Threads, owner: Owner) {
     super(threads, PROGRAM, owner.clock);
@@ -99,9 +99,9 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.#databaseKeys.add(databaseKey);
     read.meter?.runnerStarted();
     const maxBytes = read.nextRequestBytes(this.#owner.clock.monotonicMs());
-    const buffer = maxBytes > CHUNK_SIZE ? this.#owner.batchBuffers.take() : undefined;
-    this.#hasBuffer = buffer !== undefined;
-    const isReadAhead = this.#hasBuffer || read.isClientBehind;
+    this.#loan = maxBytes > CHUNK_SIZE ? this.#owner.batchBuffers.take() : undefined;
+    const buffer = this.#loan?.buffer;
+    const isReadAhead = buffer !== undefined || read.isClientBehind;
     const batch = buffer && { buffer, maxBytes };
     this.post({ kind: 'run', job, maxMs, start, batch, isReadAhead }, buffer && [buffer]);
     this.startWatchdog(job, maxMs === 0 ? Infinity : maxMs);
@@ -153,7 +153,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
 
   protected ended(error: Error | undefined): void {
     this.#stopwatch?.stop();
-    if (this.#hasBuffer) this.#owner.batchBuffers.release(undefined);
+    if (this.#loan !== undefined) this.#owner.batchBuffers.release(this.#loan, undefined);
     this.#owner.runnerEnded(this, error);
   }
 
@@ -166,8 +166,10 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   }
 
   #receiveBatch({ buffer, ends, rows }: ChunkBatch): void {
-    const release = (): void => this.#owner.batchBuffers.release(buffer);
-    this.#hasBuffer = false;
+    const loan = this.#loan;
+    assert(loan !== undefined, 'a runner sends a batch only in a buffer that it has borrowed');
+    this.#loan = undefined;
+    const release = (): void => this.#owner.batchBuffers.release(loan, buffer);
     if (this.isInterrupted || rows === undefined) return release();
     this.running!.rows = rows;
     this.running!.receivedBatch({ buffer, ends, release });
