@@ -12,6 +12,8 @@ import type { ChunkBatch, ReadJob, ReadStart } from './read-messages.ts';
 
 /** The number of replies buffered for a client that reads slowly. Each is a chunk, or a batch of chunks. */
 const MAX_BUFFERED_REPLIES = 2;
+/** A client with this many buffered chunks is behind, so a runner stops before a large row (design rules, "Large results"). */
+const CLIENT_BEHIND_CHUNKS = 2;
 /** After a chunk larger than this, the next one is produced only when the client has consumed this one. */
 const LARGE_CHUNK_BYTES = 1024 * 1024;
 
@@ -115,7 +117,7 @@ export class RunnerRead<Version = PinnedVersion> {
   }
 
   get isClientBehind(): boolean {
-    return this.#chunks.length >= MAX_BUFFERED_REPLIES;
+    return this.#chunks.length >= CLIENT_BEHIND_CHUNKS;
   }
 
   /** Calls back, possibly synchronously, once `canFill` is true. */
