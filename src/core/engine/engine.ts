@@ -58,8 +58,8 @@ import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
 import { isSystemDatabase, Permissions } from './settings/permissions.ts';
 import { Epochs } from './settings/epochs.ts';
-import type { RowLimit } from './rows/row-size.ts';
-import { singleRowLimitOf } from './rows/spool.ts';
+import type { SpoolLimits } from './rows/row-size.ts';
+import { spoolLimitsOf } from './rows/spool.ts';
 import { ReadRunners } from './runners/read-runners.ts';
 import { FAILURES } from '../../protocol/wire/index.ts';
 import { WriteRunners } from './runners/write-runners.ts';
@@ -88,7 +88,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly forks: ForkManager = new ForkManager(this);
   readonly liveQueries: LiveQueries = new LiveQueries(this);
   readonly unread: UnreadResponses;
-  readonly singleRowLimit: RowLimit | undefined;
+  readonly spoolLimits: SpoolLimits;
   readonly heapLimiter: HeapLimiter;
   readonly pause: LongStepPause;
   /** Buffers for log entries. The replica returns them once the log and the network are done with them. */
@@ -160,7 +160,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.sqlite = sqlite;
     this.proposer = new Proposer(this);
     this.unread = new UnreadResponses(options.maxUnreadBytes, clock, logger);
-    this.singleRowLimit = singleRowLimitOf(options);
+    this.spoolLimits = spoolLimitsOf(options);
     this.heapLimiter = new HeapLimiter(this, logger);
     this.#maintenance = new EngineMaintenance(this, logger);
   }

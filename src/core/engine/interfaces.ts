@@ -19,7 +19,7 @@ import type { RecentWrites } from './database/recent-writes.ts';
 import type { LongReadExecutor } from './runners/runner-read.ts';
 import type { LongWriteExecutor } from './runners/write-messages.ts';
 import type { StatisticsStore } from './statistics/store.ts';
-import type { RowLimit } from './rows/row-size.ts';
+import type { SpoolLimits } from './rows/row-size.ts';
 import type { UnreadResponses } from './memory/unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
 
@@ -228,7 +228,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   readonly epochs: { fencingError(epoch: Epoch | undefined): SqlError | undefined };
   readonly statistics: StatisticsStore;
   readonly unread: UnreadResponses;
-  readonly singleRowLimit: RowLimit | undefined;
+  readonly spoolLimits: SpoolLimits;
   /** Whether all members have a page file. */
   readonly membersHavePageFiles: boolean;
   /** The total size of all prepared SQL, in bytes. */

@@ -80,7 +80,7 @@ export class GroupStatements {
       kind: 'change',
       // A member needs no savepoint: if its outcome is in doubt, the whole group is rolled back.
       inTransaction: false,
-      maxSpoolBytes,
+      spoolLimits: { maxSpoolBytes, singleRowLimit: undefined },
       maxStepMs,
       grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
       timeoutScope: mayMove ? 'pages' : undefined,

@@ -106,7 +106,7 @@ export class ShadowConnection {
     const rules = {
       kind: 'change',
       inTransaction: false,
-      maxSpoolBytes,
+      spoolLimits: { maxSpoolBytes, singleRowLimit: undefined },
       maxStepMs,
       grantedMs: MAX_COMPARISON_MS,
       timeoutScope: 'pages',

@@ -20,6 +20,14 @@ export interface RowLimit {
   readonly name: string;
 }
 
+/** The limits for the rows that a write returns (`spool.ts`). */
+export interface SpoolLimits {
+  /** The maximum size of the buffered rows. A statement with a larger result fails with SQLITE_TOOBIG. */
+  readonly maxSpoolBytes: number;
+  /** A higher limit for a result that has only one row. If undefined, `maxSpoolBytes` applies to it too. */
+  readonly singleRowLimit: RowLimit | undefined;
+}
+
 /** Receives the encoded size of a large row's texts and blobs before they are copied. Throws SqlError to reject the row. */
 export type RowAdmission = (size: number) => void;
 

@@ -35,15 +35,17 @@ import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../memory/unread.ts';
 import { bindParameters } from './bind.ts';
 import { RowidInsert, type RowidChooser } from './rowid-insert.ts';
-import { bufferRows, type SpoolLimits } from './spool.ts';
+import type { SpoolLimits } from './row-size.ts';
+import { bufferRows } from './spool.ts';
 
 export interface StatementRules extends TimeLimits {
   /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
   readonly foreignKeyGuard?: ForeignKeyGuard;
 }
 
-export interface RequestRules extends StatementRules, SpoolLimits {
+export interface RequestRules extends StatementRules {
   readonly kind: StatementKind;
+  readonly spoolLimits: SpoolLimits;
   /** Whether a transaction is open. If so, a failed write must leave no partial changes in the transaction. */
   readonly inTransaction: boolean;
   /** Called before a statement that may insert rows. */

@@ -7,14 +7,7 @@ import type { UnreadResponses } from '../memory/unread.ts';
 import { defaultEngineOptions, type EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { readWriter, RowCursor, rowWriter } from './cursor.ts';
-import type { RowLimit } from './row-size.ts';
-
-export interface SpoolLimits {
-  /** The maximum size of the buffered rows. A statement with a larger result fails with SQLITE_TOOBIG. */
-  readonly maxSpoolBytes: number;
-  /** A higher limit for a result that has only one row. */
-  readonly singleRowLimit?: RowLimit | undefined;
-}
+import type { RowLimit, SpoolLimits } from './row-size.ts';
 
 /** A row is copied several times on its way from SQLite to the socket, and freed memory is not reused at once. */
 const MEMORY_BYTES_PER_ROW_BYTE = 16;
@@ -24,8 +17,12 @@ const JSON_ROW_LIMIT: RowLimit = { maxBytes: 60 * MIB, name: 'the limit over HTT
 
 const lowerLimit = (a: RowLimit, b: RowLimit): RowLimit => (b.maxBytes < a.maxBytes ? b : a);
 
+export function spoolLimitsOf(options: EngineOptions): SpoolLimits {
+  return { maxSpoolBytes: options.maxSpoolBytes, singleRowLimit: singleRowLimitOf(options) };
+}
+
 /** Returns undefined if `maxSpoolBytes` applies to a single row too. */
-export function singleRowLimitOf(options: EngineOptions): RowLimit | undefined {
+function singleRowLimitOf(options: EngineOptions): RowLimit | undefined {
   const { maxSpoolBytes, hasExplicitSpoolLimit, maxRowBytes, maxUnreadBytes, maxMemoryBytes } = options;
   if (hasExplicitSpoolLimit === true || maxSpoolBytes !== defaultEngineOptions.maxSpoolBytes) return undefined;
   const limit = [
@@ -54,12 +51,13 @@ export function bufferRows(
   statement: SqlStatement,
   request: Pick<ExecutionRequest, 'mode' | 'form'>,
   storedValues: boolean,
-  limits: SpoolLimits & TimeLimits,
+  limits: TimeLimits & { readonly spoolLimits: SpoolLimits },
   unread: UnreadResponses | undefined,
 ): ByteWriter {
-  const { maxSpoolBytes, singleRowLimit, maxStepMs, grantedMs } = limits;
+  const { spoolLimits, maxStepMs, grantedMs } = limits;
+  const { maxSpoolBytes, singleRowLimit } = spoolLimits;
   const { sqlite } = statement.connection;
-  const rowLimit = rowLimitOf(limits, request.form !== undefined);
+  const rowLimit = rowLimitOf(spoolLimits, request.form !== undefined);
   const encoder = statement.isReadOnly
     ? readWriter(statement, rowLimit.maxBytes, request)
     : rowWriter(statement, rowLimit.maxBytes, request.form);

@@ -150,8 +150,8 @@ export class HostedTransaction {
   }
 
   #limits(timeoutScope: ReplayLimits['timeoutScope']): ReplayLimits {
-    const { maxSpoolBytes, singleRowLimit, maxRowBytes } = this.#host.settings;
-    return { maxStepMs: this.#maxMs, maxSpoolBytes, singleRowLimit, maxRowBytes, timeoutScope };
+    const { spoolLimits, maxRowBytes } = this.#host.settings;
+    return { maxStepMs: this.#maxMs, spoolLimits, maxRowBytes, timeoutScope };
   }
 
   #liftLimitIfMaintenance(sql: Uint8Array, offset: number): void {

@@ -42,8 +42,8 @@ import type { ReadJob } from './read-messages.ts';
 import type { RecordedStatement, ReplayCheck, TransactionStatement } from './write-messages.ts';
 
 export type ReplayLimits = TimeLimits &
-  Pick<EngineOptions, 'maxSpoolBytes' | 'maxRowBytes'> &
-  Pick<RequestRules, 'singleRowLimit' | 'chooseRowid' | 'changedRows'>;
+  Pick<EngineOptions, 'maxRowBytes'> &
+  Pick<RequestRules, 'spoolLimits' | 'chooseRowid' | 'changedRows'>;
 export type EncodedRowsOutcome = StepOutcome<ByteWriter | undefined>;
 
 export interface CheckedOutcome {
@@ -160,16 +160,7 @@ const parameterCursors = new WeakMap<ReadJob, ParameterCursor | undefined>();
 export function runInTransaction(
   statement: SqlStatement,
   { job, mode, offset, usedParameters, timeAndSeed, firstRowid, counters, foreignKeyGuard }: TransactionStatement,
-  {
-    maxStepMs,
-    grantedMs = maxStepMs,
-    timeoutScope,
-    maxSpoolBytes,
-    singleRowLimit,
-    maxRowBytes,
-    chooseRowid,
-    changedRows,
-  }: ReplayLimits,
+  { maxStepMs, grantedMs = maxStepMs, timeoutScope, spoolLimits, maxRowBytes, chooseRowid, changedRows }: ReplayLimits,
   changes: ChangesDigest | undefined,
   isAtomic = true,
 ): CheckedOutcome {
@@ -184,8 +175,7 @@ export function runInTransaction(
     kind,
     inTransaction: isAtomic,
     foreignKeyGuard,
-    maxSpoolBytes,
-    singleRowLimit,
+    spoolLimits,
     maxStepMs,
     grantedMs,
     timeoutScope,

@@ -9,7 +9,7 @@ import type {
   PackedPages,
 } from '../../pages/index.ts';
 import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementCost } from '../../sqlite/index.ts';
-import type { RowLimit } from '../rows/row-size.ts';
+import type { SpoolLimits } from '../rows/row-size.ts';
 import type { StatementDescription } from '../rows/form.ts';
 import type { ScriptCost } from '../statistics/meter.ts';
 import type { ExecutionMode, RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
@@ -169,8 +169,7 @@ export interface StepResult extends WriteResult {
 export interface WriteSettings {
   readonly limits: SqliteLimits;
   readonly spill: SpillOptions | undefined;
-  readonly maxSpoolBytes: number;
-  readonly singleRowLimit: RowLimit | undefined;
+  readonly spoolLimits: SpoolLimits;
   readonly maxRowBytes: number;
   readonly maxSchemaBytes: number;
   /** The time limit on the main thread, where a transaction may be replayed. */

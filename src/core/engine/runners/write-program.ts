@@ -119,7 +119,7 @@ class WriteProgram {
     maxMs: number,
   ): Omit<WriteResult, 'computedMs' | 'changed'> {
     const { sql, offset, mode, counters, storedValues, foreignKeyGuard } = start;
-    const { exemptsMaintenance, maxSpoolBytes, singleRowLimit } = this.#settings;
+    const { exemptsMaintenance, spoolLimits } = this.#settings;
     const kind = statementKind(sql, offset);
     connection.flags = start.flags;
     const { statement, tail } = compile(connection, start, offset, false);
@@ -140,8 +140,7 @@ class WriteProgram {
       kind,
       inTransaction: false,
       foreignKeyGuard,
-      maxSpoolBytes,
-      singleRowLimit,
+      spoolLimits,
       maxStepMs: isExempt ? 0 : maxMs,
     };
     const { result, error } = runRequest(statement, request, parameters, { ...counters, storedValues }, rules);

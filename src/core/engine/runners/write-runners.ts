@@ -17,7 +17,7 @@ import type {
   ToWriteRunner,
 } from './write-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
-import { singleRowLimitOf } from '../rows/spool.ts';
+import { spoolLimitsOf } from '../rows/spool.ts';
 import { allowsLongerLimit } from './time-limit.ts';
 import { main } from './write-program.ts';
 
@@ -41,10 +41,10 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     super(threads, PROGRAM, owner.clock);
     this.#owner = owner;
     this.#slot = slot;
-    const { maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStatementMs, maxStepMs } = owner.options;
+    const { maxRowBytes, maxSchemaBytes, maxStatementMs, maxStepMs } = owner.options;
     const { limits, spill, tempUsed } = owner;
-    const singleRowLimit = singleRowLimitOf(owner.options);
-    const options = { limits, spill, maxSpoolBytes, singleRowLimit, maxRowBytes, maxSchemaBytes, maxStepMs };
+    const spoolLimits = spoolLimitsOf(owner.options);
+    const options = { limits, spill, spoolLimits, maxRowBytes, maxSchemaBytes, maxStepMs };
     const exemptsMaintenance = allowsLongerLimit(maxStatementMs);
     this.post({ kind: 'begin', ...options, exemptsMaintenance, control: this.control, tempUsed, slot });
   }

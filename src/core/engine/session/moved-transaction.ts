@@ -310,7 +310,7 @@ export class MovedTransaction {
     long.close();
     this.#resetTransaction(connection, kind, record!.needsBegin, true);
     connection.statistics.invalidate();
-    const limits = { ...engine.options, singleRowLimit: engine.singleRowLimit };
+    const limits = { ...engine.options, spoolLimits: engine.spoolLimits };
     const replaySlice = (): void => {
       if (client.record !== record) throw client.abortedError(client.abortCause ?? 'it has ended');
       const startMs = engine.clock.monotonicMs();

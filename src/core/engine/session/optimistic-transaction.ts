@@ -157,7 +157,7 @@ export class OptimisticTransaction {
     const limits = {
       maxStepMs,
       grantedMs: isReadOnly ? maxFastMs : maxFastWriteMs,
-      maxSpoolBytes,
+      spoolLimits: { maxSpoolBytes, singleRowLimit: undefined },
       maxRowBytes,
       chooseRowid,
       changedRows: this.#changedRows,
@@ -343,6 +343,7 @@ export class OptimisticTransaction {
     const { input, reservation } = recorded;
     const { engine, database } = this.#client;
     const { maxStepMs, maxSpoolBytes, maxRowBytes } = engine.options;
+    const spoolLimits = { maxSpoolBytes, singleRowLimit: undefined };
     const counters = isExact ? countersOf(connection) : undefined;
     let firstRowid: number | undefined;
     const chooseRowid: RowidChooser = statement => {
@@ -355,7 +356,7 @@ export class OptimisticTransaction {
       connection,
       compiler,
       recorded,
-      { maxStepMs, maxSpoolBytes, maxRowBytes, chooseRowid, changedRows: this.#replayedRows },
+      { maxStepMs, spoolLimits, maxRowBytes, chooseRowid, changedRows: this.#replayedRows },
       isExact || comparesChanges,
     );
     this.#hasNewChanges ||= comparesChanges && check.changesDigest !== recorded.check.changesDigest;

@@ -80,16 +80,15 @@ function tryRunOnMainThread(
 ): EncodedRowsOutcome | 'long' {
   const { client, request, position, movedWrite } = running;
   const { engine, database, inTransaction } = client;
-  const { sqlite, clock, pause, unread, singleRowLimit } = engine;
-  const { maxStepMs, maxSpoolBytes } = engine.options;
+  const { sqlite, clock, pause, unread, spoolLimits } = engine;
+  const { maxStepMs } = engine.options;
   const grantedMs = mayMove ? movedWrite.mainThreadMs(statement) : maxStepMs;
   if (mayMove && grantedMs === 0) return 'long';
   const rulesWith = (chooseRowid: RowidChooser | undefined): RequestRules => ({
     kind,
     inTransaction,
     foreignKeyGuard: foreignKeyGuardOf(client, request.sql, position.offset),
-    maxSpoolBytes,
-    singleRowLimit,
+    spoolLimits,
     maxStepMs,
     grantedMs,
     timeoutScope: mayMove ? 'pages' : undefined,
