@@ -6,6 +6,7 @@ import { MIB } from '../../../src/base/lib/bytes.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import type { EngineOptions } from '../../../src/core/engine/index.ts';
 import { UnreadResponse } from '../../../src/core/engine/memory/unread.ts';
+import { CHUNK_SIZE } from '../../../src/core/engine/runners/read-messages.ts';
 import { ReadRunner } from '../../../src/core/engine/runners/read-runner.ts';
 import type { ReadRunners } from '../../../src/core/engine/runners/read-runners.ts';
 import { ScheduledRead } from '../../../src/core/engine/runners/scheduled-read.ts';
@@ -64,8 +65,12 @@ test('batches do not grow for a slow client', async t => {
     client.pendingBytes = STALLED;
     pass(200);
   }
-  const sizes = requested.mock.calls.map(({ result }) => result!);
-  assert.ok(sizes.length > 8 && Math.max(...sizes) < 512 * 1024, sizes.join(', '));
+  const chunks = requested.mock.calls.map(({ result }) => Math.floor(result! / CHUNK_SIZE));
+  assert.ok(chunks.length > 8, `${chunks.length} requests`);
+  // The read-ahead after a single chunk does not wait for the client, so it gets the smallest batch.
+  assert.deepEqual(new Set(chunks), new Set([1, 4]));
+  const afterBatches = chunks.filter((_, index) => chunks[index - 1] === 4);
+  assert.deepEqual(new Set(afterBatches), new Set([1]), 'a request that has waited for the client gets one chunk');
 });
 
 test('batches do not count toward the limit for unread responses, and have their own', async t => {

@@ -312,8 +312,22 @@ test('a lowered thread serves short reads if it is the only one, and the system 
 
 test('the pool keeps its threads at normal priority if the system refuses another', async t => {
   const reads = await Reads.start(t);
+  const lower = t.mock.method(ReadRunner.prototype, 'lowerPriority');
+  const start = t.mock.method(reads.world.threads, 'start', () => assert.fail('too many threads'));
+  // These occupy both threads, so the pool asks for a third before either read is old enough to lower its thread.
+  const clients = upTo(2).map(() => reads.send(aggregate(1300)));
+  reads.pass(900);
+  assert.ok(start.mock.callCount() > 0, 'the system has refused a thread');
+  for (const client of clients) reads.result(client, 600);
+  assert.equal(lower.mock.callCount(), 0);
+});
+
+test('the pool lowers no further thread once the system has refused a replacement', async t => {
+  const reads = await Reads.start(t);
+  const lower = t.mock.method(ReadRunner.prototype, 'lowerPriority');
   t.mock.method(reads.world.threads, 'start', () => assert.fail('too many threads'));
   for (const _ of upTo(4)) reads.result(reads.send(aggregate(1300)), 1500);
+  assert.equal(lower.mock.callCount(), 1);
   assert.equal(reads.world.engine.readRunners!.isAvailable, true);
 });
 
