@@ -63,9 +63,11 @@ export async function applyMigration(
   const { name } = migration;
   const script = parseScript(migration.sql);
   const plan = context.online ? await planOnline(context, script) : undefined;
-  if (plan?.kind === 'blocking') warn(`the migration ${name} ${plan.reason}`);
+  if (plan?.kind === 'blocking')
+    warn(`the migration ${name} ${plan.reason}: leave it unchanged, and give later indexes their own migration`);
   if (plan?.kind === 'rejected') {
-    const hint = 'run it without --online (online: true) at a quiet time';
+    const hint =
+      'migrate at a quiet time, without --online or the "online" option. All pending files then block writers';
     throw new DqliteError('UNSUPPORTED', `the migration ${name} ${plan.reason}`, { hint, committed: false });
   }
   let before: SchemaState | undefined;

@@ -126,7 +126,9 @@ export async function migrate(
 async function warnOfBlockingFiles(context: ApplyContext, steps: readonly MigrationStep[]): Promise<void> {
   for (const { name, migration } of steps) {
     const plan = await planOnline(context, parseScript(migration!.sql));
-    if ('reason' in plan) context.warn(`the migration ${name} ${plan.reason}`);
+    if (plan.kind === 'blocking')
+      context.warn(`the migration ${name} ${plan.reason}: move the indexes to their own migration`);
+    if (plan.kind === 'rejected') context.warn(`the migration ${name} ${plan.reason}. The run would stop there`);
   }
 }
 

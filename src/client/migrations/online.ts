@@ -48,7 +48,7 @@ export async function planIndexes(
   if (large.size === 0) return { kind: 'ordinary' };
   const tables = [...large].join(', ');
   if (!hasOnlyIndexes) {
-    const reason = `blocks writers while it indexes ${tables}, because it contains other statements: move the indexes to their own migration`;
+    const reason = `blocks writers while it indexes ${tables}, because it contains other statements`;
     return { kind: 'blocking', reason };
   }
   const reject = (obstacle: string): IndexPlan => ({

@@ -98,13 +98,19 @@ test('a duplicate in the last index leaves no index and no record', async () => 
 test('a file with other statements runs with a warning if it indexes a large table', async () => {
   const db = await database(LARGE);
   const files = { '1.sql': `ALTER TABLE t ADD w; ${INDEX}`, '2.sql': 'CREATE TABLE u (v); CREATE INDEX j ON u (v)' };
-  const warnings = [
-    'the migration 1.sql blocks writers while it indexes t, because it contains other statements: move the indexes to their own migration',
-  ];
-  const expected = { applied: ['1.sql', '2.sql'], warnings, isOnline: false };
-  assert.deepEqual(await migrate(db, files, { dryRun: true }), expected);
+  const expected = (advice: string) => ({
+    applied: ['1.sql', '2.sql'],
+    warnings: [
+      `the migration 1.sql blocks writers while it indexes t, because it contains other statements: ${advice}`,
+    ],
+    isOnline: false,
+  });
+  assert.deepEqual(await migrate(db, files, { dryRun: true }), expected('move the indexes to their own migration'));
   assert.deepEqual(await indexesOf(db), []);
-  assert.deepEqual(await migrate(db, files), expected);
+  assert.deepEqual(
+    await migrate(db, files),
+    expected('leave it unchanged, and give later indexes their own migration'),
+  );
   assert.deepEqual(await indexesOf(db), ['i', 'j']);
 });
 
@@ -114,7 +120,10 @@ for (const [reason, setup] of [
 ] as const) {
   test(`a large table with ${reason} is rejected, and a dry run warns of that`, async () => {
     const db = await database(setup);
-    assert.match((await migrate(db, { '1.sql': INDEX }, { dryRun: true })).warnings.join(), new RegExp(reason));
+    assert.match(
+      (await migrate(db, { '1.sql': INDEX }, { dryRun: true })).warnings.join(),
+      new RegExp(`${reason}.*would stop there`),
+    );
     await assert.rejects(migrate(db, { '1.sql': INDEX }), { code: 'UNSUPPORTED', message: new RegExp(reason) });
     assert.deepEqual(await indexesOf(db), []);
   });
