@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
-import { test, type TestContext } from 'node:test';
+import { after, test, type TestContext } from 'node:test';
 import { encodeUtf8 } from '../../../../src/base/lib/bytes.ts';
 import type { EngineOptions } from '../../../../src/core/engine/index.ts';
 import { BuildSteps, STEP_LIMITS } from '../../../../src/core/engine/online-index/build-steps.ts';
@@ -16,8 +16,12 @@ const FILL = `CREATE TABLE t (v); CREATE TABLE history (name PRIMARY KEY);
 const ANN = `key:${'a'.repeat(64)}`;
 const MAX_TICKS = 20_000;
 
+const DEFAULT_LIMITS = { ...STEP_LIMITS };
+
 // The index has about 55 pages.
 Object.assign(STEP_LIMITS, { stagingPages: 5, lastPages: 10 });
+// Other test files may follow in this process.
+after(() => Object.assign(STEP_LIMITS, DEFAULT_LIMITS));
 
 async function prepare(t: TestContext, options?: Partial<EngineOptions>): Promise<EngineWorld> {
   const world = await EngineWorld.following(options, undefined, true);
