@@ -48,6 +48,10 @@ export class Follower {
   #unacknowledged: LogIndex[] = [];
   #incomingSnapshot: SnapshotTransfer | undefined = undefined;
   #installingSnapshot: SnapshotInfo | undefined = undefined;
+  /** The leader's last offer, if this node was busy with another snapshot. The leader waits for a response to it. */
+  #ignoredOffer: InstallSnapshot | undefined = undefined;
+  /** The index of a snapshot that this node has acknowledged, until the leader shows that it knows. */
+  #acknowledgedSnapshot: LogIndex | undefined = undefined;
 
   constructor(core: RaftState, election: Election, transitions: RoleTransitions) {
     this.#core = core;
@@ -65,6 +69,8 @@ export class Follower {
     this.#matchIndex = 0;
     this.#leaderCommit = 0;
     this.#unacknowledged = [];
+    this.#ignoredOffer = undefined;
+    this.#acknowledgedSnapshot = undefined;
   }
 
   onAppendEntries(from: PeerSender, message: AppendEntries): void {
@@ -78,6 +84,7 @@ export class Follower {
     this.reportedCommit = message.commitIndex;
     if (this.#installingSnapshot !== undefined && message.entries.length > 0) return;
     const { previousIndex, entries } = message;
+    if (previousIndex >= (this.#acknowledgedSnapshot ?? Infinity)) this.#acknowledgedSnapshot = undefined;
     if (!this.#logMatches(previousIndex, message.previousTerm)) {
       if (previousIndex <= core.commitIndex) {
         this.#reportViolation(
@@ -153,8 +160,12 @@ export class Follower {
       return;
     }
     if (term >= core.term && !this.#tryFollow(from, term)) return;
-    if (number === 0 && term === core.term) this.reportedCommit = undefined;
     const { features, storedIndex } = core;
+    if (number === 0 && term === core.term) {
+      this.reportedCommit = undefined;
+      // The first acknowledgement may have been lost (design rules, "Responses to snapshots").
+      if (this.#acknowledgedSnapshot !== undefined) this.#sendResult(from, 0, Math.min(storedIndex, this.#matchIndex));
+    }
     core.send(from, { kind: 'readProbeResult', term: core.term, number, lastIndex: storedIndex, features });
   }
 
@@ -187,7 +198,12 @@ export class Follower {
       }
       core.addVerifiedMember(from);
     }
-    if (!this.#tryFollow(from, message.term) || this.#installingSnapshot !== undefined) return;
+    if (!this.#tryFollow(from, message.term)) return;
+    if (this.#installingSnapshot !== undefined) {
+      this.#ignoredOffer = message;
+      return;
+    }
+    this.#ignoredOffer = undefined;
     if (this.#acknowledgeIfKnown(from, message)) return;
     if (core.storeFailed) {
       this.#sendResult(from, message.lastIndex, core.log.lastIndex);
@@ -197,7 +213,10 @@ export class Follower {
     const { from: sender, progressMs = -Infinity } = this.#incomingSnapshot ?? {};
     // Ignore a repeated offer only if it comes from the current sender. The previous leader may have died mid-transfer,
     // and ignoring the new leader's offer would make this node wait for a retry.
-    if (sender?.id === from.id && core.nowMs - progressMs < electionTimeoutMs) return;
+    if (sender?.id === from.id && core.nowMs - progressMs < electionTimeoutMs) {
+      this.#ignoredOffer = message;
+      return;
+    }
     this.#incomingSnapshot = { from, index: message.lastIndex, progressMs: core.nowMs };
     core.emit({ kind: 'receiveSnapshot', from, message });
   }
@@ -251,7 +270,18 @@ export class Follower {
     // The snapshot holds committed entries only, and those are the same on every member.
     this.#matchIndex = Math.max(this.#matchIndex, snapshot.index);
     this.#unacknowledged = [];
-    if (core.leader !== undefined) this.#sendResult(core.leader, 0, snapshot.index);
+    this.#acknowledgedSnapshot = snapshot.index;
+    if (core.leader === undefined) return;
+    this.#sendResult(core.leader, 0, snapshot.index);
+    this.#rejectIgnoredOffer(core.leader);
+  }
+
+  /** Rejects a newer snapshot that the leader has offered meanwhile, so that it continues without waiting for its timeout. */
+  #rejectIgnoredOffer(leader: RaftPeer): void {
+    const offer = this.#ignoredOffer;
+    this.#ignoredOffer = undefined;
+    if (offer === undefined || this.#hasLastEntryOf(offer)) return;
+    this.#sendResult(leader, offer.lastIndex, this.#core.log.lastIndex);
   }
 
   /** Follows the sender as the leader of `term`. Reports a violation and returns false if the term has another. */
@@ -353,6 +383,7 @@ export class Follower {
     const core = this.#core;
     if (!this.#hasLastEntryOf(message)) return false;
     this.#matchIndex = Math.max(this.#matchIndex, message.lastIndex);
+    this.#acknowledgedSnapshot = message.lastIndex;
     if (core.storedIndex >= message.lastIndex) this.#sendResult(from, 0, message.lastIndex);
     else this.#unacknowledged.push(message.lastIndex);
     return true;
