@@ -189,7 +189,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a snapshot in flight blocks the next one',
     file: 'follower',
-    find: 'sender?.id === from.id && core.nowMs - progressMs < electionTimeoutMs',
-    replace: 'sender !== undefined',
+    find: 'transfer?.from.id === peer.id && nowMs - transfer.progressMs < settings.electionTimeoutMs',
+    replace: 'transfer !== undefined',
   },
 ];

@@ -160,13 +160,22 @@ export class Follower {
       return;
     }
     if (term >= core.term && !this.#tryFollow(from, term)) return;
-    const { features, storedIndex } = core;
     if (number === 0 && term === core.term) {
       this.reportedCommit = undefined;
-      // The first acknowledgement may have been lost (design rules, "Responses to snapshots").
-      if (this.#acknowledgedSnapshot !== undefined) this.#sendResult(from, 0, Math.min(storedIndex, this.#matchIndex));
+      this.#respondToSnapshots(from);
     }
+    const { features, storedIndex } = core;
     core.send(from, { kind: 'readProbeResult', term: core.term, number, lastIndex: storedIndex, features });
+  }
+
+  /** Sends the responses that a leader in the snapshot state may be waiting for (design rules, "Responses to snapshots"). */
+  #respondToSnapshots(leader: RaftPeer): void {
+    const { storedIndex, log } = this.#core;
+    if (this.#acknowledgedSnapshot !== undefined) this.#sendResult(leader, 0, Math.min(storedIndex, this.#matchIndex));
+    const offer = this.#ignoredOffer;
+    if (offer === undefined || this.#installingSnapshot !== undefined || this.#isReceivingFrom(leader)) return;
+    this.#ignoredOffer = undefined;
+    if (!this.#hasLastEntryOf(offer)) this.#sendResult(leader, offer.lastIndex, log.lastIndex);
   }
 
   /** Commits and acknowledges entries, after more of the log has become durable. */
@@ -209,16 +218,21 @@ export class Follower {
       this.#sendResult(from, message.lastIndex, core.log.lastIndex);
       return;
     }
-    const { electionTimeoutMs } = core.settings;
-    const { from: sender, progressMs = -Infinity } = this.#incomingSnapshot ?? {};
     // Ignore a repeated offer only if it comes from the current sender. The previous leader may have died mid-transfer,
     // and ignoring the new leader's offer would make this node wait for a retry.
-    if (sender?.id === from.id && core.nowMs - progressMs < electionTimeoutMs) {
+    if (this.#isReceivingFrom(from)) {
       this.#ignoredOffer = message;
       return;
     }
     this.#incomingSnapshot = { from, index: message.lastIndex, progressMs: core.nowMs };
     core.emit({ kind: 'receiveSnapshot', from, message });
+  }
+
+  /** Whether a snapshot from this peer has made progress within an election timeout. */
+  #isReceivingFrom(peer: RaftPeer): boolean {
+    const { nowMs, settings } = this.#core;
+    const transfer = this.#incomingSnapshot;
+    return transfer?.from.id === peer.id && nowMs - transfer.progressMs < settings.electionTimeoutMs;
   }
 
   snapshotProgress(from: RaftPeer): void {
@@ -233,6 +247,7 @@ export class Follower {
     this.#incomingSnapshot = undefined;
     const core = this.#core;
     if (core.leader?.id === from.id && core.term === message.term) {
+      if (this.#ignoredOffer?.lastIndex === message.lastIndex) this.#ignoredOffer = undefined;
       this.#sendResult(from, message.lastIndex, core.log.lastIndex);
     }
   }
@@ -245,8 +260,10 @@ export class Follower {
     // Discard the snapshot if it is not needed, or if log writes are failing: installing it would replace the log.
     if (!isWanted || core.storeFailed) {
       core.emit({ kind: 'discardSnapshot', from, message });
-      if (isWanted) this.snapshotNotReceived(from, message);
-      else if (core.leader?.id === from.id) this.#acknowledgeIfKnown(from, message);
+      if (isWanted) return this.snapshotNotReceived(from, message);
+      if (core.leader?.id !== from.id || this.#acknowledgeIfKnown(from, message)) return;
+      // Unless the leader has offered another since, it waits for a response to this snapshot.
+      if (core.term === message.term) this.#ignoredOffer ??= message;
       return;
     }
     this.#installingSnapshot = {
@@ -271,17 +288,7 @@ export class Follower {
     this.#matchIndex = Math.max(this.#matchIndex, snapshot.index);
     this.#unacknowledged = [];
     this.#acknowledgedSnapshot = snapshot.index;
-    if (core.leader === undefined) return;
-    this.#sendResult(core.leader, 0, snapshot.index);
-    this.#rejectIgnoredOffer(core.leader);
-  }
-
-  /** Rejects a newer snapshot that the leader has offered meanwhile, so that it continues without waiting for its timeout. */
-  #rejectIgnoredOffer(leader: RaftPeer): void {
-    const offer = this.#ignoredOffer;
-    this.#ignoredOffer = undefined;
-    if (offer === undefined || this.#hasLastEntryOf(offer)) return;
-    this.#sendResult(leader, offer.lastIndex, this.#core.log.lastIndex);
+    if (core.leader !== undefined) this.#sendResult(core.leader, 0, snapshot.index);
   }
 
   /** Follows the sender as the leader of `term`. Reports a violation and returns false if the term has another. */

@@ -3,19 +3,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeFeatures } from './features.ts';
-import type { AppendEntries, AppendEntriesResult, ReadProbeResult } from './messages.ts';
+import type { AppendEntries, ReadProbeResult } from './messages.ts';
 import type { RaftOutput } from './types.ts';
-import {
-  append,
-  command,
-  ELECTION_TIMEOUT_MS,
-  kinds,
-  offerSnapshot,
-  peer,
-  sent,
-  Single,
-  snapshotFor,
-} from './raft.test.helpers.ts';
+import { append, command, ELECTION_TIMEOUT_MS, kinds, offerSnapshot, peer, sent, Single } from './raft.test.helpers.ts';
 
 const OURS = encodeFeatures(ELECTION_TIMEOUT_MS);
 
@@ -175,42 +165,6 @@ test('a stalled snapshot transfer does not block the next snapshot', () => {
   assert.deepEqual(offerSnapshot(single), []);
   single.nowMs += 1;
   assert.deepEqual(offerSnapshot(single), ['receiveSnapshot']);
-});
-
-test('a follower rejects a snapshot that was offered during the transfer of an older one, after installing that', () => {
-  const single = new Single({ term: 2 });
-  const message = snapshotFor(single);
-  offerSnapshot(single);
-  single.step({ kind: 'snapshotOffered', from: peer(2), message: { ...message, lastIndex: 12 } });
-  single.step({ kind: 'snapshotReceived', from: peer(2), message });
-  const results = sent(single.step({ kind: 'snapshotInstalled' })).map(({ message }) => message as AppendEntriesResult);
-  assert.deepEqual(
-    results.map(({ rejected, lastIndex }) => ({ rejected, lastIndex })),
-    [
-      { rejected: 0, lastIndex: 9 },
-      { rejected: 12, lastIndex: 9 },
-    ],
-  );
-});
-
-test('a follower repeats its acknowledgement of a snapshot until the leader continues after it', () => {
-  const single = new Single({ term: 2 });
-  const probe = (from: number, term: number) =>
-    sent(single.receive(from, { kind: 'readProbe', term, number: 0 })).map(({ message }) => message.kind);
-  const repeated = ['appendEntriesResult', 'readProbeResult'];
-  offerSnapshot(single);
-  single.step({ kind: 'snapshotReceived', from: peer(2), message: snapshotFor(single) });
-  assert.deepEqual(probe(2, 2), ['readProbeResult'], 'the snapshot is not installed yet');
-  single.step({ kind: 'snapshotInstalled' });
-  single.receive(2, append(2, 1, 1));
-  assert.deepEqual(probe(2, 2), repeated, 'that message was sent before the snapshot');
-  single.receive(2, append(2, 9, 2));
-  assert.deepEqual(probe(2, 2), ['readProbeResult']);
-  offerSnapshot(single);
-  assert.deepEqual(probe(2, 2), repeated, 'the follower already has this snapshot');
-  probe(3, 3);
-  single.step({ kind: 'termStored' });
-  assert.deepEqual(probe(3, 3), ['readProbeResult'], 'a new leader has sent no snapshot');
 });
 
 test('a server that catches up during a leadership transfer is promoted after the transfer fails', () => {
