@@ -16,6 +16,7 @@ import type { RaftEntry, LogIndex, RaftPeer, PeerSender, SnapshotInfo, Term } fr
 interface SnapshotTransfer {
   readonly from: RaftPeer;
   readonly index: LogIndex;
+  /** When data last arrived. Infinity once all has arrived, because a slow sync is not a stalled transfer. */
   progressMs: number;
 }
 
@@ -228,7 +229,7 @@ export class Follower {
     core.emit({ kind: 'receiveSnapshot', from, message });
   }
 
-  /** Whether a snapshot from this peer has made progress within an election timeout. */
+  /** Whether a snapshot from this peer is being received, and has not stalled for an election timeout. */
   #isReceivingFrom(peer: RaftPeer): boolean {
     const { nowMs, settings } = this.#core;
     const transfer = this.#incomingSnapshot;
@@ -241,6 +242,10 @@ export class Follower {
     this.#incomingSnapshot.progressMs = core.nowMs;
     // A C leader's heartbeats wait behind its snapshot on the same connection, so the snapshot's data counts as a heartbeat.
     if (core.leader?.id === from.id) this.#election.restartTimer();
+  }
+
+  snapshotSyncing(from: RaftPeer): void {
+    if (this.#incomingSnapshot?.from.id === from.id) this.#incomingSnapshot.progressMs = Infinity;
   }
 
   snapshotNotReceived(from: RaftPeer, message: InstallSnapshot): void {

@@ -379,6 +379,9 @@ export class Raft {
       case 'snapshotProgress':
         this.#follower.snapshotProgress(input.from);
         break;
+      case 'snapshotSyncing':
+        this.#follower.snapshotSyncing(input.from);
+        break;
       case 'snapshotReceived':
         this.#follower.snapshotReceived(input.from, input.message);
         break;

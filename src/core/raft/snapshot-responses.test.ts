@@ -101,6 +101,16 @@ test('an ignored snapshot is rejected if the first transfer stalls', () => {
   assert.deepEqual(follower.probe(), ['rejects 9']);
 });
 
+test('a slow sync does not count as a stalled transfer', () => {
+  const follower = new Receiver();
+  follower.snapshot('snapshotOffered', 9);
+  follower.step({ kind: 'snapshotSyncing', from: peer(2) });
+  follower.nowMs += 3 * ELECTION_TIMEOUT_MS;
+  assert.deepEqual(follower.probe(), []);
+  follower.install();
+  assert.deepEqual(follower.probe(), ['has 9']);
+});
+
 test("a new leader's snapshot is rejected if it arrives during the installation of its predecessor's", () => {
   const follower = new Receiver();
   follower.snapshot('snapshotOffered', 12, 3);

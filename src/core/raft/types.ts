@@ -195,6 +195,8 @@ export type RaftInput =
   | { readonly kind: 'snapshotOffered'; readonly from: PeerSender; readonly message: InstallSnapshot }
   /** More snapshot data has arrived, which shows that the leader is alive. May be sent at any rate. */
   | { readonly kind: 'snapshotProgress'; readonly from: RaftPeer }
+  /** All data has arrived, and the host is making it durable. `snapshotReceived` or `snapshotNotReceived` follows. */
+  | { readonly kind: 'snapshotSyncing'; readonly from: RaftPeer }
   /** The whole snapshot has been received into a file. Answered by `installSnapshot` or `discardSnapshot`. */
   | { readonly kind: 'snapshotReceived'; readonly from: RaftPeer; readonly message: InstallSnapshot }
   /** The connection ended, the data is not a valid snapshot, or it could not be stored. */

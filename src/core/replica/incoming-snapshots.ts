@@ -104,6 +104,7 @@ export class IncomingSnapshots {
       },
       finish: async () => {
         if (isOver) return;
+        this.#loop.guardedStep({ kind: 'snapshotSyncing', from });
         try {
           const received = await fileFor(new Uint8Array(0));
           await received.finish();
