@@ -208,6 +208,7 @@ class WitnessSimulation {
     const { store, members } = this.#world;
     await this.#world.sleep(5500);
     const hasStoreId = [...store.at(this.#location).stored.keys()].some(name => name.endsWith('/id'));
+    if (store.remountedDuringTest.size > 0) return false;
     return this.#isQuiet && hasStoreId && !members.some(({ replica }) => this.#setting.has(replica));
   }
 
@@ -399,6 +400,7 @@ class WitnessSimulation {
     const slowDown = world.scheduler.schedule(5000, () => (world.paceMs = 4000));
     await this.#overrideIfAlone();
     while (!(await world.reaches(() => world.isProtected, 5000))) {
+      this.#restartRemounted();
       const { leader } = world;
       if (leader?.replica!.witness.isTurnedOff === true)
         await Promise.race([this.#set(leader, LOCATION), world.sleep(10_000)]);
@@ -410,6 +412,17 @@ class WitnessSimulation {
     this.#location = world.leader!.state!.location;
     [this.#survivor, this.#mayCopy] = [undefined, true];
     this.#copy();
+  }
+
+  /** A share that disappears and returns within one round of the atomicity test fails it. The node distrusts it until a restart. */
+  #restartRemounted(): void {
+    for (const machine of this.#world.machines) {
+      if (!this.#world.store.remountedDuringTest.delete(machine.name) || !this.#world.members.includes(machine))
+        continue;
+      machine.end('kill');
+      this.#start(machine);
+      this.#count('restarts after a remount during the atomicity test');
+    }
   }
 
   /** A node that has not taken over before its peer's disk was lost waits for ever, until the operator overrides that. */

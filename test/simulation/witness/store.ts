@@ -29,6 +29,9 @@ export class FaultyStore {
   pendingCreates = 0;
   /** Creates of a decision take effect only after this has resolved. */
   decisionsResume: Promise<void> | undefined = undefined;
+  /** The machines whose share was mounted again between two creates of one test object, so that both could succeed. */
+  readonly remountedDuringTest: Set<string> = new Set();
+  readonly #unmountedProbes = new Set<string>();
   /** By location, and for an unmounted share by location and machine. */
   readonly #stores = new Map<string, SimulatedObjectStore>();
   /** The objects that a throttling store is creating. */
@@ -94,6 +97,8 @@ export class FaultyStore {
   async #create(objects: ObjectStore, machine: string, name: string, bytes: Uint8Array): Promise<boolean> {
     if (name.endsWith('.decision')) await this.decisionsResume;
     const fault = this.faults.get(machine);
+    if (fault === 'unmounted' && name.includes('/probe-')) this.#unmountedProbes.add(name);
+    else if (this.#unmountedProbes.has(name)) this.remountedDuringTest.add(machine);
     const pause = (): Promise<void> => new Promise(resolve => this.#clock.setTimer(30, resolve));
     if (fault === 'throttling') {
       if (this.#busy.has(name)) throw new DqliteError('IO', 'slow down');
