@@ -152,17 +152,31 @@ class DiskSimulation {
   /** Every member must catch up, or `status` must advise replacing it. */
   async #restoreMembers(): Promise<void> {
     const world = this.#world;
-    for (const machine of await world.findLagging(CATCH_UP_MS)) {
-      const { findings } = await world.leader!.node!.status();
-      if (!findings.some(({ kind, address }) => kind === 'member-out-of-space' && address === machine.address))
-        continue;
-      this.#count('replaced members');
-      keepingCapacity(machine, () => machine.replaceDisk(undefined));
-      await world.answered(machine.start(), 'the replaced member joins');
+    const replaying = await this.#replaceOutOfSpace(await world.findLagging(CATCH_UP_MS));
+    // A new member replays the whole log if the leader still has it, and so needs room for the data at its former size.
+    if (replaying.length > 0) {
+      const lagging = await world.findLagging(CATCH_UP_MS);
+      await this.#replaceOutOfSpace(replaying.filter(machine => lagging.includes(machine)));
     }
     if ((await world.findLagging(10 * CATCH_UP_MS)).length === 0) return;
     const { problems } = await world.leader!.node!.status();
     throw new Violation(`a member does not catch up: ${problems.join('; ')}; ${world.usage}`);
+  }
+
+  /** Follows the advice of `status`. Returns the members that were replaced while the leader's log began at its first entry. */
+  async #replaceOutOfSpace(lagging: readonly Machine[]): Promise<Machine[]> {
+    const world = this.#world;
+    const replaying: Machine[] = [];
+    for (const machine of lagging) {
+      const { findings } = await world.leader!.node!.status();
+      if (!findings.some(({ kind, address }) => kind === 'member-out-of-space' && address === machine.address))
+        continue;
+      this.#count('replaced members');
+      if (world.leader!.replica!.log.firstIndex === 1) replaying.push(machine);
+      keepingCapacity(machine, () => machine.replaceDisk(undefined));
+      await world.answered(machine.start(), 'the replaced member joins');
+    }
+    return replaying;
   }
 
   #count(what: string): void {
