@@ -12,7 +12,9 @@ import { encodeConfiguration, type RaftEntry, type RaftServer } from '../../../s
 import {
   decodeResponse,
   FrameParser,
+  MessageTooLargeError,
   protocolVersion,
+  requestType,
   responseType,
   RowsReader,
 } from '../../../src/protocol/wire/index.ts';
@@ -276,17 +278,43 @@ function stream(random: SeededRandom): Buffer {
   return bytes;
 }
 
-/** Checks that the responses are valid protocol messages, whatever was sent. */
+/** Whether a client's bytes contain the request that switches the connection to HTTP (wire spec section 3.19). */
+function requestsHttp(bytes: Uint8Array): boolean {
+  const parser = new FrameParser(Infinity);
+  parser.push(bytes);
+  parser.takeHandshake();
+  for (let frame = parser.next(); frame !== undefined; frame = parser.next()) {
+    if (frame.type === requestType.http) return true;
+  }
+  return false;
+}
+
+/** Checks that the responses are valid protocol messages, whatever was sent, until a requested switch to HTTP. */
 class AnswerCheck {
   readonly #parser = new FrameParser(2 ** 31);
   readonly #legacy: boolean;
+  readonly #allowsHttp: boolean;
+  #isHttp = false;
 
-  constructor(legacy: boolean) {
+  constructor(legacy: boolean, allowsHttp: boolean) {
     this.#legacy = legacy;
+    this.#allowsHttp = allowsHttp;
   }
 
   take(bytes: Uint8Array): void {
+    if (this.#isHttp) return;
     this.#parser.push(bytes);
+    try {
+      this.#checkMessages();
+    } catch (error) {
+      // Read as a message header, an HTTP status line announces a body of 10 GiB.
+      if (!this.#allowsHttp || !(error instanceof MessageTooLargeError)) throw error;
+      this.#isHttp = Buffer.from(this.#parser.takeRemaining()).toString('latin1').startsWith('HTTP/1.1');
+      if (!this.#isHttp) throw error;
+    }
+  }
+
+  #checkMessages(): void {
     for (let frame = this.#parser.next(); frame !== undefined; frame = this.#parser.next()) {
       const { type, schema, body } = frame;
       if (body.length === 0) throw new Error(`an answer of type ${type} without a body`);
@@ -319,7 +347,7 @@ export async function attack(address: string, random: SeededRandom): Promise<Att
   const pieces = random.chance(0.5) ? 1 : 1 + random.below(30);
   const reads = random.pick(['always', 'always', 'always', 'always', 'late', 'never'] as const);
   const end = random.pick(['half', 'half', 'reset', 'destroy', 'stay'] as const);
-  const check = new AnswerCheck(legacy);
+  const check = new AnswerCheck(legacy, requestsHttp(bytes));
   let wrong: unknown;
   let received = 0;
   let over = false;
