@@ -1,12 +1,19 @@
 /** Callers that increment a counter with `once`, and retry until it succeeds. Each increment must count exactly once. */
 
 import assert from 'node:assert/strict';
-import type { Client } from '../../../src/client/index.ts';
+import type { Client, Transaction } from '../../../src/client/index.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { until } from '../wait.ts';
 
 const CALLERS = 6;
 const DEADLINE_MS = 120_000;
+/** Ten years. Keys expire by the leader's wall clock, which the cluster simulation advances by days to start a scrub. */
+const KEEP_MS = 10 * 365 * 24 * 60 * 60 * 1000;
+
+async function increment(tx: Transaction): Promise<void> {
+  await tx.exec('CREATE TABLE IF NOT EXISTS counter AS SELECT 0 AS n');
+  await tx.exec('UPDATE counter SET n = n + 1');
+}
 
 export class OnceCounter {
   /** The number of acknowledged increments. */
@@ -28,12 +35,7 @@ export class OnceCounter {
 
   async #count(caller: number): Promise<void> {
     for (let turn = 0; !this.#isOver; turn++) {
-      await this.#repeated(() =>
-        this.#db.once(`${caller} ${turn}`, async tx => {
-          await tx.exec('CREATE TABLE IF NOT EXISTS counter AS SELECT 0 AS n');
-          await tx.exec('UPDATE counter SET n = n + 1');
-        }),
-      );
+      await this.#repeated(() => this.#db.once(`${caller} ${turn}`, increment, { keepMs: KEEP_MS }));
       this.added++;
     }
   }
