@@ -61,6 +61,37 @@ for (const size of [2, 3]) {
   });
 }
 
+scenario('a congested leader gives way if its log hangs after a slow write', { size: 3 }, async (world, leader) => {
+  world.inject('congested network', leader);
+  leader.host.files.delay({ kinds: WRITES, ms: 8000 });
+  await world.sleep(900);
+  world.inject('hung log', leader);
+  await world.writesResume();
+  assert.notEqual(world.leader, leader);
+});
+
+test('two hangs of all disks cause no election, although followers store an entry in between', async () => {
+  for (let seed = 1; seed <= 15; seed++) {
+    const world = new LivenessWorld({ seed, size: 3 });
+    const delayAll = (ms: number): void => world.members.forEach(({ host }) => host.files.delay({ kinds: WRITES, ms }));
+    world.paceMs = 800;
+    await world.run(async () => {
+      await world.keepsWriting(1000);
+      const { term, leader } = world;
+      delayAll(Infinity);
+      assert.ok(await world.reaches(() => leader!.replica!.disk.isHung, 16_000));
+      await world.sleep(100);
+      for (const { host } of world.members) host.files.heal();
+      delayAll(40);
+      await world.sleep(15);
+      delayAll(Infinity);
+      await world.sleep(9000);
+      assert.equal(world.term, term, `seed ${seed}`);
+      await world.heal(world.members);
+    });
+  }
+});
+
 scenario(
   'a slow leader hands over, and the application follows',
   { size: 3, isSupervised: true },

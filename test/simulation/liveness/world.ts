@@ -14,6 +14,8 @@ import { FAULTS, type Fault } from './faults.ts';
 export const RESUME_MS = 15_000;
 /** The guarantee adds the latency of a congested leader's links. It has grown to at most this when the leader steps down. */
 const CONGESTED_LATENCY_MS = 6000;
+/** If that leader's disk hangs too, the guarantee also adds the longest wait for its followers to store a test entry. */
+const FOLLOWER_TEST_MS = 7500;
 /** With these limits, even a small database is read from the page file. */
 export const PAGED: WitnessWorldOptions['engine'] = {
   flushBytes: 4 * PAGE_SIZE,
@@ -143,8 +145,13 @@ export class LivenessWorld extends WitnessWorld {
   }
 
   writesResume(): Promise<void> {
-    const isCongested = this.members.some(machine => this.faultsOf(machine).includes(FAULTS['congested network']!));
-    return this.writes(RESUME_MS + (isCongested ? CONGESTED_LATENCY_MS : 0));
+    const has = (machine: Machine, ...names: string[]): boolean =>
+      names.some(name => this.faultsOf(machine).includes(FAULTS[name]!));
+    const congested = this.members.filter(machine => has(machine, 'congested network'));
+    const isHungToo = congested.some(machine => has(machine, 'hung disk', 'hung writes', 'hung log'));
+    return this.writes(
+      RESUME_MS + (congested.length > 0 ? CONGESTED_LATENCY_MS : 0) + (isHungToo ? FOLLOWER_TEST_MS : 0),
+    );
   }
 
   #supervise(machine: Machine): void {
