@@ -23,6 +23,8 @@ import { SimulatedClient } from './simulated-client.ts';
 const BUSY: readonly number[] = [SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT];
 /** The outcome of the write is unknown: a disk error, or lost leadership. */
 const DOUBTFUL: readonly number[] = [SQLITE_IOERR, SQLITE_IOERR_LEADERSHIP_LOST];
+/** An injected fault has hit one of SQLite's temporary files. The extended code depends on the operation. */
+const TEMPORARY_FILE_FAULT = /^a temporary file could not be used: .*simulated/;
 /** Errors after a loss of leadership: for the pending request, the next request, and anything that the connection had opened. */
 const LEADERSHIP: readonly number[] = [SQLITE_IOERR_NOT_LEADER, SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_NOTFOUND];
 const CONNECTION_CODES: readonly string[] = ['CONNECTION', 'CLOSED'];
@@ -155,6 +157,7 @@ export class Worker {
       (sqliteCode === SQLITE_FULL && broken && error.message.includes('they cannot be written to disk')) ||
       (DOUBTFUL.includes(sqliteCode) && (broken || full)) ||
       (sqliteCode === SQLITE_IOERR_READ && broken) ||
+      ((sqliteCode & 0xff) === SQLITE_IOERR && broken && TEMPORARY_FILE_FAULT.test(message)) ||
       (sqliteCode === SQLITE_IOERR_NOT_LEADER && (broken || closing)) ||
       (sqliteCode === SQLITE_INTERRUPT && this.#surroundings.explains('hanging')) ||
       (LEADERSHIP.includes(sqliteCode) && failover);
