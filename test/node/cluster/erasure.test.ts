@@ -32,15 +32,19 @@ async function start(t: TestContext, voters: number, options: MemberOptions): Pr
 for (const [storage, options] of Object.entries({ memory: {}, 'the page file': PAGED })) {
   test(`erases a database in ${storage} after a failover, and the old leader follows when it returns`, async t => {
     const [cluster, tenants] = await start(t, 3, options);
-    // The next leader knows that the old one can delete databases only if it has followed it, and both had the cluster id.
-    // The founder has that id from the start, and the others learn it at a tick.
-    const hasClusterId = ({ news }: Member): boolean => news.some(line => line.startsWith('cluster id assigned'));
-    await until(() => cluster.members.slice(1).every(hasClusterId), 'each member has the cluster id');
+    // A new leader allows deletions while its predecessor is down only if it has had entries from it, with a matching cluster id.
+    await until(
+      () => cluster.members.every(({ node }) => node.clusterId !== undefined),
+      'each member has the cluster id',
+    );
     // Shorten the wait for a member only now, because role management would race with the promotions of `start`.
     for (const member of cluster.members) await member.stop();
     for (const member of cluster.members) await member.start({ roles: { replaceAfterMs: 1000 } });
     const down = await cluster.leader();
-    await until(() => cluster.members.every(({ node }) => node.leader?.address === down.address), 'all follow it');
+    await until(
+      () => cluster.members.every(({ node }) => node.leader?.address === down.address),
+      'each member knows the leader',
+    );
     await down.stop();
     const { erased, unreached } = await within(tenants.delete('leaving', { erase: true }), 'the erasure');
     assert.deepEqual(
