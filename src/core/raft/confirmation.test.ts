@@ -1,4 +1,4 @@
-/** Which voters the leader probes before it serves a read. */
+/** Which voters the leader probes before it serves a read, and which responses confirm it. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -44,6 +44,12 @@ class Leader {
     return this.single
       .receive(to, message)
       .flatMap(output => (output.kind === 'readFinished' && output.confirmed ? [output.request] : []));
+  }
+
+  /** Returns the probes of a heartbeat, which node 2 keeps from ending the leadership. */
+  tick(): Probe[] {
+    this.single.acknowledge(2, this.single.raft.log.lastIndex);
+    return probes(this.single.tick());
   }
 
   hurry(afterMs: number): Probe[] {
@@ -107,4 +113,39 @@ test('the leader keeps probing the same voter until another one is twice as fast
   assert.deepEqual(asked(kept), [2]);
   leader.answer(kept[0]!, 6);
   assert.deepEqual(asked(leader.read()), [3]);
+});
+
+for (const heartbeats of [3, 20, 50]) {
+  test(`reads are confirmed if a round trip takes ${heartbeats} heartbeats`, () => {
+    const leader = new Leader(3);
+    const inFlight: Probe[][] = [];
+    const confirmed: number[] = [];
+    for (let beat = 0; beat < 5 * heartbeats; beat++) {
+      inFlight.push([...leader.tick(), ...(beat < heartbeats ? leader.read() : [])]);
+      for (const probe of inFlight[beat - heartbeats] ?? []) confirmed.push(...leader.answer(probe, 0));
+    }
+    assert.deepEqual(
+      confirmed,
+      Array.from({ length: heartbeats }, (_, i) => i + 1),
+    );
+    assert.equal(leader.single.raft.unconfirmedSinceMs, undefined);
+  });
+}
+
+test('a read that arrives behind repeated probes gets a probe of its own', () => {
+  const leader = new Leader(3);
+  const late = [leader.read(), ...Array.from({ length: 5 }, () => leader.tick())].map(([probe]) => probe!);
+  leader.read();
+  assert.deepEqual(
+    late.flatMap(probe => leader.answer(probe, 0)),
+    [1],
+  );
+  assert.deepEqual(leader.answer({ to: 2, number: late.at(-1)!.number + 1 }, 0), [2]);
+});
+
+test('a response to a probe that was never sent confirms nothing', () => {
+  const leader = new Leader(3);
+  const [probe] = leader.read();
+  assert.deepEqual(leader.answer({ to: 2, number: probe!.number + 1 }, 0), []);
+  assert.deepEqual(leader.answer(probe!, 0), [1]);
 });

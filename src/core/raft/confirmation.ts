@@ -96,6 +96,11 @@ export class LeadershipConfirmation {
     return current.servers.every(supportsLeases) && (!isChanging || committed.servers.every(supportsLeases));
   }
 
+  /** When the oldest unanswered round was sent. */
+  get unconfirmedSinceMs(): number | undefined {
+    return this.#reads.oldestRound?.sentMs;
+  }
+
   /** Resends probes that may have been lost, and renews the lease. */
   tick(): void {
     const { nowMs, settings } = this.#core;
@@ -121,8 +126,9 @@ export class LeadershipConfirmation {
 
   /** Handles a voter's response to the probe with this number. */
   onProbeResult(progress: PeerProgress, number: number): void {
-    const sentMs = this.#reads.sentAt(number);
-    if (sentMs === undefined) return;
+    if (!this.#reads.wasSent(number)) return;
+    // A very late response still confirms reads. It extends no lease, and the voter does not count as fast.
+    const sentMs = this.#reads.sentAt(number) ?? -Infinity;
     progress.probeLatencyMs = this.#core.nowMs - sentMs;
     progress.ackedProbe = Math.max(progress.ackedProbe, number);
     // A voter with a different election timeout, or a C node, does not count towards the lease.

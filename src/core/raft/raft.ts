@@ -204,6 +204,11 @@ export class Raft {
     return this.#leader?.confirmation.hasLease(nowMs) === true;
   }
 
+  /** On a leader, when the oldest read probe that no majority has answered was sent. */
+  get unconfirmedSinceMs(): number | undefined {
+    return this.#leader?.confirmation.unconfirmedSinceMs;
+  }
+
   /** On a leader, the replication state of each member that receives the log. */
   get progress(): Leader['progress'] | undefined {
     return this.#leader?.progress;

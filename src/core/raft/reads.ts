@@ -32,8 +32,8 @@ interface ProbeRound {
 
 /** New reads do not start a round while this many rounds are unanswered. */
 const MAX_READ_ROUNDS = 4;
-/** Maximum number of unanswered rounds, including those that heartbeats start in case probes were lost. */
-const MAX_UNANSWERED_ROUNDS = 16;
+/** The send time is kept for this many probes. The response to an older one extends no lease. */
+const TIMED_PROBES = 32;
 /** The length of a lease, as a fraction of the election timeout. */
 const LEASE_FRACTION = 0.8;
 /** A probe number is (term % `TERM_MODULUS`) * `PROBES_PER_TERM` plus a counter, which is always a safe integer. */
@@ -45,6 +45,7 @@ export class ReadRounds {
   #waitingReads: RequestId[] = [];
   /** When the newest probes were sent. Their numbers are consecutive, up to `#lastProbeNumber`. */
   readonly #probeTimesMs = new Queue<number>();
+  readonly #firstProbeNumber: number;
   #lastProbeNumber: number;
   #lastReadMs = -Infinity;
   /** Whether responses to probes extend a lease. */
@@ -53,6 +54,7 @@ export class ReadRounds {
   constructor(term: Term, isLeasing: boolean) {
     // Include the term so that probe numbers never repeat: a response from an earlier term or run may arrive late.
     this.#lastProbeNumber = (term % TERM_MODULUS) * PROBES_PER_TERM;
+    this.#firstProbeNumber = this.#lastProbeNumber + 1;
     this.extendsLease = isLeasing;
   }
 
@@ -91,19 +93,21 @@ export class ReadRounds {
     return this.startRound(nowMs);
   }
 
-  /** Starts a round even if no reads are waiting. Returns its probe number. */
+  /** Returns a new probe number even if no reads are waiting, because its response also confirms earlier rounds. */
   startRound(nowMs: number): number {
     const number = ++this.#lastProbeNumber;
-    if (this.#rounds.length >= MAX_UNANSWERED_ROUNDS) {
-      // A response to a later probe confirms earlier rounds too, so the next round can take over the reads of the oldest.
-      const oldest = this.#rounds.shift()!;
-      this.#rounds.peek()!.requests.push(...oldest.requests);
+    if (this.#waitingReads.length > 0) {
+      this.#rounds.push({ number, sentMs: nowMs, requests: this.#waitingReads });
+      this.#waitingReads = [];
     }
-    this.#rounds.push({ number, sentMs: nowMs, requests: this.#waitingReads });
-    this.#waitingReads = [];
     this.#probeTimesMs.push(nowMs);
-    if (this.#probeTimesMs.length > 2 * MAX_UNANSWERED_ROUNDS) this.#probeTimesMs.shift();
+    if (this.#probeTimesMs.length > TIMED_PROBES) this.#probeTimesMs.shift();
     return number;
+  }
+
+  /** Returns whether a probe with this number was sent in this term. */
+  wasSent(number: number): boolean {
+    return number >= this.#firstProbeNumber && number <= this.#lastProbeNumber;
   }
 
   /** Returns when a probe was sent; undefined if it is not among the newest ones. */

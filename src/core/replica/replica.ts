@@ -263,6 +263,10 @@ export class Replica implements Replicator, RaftLoop {
     this.#snapshots.requestSnapshot(index);
   }
 
+  get hasSlowLink(): boolean {
+    return this.#stepDown.hasSlowLink;
+  }
+
   /** A description of the damage to this node's page file, with the remedy; undefined if there is no damage. */
   get pageDamage(): string | undefined {
     return this.#pageMaintenance?.damage;

@@ -5,6 +5,7 @@ import {
   decideOnStarvation,
   decideOnTick,
   INITIAL_MEMORY,
+  waitsForSlowLink,
   type LeaderFacts,
   type VoterFacts,
 } from './step-down-policy.ts';
@@ -44,6 +45,7 @@ function factsOf(leader: Leader, voters: readonly Voter[], nowMs: number): Leade
     lastIndex: 5,
     hasCommittedInTerm: true,
     commitWaitMs: 0,
+    readWaitMs: 0,
     fault: undefined,
     isHung: false,
     hangMs: 4500,
@@ -74,6 +76,9 @@ const TICKS: readonly [situation: string, Leader, Voter[], firstAction?: string]
   ['the followers are silent', OVERDUE, both(SILENT)],
   ['slow links and a small backlog', OVERDUE, both({ lagBytes: 550_000 }), '1.5 s: blocked-majority, resign'],
   ['a backlog that explains the delay', OVERDUE, both({ lagBytes: 2_400_000 })],
+  ['overdue reads on slow links', { readWaitMs: 4500 }, both({}), '1.5 s: blocked-majority, resign'],
+  ['reads behind a backlog', { ...OVERDUE, readWaitMs: 12_000 }, both({ lagBytes: 2_400_000 })],
+  ['overdue reads and silent followers', { readWaitMs: 12_000 }, both(SILENT)],
   ['overdue commits and slow followers', OVERDUE, both(diskOf(500))],
   ['overdue commits and a split cluster', OVERDUE, SPLIT, '1.5 s: blocked-majority, resign'],
   ['an idle leader of a split cluster', {}, SPLIT],
@@ -96,6 +101,17 @@ const TICKS: readonly [situation: string, Leader, Voter[], firstAction?: string]
 ];
 for (const [situation, leader, voters, action] of TICKS)
   test(`${situation}: ${action ?? 'keeps leading'}`, () => assert.equal(actionsOf(leader, voters)[0], action));
+
+test('the leader of a pair blames the link only if neither a disk nor a backlog explains the delay', () => {
+  const blamesLink = (leader: Leader, voter: Voter): boolean => {
+    const facts = factsOf(leader, [voter], 0);
+    return waitsForSlowLink(facts, decideOnTick(facts, INITIAL_MEMORY).memory);
+  };
+  assert.deepEqual([blamesLink(OVERDUE, {}), blamesLink({ readWaitMs: 4500 }, {})], [true, true]);
+  assert.equal(blamesLink({ readWaitMs: 4499 }, {}), false);
+  for (const voter of [{ lagBytes: 2_400_000 }, diskOf(500), { match: 6 }])
+    assert.equal(blamesLink(OVERDUE, voter), false);
+});
 
 test('a starved leader transfers leadership if it has a working majority, and resigns otherwise', () => {
   assert.equal(actionsOf({}, [{}, SILENT], decideOnStarvation)[0], '0 s: starved, transferToAny');

@@ -39,6 +39,8 @@ export interface LeaderFacts extends Pick<VoterFacts, 'disk' | 'isDamaged'> {
   readonly hasCommittedInTerm: boolean;
   /** The age of the oldest uncommitted entry. */
   readonly commitWaitMs: number;
+  /** The age of the oldest read probe that no majority has answered. */
+  readonly readWaitMs: number;
   /** Describes what is wrong with the disk or the page file. */
   readonly fault: string | undefined;
   readonly isHung: boolean;
@@ -181,17 +183,27 @@ function majorityNeedsUnwritable(facts: LeaderFacts, canWrite: (voter: VoterFact
   return reachesMajority(facts) && 1 + writing < majority && writing + silent >= majority;
 }
 
+/** Reads count too, because a write can wait for one, such as its prepare, before it reaches the log. */
+function isQuorumOverdue(facts: LeaderFacts, peakLagBytes: number): boolean {
+  const transferMs = distantVoters(facts).length === 0 ? 0 : peakLagBytes / SATURATED_LINK_BYTES_PER_MS;
+  return Math.max(facts.commitWaitMs, facts.readWaitMs) >= Math.max(BLOCKING_MS, facts.hangMs, transferMs);
+}
+
+/** Whether commits or reads are overdue while a voter's link is slow. The leader of a pair then turns to its witness. */
+export function waitsForSlowLink(facts: LeaderFacts, { peakLagBytes }: StepDownMemory): boolean {
+  return distantVoters(facts).length > 0 && isQuorumOverdue(facts, peakLagBytes);
+}
+
 /**
- * Whether commits are overdue because the quorum includes voters that cannot write or have a slow link to this node, while the
- * other voters might form a majority. Its followers vote for nobody else while they hear from this node.
+ * Whether commits or reads are overdue because the quorum includes voters that cannot write or have a slow link to this node,
+ * while the other voters might form a majority. Its followers vote for nobody else while they hear from this node.
  */
 function blocksOtherMajority(facts: LeaderFacts, peakLagBytes: number): boolean {
   const majority = majorityOf(facts.voterCount);
   const silent = facts.followers.length - respondingVoters(facts).length;
   const working = workingVoters(facts).length;
   const distant = distantVoters(facts).length;
-  const transferMs = distant === 0 ? 0 : peakLagBytes / SATURATED_LINK_BYTES_PER_MS;
-  if (facts.commitWaitMs < Math.max(BLOCKING_MS, facts.hangMs, transferMs)) return false;
+  if (!isQuorumOverdue(facts, peakLagBytes)) return false;
   // Silent voters alone are left to the core's quorum check, which allows for a pause of this process.
   return facts.voterCount - silent >= majority && 1 + working - distant < majority && working + silent >= majority;
 }

@@ -6,7 +6,14 @@ import type { FollowerMonitor } from './followers.ts';
 import type { RaftLoop } from './raft-loop.ts';
 import type { FinishCallback } from './raft-requests.ts';
 import type { SpaceAdmission } from './space-admission.ts';
-import { BLOCKING_MS, decideOnStarvation, decideOnTick, INITIAL_MEMORY, skipTick } from './step-down-policy.ts';
+import {
+  BLOCKING_MS,
+  decideOnStarvation,
+  decideOnTick,
+  INITIAL_MEMORY,
+  skipTick,
+  waitsForSlowLink,
+} from './step-down-policy.ts';
 import type { LeaderFacts, StepDownDecision, VoterFacts } from './step-down-policy.ts';
 
 interface LeadingNode extends RaftLoop {
@@ -23,6 +30,8 @@ export class StepDownMonitor {
   readonly #electionTimeoutMs: number;
   #memory = INITIAL_MEMORY;
   #isHandingOver = false;
+  /** The result of `waitsForSlowLink` at the last tick. */
+  hasSlowLink = false;
 
   constructor(node: LeadingNode, followers: FollowerMonitor, electionTimeoutMs: number) {
     this.#node = node;
@@ -36,10 +45,12 @@ export class StepDownMonitor {
     // A second voter cannot take over before its promotion is committed.
     if (raft.progress === undefined || raft.isOnlyVoter || voters(raft.committedConfiguration).length <= 1) {
       this.#memory = skipTick(this.#memory, nowMs);
+      this.hasSlowLink = false;
       return;
     }
     const facts = this.#factsAt(nowMs);
     this.#carryOut(decideOnTick(facts, this.#memory), facts);
+    this.hasSlowLink = waitsForSlowLink(facts, this.#memory);
   }
 
   /** Must be called when this node gets too little CPU time. */
@@ -66,6 +77,7 @@ export class StepDownMonitor {
       lastIndex: raft.log.lastIndex,
       hasCommittedInTerm: raft.log.termAt(raft.commitIndex) === raft.term,
       commitWaitMs,
+      readWaitMs: nowMs - (raft.unconfirmedSinceMs ?? nowMs),
       disk: raft.disk,
       isDamaged: raft.isDamaged,
       fault: disk.fault?.message ?? pageDamage,

@@ -281,6 +281,24 @@ scenario('a leader whose links become ever slower resigns', { size: 3 }, async (
   assert.notEqual(world.leader, leader);
 });
 
+for (const size of [2, 3]) {
+  scenario(
+    `a leader of ${size} that gets only reads stops waiting for ever slower links`,
+    { size },
+    async (world, leader) => {
+      world.stopClients();
+      const client = await world.connect(world.history.name);
+      const { raft } = leader.replica!;
+      world.inject('congested network', leader);
+      for (let second = 0; size === 2 ? !raft.isOnlyVoter : raft.role === 'leader'; second++) {
+        assert.ok(second < 20, 'the leader keeps waiting');
+        client.query('SELECT 1').catch(() => {});
+        await world.sleep(1000);
+      }
+    },
+  );
+}
+
 scenario('a pause of all machines during a write causes no election', { size: 3 }, async (world, leader, followers) => {
   const { raft } = leader.replica!;
   for (const { host } of followers) host.files.delay({ kinds: WRITES, ms: 80 });

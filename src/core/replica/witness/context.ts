@@ -28,6 +28,8 @@ export interface WitnessOptions {
 
 export interface WitnessedNode extends RaftLoop {
   readonly disk: DiskMonitor;
+  /** Whether this node leads, and its commits or reads are overdue because of a slow link. */
+  readonly hasSlowLink: boolean;
   readonly identity: { readonly id: string | undefined };
   changeMembership(change: MembershipChange, finished: FinishCallback): void;
   renewConfiguration(finished: FinishCallback): void;

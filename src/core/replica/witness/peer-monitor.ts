@@ -101,7 +101,9 @@ export class PeerMonitor {
     if (progress === undefined || progress.match >= node.raft.storedIndex) this.#stall = undefined;
     else if (this.#stall?.match !== progress.match) this.#stall = { match: progress.match, sinceMs: nowMs };
     const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
-    if (progress?.countsForQuorum === true && !isStalled && !this.#hasDiskFailed) heardMs = progress.lastReplyMs;
+    // Over a congested link, the match index keeps advancing however long each commit takes.
+    const holdsUpLeader = isStalled || this.#hasDiskFailed || node.hasSlowLink;
+    if (progress?.countsForQuorum === true && !holdsUpLeader) heardMs = progress.lastReplyMs;
     if (heardMs <= this.#lastHeardMs) return;
     // Test the address again, because the peer may have been down when monitoring began.
     if (!this.#hasAcceptedConnection && (this.isLost || this.#lastHeardMs === this.#startMs)) void this.#tryConnect();
