@@ -77,7 +77,7 @@ const TICKS: readonly [situation: string, Leader, Voter[], firstAction?: string]
   ['slow links and a small backlog', OVERDUE, both({ lagBytes: 550_000 }), '1.5 s: blocked-majority, resign'],
   ['a backlog that explains the delay', OVERDUE, both({ lagBytes: 2_400_000 })],
   ['overdue reads on slow links', { readWaitMs: 4500 }, both({}), '1.5 s: blocked-majority, resign'],
-  ['reads behind a backlog', { ...OVERDUE, readWaitMs: 12_000 }, both({ lagBytes: 2_400_000 })],
+  ['reads behind a backlog', { readWaitMs: 12_000 }, both({ lagBytes: 2_400_000 })],
   ['overdue reads and silent followers', { readWaitMs: 12_000 }, both(SILENT)],
   ['overdue commits and slow followers', OVERDUE, both(diskOf(500))],
   ['overdue commits and a split cluster', OVERDUE, SPLIT, '1.5 s: blocked-majority, resign'],
@@ -109,6 +109,8 @@ test('the leader of a pair blames the link only if neither a disk nor a backlog 
   };
   assert.deepEqual([blamesLink(OVERDUE, {}), blamesLink({ readWaitMs: 4500 }, {})], [true, true]);
   assert.equal(blamesLink({ readWaitMs: 4499 }, {}), false);
+  assert.equal(blamesLink({ ...OVERDUE, lastIndex: 6, storedIndex: 6 }, {}), true);
+  assert.equal(blamesLink({ ...OVERDUE, lastIndex: 6 }, {}), false);
   for (const voter of [{ lagBytes: 2_400_000 }, diskOf(500), { match: 6 }])
     assert.equal(blamesLink(OVERDUE, voter), false);
 });

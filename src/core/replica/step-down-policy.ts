@@ -23,7 +23,7 @@ type ReportedFact = 'peer' | 'state' | 'match' | 'disk' | 'isDamaged' | 'countsF
 export interface VoterFacts extends Readonly<Pick<PeerProgress, ReportedFact>> {
   /** The time since its last reply, or else since this leader was elected. */
   readonly silentMs: number;
-  /** The size of the entries that it is missing, or 0 while `commitWaitMs` is below `BLOCKING_MS`. */
+  /** The size of the entries that it is missing, or 0 while `quorumWaitMs` is below `BLOCKING_MS`. */
   readonly lagBytes: number;
 }
 
@@ -64,7 +64,7 @@ export interface StepDownMemory {
   readonly lastTickMs: number;
   /** The entry with which a leader whose disk hangs tests the disks of its followers. */
   readonly testEntry: { readonly index: LogIndex; readonly atMs: number } | undefined;
-  /** The largest number of bytes that a follower has been missing since commits became slow. */
+  /** The largest number of bytes that a follower has been missing since commits or reads became slow. */
   readonly peakLagBytes: number;
   /** For how long `blocksOtherMajority` has been true. */
   readonly blockingForMs: number;
@@ -106,7 +106,7 @@ export function skipTick(memory: StepDownMemory, nowMs: number): StepDownMemory 
 export function decideOnTick(facts: LeaderFacts, before: StepDownMemory): StepDownDecision {
   const intervalMs = Math.min(facts.nowMs - before.lastTickMs, facts.electionTimeoutMs);
   const lags = distantVoters(facts).map(({ lagBytes }) => lagBytes);
-  const peakLagBytes = facts.commitWaitMs < BLOCKING_MS ? 0 : Math.max(before.peakLagBytes, ...lags);
+  const peakLagBytes = quorumWaitMs(facts) < BLOCKING_MS ? 0 : Math.max(before.peakLagBytes, ...lags);
   const isBlocking = blocksOtherMajority(facts, peakLagBytes);
   const blockingForMs = isBlocking ? before.blockingForMs + Math.min(intervalMs, BLOCKING_MS / 3) : 0;
   const testEntry = facts.isHung ? before.testEntry : undefined;
@@ -184,13 +184,19 @@ function majorityNeedsUnwritable(facts: LeaderFacts, canWrite: (voter: VoterFact
 }
 
 /** Reads count too, because a write can wait for one, such as its prepare, before it reaches the log. */
+export function quorumWaitMs(facts: Pick<LeaderFacts, 'commitWaitMs' | 'readWaitMs'>): number {
+  return Math.max(facts.commitWaitMs, facts.readWaitMs);
+}
+
 function isQuorumOverdue(facts: LeaderFacts, peakLagBytes: number): boolean {
   const transferMs = distantVoters(facts).length === 0 ? 0 : peakLagBytes / SATURATED_LINK_BYTES_PER_MS;
-  return Math.max(facts.commitWaitMs, facts.readWaitMs) >= Math.max(BLOCKING_MS, facts.hangMs, transferMs);
+  return quorumWaitMs(facts) >= Math.max(BLOCKING_MS, facts.hangMs, transferMs);
 }
 
 /** Whether commits or reads are overdue while a voter's link is slow. The leader of a pair then turns to its witness. */
 export function waitsForSlowLink(facts: LeaderFacts, { peakLagBytes }: StepDownMemory): boolean {
+  // If this node has not stored the entry either, the disks may share a hang that the voter has yet to report.
+  if (facts.lastIndex > facts.commitIndex && facts.storedIndex <= facts.commitIndex) return false;
   return distantVoters(facts).length > 0 && isQuorumOverdue(facts, peakLagBytes);
 }
 

@@ -11,6 +11,7 @@ import {
   decideOnStarvation,
   decideOnTick,
   INITIAL_MEMORY,
+  quorumWaitMs,
   skipTick,
   waitsForSlowLink,
 } from './step-down-policy.ts';
@@ -65,19 +66,21 @@ export class StepDownMonitor {
     const { admission, disk, engine, pageDamage, raft } = this.#node;
     const all = voters(raft.configuration);
     const commitWaitMs = this.#followers.lagMs({ match: raft.commitIndex }, nowMs);
+    const readWaitMs = nowMs - (raft.unconfirmedSinceMs ?? nowMs);
+    const waitMs = quorumWaitMs({ commitWaitMs, readWaitMs });
     return {
       nowMs,
       electionTimeoutMs: this.#electionTimeoutMs,
       voterCount: all.length,
       followers: all
         .flatMap(({ id }) => raft.progress!.get(id) ?? [])
-        .map(voter => this.#factsOf(voter, nowMs, commitWaitMs)),
+        .map(voter => this.#factsOf(voter, nowMs, waitMs)),
       commitIndex: raft.commitIndex,
       storedIndex: raft.storedIndex,
       lastIndex: raft.log.lastIndex,
       hasCommittedInTerm: raft.log.termAt(raft.commitIndex) === raft.term,
       commitWaitMs,
-      readWaitMs: nowMs - (raft.unconfirmedSinceMs ?? nowMs),
+      readWaitMs,
       disk: raft.disk,
       isDamaged: raft.isDamaged,
       fault: disk.fault?.message ?? pageDamage,
@@ -90,11 +93,11 @@ export class StepDownMonitor {
     };
   }
 
-  #factsOf(voter: PeerProgress, nowMs: number, commitWaitMs: number): VoterFacts {
+  #factsOf(voter: PeerProgress, nowMs: number, waitMs: number): VoterFacts {
     const { peer, state, match, disk, isDamaged, countsForQuorum, isVersionKnown } = voter;
     const silentMs = nowMs - voter.lastReplyMs;
-    // Counting visits every missing entry, and only a slow commit needs the result.
-    const lagBytes = commitWaitMs < BLOCKING_MS ? 0 : this.#node.log.bytesAfter(match);
+    // Counting visits every missing entry, and only a slow commit or read needs the result.
+    const lagBytes = waitMs < BLOCKING_MS ? 0 : this.#node.log.bytesAfter(match);
     return { peer, state, match, disk, isDamaged, countsForQuorum, isVersionKnown, silentMs, lagBytes };
   }
 
