@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { encodeFeatures } from './features.ts';
 import { append, ELECTION_TIMEOUT_MS, sent, Single } from './raft.test.helpers.ts';
 
 /** Returns the whole election timeouts that pass until the node asks for votes. */
@@ -51,4 +52,53 @@ test('a candidate retries within an election timeout after a split vote', () => 
   single.step({ kind: 'termStored' });
   single.receive(2, { kind: 'requestVoteResult', term: 2, granted: false, preVote: false });
   assert.equal(timeoutsUntilCampaign(single), 0);
+});
+
+const resignation = (term: number) => ({ kind: 'timeoutNow', term, lastIndex: 0, lastTerm: 0 }) as const;
+
+function grantsPreVote(single: Single): boolean {
+  const request = { term: 9, candidate: 3n, lastIndex: 1, lastTerm: 1, disruptLeader: false, preVote: true };
+  const [response] = sent(single.receive(3, { kind: 'requestVote', ...request }));
+  return response?.message.kind === 'requestVoteResult' && response.message.granted;
+}
+
+test('a leader announces its resignation to the dqlite-node voters that it does not ask to take over', () => {
+  const single = new Single({ voters: 5 });
+  single.lead();
+  single.step({ kind: 'stored', index: 2 });
+  single.acknowledge(2, 2, undefined);
+  for (const from of [3, 4, 5]) single.acknowledge(from, 2, encodeFeatures(from === 3 ? 0 : ELECTION_TIMEOUT_MS));
+  const timeouts = sent(single.step({ kind: 'resign' })).flatMap(({ to, message }) =>
+    message.kind === 'timeoutNow' ? [`${to}: ${message.lastIndex}`] : [],
+  );
+  assert.deepEqual(timeouts, ['5: 2', '3: 0', '4: 0']);
+});
+
+test('a follower whose leader has resigned votes at once, and campaigns within an election timeout', () => {
+  const single = new Single();
+  single.receive(2, append(1, 1, 1));
+  assert.deepEqual(single.receive(2, resignation(1)), []);
+  assert.equal(grantsPreVote(single), true);
+  assert.equal(timeoutsUntilCampaign(single), 0);
+  single.receive(3, { kind: 'requestVoteResult', term: 2, granted: true, preVote: true });
+  assert.equal(single.raft.term, 3, "it skips the successor's term");
+});
+
+test('a follower ignores the resignation of another node, or from another term', () => {
+  const single = new Single({ term: 2 });
+  single.receive(2, append(2, 1, 1));
+  single.receive(3, resignation(2));
+  single.receive(2, resignation(1));
+  assert.equal(grantsPreVote(single), false);
+  assert.equal(timeoutsUntilCampaign(single), 1);
+});
+
+test('a follower that has voted for the successor of a resigned leader gives it a whole election timeout', () => {
+  const single = new Single();
+  single.receive(2, append(1, 1, 1));
+  single.receive(2, resignation(1));
+  const request = { term: 2, candidate: 3n, lastIndex: 1, lastTerm: 1, disruptLeader: true, preVote: false };
+  single.receive(3, { kind: 'requestVote', ...request });
+  single.step({ kind: 'termStored' });
+  assert.equal(timeoutsUntilCampaign(single), 1);
 });

@@ -7,21 +7,21 @@
  * Voters: a node refuses to vote while it has a leader. It also refuses for one election timeout after it last heard from a
  * leader, even if it has seen a higher term since, because that leader's lease may depend on it (design rules, "Leases"). A node
  * that has just started does not know whether a lease depends on it, so it grants no votes, even to itself, for one election
- * timeout. Only an election that the leader itself requested overrides these refusals. A leader that campaigns in a later term no
- * longer counts as a leader.
+ * timeout. Only an election that the leader itself requested overrides these refusals. A leader that has announced its
+ * resignation, or campaigns in a later term, no longer counts as a leader.
  */
 
 import { SeededRandom } from '../../base/lib/random.ts';
 import type { RaftState, RoleTransitions } from './core.ts';
 import { leadershipRank } from './features.ts';
-import type { RequestVote, RequestVoteResult, TimeoutNow } from './messages.ts';
+import { RESIGNATION_INDEX, type RequestVote, type RequestVoteResult, type TimeoutNow } from './messages.ts';
 import { majorityOf } from './quorum.ts';
 import type { RaftPeer, ServerId, Term } from './types.ts';
 
 /** After a node has granted a vote, it ignores `campaign` for this long, so that the other candidate can win. */
 const VOTE_GRACE_MS = 100;
-/** After a refusal, a candidate waits only this fraction of its timeout for the other votes. */
-const SPLIT_VOTE_TIMEOUT_FRACTION = 1 / 3;
+/** A candidate that was refused a vote, or a follower whose leader has resigned, waits only this fraction of its timeout. */
+const SHORT_TIMEOUT_FRACTION = 1 / 3;
 /** A voter whose writes take at least this long grants no pre-vote in the first election timeouts without a leader. */
 const MIN_SLOW_VOTE_MS = 1000;
 const ABSTENTION_TIMEOUTS = 3;
@@ -37,6 +37,7 @@ interface LastLeader {
   readonly leader: RaftPeer;
   readonly term: Term;
   readonly atMs: number;
+  readonly hasResigned: boolean;
 }
 
 export class Election {
@@ -99,7 +100,7 @@ export class Election {
 
   /** Records a message from the leader of the current term, and restarts the election timer. */
   heardFromLeader(leader: RaftPeer): void {
-    this.#lastLeader = { leader, term: this.#core.term, atMs: this.#core.nowMs };
+    this.#lastLeader = { leader, term: this.#core.term, atMs: this.#core.nowMs, hasResigned: false };
     this.hasGivenUp = false;
     this.restartTimer();
   }
@@ -204,7 +205,9 @@ export class Election {
   /** Starts an election in a new term, with a vote for this node. */
   #startElection(disruptLeader: boolean): void {
     const core = this.#core;
-    this.#startTerm(core.configurations.isOnlyVoter ? this.#random.below(MAX_SKIPPED_TERMS) : 0);
+    // The successor of a resigned leader may already have votes in the next term.
+    const isNextTermTaken = this.#lastLeader?.hasResigned === true && this.#lastLeader.term === core.term;
+    this.#startTerm(core.configurations.isOnlyVoter ? this.#random.below(MAX_SKIPPED_TERMS) : Number(isNextTermTaken));
     this.#phase = 'vote';
     this.#votesReceived.clear();
     this.#requestVotes(disruptLeader);
@@ -297,8 +300,9 @@ export class Election {
     const { role, leader, nowMs, settings } = this.#core;
     if (role === 'leader' || nowMs < this.#rejectVotesUntilMs) return true;
     const lastLeader = this.#lastLeader;
+    if (lastLeader === undefined || lastLeader.hasResigned) return false;
     // If the leader itself asks for votes in a later term, it no longer leads.
-    if (lastLeader === undefined || (lastLeader.leader.id === candidate && term > lastLeader.term)) return false;
+    if (lastLeader.leader.id === candidate && term > lastLeader.term) return false;
     return leader !== undefined || nowMs - lastLeader.atMs < settings.electionTimeoutMs;
   }
 
@@ -314,13 +318,13 @@ export class Election {
     if (message.term < asked) return;
     if (message.preVote !== undefined && message.preVote !== isPreVote) return;
     if (message.granted) this.#countVote(from.id);
-    else if (this.#phase === 'vote') this.#retrySooner();
+    // A refusal after a successful pre-vote suggests a split vote, so the election will probably not succeed.
+    else if (this.#phase === 'vote') this.#shortenTimeout();
   }
 
-  /** A refusal after a successful pre-vote suggests a split vote, so the election will probably not succeed. */
-  #retrySooner(): void {
+  #shortenTimeout(): void {
     if (this.#timeoutMs < this.#core.settings.electionTimeoutMs) return;
-    this.#timeoutMs *= SPLIT_VOTE_TIMEOUT_FRACTION;
+    this.#timeoutMs *= SHORT_TIMEOUT_FRACTION;
     this.restartTimer();
   }
 
@@ -329,10 +333,19 @@ export class Election {
     const core = this.#core;
     this.#pendingTimeoutNow = undefined;
     const isFollowing = core.role === 'follower' && core.leader?.id === from.id && message.term === core.term;
+    if (message.lastIndex === RESIGNATION_INDEX) return this.#onResignation(from, message.term, isFollowing);
     if (!isFollowing || this.isInstalling || !core.configurations.isVoter) return;
     if (core.log.lastIndex !== message.lastIndex || core.log.lastTerm !== message.lastTerm) return;
     if (core.isLogDurable) this.#startElection(true);
     else this.#pendingTimeoutNow = { from, message };
+  }
+
+  /** The successor's request for a vote restores the usual timeout. If none arrives, this node campaigns soon. */
+  #onResignation(from: RaftPeer, term: Term, isFollowing: boolean): void {
+    const lastLeader = this.#lastLeader;
+    if (lastLeader?.leader.id !== from.id || lastLeader.term !== term) return;
+    this.#lastLeader = { ...lastLeader, hasResigned: true };
+    if (isFollowing) this.#shortenTimeout();
   }
 
   /** Retries the deferred TimeoutNow, if any. Called after a write or a truncation has become durable. */

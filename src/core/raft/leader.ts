@@ -15,7 +15,7 @@ import { LeadershipConfirmation } from './confirmation.ts';
 import type { RaftState, RoleTransitions } from './core.ts';
 import { leadershipRank } from './features.ts';
 import { changedConfiguration, changeError } from './membership.ts';
-import type { AppendEntriesResult, ReadProbeResult } from './messages.ts';
+import { RESIGNATION_INDEX, type AppendEntriesResult, type ReadProbeResult } from './messages.ts';
 import { PeerProgress } from './progress.ts';
 import { Promotion } from './promotion.ts';
 import { majorityOf, reachedByMajority } from './quorum.ts';
@@ -499,14 +499,21 @@ export class Leader {
 
   /**
    * Steps down. First announces the last commit to the other members, and asks the most up-to-date voter to take over, so that
-   * the cluster need not wait for an election timeout.
+   * the cluster need not wait for an election timeout. Tells the other voters too, because that voter may not reach a majority.
    */
   resign(reason: StepDownReason): void {
     const core = this.#core;
     const successor = this.#chooseSuccessor();
     for (const progress of this.#progress.values()) this.#replicator.heartbeat(progress);
     // Entries that are still in flight arrive before TimeoutNow.
-    if (successor !== undefined && successor.next > core.log.lastIndex) this.#sendTimeoutNow(successor);
+    const asked = successor !== undefined && successor.next > core.log.lastIndex ? successor : undefined;
+    if (asked !== undefined) this.#sendTimeoutNow(asked);
+    for (const { id } of core.configurations.voters) {
+      const progress = this.#progress.get(id);
+      // Only a dqlite-node member reports its election timeout.
+      if (progress === asked || progress?.electionTimeoutMs === undefined) continue;
+      core.send(progress.peer, { kind: 'timeoutNow', term: core.term, lastIndex: RESIGNATION_INDEX, lastTerm: 0 });
+    }
     this.#transitions.stepDown(reason);
   }
 

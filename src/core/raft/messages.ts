@@ -103,3 +103,6 @@ export type RaftMessage =
   | ReadProbeResult
   | InstallSnapshot
   | TimeoutNow;
+
+/** A TimeoutNow with this last index announces that its sender has resigned. It matches no voter's log. */
+export const RESIGNATION_INDEX: LogIndex = 0;

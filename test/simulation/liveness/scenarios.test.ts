@@ -299,6 +299,21 @@ for (const size of [2, 3]) {
   );
 }
 
+scenario(
+  'voters soon elect a leader if the successor of a hung one is partitioned',
+  { size: 5 },
+  async (world, leader, followers) => {
+    const successor = followers.at(-1)!;
+    world.network.partition(
+      [successor.name],
+      followers.slice(0, -1).map(({ name }) => name),
+    );
+    world.inject('hung disk', leader);
+    await world.until(() => successor.replica!.raft.role === 'candidate', 'the request to take over', RESUME_MS);
+    await replaced(world, leader, 2500);
+  },
+);
+
 scenario('a pause of all machines during a write causes no election', { size: 3 }, async (world, leader, followers) => {
   const { raft } = leader.replica!;
   for (const { host } of followers) host.files.delay({ kinds: WRITES, ms: 80 });
