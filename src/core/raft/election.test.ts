@@ -84,6 +84,14 @@ test('a follower whose leader has resigned votes at once, and campaigns within a
   assert.equal(single.raft.term, 3, "it skips the successor's term");
 });
 
+test('a follower with a slow disk keeps its timeout when its leader resigns', () => {
+  const single = new Single();
+  single.step({ kind: 'diskChanged', disk: { state: 'healthy', latencyMs: ELECTION_TIMEOUT_MS / 5 } });
+  single.receive(2, append(1, 1, 1));
+  single.receive(2, resignation(1));
+  assert.equal(timeoutsUntilCampaign(single), 1);
+});
+
 test('a follower ignores the resignation of another node, or from another term', () => {
   const single = new Single({ term: 2 });
   single.receive(2, append(2, 1, 1));

@@ -345,7 +345,10 @@ export class Election {
     const lastLeader = this.#lastLeader;
     if (lastLeader?.leader.id !== from.id || lastLeader.term !== term) return;
     this.#lastLeader = { ...lastLeader, hasResigned: true };
-    if (isFollowing) this.#shortenTimeout();
+    // If this node's disk is slow, the successor's may be too, and it must store its term before it asks for votes.
+    const { disk, settings } = this.#core;
+    const isFast = 2 * (disk.latencyMs ?? 0) < settings.electionTimeoutMs * SHORT_TIMEOUT_FRACTION;
+    if (isFollowing && isFast) this.#shortenTimeout();
   }
 
   /** Retries the deferred TimeoutNow, if any. Called after a write or a truncation has become durable. */

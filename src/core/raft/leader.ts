@@ -499,7 +499,8 @@ export class Leader {
 
   /**
    * Steps down. First announces the last commit to the other members, and asks the most up-to-date voter to take over, so that
-   * the cluster need not wait for an election timeout. Tells the other voters too, because that voter may not reach a majority.
+   * the cluster need not wait for an election timeout. Also announces the resignation to the other voters, because the
+   * successor may not reach a majority.
    */
   resign(reason: StepDownReason): void {
     const core = this.#core;

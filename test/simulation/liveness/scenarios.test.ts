@@ -303,13 +303,16 @@ scenario(
   'voters soon elect a leader if the successor of a hung one is partitioned',
   { size: 5 },
   async (world, leader, followers) => {
-    const successor = followers.at(-1)!;
+    // Among equal voters, the leader chooses the last one in the configuration.
+    const { id } = leader.replica!.raft.configuration.servers.findLast(({ address }) => address !== leader.address)!;
+    const successor = followers.find(({ node }) => node!.id === id)!;
     world.network.partition(
       [successor.name],
-      followers.slice(0, -1).map(({ name }) => name),
+      followers.filter(other => other !== successor).map(({ name }) => name),
     );
     world.inject('hung disk', leader);
     await world.until(() => successor.replica!.raft.role === 'candidate', 'the request to take over', RESUME_MS);
+    assert.equal(world.leader, undefined);
     await replaced(world, leader, 2500);
   },
 );
