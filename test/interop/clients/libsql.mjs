@@ -33,12 +33,18 @@ assert.throws(
   /FOREIGN KEY constraint failed/,
 );
 // The failed COMMIT has closed the stream, so the missing parent must not commit without its child.
-db.exec('BEGIN');
-db.exec('INSERT INTO part VALUES (99)');
-assert.throws(() => db.exec('COMMIT'), /FOREIGN KEY constraint failed/);
-assert.throws(() => db.prepare('INSERT INTO item (id) VALUES (99)').run(), /closed after a failed COMMIT/);
-assert.throws(() => db.exec('COMMIT'), /rolled back/);
-db.exec('ROLLBACK');
+// `prepare` gets a new baton, which `libsql` sends again after the request for `run` has failed.
+for (const [run, commitError] of [
+  [sql => db.exec(sql), /rolled back/],
+  [sql => db.prepare(sql).run(), /BATON_REUSED/],
+]) {
+  db.exec('BEGIN');
+  db.exec('INSERT INTO part VALUES (99)');
+  assert.throws(() => db.exec('COMMIT'), /FOREIGN KEY constraint failed/);
+  assert.throws(() => run('INSERT INTO item (id) VALUES (99)'), /closed after a failed COMMIT/);
+  assert.throws(() => db.exec('COMMIT'), commitError);
+  db.exec('ROLLBACK');
+}
 
 await pause();
 assert.equal(count.get().count, 3);
