@@ -20,8 +20,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a node votes for a candidate that is missing committed entries',
     file: 'election',
-    find: 'return message.lastTerm > lastTerm || (message.lastTerm === lastTerm && message.lastIndex >= lastIndex);',
-    replace: 'return message.lastTerm >= lastTerm;',
+    find: '(message.lastTerm === lastTerm && message.lastIndex < lastIndex)',
+    replace: 'false',
   },
   {
     what: 'a vote is sent before it is durable',

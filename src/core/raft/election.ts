@@ -224,22 +224,23 @@ export class Election {
 
   #requestVotes(disruptLeader: boolean): void {
     const core = this.#core;
-    const preVote = this.#phase === 'preVote';
     for (const { id, address } of core.configurations.voters) {
-      if (id === core.id) continue;
-      core.send(
-        { id, address },
-        {
-          kind: 'requestVote',
-          term: preVote ? core.term + 1 : core.term,
-          candidate: core.id,
-          lastIndex: core.log.lastIndex,
-          lastTerm: core.log.lastTerm,
-          disruptLeader,
-          preVote,
-        },
-      );
+      if (id !== core.id) this.#requestVote({ id, address }, disruptLeader);
     }
+  }
+
+  #requestVote(voter: RaftPeer, disruptLeader: boolean): void {
+    const core = this.#core;
+    const preVote = this.#phase === 'preVote';
+    core.send(voter, {
+      kind: 'requestVote',
+      term: preVote ? core.term + 1 : core.term,
+      candidate: core.id,
+      lastIndex: core.log.lastIndex,
+      lastTerm: core.log.lastTerm,
+      disruptLeader,
+      preVote,
+    });
   }
 
   #countVote(voter: ServerId): void {
@@ -271,6 +272,19 @@ export class Election {
     // lets an outdated candidate learn of it.
     const term = message.preVote ? Math.max(message.term, core.term) : core.term;
     core.send(from, { kind: 'requestVoteResult', term, granted, preVote: message.preVote });
+    // The sender may have refused this node's pre-vote while it still had a leader. If it cannot get this node's vote either,
+    // both would wait for another timeout.
+    if (this.#awaitsPreVoteOf(from) && this.#isBehind(message)) this.#requestVote(from, false);
+  }
+
+  #awaitsPreVoteOf({ id }: RaftPeer): boolean {
+    return this.#core.role === 'candidate' && this.#phase === 'preVote' && !this.#votesReceived.has(id);
+  }
+
+  /** Returns whether the candidate's log is less up to date than this node's. */
+  #isBehind(message: RequestVote): boolean {
+    const { lastTerm, lastIndex } = this.#core.log;
+    return message.lastTerm < lastTerm || (message.lastTerm === lastTerm && message.lastIndex < lastIndex);
   }
 
   /** Returns whether to grant the vote. Adopts the candidate's higher term, except in a pre-vote or while a leader may be alive. */
@@ -284,8 +298,7 @@ export class Election {
     // vote.
     if (this.isInstalling || message.term < core.term) return false;
     if (!message.preVote && core.votedFor !== undefined && core.votedFor !== message.candidate) return false;
-    const { lastTerm, lastIndex } = core.log;
-    return message.lastTerm > lastTerm || (message.lastTerm === lastTerm && message.lastIndex >= lastIndex);
+    return !this.#isBehind(message);
   }
 
   /** A candidate that needs a very slow voter would hold up the voters that can elect a leader without it. */

@@ -317,6 +317,30 @@ scenario(
   },
 );
 
+for (const size of [3, 5]) {
+  test(`${size} voters replace a frozen leader within two election timeouts, although their logs differ`, async () => {
+    for (let seed = 1; seed <= 10; seed++) {
+      // Without leases, a voter forgets a leader that it cannot connect to, before its timeout expires.
+      const world = new LivenessWorld({ seed, size, leases: true });
+      await world.run(async () => {
+        await world.keepsWriting(1000);
+        const leader = world.leader!;
+        const [ahead, ...others] = world.othersThan(leader);
+        // Leaves a bare majority, which only `ahead` can lead.
+        const behind = others.slice(0, (size - 1) / 2);
+        for (const machine of others.slice(behind.length)) machine.end('kill');
+        const lastIndexOf = ({ replica }: Machine): number => replica!.raft.log.lastIndex;
+        for (const { name } of behind) world.network.block(leader.name, name);
+        const isAhead = (): boolean => behind.every(machine => lastIndexOf(machine) < lastIndexOf(ahead!));
+        leader.replica!.step({ kind: 'propose', entries: [{ type: 'barrier', data: new Uint8Array(8) }] });
+        await world.until(() => lastIndexOf(ahead!) === lastIndexOf(leader) && isAhead(), 'the logs differ');
+        world.inject('frozen process', leader);
+        await world.until(() => world.leader === ahead, `seed ${seed}: the voter with the longest log leads`, 6300);
+      });
+    }
+  });
+}
+
 scenario('a pause of all machines during a write causes no election', { size: 3 }, async (world, leader, followers) => {
   const { raft } = leader.replica!;
   for (const { host } of followers) host.files.delay({ kinds: WRITES, ms: 80 });
