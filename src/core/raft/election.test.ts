@@ -54,6 +54,26 @@ test('a candidate retries within an election timeout after a split vote', () => 
   assert.equal(timeoutsUntilCampaign(single), 0);
 });
 
+test('a candidate asks a lagging voter that campaigns for its pre-vote again, but only while it needs one', () => {
+  const single = new Single({ voters: 5 });
+  function requestsAfterCampaign(from: number, log = { lastIndex: 0, lastTerm: 0 }) {
+    const request = { term: 2, candidate: BigInt(from), ...log, disruptLeader: false, preVote: true };
+    const outputs = single.receive(from, { kind: 'requestVote', ...request });
+    return sent(outputs).filter(({ message }) => message.kind === 'requestVote');
+  }
+  const grant = (from: number) =>
+    single.receive(from, { kind: 'requestVoteResult', term: 2, granted: true, preVote: true });
+  assert.deepEqual(requestsAfterCampaign(2), [], 'as a follower');
+  const [firstRequest] = sent(single.tickUntilOutput());
+  assert.deepEqual(requestsAfterCampaign(2), [firstRequest]);
+  assert.deepEqual(requestsAfterCampaign(2, { lastIndex: 1, lastTerm: 1 }), [], 'if the logs are equal');
+  grant(2);
+  assert.deepEqual(requestsAfterCampaign(2), [], 'after the pre-vote was granted');
+  grant(3);
+  single.step({ kind: 'termStored' });
+  assert.deepEqual(requestsAfterCampaign(4), [], 'during the election');
+});
+
 const resignation = (term: number) => ({ kind: 'timeoutNow', term, lastIndex: 0, lastTerm: 0 }) as const;
 
 function grantsPreVote(single: Single): boolean {
