@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SeededRandom } from '../../base/lib/random.ts';
+import { isUtf16 } from '../pages/index.ts';
 import { attempt, numbers, World } from '../sqlite/sqlite.test.helpers.ts';
 import { changedTables, diffRows, MalformedPageError, PageHints, type DiffVersion } from './index.ts';
 import { rowText, Subject, versionOf, withoutPauses } from './row-diff.test.helpers.ts';
@@ -203,7 +204,9 @@ test('diffing malformed pages ends after a bounded number of reads, with a resul
         rowText((change!.after ?? change!.before)!);
       }
     } catch (error) {
-      if (!(error instanceof MalformedPageError)) throw error;
+      // The damage can also hit the header's text encoding.
+      if (isUtf16(page(1)!)) assert.match((error as Error).message, /encoded in UTF-16/);
+      else if (!(error instanceof MalformedPageError)) throw error;
       errors++;
     }
   }
