@@ -87,6 +87,7 @@ export class SpaceBudget implements SnapshotSpace {
       isLeading,
       hasWitness: raft.witness.isBound,
       isWriting: this.#snapshots.pendingWrite !== undefined,
+      isFlushing: engine.flusher.isFlushingAll,
     };
   }
 

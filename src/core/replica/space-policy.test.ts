@@ -48,6 +48,7 @@ const factsOf = (facts: Facts): SpaceFacts =>
     isLeading: true,
     hasWitness: false,
     isWriting: false,
+    isFlushing: false,
     ...facts,
   });
 
@@ -71,6 +72,7 @@ for (const [name, freeMib, facts, expected] of [
   ['counts all pages of an unfinished transaction', 30, { ...SMALL, hasSplitTransaction: true }, 24 - 4 / 512],
   ["counts a follower's unapplied entries", 30, { newLogBytes: 5, unappliedBytes: 5, isLeading: false }, 28],
   ['continues from the previous result during a snapshot', 20, { ...written(10), isWriting: true }, 18],
+  ['continues from the previous result during a flush', 20, { ...written(10), isFlushing: true }, 18],
   ['notices during a snapshot that the disk has filled', 6, { ...written(10), isWriting: true }, 10],
   ['notices during a snapshot that space was freed', 30, { ...written(10), isWriting: true }, 23],
 ] as const) {
@@ -189,6 +191,15 @@ for (const [name, measurement, facts, expected] of [
     space(6),
     { ...freeSlots(20), isWriting: true },
     { movableSlots: 0, waitsForSnapshot: true },
+  ],
+  ['starts no flush that needs the reserve', space(4.5), written(5), { waitsForSnapshot: true }],
+  ['starts a flush that fits without the reserve', space(5), written(5), { waitsForSnapshot: false }],
+  ['does not wait for a snapshot that cannot fit', space(0.5), written(5), { waitsForSnapshot: false }],
+  [
+    "does not keep a follower's long backlog in memory",
+    space(3),
+    { ...written(5), isLeading: false, unappliedBytes: 100 },
+    { waitsForSnapshot: false },
   ],
 ] as const) {
   test(`the page file ${name}`, () => {

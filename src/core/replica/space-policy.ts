@@ -49,6 +49,8 @@ export interface SpaceFacts {
   readonly hasWitness: boolean;
   /** Whether a snapshot or a removal of entries is running. */
   readonly isWriting: boolean;
+  /** Whether a flush is running that started without a snapshot, to free memory. */
+  readonly isFlushing: boolean;
 }
 
 export interface SpaceMeasurement {
@@ -96,8 +98,8 @@ export function measure(
 ): SpaceMeasurement {
   const availableBytes = Math.max(0, freeBytes) + facts.reserveBytes;
   let afterSnapshotBytes = availableBytes - Math.max(0, fileGrowthBytes(facts));
-  if (facts.isWriting) {
-    // A running snapshot has already taken an unknown part of what it needs, so continue from the previous result.
+  if (facts.isWriting || facts.isFlushing) {
+    // A running snapshot or flush has already taken an unknown part of what it needs, so continue from the previous result.
     const projectedBytes = previous.afterSnapshotBytes - COPIES * storedBytes;
     afterSnapshotBytes = Math.max(afterSnapshotBytes, Math.min(availableBytes, projectedBytes));
   }
@@ -242,8 +244,15 @@ export function pageFileSettings(space: SpaceMeasurement, facts: SpaceFacts): Pa
     excessSlots: savesSpace ? excessSlots(space, facts) : 0,
     // Another flush beside a snapshot would write the same pages a second time, which the budget does not cover.
     movableSlots: facts.isWriting ? 0 : Math.floor(spareSlotBytesOf(space, facts) / PAGE_SIZE / 2),
-    waitsForSnapshot: facts.isWriting,
+    waitsForSnapshot: facts.isWriting || (savesSpace && doesFlushNeedReserve(space, facts)),
   };
+}
+
+/** Only a snapshot releases the reserve. Another flush would fail, and occupy the snapshot's room until the next sweep. */
+function doesFlushNeedReserve({ afterSnapshotBytes }: SpaceMeasurement, facts: SpaceFacts): boolean {
+  // A flush writes only applied pages, so a follower's backlog does not count.
+  const afterFlushBytes = afterSnapshotBytes + (facts.isLeading ? 0 : facts.unappliedBytes);
+  return afterFlushBytes < facts.reserveBytes + SNAPSHOT_OVERHEAD_BYTES;
 }
 
 /** Returns the free slots to give back to the file system. A write needs as much space in the log, which cannot use them. */

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { sleep } from '../../../src/base/host/index.ts';
 import { MIB } from '../../../src/base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { fullTest, repetitions } from '../../support/gate.ts';
@@ -55,6 +56,28 @@ for (const hasArchive of [false, true]) {
     });
   });
 }
+
+test('a flush that would need the reserve leaves its pages to the snapshot', t => {
+  const world = new DiskWorld({ seed: 1, size: 1, engine: { flushBytes: 4 * MIB } });
+  return world.runOn([60], async () => {
+    const leader = world.leader!;
+    const failures: string[] = [];
+    world.onLog = (_name, _fields, message) => void (message.includes('page file failed') && failures.push(message));
+    await world.require('INSERT', () => world.insert(6 * ROWS_PER_MIB));
+    await world.sleep(2000);
+    // The flusher starts at 5 MiB of changed pages, which the DELETE exceeds.
+    await world.require('UPDATE', () => world.update({ first: 1, last: 4.5 * ROWS_PER_MIB }));
+    leaveFree(leader, 5.25);
+    // The next periodic measurement starts the snapshot, so make it late.
+    const { files } = leader.host;
+    const freeBytes = files.freeBytes.bind(files);
+    t.mock.method(files, 'freeBytes', () => sleep(leader.host.clock, 2000).then(freeBytes));
+    assert.equal(await world.delete({ first: 5 * ROWS_PER_MIB, last: 5.75 * ROWS_PER_MIB }, 2), true);
+    await world.until(() => leader.replica!.log.snapshot !== undefined, 'a snapshot', 5000);
+    assert.deepEqual(failures, []);
+    await world.checkRows();
+  });
+});
 
 test('deletes succeed in a pair after growth has left one voter without room for a snapshot', () => {
   const world = new DiskWorld({ seed: 1, size: 2 });

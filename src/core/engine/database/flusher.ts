@@ -39,7 +39,7 @@ export class Flusher {
   readonly #engine: FlusherEngine;
   /** Makes the page file durable. */
   sync: () => Promise<void> = () => Promise.resolve();
-  /** Set while a snapshot is being written to a nearly full disk. The flusher then does not start on its own. */
+  /** Set while a nearly full disk has room only for a snapshot's flush. The flusher then does not start on its own. */
   waitsForSnapshot = false;
   /** Flushes run one at a time. */
   #queue: Promise<unknown> = Promise.resolve();
@@ -70,6 +70,11 @@ export class Flusher {
       MEMORY_SLACK_FACTOR * options.flushBytes,
       Math.max(2 * largeBufferBytes(options), options.cacheBytes),
     );
+  }
+
+  /** Whether a flush that `flushIfNeeded` started is running. */
+  get isFlushingAll(): boolean {
+    return this.#isFlushingAll;
   }
 
   /** Starts a flush if changed pages use too much memory. Must be called after each commit, with its number of pages. */
