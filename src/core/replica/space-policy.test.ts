@@ -70,9 +70,9 @@ for (const [name, freeMib, facts, expected] of [
   ['does not trust the log after a fork', 30, { ...written(10), imageBytes: 25, areAllPagesLogged: false }, 8],
   ['bounds the changed pages by the databases', 30, SMALL, 30 - 4 / 512],
   ['counts all pages of an unfinished transaction', 30, { ...SMALL, hasSplitTransaction: true }, 24 - 4 / 512],
+  ['counts both versions of a page during a flush', 30, { ...SMALL, isFlushing: true }, 24 - 4 / 512],
   ["counts a follower's unapplied entries", 30, { newLogBytes: 5, unappliedBytes: 5, isLeading: false }, 28],
   ['continues from the previous result during a snapshot', 20, { ...written(10), isWriting: true }, 18],
-  ['continues from the previous result during a flush', 20, { ...written(10), isFlushing: true }, 18],
   ['notices during a snapshot that the disk has filled', 6, { ...written(10), isWriting: true }, 10],
   ['notices during a snapshot that space was freed', 30, { ...written(10), isWriting: true }, 23],
 ] as const) {

@@ -98,8 +98,8 @@ export function measure(
 ): SpaceMeasurement {
   const availableBytes = Math.max(0, freeBytes) + facts.reserveBytes;
   let afterSnapshotBytes = availableBytes - Math.max(0, fileGrowthBytes(facts));
-  if (facts.isWriting || facts.isFlushing) {
-    // A running snapshot or flush has already taken an unknown part of what it needs, so continue from the previous result.
+  if (facts.isWriting) {
+    // A running snapshot has already taken an unknown part of what it needs, so continue from the previous result.
     const projectedBytes = previous.afterSnapshotBytes - COPIES * storedBytes;
     afterSnapshotBytes = Math.max(afterSnapshotBytes, Math.min(availableBytes, projectedBytes));
   }
@@ -117,7 +117,9 @@ function doesSnapshotFit({ afterSnapshotBytes }: SpaceMeasurement): boolean {
 
 /** Returns how much the page file would grow in a flush. If negative, that much of it would still be free. */
 function fileGrowthBytes(facts: SpaceFacts): number {
-  const imageBytes = Math.min(facts.imageBytes, facts.hasSplitTransaction ? Infinity : facts.databaseBytes);
+  // If a page changes during a flush, that flush writes the old version, and the next snapshot the new one.
+  const mayExceedDatabases = facts.hasSplitTransaction || facts.isFlushing;
+  const imageBytes = Math.min(facts.imageBytes, mayExceedDatabases ? Infinity : facts.databaseBytes);
   // A follower has not applied its newest entries yet.
   const residentBytes = imageBytes + (facts.isLeading ? 0 : facts.unappliedBytes);
   // Memory also holds old versions and open transactions, so the log can be a tighter bound.

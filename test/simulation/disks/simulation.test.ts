@@ -79,6 +79,27 @@ test('a flush that would need the reserve leaves its pages to the snapshot', t =
   });
 });
 
+test('updates during a slow flush leave room for a snapshot', () => {
+  const world = new DiskWorld({ seed: 1, size: 1, engine: { flushBytes: 12 * MIB } });
+  return world.runOn([300], async () => {
+    const leader = world.leader!;
+    const insertMib = (): Promise<void> => world.require('INSERT', () => world.insert(ROWS_PER_MIB));
+    for (let mib = 0; mib < 14; mib++) await insertMib();
+    leader.host.files.delay({ kinds: ['sync'], file: /pages/, ms: 1000 });
+    for (let mib = 0; mib < 2; mib++) await insertMib();
+    leaveFree(leader, 19);
+    await world.sleep(600);
+    assert.equal(leader.replica!.engine.flusher.isFlushingAll, true);
+    for (let first = 1; first <= world.lastId; first += ROWS_PER_MIB) {
+      if (!(await world.update({ first, last: first + ROWS_PER_MIB - 1 }))) break;
+    }
+    for (let first = 1; first <= world.lastId; first += ROWS_PER_MIB / 2) {
+      await world.require('DELETE', () => world.delete({ first, last: first + ROWS_PER_MIB / 2 }, 2));
+    }
+    await world.checkRows();
+  });
+});
+
 test('deletes succeed in a pair after growth has left one voter without room for a snapshot', () => {
   const world = new DiskWorld({ seed: 1, size: 2 });
   return world.runOn([34, 46], async () => {
