@@ -109,8 +109,8 @@ const MUTANTS: Record<string, Mutant> = {
   },
   'a voter elects a candidate that is missing entries': {
     file: 'core/raft/election',
-    find: 'message.lastIndex >= lastIndex',
-    replace: 'true',
+    find: 'message.lastIndex < lastIndex',
+    replace: 'false',
     scenario: 'fast failover',
     property: /^leader completeness/,
   },
