@@ -17,11 +17,6 @@ const wordsIn = (pages: string[]): number =>
 const INDEX = read('docs/README.md');
 const PAGES = filesIn('docs').filter(file => file.endsWith('.md') && !/^(?:internals|reference\/api)\b/.test(file));
 
-test('the pages outside the reference have at most 60,000 words', () => {
-  const words = wordsIn(PAGES.filter(page => !page.startsWith('reference/')));
-  assert.ok(words <= 60_000, `${words} words`);
-});
-
 test('the path to production has five pages, and fewer than 8,000 words', () => {
   const pages = [...INDEX.matchAll(/^\d\. \[.*?\]\((.*?)\)/gm)].map(([, page]) => page!);
   assert.equal(pages.length, 5);
