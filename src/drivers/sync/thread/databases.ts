@@ -264,8 +264,8 @@ export class OpenDatabases {
       acquireTimeoutMs,
       lockTimeoutMs: timeoutMs,
       integers: 'bigint',
+      // A pool of one connection is not multiplexed, so it could not probe a socket that a firewall has forgotten.
       maxConnections: 2,
-      multiplex: false,
       doubleQuotedStrings: isAsync,
     });
   }

@@ -50,7 +50,10 @@ test('BEGIN is retried when its connection breaks, and reports no effect if it t
     if (losses-- > 0) throw lost;
     return { rowsAffected: 0, lastInsertId: 0n };
   };
-  const client = { reserve: async () => ({ exec, session: leader, release: async () => {} }) } as unknown as Client;
+  const client = {
+    reserve: async () => ({ exec, session: leader, release: async () => {} }),
+    cluster: { leader: async () => ({}) },
+  } as unknown as Client;
   const session = new DriverSession(client, nodejsHost(), 1000, false);
   await session.run('BEGIN', []);
   assert.equal(session.inTransaction, true);

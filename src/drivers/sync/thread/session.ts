@@ -495,9 +495,9 @@ export class DriverSession {
         if (!isRetryable(error, statements)) throw error;
         const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.minLeaderWaitMs);
         if (nowMs - startMs >= limitMs) {
-          // A read has no receipt that restarts its timeout, so it gets one attempt on the new leader.
-          const isLostRead = !isWrite && (error as DqliteError).code === 'CONNECTION';
-          if (!isLostRead || hasRetriedLate || !(await link.hasLeader()))
+          // A read, a BEGIN or an unsent write has no receipt that restarts its timeout, so it gets one attempt on a new connection.
+          const isLost = (error as DqliteError).code === 'CONNECTION';
+          if (!isLost || hasRetriedLate || !(await link.hasLeader()))
             throw asUncommittedIfBegin(error as DqliteError, statements);
           hasRetriedLate = true;
         } else if (!isReported && nowMs - startMs >= REPORT_WAIT_AFTER_MS) {
