@@ -111,6 +111,18 @@ test('a client that starts before its secret and its cluster works as soon as th
   assert.deepEqual(await db.sql`SELECT count(*) AS n FROM t`, [{ n: 0 }]);
 });
 
+test('feeds, live queries, subscriptions and locks work as soon as the secret file exists', async t => {
+  const directory = temporaryDirectory(t);
+  const secretFile = path.join(directory, 'cluster.secret');
+  const address = `127.0.0.1:${await freePort()}`;
+  await using _node = await Node.start({ address, directory: path.join(directory, 'data'), secret: SECRET });
+  await using db = createClient({ servers: [address], database: 'app.db', secretFile });
+  const calls = ['changes', 'live', 'listen', 'lock', 'once'].map(name => async () => CALLS[name]!(db));
+  for (const call of calls) await assert.rejects(call, { code: 'CONFIGURATION' });
+  writeFileSync(secretFile, SECRET, { mode: 0o600 });
+  for (const call of calls) await call();
+});
+
 test('the adapters accept a client that has not connected, and has once found no leader', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   await using db = createClient({ servers: [address], database: 'app.db', acquireTimeoutMs: 2000 });

@@ -2,14 +2,20 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
 import http from 'node:http';
 import type { AddressInfo } from 'node:net';
+import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { Server } from 'socket.io';
 import { io, type Socket } from 'socket.io-client';
-import { DqliteError, type Client } from '../../src/client/index.ts';
+import { createSecret } from '../../src/base/host/index.ts';
+import { createClient, DqliteError, type Client } from '../../src/client/index.ts';
 import { createAdapter } from '../../src/drivers/socket.io/index.ts';
+import { Node } from '../../src/node/index.ts';
 import { ServedCluster, TestCluster } from '../support/cluster/cluster.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
 interface Instance {
@@ -20,7 +26,12 @@ interface Instance {
   readonly errors: Error[];
 }
 
-async function startInstances(t: TestContext, clients: readonly Client[]): Promise<Instance[]> {
+/** `beforeMeeting` runs when all instances have started, and must enable them to reach each other. */
+async function startInstances(
+  t: TestContext,
+  clients: readonly Client[],
+  beforeMeeting?: (instances: readonly Instance[]) => Promise<void>,
+): Promise<Instance[]> {
   const instances: Instance[] = [];
   for (const db of clients) {
     const errors: Error[] = [];
@@ -38,6 +49,7 @@ async function startInstances(t: TestContext, clients: readonly Client[]): Promi
     await until(() => socket.connected, 'the socket connects');
     instances.push({ server, socket, news, errors });
   }
+  await beforeMeeting?.(instances);
   for (const { server } of instances) {
     await until(async () => (await server.sockets.adapter.serverCount()) === clients.length, 'all instances meet');
   }
@@ -115,4 +127,41 @@ test('the Socket.IO adapter supports rooms, binary data, acknowledgements and re
 
   await c.server.close();
   await until(async () => (await b.server.sockets.adapter.serverCount()) === 2, 'a closed instance is forgotten');
+});
+
+test('an instance whose secret file appears late reports that once, and then sends and receives', async t => {
+  const directory = temporaryDirectory(t);
+  const [secret, secretFile] = [createSecret(), path.join(directory, 'cluster.secret')];
+  const address = `127.0.0.1:${await freePort()}`;
+  await using node = await Node.start({ address, directory: path.join(directory, 'data'), secret });
+  await using lazy = createClient({ servers: [address], database: 'app', secretFile });
+  const listen = t.mock.method(lazy, 'listen');
+  const [early, late] = (await startInstances(t, [await node.connect('app'), lazy], async instances => {
+    instances[1]!.server.emit('news', 'queued');
+    await until(() => listen.mock.callCount() >= 3, 'the adapter tries again');
+    writeFileSync(secretFile, secret, { mode: 0o600 });
+  })) as [Instance, Instance];
+  await until(() => early.news.length > 0, 'the queued broadcast');
+  early.server.emit('news', 'reply');
+  await until(() => [early, late].every(({ news }) => news.includes('reply')), 'the reply');
+  assert.deepEqual(late.news, ['queued', 'reply']);
+  assert.deepEqual(
+    late.errors.map(error => (error as DqliteError).code),
+    ['CONFIGURATION'],
+  );
+  await Promise.all([early.server.close(), late.server.close()]);
+});
+
+test('an instance starts to receive once the cluster stops rejecting its subscription', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const [allowed, denied] = (await Promise.all([0, 1].map(() => cluster.client('app')))) as [Client, Client];
+  const changes = t.mock.method(denied, 'changes', () => {
+    throw new DqliteError('SQLITE', 'this client may not read the database', { sqliteCode: 3 });
+  });
+  const [sender, receiver] = (await startInstances(t, [allowed, denied], async instances => {
+    await until(() => changes.mock.callCount() >= 2, 'the adapter tries again');
+    changes.mock.restore();
+    await until(() => instances[0]!.server.emit('news', 'ping') && instances[1]!.news.length > 0, 'a broadcast');
+  })) as [Instance, Instance];
+  assert.deepEqual([sender.errors.length, receiver.errors.length], [0, 1]);
 });

@@ -6,6 +6,7 @@
 import { randomUUID } from 'node:crypto';
 import { isArrayBuffer } from 'node:util/types';
 import { realClock, sleep } from '../../base/host/index.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { isTransient } from '../../client/coordination/index.ts';
 import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
 
@@ -16,6 +17,8 @@ const MAX_QUEUED_LENGTH = 16 * 1024 * 1024;
 /** How many senders' sequence numbers are kept. Each restart of an instance creates a new sender. */
 const MAX_SENDERS = 10_000;
 const RETRY_MS = 100;
+/** The delays after errors that last until an operator acts. */
+const REJECTION_BACKOFF = { firstMs: RETRY_MS, maxMs: 1000 };
 /** How long closing waits for queued packets. */
 const CLOSE_TIMEOUT_MS = 5000;
 
@@ -44,6 +47,10 @@ const isRetryable = (error: unknown): boolean =>
   error instanceof DqliteError &&
   error.clusterChanged !== true &&
   (isTransient(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT');
+
+/** Whether the client can work again after this error, for example once it has its secret file or a permission. */
+const isRecoverable = (error: unknown): error is DqliteError =>
+  error instanceof DqliteError && error.clusterChanged !== true && error.code !== 'CLOSED';
 
 export class PacketBus {
   readonly #db: Client;
@@ -154,9 +161,11 @@ export class PacketBus {
   }
 
   async #listen(first: Subscription<Batch>, signal: AbortSignal, onListening: () => void): Promise<void> {
+    let rejections = 0;
     for (let subscription = first; ;) {
       try {
         await subscription.ready;
+        rejections = 0;
         onListening();
         for await (const { missed, message } of subscription) {
           if (missed) this.#onError(new Error('this instance fell behind and may have missed Socket.IO packets'));
@@ -164,8 +173,13 @@ export class PacketBus {
         }
         return;
       } catch (error) {
-        if (!isRetryable(error)) throw error;
-        await sleep(realClock, RETRY_MS, true);
+        if (signal.aborted || !isRecoverable(error)) throw error;
+        if (!isRetryable(error)) {
+          if (rejections++ === 0) this.#onError(error);
+          // Without credentials, packets wait as they do for a leader. A client that may not listen may still be able to send.
+          if (error.code !== 'CONFIGURATION') onListening();
+        }
+        await sleep(realClock, backoffDelayMs(REJECTION_BACKOFF, rejections), true);
         signal.throwIfAborted();
         subscription = this.#db.listen(this.#channel, { after: subscription.position, signal });
       }

@@ -13,7 +13,7 @@ import { PacketBus, type Packet } from './bus.ts';
 export interface AdapterOptions extends ClusterAdapterOptions {
   /** The channel of the notifications. Default `socket.io`. Applications that share a database need different ones. */
   readonly channel?: string | undefined;
-  /** Called when a packet could not be sent or may have been missed. The default emits a process warning. */
+  /** Called when a packet could not be sent or may have been missed, or when listening fails. The default emits a process warning. */
   readonly onError?: ((error: Error) => void) | undefined;
 }
 
