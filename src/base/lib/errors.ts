@@ -57,6 +57,15 @@ export interface DqliteErrorOptions {
   readonly sql?: string | undefined;
 }
 
+/** SQLite's message for a pattern above `MAX_PATTERN_LENGTH` in `core/sqlite`. */
+export const LONG_PATTERN_MESSAGE = 'LIKE or GLOB pattern too complex';
+export const LONG_PATTERN_HINT =
+  'patterns are limited to 1,000 bytes, also if they come from a column. Use instr() or substr() to compare longer text';
+
+/** Appends the hint to the error of a long pattern, for interfaces whose errors have only a message. */
+export const withPatternHint = (message: string): string =>
+  message === LONG_PATTERN_MESSAGE ? `${message}: ${LONG_PATTERN_HINT}` : message;
+
 export const STEP_TIMEOUT_HINT: string =
   'run the statement on a connection without temporary objects, attached databases or unusual pragmas, ' +
   'or start the nodes with a larger --max-step-ms';

@@ -1,6 +1,12 @@
 /** Converts a FAILURE (wire spec section 4.6) into an error that reports whether anything was written. */
 
-import { DqliteError, isError, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
+import {
+  DqliteError,
+  isError,
+  LONG_PATTERN_HINT,
+  LONG_PATTERN_MESSAGE,
+  STEP_TIMEOUT_HINT,
+} from '../../base/lib/errors.ts';
 import type { DqliteErrorOptions, ErrorCode } from '../../base/lib/errors.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import {
@@ -161,6 +167,7 @@ function hintFor(failure: WireFailure, code: ErrorCode, sent: SentStatement | un
   if (failure.code === SQLITE_PERM) return missingPermissionHint(failure);
   if (failure.code === SQLITE_READONLY_FROZEN) return FROZEN_HINT;
   if (hasReason(failure, 'stepTimeout')) return STEP_TIMEOUT_HINT;
+  if (failure.message === LONG_PATTERN_MESSAGE) return LONG_PATTERN_HINT;
   if (failure.code === SQLITE_BUSY && hasReason(failure, 'writeQueue')) return WRITE_QUEUE_HINT;
   if (failure.code === SQLITE_AUTH && sent !== undefined) return notAuthorizedHint(sent.sql);
   return (

@@ -34,6 +34,13 @@ const MAX_TRIGGER_STACK_BYTES = 1000 * MAX_TRIGGER_DEPTH;
 /** A bit mask of the actions that read or change rows. SQLite also reports a multi-row VALUES as a SELECT. */
 const DATA_ACTIONS = (1 << ACTION_INSERT) | (1 << ACTION_SELECT) | (1 << ACTION_UPDATE) | (1 << ACTION_DELETE);
 
+/** The names are pointers into SQLite's schema. */
+interface CompiledUpdate {
+  readonly table: Pointer;
+  readonly trigger: Pointer;
+  readonly columns: Set<Pointer>;
+}
+
 export class StatementAnalysis {
   readonly #sqlite: Sqlite;
   readonly #virtualTables: VirtualTables;
@@ -44,7 +51,11 @@ export class StatementAnalysis {
   #writesDatabase = false;
   /** The number of table changes in the statement, including those made by triggers and foreign key actions. */
   #changeCount = 0;
-  /** The name of the table that the statement changes. */
+  /** The latest change, if it is an update that may set further columns. */
+  #update: CompiledUpdate | undefined = undefined;
+  /** The name of the table that the statement changes first. */
+  #targetTable: Pointer = 0;
+  /** The name of the table that the statement or a foreign key action has changed last. */
   #changedTable: Pointer = 0;
   /** One bit for each action (ACTION_*) that the statement has outside of triggers and views. */
   #actions = 0;
@@ -90,7 +101,8 @@ export class StatementAnalysis {
     this.#writesDatabase = false;
     this.#actions = 0;
     this.#changeCount = 0;
-    this.#changedTable = 0;
+    this.#update = undefined;
+    this.#targetTable = this.#changedTable = 0;
     this.insertedTables = [];
     this.updatedTables = [];
     this.searchedTables = [];
@@ -115,7 +127,7 @@ export class StatementAnalysis {
     if (trigger === 0 && action < 32) this.#actions |= 1 << action;
     if (action === ACTION_CREATE_TABLE) this.#createdTable ??= this.#sqlite.heap.string(first);
     this.autoVacuumMode ??= autoVacuumSetting(this.#sqlite.heap, action, first, second);
-    if (isRowChange(action)) {
+    if (this.#beginsChange(action, first, second, trigger)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
       if (trigger === 0) this.#recordChangedTable(first);
       const table = this.#sqlite.heap.string(first)!;
@@ -153,6 +165,27 @@ export class StatementAnalysis {
     if (name === undefined || name.startsWith('sqlite_') || this.#virtualTables.isShadow(name)) return;
     if (this.#changedTable !== 0) this.#sqlFlags |= STMT_FOREIGN_KEY_ACTION;
     this.#changedTable = table;
+  }
+
+  /**
+   * Returns whether the action begins a table change. SQLite reports an update once for each column, and does not report
+   * where it ends. So an update continues until another change begins, or until one of its columns is set again.
+   */
+  #beginsChange(action: number, table: Pointer, column: Pointer, trigger: Pointer): boolean {
+    const update = this.#update;
+    const isSameTable = update?.table === table && update.trigger === trigger;
+    if (!isRowChange(action)) {
+      // A foreign key action reads its table only in its WHERE clause, which follows its columns.
+      if (isSameTable && trigger === 0 && table !== this.#targetTable) this.#update = undefined;
+      return false;
+    }
+    if (action === ACTION_UPDATE && isSameTable && !update.columns.has(column)) {
+      update.columns.add(column);
+      return false;
+    }
+    this.#targetTable ||= table;
+    this.#update = action === ACTION_UPDATE ? { table, trigger, columns: new Set([column]) } : undefined;
+    return true;
   }
 
   /** Counts a table change, and checks the limits on the number and nesting depth of triggers and foreign key actions. */

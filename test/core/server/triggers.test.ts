@@ -48,3 +48,24 @@ test('chains of triggers and cascades have a depth limit', async t => {
   await client.exec('DROP TRIGGER g30');
   await client.exec('INSERT INTO t0 VALUES (1)');
 });
+
+test('an update counts as one change, however many columns it sets', async t => {
+  const server = await TestNode.start({ engine: { sqlite: { ...defaultEngineOptions.sqlite, maxTriggers: 50 } } });
+  t.after(() => server.close());
+  const client = await server.connect('app');
+  const columns = Array.from({ length: 60 }, (_, i) => `c${i}`);
+  const increments = columns.map(name => `${name} = ${name} + 1`).join();
+  await client.exec(`CREATE TABLE wide (id INTEGER PRIMARY KEY, ${columns.join()})`);
+  await client.exec(`UPDATE wide SET ${increments}`);
+  await client.exec(`INSERT INTO wide (id) VALUES (1) ON CONFLICT DO UPDATE SET ${increments}`);
+  for (const count of [49, 50]) {
+    await client.exec(`CREATE TABLE t${count} (a);
+      CREATE TRIGGER g${count} AFTER INSERT ON t${count} BEGIN ${`UPDATE wide SET ${increments};`.repeat(count)} END`);
+  }
+  await client.exec('INSERT INTO t49 VALUES (1)');
+  await fails(client.exec('INSERT INTO t50 VALUES (1)'), 18, REFUSAL);
+  // Each of these columns has a foreign key action of its own.
+  await client.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY);
+    CREATE TABLE child (${columns.map(name => `${name} REFERENCES parent ON DELETE SET NULL`).join()})`);
+  await fails(client.exec('DELETE FROM parent'), 18, REFUSAL);
+});

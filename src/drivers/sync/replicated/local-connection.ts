@@ -9,6 +9,7 @@ import { compile, LocalStatementCache } from '../../../core/engine/local.ts';
 import { LocalSqlite } from '../../../core/in-process/index.ts';
 import type { HeldVersion, InProcessReplica, PackedPages } from '../../../core/in-process/index.ts';
 import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
+import { withPatternHint } from '../../../base/lib/errors.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import { SqlError } from '../../../core/sqlite/index.ts';
@@ -32,7 +33,14 @@ export const INVALIDATED: unique symbol = Symbol('invalidated');
 
 const GIB = 2 ** 30;
 /** These limits are generous because the leader enforces its own limits at commit. */
-const LIMITS = { heapBytes: GIB, maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConnection: 4 * GIB };
+const LIMITS = {
+  heapBytes: GIB,
+  maxTransactionBytes: GIB,
+  tempBytes: 4 * GIB,
+  tempBytesPerConnection: 4 * GIB,
+  // This limit protects a node's main thread. Here, a slow compilation delays only the application.
+  maxTriggers: Infinity,
+};
 
 let sqlite: LocalSqlite | undefined;
 
@@ -319,7 +327,7 @@ export class LocalConnection {
     } catch (error) {
       const thrown = this.#userException as UserException | undefined;
       if (thrown !== undefined) throw thrown.error;
-      if (error instanceof SqlError) throw sqliteFailure(error.code, error.message);
+      if (error instanceof SqlError) throw sqliteFailure(error.code, withPatternHint(error.message));
       throw error;
     } finally {
       this.#userException = undefined;
