@@ -114,6 +114,7 @@ export class ReplicatedConnection implements SyncConnection {
 
   #readSchema(allowsStale: boolean): SchemaDefinition[] {
     const { rows } = this.#readLocalSchema(allowsStale) ?? this.#handle.call('rows', SCHEMA_QUERY, [], Infinity);
+    for (const [sql] of rows) this.#handle.checkTimeZone(sql as string);
     return rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: Number(isTemporary) === 1 }));
   }
 
@@ -131,6 +132,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   compile(sql: string): ReplicatedStatement {
+    this.#handle.checkTimeZone(sql);
     try {
       return new ReplicatedStatement(rewriteWritableSchema(sql), this.#schema);
     } catch (error) {
@@ -490,6 +492,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   exec(sql: string, log?: (sql: string) => void): void {
+    this.#handle.checkTimeZone(sql);
     const single = splitScript(sql);
     const parts = log === undefined ? joinBatchable(single) : single;
     const lastEnd = lastTransactionEndOf(parts);

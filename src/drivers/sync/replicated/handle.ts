@@ -64,6 +64,11 @@ export class DatabaseHandle {
     for (const database of behind.keys()) if (database !== this.#database) behind.set(database, true);
   }
 
+  /** Warns in the background if `sql` depends on the time zone, and the leader has a different one. */
+  checkTimeZone(sql: string): void {
+    this.#thread.timeZone.checkSql(this.#database, sql);
+  }
+
   /** Runs a local statement under the write lock, and signals the activity to the node's thread. */
   runAsActive<T>(statement: () => T): T {
     return runAsActive(this.#thread.threadStatus, this.#id, statement);

@@ -89,6 +89,8 @@ export interface ThreadMethods {
   open(request: OpenRequest): Promise<CallReply>;
   /** The values are separate arguments, because `Rpc` does not transfer a nested `MessagePort`. */
   call(id: number, method: DriverMethod, ...values: readonly unknown[]): Promise<CallReply>;
+  /** Runs a query on a separate connection to the leader, so that it affects no handle. The reply's value is its rows. */
+  query(database: string, sql: string, values: readonly number[]): Promise<CallReply>;
   /** Gives the application's thread direct read access to a database. */
   share(database: string, port: MessagePort): void;
   /** Signals that the application has finished starting up and returned to its event loop. */

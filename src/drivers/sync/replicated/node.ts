@@ -24,6 +24,7 @@ import { printNotice } from '../print.ts';
 import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
 import { withEnvironmentDefaults, directoryOf, type ThreadNodeOptions } from './options.ts';
 import { SiblingProcesses } from './siblings.ts';
+import { TimeZoneCheck } from './time-zone.ts';
 
 const POLL_MS = 1000;
 /** The node's thread is considered dead after this long without a heartbeat (`HEARTBEAT_SLOT`). */
@@ -50,6 +51,7 @@ export class NodeThreadProxy {
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only under `register` or `run`: such applications expect to see every commit. */
   readonly siblings: SiblingProcesses | undefined;
+  readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) => this.request(rpc => rpc.call('query', ...query)));
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {

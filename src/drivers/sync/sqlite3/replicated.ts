@@ -22,6 +22,8 @@ import { closedError, type AsyncConnection, type AsyncCursor } from './connectio
 
 /** The result codes for a transaction that a failover aborted, and for a cluster without a leader. */
 const FAILOVER_CODES: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY];
+/** The calls whose first argument is SQL. */
+const SQL_METHODS: ReadonlySet<DriverMethod> = new Set(['run', 'rows', 'iterate', 'script']);
 
 export type ConnectionSettings = Pick<OpenRequest, 'timeoutMs' | 'isReadOnly'>;
 
@@ -72,6 +74,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
       await handle.callAsync('close');
       throw error;
     }
+    void thread.timeZone.checkSchema(database);
     connectionFinalizer.register(this, handle, this);
     return (this.#handle = handle);
   }
@@ -88,6 +91,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
       await handle.callAsync('run', this.#unsentForeignKeys, []);
       this.#unsentForeignKeys = undefined;
     }
+    if (SQL_METHODS.has(method)) handle.checkTimeZone(values[0] as string);
     return handle.callAsync(method, ...values);
   }
 

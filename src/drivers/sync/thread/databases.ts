@@ -6,6 +6,7 @@
 import { sleep } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { Client } from '../../../client/index.ts';
+import { STORED_ROW_OPTIONS } from '../../../client/internal.ts';
 import type { Node } from '../../../node/index.ts';
 import type {
   CallReply,
@@ -256,6 +257,16 @@ export class OpenDatabases {
     const id = this.#ids.next();
     this.#databases.set(id, { id, session, database, isAsync, pinnedVersion: undefined });
     return id;
+  }
+
+  /** Runs a query on a separate connection to the leader. */
+  async query(database: string, sql: string, values: readonly number[]): Promise<readonly unknown[]> {
+    const client = await this.#newClient({ database, isAsync: false }, MIN_LEADER_WAIT_MS);
+    try {
+      return await client.query(sql, values, { ...STORED_ROW_OPTIONS, timeoutMs: MIN_LEADER_WAIT_MS });
+    } finally {
+      await client.close();
+    }
   }
 
   #newClient({ database, isAsync }: Pick<OpenDatabase, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {

@@ -47,6 +47,7 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
     },
     open: request => thread.databases.respond(() => thread.databases.open(request)),
     call: (id, method, ...values) => thread.databases.call(id, method, ...(values as DriverArguments<DriverMethod>)),
+    query: (...query) => thread.databases.respond(() => thread.databases.query(...query)),
     share: (database, end) => thread.databases.share(database, end),
     started: () => thread.databases.markStarted(),
     end: () => thread.databases.respond(() => thread.end()),
