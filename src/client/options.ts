@@ -44,6 +44,9 @@ const DEFAULTS: Omit<
   numberedParameters: false,
 };
 
+/** Only the host gets these, because an application may print the settings with its client (design rules, "Credentials"). */
+const HOST_OPTIONS: readonly string[] = ['secret', 'secretFile', 'tls', 'dial'] satisfies (keyof ConnectOptions)[];
+
 const MAX_TIMER_MS = 2 ** 31 - 1;
 const MAX_CONNECTIONS = 10_000;
 
@@ -84,10 +87,7 @@ export function resolveSettings(options: ConnectOptions, isDirect = false): Clie
   const names = [
     'servers',
     'database',
-    'secret',
-    'secretFile',
-    'tls',
-    'dial',
+    ...HOST_OPTIONS,
     'lockTimeoutMs',
     ...Object.keys(DEFAULTS),
     'epoch',
@@ -114,7 +114,9 @@ export function resolveSettings(options: ConnectOptions, isDirect = false): Clie
     throwUsageError('the "dial" option must be a function that connects to an address');
   const addresses = checkServers(servers, isDirect && dial === undefined);
   if (!isDatabaseName(database)) throwUsageError('the "database" option must be a database name, such as "app.db"');
-  const explicit = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
+  const explicit = Object.fromEntries(
+    Object.entries(options).filter(([name, value]) => value !== undefined && !HOST_OPTIONS.includes(name)),
+  );
   const settings = {
     ...DEFAULTS,
     ...explicit,

@@ -8,6 +8,7 @@ import { absolutePath, LOG_LEVELS, parseAddress, validateServerAddresses } from 
 import type { Dial, Host, HttpsServer, Logger, LogLevel, Protection } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
+import { redactUrl } from '../base/lib/redact.ts';
 import { witnessLocationError } from '../base/lib/witness-location.ts';
 
 /** Engine limits. Omitted limits keep their defaults (docs/reference/limits.md). */
@@ -190,10 +191,15 @@ function rangeCheck(from: number, to: number): OptionCheck {
   };
 }
 
+const withArticle = (type: string): string => `${type === 'object' ? 'an' : 'a'} ${type}`;
+
 function typeCheck(type: 'object' | 'function' | 'boolean' | 'string'): OptionCheck {
   return (name, value) => {
-    if (typeof value !== type || value === null)
-      throwUsageError(`${name} must be ${type === 'object' ? 'an' : 'a'} ${type}, not ${String(value)}`);
+    if (typeof value === type && value !== null) return;
+    // A string or a Buffer of the wrong type may be a credential.
+    const mayBeCredential = type !== 'boolean' && value !== null && ['string', 'object'].includes(typeof value);
+    const given = mayBeCredential ? withArticle(typeof value) : String(value);
+    throwUsageError(`${name} must be ${withArticle(type)}, not ${given}`);
   };
 }
 
@@ -409,7 +415,7 @@ export function checkHttp(value: unknown): void {
   if ((texts.cert === undefined) !== (texts.key === undefined))
     throwUsageError('http.cert and http.key must be set together');
   if (texts.url !== undefined && !/^https?:\/\/[^/]+\/$/.test(texts.url)) {
-    throwUsageError(`http.url must be a URL such as "https://db1.example.com:8081/", not ${texts.url}`);
+    throwUsageError(`http.url must be a URL such as "https://db1.example.com:8081/", not ${redactUrl(texts.url)}`);
   }
   if (texts.clientCa !== undefined && texts.cert === undefined)
     throwUsageError('http.clientCa requires http.cert and http.key');

@@ -2,6 +2,7 @@
 
 import { openArchiveLocation } from '../recovery/archive/index.ts';
 import { absolutePath, parseS3Url, type Host, type ObjectStore, type S3Options } from '../base/host/index.ts';
+import { redactUrl } from '../base/lib/redact.ts';
 import { describeWitness, detachWitness, retireWitness, witnessLocationOf } from '../core/replica/index.ts';
 import type { IdFile } from '../core/replica/id-file.ts';
 import { archiveOf, witnessOf, type NodeOptions } from './options.ts';
@@ -13,7 +14,15 @@ export const isBucket = (location: string): boolean => location.startsWith('s3:/
 /** Returns the location in the `witness` option, with a directory path made absolute. */
 export function configuredWitness(options: StoreOptions): string | undefined {
   const to = witnessOf(options)?.to;
-  return to === undefined || isBucket(to) ? to : absolutePath(to);
+  if (to === undefined) return undefined;
+  if (!isBucket(to)) return absolutePath(to);
+  try {
+    parseS3Url(to);
+    return to;
+  } catch {
+    // The status reports the URL, whose unsupported parameter may be a credential. Opening it fails with or without the values.
+    return redactUrl(to);
+  }
 }
 
 /** Opens the witness store at `location`. Rejects with DqliteError CONFIGURATION. */

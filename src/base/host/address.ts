@@ -2,6 +2,7 @@
 
 import { canonicalHost, DEFAULT_PORT, HOST_AND_PORT } from '../lib/address-text.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { redactUrl } from '../lib/redact.ts';
 
 export type ParsedAddress =
   | { readonly kind: 'tcp'; readonly host: string; readonly port: number }
@@ -13,7 +14,7 @@ export function parseAddress(address: string): ParsedAddress {
   const match = HOST_AND_PORT.exec(address);
   const port = match?.[3] === undefined ? DEFAULT_PORT : Number(match[3]);
   if (match === null || port > 65535) {
-    throw new DqliteError('CONFIGURATION', `invalid address "${address}"`, {
+    throw new DqliteError('CONFIGURATION', `invalid address "${redactUrl(address)}"`, {
       hint: 'use host:port, [ipv6]:port or @name',
     });
   }
@@ -35,7 +36,7 @@ export function hasNumericHost(address: string): boolean {
 export function parseServerAddress(address: string): ParsedAddress {
   const parsed = parseAddress(address);
   if (parsed.kind === 'abstract' || !(hasNumericHost(address) || /\s/.test(address))) return parsed;
-  throw new DqliteError('CONFIGURATION', `invalid server address "${address}"`, {
+  throw new DqliteError('CONFIGURATION', `invalid server address "${redactUrl(address)}"`, {
     hint: 'use host:port, such as 127.0.0.1:9001',
   });
 }

@@ -15,8 +15,17 @@ export function queueFileCheck<Result>(call: () => Promise<Result>): Promise<Res
   return result;
 }
 
-export const unreadableFileError = (file: string, cause: unknown): DqliteError =>
-  new DqliteError('CONFIGURATION', `${file} cannot be read: ${systemErrorText(cause)}`, { cause });
+/** A cluster secret or a PEM block. */
+const CREDENTIAL = /dqlite-secret-[\w-]{43}|-----BEGIN /;
+
+export function unreadableFileError(file: string, cause: unknown): DqliteError {
+  if (!CREDENTIAL.test(file))
+    return new DqliteError('CONFIGURATION', `${file} cannot be read: ${systemErrorText(cause)}`, { cause });
+  // Omit the cause, which quotes the path.
+  return new DqliteError('CONFIGURATION', 'a secret, key or certificate was given in place of the path of its file', {
+    hint: 'pass the path. The contents of a secret file belong in the "secret" option or DQLITE_SECRET',
+  });
+}
 
 /** Rejects with DqliteError CONFIGURATION if a file or directory is missing or unreadable. */
 export async function checkReadable(file: string): Promise<void> {

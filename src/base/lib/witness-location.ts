@@ -1,5 +1,7 @@
 /** Validates the location of a witness, which every member opens on its own machine. */
 
+import { redactUrl } from './redact.ts';
+
 const MAX_LOCATION_LENGTH = 1000;
 
 /** Returns an error message if the witness location is invalid, or else undefined. */
@@ -12,5 +14,5 @@ export function witnessLocationError(location: string): string | undefined {
     return 'the witness location contains credentials: give them to each node instead (docs/operations/backup.md)';
   }
   if (/^(?:s3:\/\/[^/]|\/|[a-zA-Z]:[\\/]|\\\\)/.test(location)) return undefined;
-  return `invalid witness location "${location}": expected s3://bucket/path, or the absolute path of a shared directory`;
+  return `invalid witness location "${redactUrl(location)}": expected s3://bucket/path, or the absolute path of a shared directory`;
 }

@@ -2,6 +2,7 @@
 
 import { s3LocationOf, type Host, type ObjectStore, type S3Options } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { redactUrl } from '../../base/lib/redact.ts';
 
 export interface PlaceOptions extends S3Options {
   /** A directory, or `s3://bucket/path`. */
@@ -25,7 +26,7 @@ export async function openArchiveLocation(host: Host, { to, ...options }: PlaceO
   // A single letter is a Windows drive.
   if (!/^[a-z0-9]{2,}:/i.test(to)) return host.objectsAt(to);
   if (!/^s3:\/\/[^/]/.test(to)) {
-    throw new DqliteError('CONFIGURATION', `invalid archive location "${to}"`, {
+    throw new DqliteError('CONFIGURATION', `invalid archive location "${redactUrl(to)}"`, {
       hint: 'use a directory or s3://bucket/path. Other S3-compatible servers also need an endpoint',
     });
   }

@@ -2,6 +2,7 @@
 
 import { isIP } from 'node:net';
 import { DqliteError } from '../../lib/errors.ts';
+import { redactUrl } from '../../lib/redact.ts';
 import type { S3Location } from '../types.ts';
 
 type EndpointSettings = Pick<S3Location, 'endpoint' | 'region' | 'addressing'>;
@@ -31,10 +32,11 @@ export function parseS3Url(url: string): S3Url {
     );
   }
   const [, bucket, path = '', query] = /^s3:\/\/([^/?]+)(?:\/(.*?))?(?:\?([\w-]+=.*))?$/s.exec(url) ?? [];
-  if (bucket === undefined) throw configurationError(`${url} does not specify a bucket`, 'use s3://bucket/path');
+  if (bucket === undefined)
+    throw configurationError(`${redactUrl(url)} does not specify a bucket`, 'use s3://bucket/path');
   if (/:\d+$/.test(bucket) || isAmazonHost(bucket)) {
     throw configurationError(
-      `${url} has a host name in place of the bucket name`,
+      `${redactUrl(url)} has a host name in place of the bucket name`,
       'use s3://bucket/path, and pass the host as the endpoint',
     );
   }
@@ -70,7 +72,10 @@ export function endpointUrl(endpoint: string, service: string): URL {
     throw configurationError(`the ${service} endpoint contains credentials`, 'remove the credentials from the URL');
   if (url !== undefined && /^https?:$/.test(url.protocol) && url.search === '') return url;
   const example = amazonEndpoint(service.toLowerCase(), 'eu-central-1');
-  throw configurationError(`invalid ${service} endpoint "${endpoint}"`, `include the protocol, as in ${example}`);
+  throw configurationError(
+    `invalid ${service} endpoint "${redactUrl(endpoint)}"`,
+    `include the protocol, as in ${example}`,
+  );
 }
 
 export const amazonEndpoint = (service: string, region: string): string =>
