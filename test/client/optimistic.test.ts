@@ -1,7 +1,9 @@
 /** `connect({ optimistic: true })`: rowids from a sequence, retries by default, and pipelining. */
 
 import assert from 'node:assert/strict';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { after, test, type TestContext } from 'node:test';
+import { sql as drizzleSql } from 'drizzle-orm';
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core';
 import { CamelCasePlugin, Kysely, sql as kyselySql, type Generated } from 'kysely';
 import { connect, connectMany, type Client, type ExecResult, type Transaction } from '../../src/client/index.ts';
@@ -11,6 +13,7 @@ import { run } from '../support/child.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { freePort } from '../support/ports.ts';
 import { MAIN } from '../support/paths.ts';
+import { until } from '../support/wait.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 
 const TABLE = 'CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, v UNIQUE)';
@@ -574,6 +577,47 @@ test('Drizzle needs only the option', async t => {
     await orm.transaction(inner => inner.insert(table).values({ v: 'b' }).returning());
   });
   assert.equal(await rowsOf(db), '1:a 2:b');
+});
+
+test("Drizzle's batch takes the lock if it writes, so its ids are above all others", async t => {
+  const { db, name } = await open(t);
+  const table = sqliteTable('t', { id: integer().primaryKey(), v: text() });
+  const orm = drizzle(db);
+  await using holder = await db.reserve();
+  await holder.exec('BEGIN IMMEDIATE');
+  const written = orm.batch([orm.run(drizzleSql`SELECT 1`), orm.insert(table).values({ v: 'batch' }).returning()]);
+  // An optimistic batch would already have its id, and wait only to commit.
+  await node.queued(name, 1);
+  await holder.query(INSERT, ['holder']);
+  await holder.exec('COMMIT');
+  await written;
+  assert.equal(await rowsOf(db, 'SELECT v FROM t ORDER BY id'), 'holder batch');
+});
+
+test("Drizzle's batch keeps its retries if it writes, and needs no lock if it only reads", async t => {
+  const { plain, name } = await open(t);
+  const db = await connect({
+    servers: [address],
+    database: name,
+    optimistic: true,
+    busyTimeoutMs: 0,
+    lockTimeoutMs: 1,
+  });
+  t.after(() => db.close());
+  const table = sqliteTable('t', { id: integer().primaryKey(), v: text() });
+  const orm = drizzle(db);
+  await using holder = await plain.reserve();
+  await holder.exec('BEGIN IMMEDIATE');
+  assert.deepEqual(await orm.batch([orm.select().from(table)]), [[]]);
+  let retries = 0;
+  const count = (): number => retries++;
+  subscribe('dqlite-node:client:retry', count);
+  t.after(() => unsubscribe('dqlite-node:client:retry', count));
+  const written = orm.batch([orm.insert(table).values({ v: 'batch' })]);
+  await Promise.race([written, until(() => retries > 1, 'two retries')]);
+  await holder.release();
+  await written;
+  assert.equal(await rowsOf(db), '1:batch');
 });
 
 test("Kysely's inserts into a table with a text key do not conflict, and report their rowids", async t => {

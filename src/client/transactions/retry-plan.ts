@@ -8,6 +8,11 @@ type Mode = NonNullable<TransactionOptions['mode']>;
 const MODES: readonly Mode[] = ['immediate', 'lazy', 'concurrent', 'deferred'];
 const OPTIMISTIC_RETRIES = 10;
 
+export interface RetryPlanOptions extends TransactionOptions {
+  /** Without a `mode`, every attempt takes the write lock. Unlike a `mode`, this keeps the client's default retries. */
+  readonly needsLock?: boolean | undefined;
+}
+
 export class RetryPlan {
   /** The mode of the current attempt. */
   mode: Mode;
@@ -16,9 +21,11 @@ export class RetryPlan {
   readonly #maxRetries: number;
 
   /** With `isOptimistic`, a transaction without a `mode` has retries by default. Throws DqliteError USAGE. */
-  constructor(options: TransactionOptions, isOptimistic: boolean) {
+  constructor(options: RetryPlanOptions, isOptimistic: boolean) {
     const { retries = isOptimistic && options.mode === undefined ? OPTIMISTIC_RETRIES : 0 } = options;
-    const { mode = retries > 0 ? 'concurrent' : 'immediate' } = options;
+    // A lazy BEGIN is part of the attempt, so the retries also cover a wait for the lock that times out.
+    const retriedMode = options.needsLock === true ? 'lazy' : 'concurrent';
+    const { mode = retries > 0 ? retriedMode : 'immediate' } = options;
     if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
     this.mode = mode;
     this.#maxRetries = retries;

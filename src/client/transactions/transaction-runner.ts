@@ -9,12 +9,11 @@ import type { CallTrace } from '../tracing/trace.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { isBusy, isHandoverAbort, canRetryOnAnotherServer, unwrapOrmError } from '../transport/failure.ts';
 import { BEGIN, BEGIN_IMMEDIATE } from '../transport/session.ts';
-import type { TransactionOptions } from '../types.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import { Transaction, type TransactionServices } from './transaction.ts';
-import { RetryPlan } from './retry-plan.ts';
+import { RetryPlan, type RetryPlanOptions } from './retry-plan.ts';
 
-export interface AttemptOptions extends TransactionOptions {
+export interface AttemptOptions extends RetryPlanOptions {
   /** If set, only one attempt runs. If that advances the plan, the caller must call again. */
   readonly callerRetries?: RetryPlan | undefined;
 }

@@ -3,6 +3,7 @@
 import { TextDecoder } from 'node:util';
 import type { Logger, Query } from 'drizzle-orm';
 import {
+  runBatch,
   runInTransaction,
   fetchResult,
   withCopiedParameters,
@@ -216,7 +217,7 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
     for (const query of prepared) unstartedQueries.delete(query);
     const batch = (built: readonly BatchQuery[]): Promise<unknown[]> => {
       const queries = built.map(withCopiedParameters);
-      return this.#executor.transaction(async transaction => {
+      return runBatch(this.#executor, queries, async transaction => {
         const results: unknown[] = [];
         for (const [i, query] of queries.entries())
           results.push(await runQuery(transaction, query, formatOf(prepared[i]!)));

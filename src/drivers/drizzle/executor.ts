@@ -3,7 +3,7 @@
 import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
 import type { Client, Parameter, Query, QueryResult, Transaction, TransactionOptions } from '../../client/index.ts';
 import { isError } from '../../base/lib/errors.ts';
-import { copyParameter } from '../../client/internal.ts';
+import { copyParameter, ParsedSqlCache, type AttemptOptions } from '../../client/internal.ts';
 import type { ResultFormat } from './result-format.ts';
 
 export interface DbClient {
@@ -37,6 +37,18 @@ export async function fetchResult(
   const result = await createQuery(executor, sql, parameters, format).result();
   format.adapt(result.rows);
   return result;
+}
+
+const batchSqlCache = new ParsedSqlCache();
+
+/** Runs the transaction of a batch. Like the client's `batch`, one that writes takes the lock even on an optimistic client. */
+export async function runBatch<T>(
+  executor: DbClient,
+  queries: readonly { readonly sql: string }[],
+  work: (transaction: Transaction) => Promise<T>,
+): Promise<T> {
+  const options: AttemptOptions = { needsLock: queries.some(({ sql }) => batchSqlCache.of(sql).mayTakeLock) };
+  return executor.transaction(work, options);
 }
 
 /** Runs `work` in a transaction, or in a savepoint if `executor` is already a transaction. */

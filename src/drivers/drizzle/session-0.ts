@@ -7,6 +7,7 @@ import type { PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
 import type { ExecResult } from '../../client/index.ts';
 import type { Drizzle0Dialect } from './dialect-0.ts';
 import {
+  runBatch,
   runInTransaction,
   fetchResult,
   withCopiedParameters,
@@ -80,7 +81,7 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
   batch(queries: readonly BatchItem<'sqlite'>[]): Promise<unknown[]> {
     const prepared = queries.map(query => (query as unknown as { _prepare(): PreparedQuery })._prepare());
     const built = prepared.map(statement => withCopiedParameters(statement.getQuery()));
-    return this.#executor.transaction(async transaction => {
+    return runBatch(this.#executor, built, async transaction => {
       const results: unknown[] = [];
       for (const [i, statement] of prepared.entries()) {
         const query = built[i]!;
