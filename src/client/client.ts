@@ -15,7 +15,13 @@ import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
 import { readMigrationDirectory, type MigrationDirectory } from './migrations/directory.ts';
 import { type MigrateOptions, migrate, migrationStatus, type MigrationStatusOptions } from './migrations/migrate.ts';
 import type { MigrationStatus } from './migrations/plan.ts';
-import { checkCallOptions, resolveSettings, type ClientSettings } from './options.ts';
+import {
+  CALL_OPTIONS,
+  checkCallOptions,
+  resolveSettings,
+  warnOfIgnoredOptions,
+  type ClientSettings,
+} from './options.ts';
 import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
 import type { PooledSession } from './pool/pooled-session.ts';
@@ -115,7 +121,8 @@ export class Client extends Executor implements AsyncDisposable {
 
   private constructor(settings: ClientSettings, host: ClientHost, { closed, embedded, shared, owner }: ClientLinks) {
     const sqlCache = shared?.sqlCache ?? new ParsedSqlCache();
-    super(sqlCache, settings);
+    const reads = embedded === undefined ? 'leader' : 'local';
+    super(sqlCache, { ...settings, reads, maxStalenessMs: embedded?.maxStalenessMs ?? Infinity });
     const { servers, connectTimeoutMs } = settings;
     // An internal client uses its owner's finder, so that it rejects a replaced cluster too.
     const finder =
@@ -152,7 +159,7 @@ export class Client extends Executor implements AsyncDisposable {
       host,
       retries,
       sqlCache,
-      defaults: settings,
+      defaults: this.defaults,
       isOptimistic: settings.optimistic,
       onStatementEnd: this.#dispatcher.onStatementEnd,
       tracer: this.#pool.tracer,
@@ -223,6 +230,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     const notes = await replica.sql`SELECT * FROM note`.with({ after: token });
    */
   token(options: CallOptions = {}): Promise<string> {
+    warnOfIgnoredOptions('token()', options, this.defaults);
     return this.#pool.run(() => this.#dispatcher.askLeader(requestReadToken, options));
   }
 
@@ -265,6 +273,7 @@ export class Client extends Executor implements AsyncDisposable {
   listen<T = unknown>(channel: string, options: ListenOptions = {}): Subscription<T> {
     this.#checkOpen();
     checkCallOptions(options);
+    warnOfIgnoredOptions('listen()', options, this.defaults, []);
     return new Subscription<T>(channel, options, () => {
       if (this.#messageFeed === undefined || this.#messageFeed.endReason !== undefined)
         this.#messageFeed = this.#openMessageFeed();
@@ -295,11 +304,13 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** @internal */
   override collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
+    warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
     return this.#pool.tracer.query(bound, traced => this.#pool.run(() => this.#dispatcher.collect(traced, options)));
   }
 
   /** @internal */
   protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
+    warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
     return this.#pool.tracer.stream(bound, traced =>
       this.#pool.run(() => this.#dispatcher.openStream(traced, options)),
     );
@@ -311,6 +322,7 @@ export class Client extends Executor implements AsyncDisposable {
     statements: readonly (string | BatchStatement | Fragment)[],
     options: CallOptions = {},
   ): Promise<ExecResult> {
+    warnOfIgnoredOptions('batch()', options, this.defaults, CALL_OPTIONS);
     return this.#pool.run(() => this.#batch(statements, options));
   }
 
@@ -360,6 +372,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** An overload for generic wrappers, where `T` is a type parameter. */
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
+    warnOfIgnoredOptions('transaction()', options, this.defaults);
     return this.#pool.tracer.transaction(trace =>
       this.#pool.run(() => runTransaction(this.#transactionContext, work, options, trace)),
     );
@@ -383,6 +396,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     await using connection = await db.reserve();
    */
   reserve(options: CallOptions = {}): Promise<Reserved> {
+    warnOfIgnoredOptions('reserve()', options, this.defaults);
     return this.#pool.run(() => this.#reserve(options));
   }
 
@@ -432,6 +446,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** An overload for generic wrappers, where `T` is a type parameter. The result must survive a JSON round trip. */
   once<T>(key: string, work: (transaction: Transaction) => Promise<T>, options?: OnceOptions): Promise<T>;
   once(key: string, work: (transaction: Transaction) => Promise<unknown>, options?: OnceOptions): Promise<unknown> {
+    warnOfIgnoredOptions('once()', options, this.defaults);
     return once<Transaction>(this, this.#host, key, transaction => transaction.runFunction(work), options);
   }
 
@@ -444,6 +459,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   async lock<T>(name: string, work: (signal: AbortSignal) => Promise<T>, options?: LockOptions): Promise<T> {
     this.#checkOpen();
+    warnOfIgnoredOptions('lock()', options, this.defaults, []);
     this.#locks ??= new LockManager(this.#host, { reads: this.#addLockClient(), writes: this.#addLockClient() });
     return this.#locks.run(name, work, options);
   }
@@ -468,6 +484,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** @internal */
   migrateFrom(directory: MigrationDirectory, options?: MigrateOptions): Promise<string[]> {
+    warnOfIgnoredOptions('migrate()', options, this.defaults);
     const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true, optimistic: false };
     const openLenientClient = (): Client => new Client(settings, this.#host, { shared: this.#shared, owner: this });
     return migrate({ db: this, openLenientClient }, this.#host, directory, options);
@@ -475,6 +492,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** Returns the state of each file in a migrations directory, without changing anything. */
   migrationStatus(folder: string, options?: MigrationStatusOptions): Promise<MigrationStatus[]> {
+    warnOfIgnoredOptions('migrationStatus()', options, this.defaults);
     return migrationStatus(this, folder, options);
   }
 

@@ -133,7 +133,7 @@ export function resolveSettings(options: ConnectOptions, isDirect = false): Clie
 export const isDatabaseName = (name: unknown): boolean =>
   typeof name === 'string' && name !== '' && !name.includes('\0');
 
-const CALL_OPTIONS: readonly string[] = [
+export const CALL_OPTIONS: readonly string[] = [
   'signal',
   'timeoutMs',
   'rows',
@@ -155,6 +155,45 @@ export function checkCallOptions(options: QueryOptions): void {
   const { after } = options;
   if (typeof (after ?? '') !== 'string')
     throwUsageError('the "after" option must be a read token (a string)', 'get a token with await db.token()');
+}
+
+/** The options of a client that a call may be given too, including those of `node.connect`. */
+export type ClientOptionValues = ClientSettings & { readonly reads: string; readonly maxStalenessMs: number };
+
+const CLIENT_OPTIONS: ReadonlySet<string> = new Set([
+  ...Object.keys(DEFAULTS),
+  ...(['database', 'lockTimeoutMs', 'epoch', 'reads', 'maxStalenessMs'] satisfies (keyof ClientOptionValues)[]),
+]);
+
+const CONTROL_OPTIONS: readonly string[] = ['timeoutMs'];
+
+const ALTERNATIVES: Readonly<Record<string, string>> = {
+  optimistic: "To choose for one transaction, pass mode: 'immediate' or retries",
+  timeoutMs: 'Pass a signal instead',
+};
+
+const warned = new Set<string>();
+
+/**
+ * Warns once in a process about each client option that a call ignores, unless the client has the same value. `used` lists the
+ * options that the call overrides.
+ */
+export function warnOfIgnoredOptions(
+  call: string,
+  options: object | undefined,
+  client: ClientOptionValues,
+  used: readonly string[] = CONTROL_OPTIONS,
+): void {
+  for (const name in options) {
+    if (!CLIENT_OPTIONS.has(name) || used.includes(name)) continue;
+    const value: unknown = options[name as keyof object];
+    if (value === undefined || value === client[name as keyof ClientOptionValues]) continue;
+    const problem = `${call} ignores the option "${name}"`;
+    if (warned.has(problem)) continue;
+    warned.add(problem);
+    const advice = ALTERNATIVES[name] ?? 'Set it when you create the client, or use a second client';
+    process.emitWarning(`${problem}, whose value differs from the client's. ${advice}`, 'DqliteOptionWarning');
+  }
 }
 
 /**

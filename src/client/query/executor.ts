@@ -4,7 +4,7 @@ import { notify } from '../coordination/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { withHelpers, Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
-import { checkCallOptions, type ClientSettings } from '../options.ts';
+import { checkCallOptions, type ClientOptionValues } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import { Query, rejectedQuery } from './query.ts';
@@ -34,15 +34,10 @@ export interface QueryTag extends SqlHelpers {
   <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]): Query<R>;
 }
 
-export type QueryDefaults = Pick<
-  ClientSettings,
-  'integers' | 'dates' | 'dateParameters' | 'numberedParameters' | 'blobs' | 'timeoutMs'
->;
-
 export abstract class Executor {
   readonly #sqlCache: ParsedSqlCache;
   /** @internal */
-  protected readonly defaults: QueryDefaults;
+  protected readonly defaults: ClientOptionValues;
 
   /**
    * Creates a query from a template. Each `${value}` is sent as a bound parameter. The query runs when it is awaited or
@@ -68,7 +63,7 @@ export abstract class Executor {
   );
 
   /** @internal */
-  constructor(sqlCache: ParsedSqlCache, defaults: QueryDefaults) {
+  constructor(sqlCache: ParsedSqlCache, defaults: ClientOptionValues) {
     this.#sqlCache = sqlCache;
     this.defaults = defaults;
   }

@@ -8,8 +8,9 @@ import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../base/sql/statements.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
+import { CALL_OPTIONS, warnOfIgnoredOptions, type ClientOptionValues } from '../options.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
-import { Executor, type QueryDefaults } from '../query/executor.ts';
+import { Executor } from '../query/executor.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import type { CallTracer } from '../tracing/traces.ts';
@@ -44,7 +45,7 @@ export type StatementObserver = (
 /** The parts of a client that all its transactions share. */
 export interface TransactionServices {
   readonly sqlCache: ParsedSqlCache;
-  readonly defaults: QueryDefaults;
+  readonly defaults: ClientOptionValues;
   readonly host: ClientHost;
   readonly onStatementEnd: StatementObserver;
   readonly tracer: CallTracer;
@@ -125,6 +126,7 @@ export class Transaction extends Executor {
 
   /** @internal */
   override collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
+    warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
     return this.#trackStatement(() => this.#services.tracer.query(bound, traced => this.#collect(traced, options)));
   }
 
@@ -231,6 +233,7 @@ export class Transaction extends Executor {
 
   /** @internal */
   protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
+    warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
     return this.#services.tracer.stream(bound, traced => this.#openStream(traced, options));
   }
 
@@ -337,7 +340,8 @@ export class Transaction extends Executor {
     options?: TransactionOptions,
   ): Promise<WithRows<T>>;
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
-  async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
+  async transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T> {
+    warnOfIgnoredOptions('transaction()', options, this.defaults);
     while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
     const inner = new Transaction(this.#services, this.#sessionSource, this.#cancellation, this);
     const nested = this.#runInSavepoint(inner, work);
