@@ -79,12 +79,15 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
   ];
   // Block the first migration if an unrelated history suggests that it ran already, unless dqlite-node has records.
   const isUnexplained = history.records.size === 0 && related.length === 0 && unrelated.length > 0;
+  const hasPending = steps.some(({ state }) => state === 'pending');
   const first = migrations.find(({ isExternal }) => !isExternal)!;
   return {
     steps: [
       ...(isUnexplained ? [unexplainedHistoryStep(unrelated[0]!, steps[0]!)] : steps.slice(0, 1)),
       ...steps.slice(1),
-      ...(steps.some(({ state }) => state === 'pending') ? withoutFile : withMergedAsNewer(withoutFile, history)),
+      ...(hasPending ? withoutFile : withMergedAsNewer(withoutFile, history)).map(step =>
+        withRevertWarning(step, steps, history),
+      ),
       ...related.flatMap(({ failed, table }) =>
         failed.map((name): MigrationStep => ({
           name,
@@ -164,6 +167,28 @@ function withMergedAsNewer(withoutFile: readonly MigrationStep[], { appliedAt }:
       'has no file in this directory. No file was applied after it, so it belongs to a later version, or its file was deleted';
     return { name: step.name, state: 'newer', reason };
   });
+}
+
+/**
+ * A previous version of the application has no migrations that follow a newer one. If the directory has one, the record's file
+ * was probably deleted, and counts as newer only because of how its name sorts. A hotfix looks the same, so this is no error.
+ */
+function withRevertWarning(
+  record: MigrationStep,
+  steps: readonly MigrationStep[],
+  { appliedAt }: AppliedHistory,
+): MigrationStep {
+  if (record.state !== 'newer' || record.reason !== undefined) return record;
+  const later = steps.find(
+    ({ name, state, migration }) =>
+      !isRepeatable(migration!) && (state === 'pending' || (appliedAt.get(name) ?? '') > appliedAt.get(record.name)!),
+  );
+  if (later === undefined) return record;
+  const evidence = later.state === 'pending' ? 'is pending' : 'was applied after it';
+  const reason =
+    `has no file in this directory, although ${later.name} ${evidence}. If its commit was reverted, restore the file: ` +
+    'otherwise migrate rejects the directory as soon as a file sorts after it';
+  return { ...record, reason };
 }
 
 function stepFromToolHistory(migration: Migration, histories: readonly (ToolHistory & ToolMatches)[]): MigrationStep {

@@ -191,3 +191,39 @@ for (const [when, offset] of [
     assert.deepEqual(await logOf(db), [1, 3, 2]);
   });
 }
+
+test('warns about an applied migration without a file that sorts last, if the directory has continued without it', async () => {
+  const db = await database();
+  const release = (...tags: string[]): string =>
+    directory({
+      ...journal(Object.fromEntries(tags.map(tag => [tag, tag === '0001_able' ? 5 : parseInt(tag) + 1]))),
+      ...Object.fromEntries(tags.map(tag => [`${tag}.sql`, `CREATE TABLE "${tag}" (v);`])),
+    });
+  const migrate = async (folder: string): Promise<[applied: string[], warnings: string]> => {
+    const warnings: string[] = [];
+    return [await db.migrate(folder, { warning: message => warnings.push(message) }), warnings.join('\n')];
+  };
+  await db.migrate(release('0000_init', '0001_mid'));
+  assert.deepEqual(await migrate(release('0000_init')), [[], '']);
+  const reverted = release('0000_init', '0001_able');
+  for (const [applied, evidence] of [
+    [['0001_able'], 'is pending'],
+    [[], 'was applied after it'],
+  ] as const) {
+    const [names, warnings] = await migrate(reverted);
+    assert.deepEqual(names, applied);
+    assert.match(
+      warnings,
+      new RegExp(`^the applied migration 0001_mid has no file.* 0001_able ${evidence}.*restore.*$`),
+    );
+  }
+  assert.deepEqual(await migrate(release('0000_init', '0001_mid', '0001_able')), [[], '']);
+});
+
+test("does not warn about a newer migration if only Flyway's repeatable migration runs again", async () => {
+  const db = await database();
+  await db.migrate(directory({ 'V1__a.sql': ONE, 'V2__b.sql': TWO, 'R__c.sql': log(8) }));
+  const previous = directory({ 'V1__a.sql': ONE, 'R__c.sql': log(9) });
+  for (const applied of [['R__c.sql'], []])
+    assert.deepEqual(await db.migrate(previous, { warning: assert.fail }), applied);
+});
