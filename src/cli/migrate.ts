@@ -59,15 +59,14 @@ export async function run(args: string[]): Promise<number> {
   if (/[*?]/.test(database)) await checkNotPattern(database, access());
   await using db = await connect({ ...access(), database, create: values['no-create'] !== true });
   if (status) return await printStatus(db, directory, { ignoreHistory });
-  const names = await withBuildProgress(building =>
+  const names = await withBuildProgress(progress =>
     db.migrate(directory, {
       baseline: to ?? baseline,
       dryRun,
       ignoreHistory,
       strict: strictOf(values),
       online: values.online,
-      building,
-      applying: name => printAboveProgress(printText, name),
+      ...progress,
       warning: message => printAboveProgress(printNotice, `dqlite-node: warning: ${message}`),
     }),
   );
@@ -81,8 +80,10 @@ export async function run(args: string[]): Promise<number> {
   return 0;
 }
 
-/** Shows the progress of online index builds: as a bar on a terminal, and otherwise as occasional lines. */
-async function withBuildProgress<T>(work: (building: MigrateOptions['building']) => Promise<T>): Promise<T> {
+/** Prints each migration's name, and the progress of online index builds: as a bar on a terminal, and otherwise as occasional lines. */
+async function withBuildProgress<T>(
+  work: (progress: Pick<MigrateOptions, 'applying' | 'building'>) => Promise<T>,
+): Promise<T> {
   let nextLineMs = 0;
   let last: { readonly name: string; readonly runsForMs: number } | undefined;
   const notice = (text: string): void => printAboveProgress(printNotice, text);
@@ -90,20 +91,31 @@ async function withBuildProgress<T>(work: (building: MigrateOptions['building'])
     notice('Interrupted. A running index build is canceled. "migrate --status" shows what was applied.');
     process.exit(INTERRUPTED_EXIT_CODE);
   };
+  const reportApplied = (): void => {
+    if (last !== undefined) notice(`${last.name}: applied`);
+    last = undefined;
+  };
   try {
     const result = await withProgress('indexing', update =>
-      work((name, activity) => {
-        if (last === undefined) process.once('SIGINT', onInterrupt);
-        if (last?.name === name && activity.runsForMs < last.runsForMs)
-          notice(`${name}: the leader has changed, so the build starts again`);
-        last = { name, runsForMs: activity.runsForMs };
-        update(activity.stagedBytes, activity.totalBytes || 1, describeIndexBuild(activity));
-        if (process.stderr.isTTY || performance.now() < nextLineMs) return;
-        nextLineMs = performance.now() + PROGRESS_LINE_MS;
-        notice(`${name}: ${describeIndexBuild(activity)}`);
+      work({
+        applying: name => {
+          // A migration starts only after the previous one is applied.
+          reportApplied();
+          printAboveProgress(printText, name);
+        },
+        building: (name, activity) => {
+          if (!process.listeners('SIGINT').includes(onInterrupt)) process.once('SIGINT', onInterrupt);
+          if (last !== undefined && activity.runsForMs < last.runsForMs)
+            notice(`${name}: the leader has changed, so the build starts again`);
+          last = { name, runsForMs: activity.runsForMs };
+          update(activity.stagedBytes, activity.totalBytes || 1, describeIndexBuild(activity));
+          if (process.stderr.isTTY || performance.now() < nextLineMs) return;
+          nextLineMs = performance.now() + PROGRESS_LINE_MS;
+          notice(`${name}: ${describeIndexBuild(activity)}`);
+        },
       }),
     );
-    if (last !== undefined) notice(`${last.name}: applied`);
+    reportApplied();
     return result;
   } finally {
     process.off('SIGINT', onInterrupt);

@@ -19,7 +19,7 @@ import { buildIndexes, planIndexes, type IndexPlan, type MigrationConnection } f
 import { orphanCheckOf } from './orphan-check.ts';
 import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
-import { parseScript, type MigrationScript } from './script.ts';
+import { parseScript, type MigrationScript, type MigrationStatement } from './script.ts';
 import { describeLosses, LostTriggerCheck, mayRebuild, readSchemaState, type SchemaState } from './rebuild-losses.ts';
 
 export interface MigrationTarget extends StatementExecutor {
@@ -104,11 +104,15 @@ export async function applyMigration(
   return true;
 }
 
-/** Returns how a migration would run now with the `online` option. */
-export async function planOnline(context: ApplyContext, script: MigrationScript): Promise<IndexPlan> {
+/** Returns how a migration would run with the `online` option, after the `pending` statements. */
+export async function planOnline(
+  context: ApplyContext,
+  script: MigrationScript,
+  pending: readonly MigrationStatement[] = [],
+): Promise<IndexPlan> {
   let plan: IndexPlan = { kind: 'ordinary' };
   await retryOnLeader(context, async connection => {
-    plan = await planIndexes(connection, script, context.call);
+    plan = await planIndexes(connection, script, pending, context.call);
   });
   return plan;
 }

@@ -11,10 +11,11 @@ import { applyMigration, commitWithRetries, planOnline, type ApplyContext } from
 import { readMigrationDirectory, type MigrationDirectory } from './directory.ts';
 import { readHistory, RECORDS_TABLE } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
+import { blockingFileAdvice } from './online.ts';
 import { isProblem, buildPlan, type MigrationStatus, type MigrationStep } from './plan.ts';
 import { CREATE_RECORDS_SQL, MigrationRecorder } from './records.ts';
 import { RunTime } from './run-time.ts';
-import { parseScript } from './script.ts';
+import { parseScript, type MigrationStatement } from './script.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
   /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
@@ -39,7 +40,7 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly strict?: StrictMigrations | undefined;
   /**
    * Builds the indexes of a file that has only `CREATE INDEX` statements without blocking writers, if one of its tables has more
-   * than 50,000 rows. With `dryRun`, warns about each file that would block writers or be rejected.
+   * than 50,000 rows. With `dryRun`, warns about each file whose indexes would block writers or be rejected.
    */
   readonly online?: boolean | undefined;
   /** Called several times a second during an online build. @internal */
@@ -124,10 +125,12 @@ export async function migrate(
 }
 
 async function warnOfBlockingFiles(context: ApplyContext, steps: readonly MigrationStep[]): Promise<void> {
+  let pending: readonly MigrationStatement[] = [];
   for (const { name, migration } of steps) {
-    const plan = await planOnline(context, parseScript(migration!.sql));
-    if (plan.kind === 'blocking')
-      context.warn(`the migration ${name} ${plan.reason}: move the indexes to their own migration`);
+    const script = parseScript(migration!.sql);
+    const plan = await planOnline(context, script, pending);
+    pending = pending.concat(script.statements);
+    if (plan.kind === 'blocking') context.warn(`the migration ${name} ${plan.reason}: ${blockingFileAdvice(script)}`);
     if (plan.kind === 'rejected') context.warn(`the migration ${name} ${plan.reason}. The run would stop there`);
   }
 }

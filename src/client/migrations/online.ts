@@ -3,6 +3,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
 import { isLargeTableSql, parseCreateIndex } from '../../base/sql/indexes.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import { feature } from '../../protocol/wire/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
@@ -11,7 +12,8 @@ import { expectKind } from '../transport/connection.ts';
 import { withOutcome } from '../transport/failure.ts';
 import type { LeaderSession } from '../transport/session.ts';
 import type { CallOptions } from '../types.ts';
-import type { MigrationScript } from './script.ts';
+import type { MigrationScript, MigrationStatement } from './script.ts';
+import { TableOrigins } from './table-origins.ts';
 
 /** A dedicated connection, from `Client.reserve`. */
 export interface MigrationConnection extends StatementExecutor, AsyncDisposable {
@@ -25,28 +27,42 @@ export type IndexPlan =
 
 /** The leader reports the progress several times a second. */
 const SILENCE_LIMIT_MS = 30_000;
-const FIND_OBJECT_SQL =
-  'SELECT name FROM main.sqlite_master WHERE type = ? AND name = ? COLLATE NOCASE AND rootpage > 0';
+const FIND_INDEX_SQL = "SELECT 1 FROM main.sqlite_master WHERE type = 'index' AND name = ? COLLATE NOCASE";
+const IS_WITHOUT_ROWID_SQL = "SELECT 1 FROM pragma_table_list(?) WHERE schema = 'main' AND wr";
+const LIST_TABLES_SQL = "SELECT name FROM main.sqlite_master WHERE type = 'table' AND rootpage > 0";
 
-/** Asks the leader, because a local replica may be missing the tables of earlier migrations. */
+/**
+ * Asks the leader, because a local replica may be missing the tables of earlier migrations. `pending` has the statements of
+ * earlier migrations that a dry run has not applied.
+ */
 export async function planIndexes(
   connection: MigrationConnection,
   { statements, hasVacuum }: MigrationScript,
+  pending: readonly MigrationStatement[],
   call: CallOptions,
 ): Promise<IndexPlan> {
   const first = async (sql: string, ...values: string[]): Promise<unknown> =>
     ((await connection.query(sql, values, { ...call, rows: 'array' }))[0] as unknown[] | undefined)?.[0];
-  const indexes = statements.flatMap(({ text }) => parseCreateIndex(text) ?? []);
-  const hasOnlyIndexes = indexes.length === statements.length && !hasVacuum;
-  const large = new Set<string>();
-  for (const index of indexes) {
+  const indexes = statements.map(({ text }) => parseCreateIndex(text));
+  if (indexes.every(index => index === undefined)) return { kind: 'ordinary' };
+  const hasOnlyIndexes = !indexes.includes(undefined) && !hasVacuum;
+  const rows = (await connection.query(LIST_TABLES_SQL, [], { ...call, rows: 'array' })) as [string][];
+  const existing = new Map(rows.map(([name]) => [foldCase(name), name]));
+  const origins = new TableOrigins(pending);
+  /** The large tables that get an index, each with its name in the database. */
+  const large = new Map<string, string | undefined>();
+  for (const [i, index] of indexes.entries()) {
+    origins.add(statements[i]!);
     // Other statements may drop an existing index first.
-    if (hasOnlyIndexes && (await first(FIND_OBJECT_SQL, 'index', index.name)) !== undefined) continue;
-    const table = (await first(FIND_OBJECT_SQL, 'table', index.table)) as string | undefined;
-    if (table !== undefined && (await first(isLargeTableSql(table))) !== undefined) large.add(table);
+    if (index === undefined || (hasOnlyIndexes && (await first(FIND_INDEX_SQL, index.name)) !== undefined)) continue;
+    const { stored, sources } = origins.of(index.table);
+    for (const source of sources) {
+      if (existing.has(source) && (await first(isLargeTableSql(source))) !== undefined)
+        large.set(existing.get(index.table) ?? index.table, stored);
+    }
   }
   if (large.size === 0) return { kind: 'ordinary' };
-  const tables = [...large].join(', ');
+  const tables = [...large.keys()].join(', ');
   if (!hasOnlyIndexes) {
     const reason = `blocks writers while it indexes ${tables}, because it contains other statements`;
     return { kind: 'blocking', reason };
@@ -59,10 +75,20 @@ export async function planIndexes(
     return reject('the leader runs C dqlite, or dqlite-node before 1.0.0-rc.3');
   if (Number(await first('SELECT auto_vacuum FROM pragma_auto_vacuum')) !== 0)
     return reject('the database uses auto_vacuum');
-  for (const table of large)
-    if ((await first("SELECT 1 FROM pragma_table_list(?) WHERE schema = 'main' AND wr", table)) !== undefined)
+  for (const [table, stored] of large)
+    if (stored !== undefined && (await first(IS_WITHOUT_ROWID_SQL, stored)) !== undefined)
       return reject(`${table} is a WITHOUT ROWID table`);
   return { kind: 'online' };
+}
+
+/** Returns how to change a pending file that blocks writers. A drop that commits before a build leaves the table without its index. */
+export function blockingFileAdvice({ statements }: MigrationScript): string {
+  const has = (start: string): boolean => statements.some(({ head }) => head.startsWith(start));
+  if (has('DROP TABLE'))
+    return 'it also drops a table, so apply it unchanged at a quiet time. Splitting a rebuild would leave the table without its UNIQUE constraints and indexes';
+  if (has('DROP INDEX'))
+    return 'it also drops an index, which must stay until its replacement is built. Create the new index under a new name in its own migration, and drop the old index in a later one';
+  return 'move the indexes to their own migration';
 }
 
 /** Resolves when the leader has committed the statements. Closing the connection cancels the build. */

@@ -1,11 +1,13 @@
 /** `migrate` with the `online` option, on a real node. */
 
 import assert from 'node:assert/strict';
+import path from 'node:path';
 import { test } from 'node:test';
-import type { Client, MigrateOptions } from '../../../src/client/index.ts';
+import { connect, type Client, type MigrateOptions } from '../../../src/client/index.ts';
 import { Child, run } from '../../support/child.ts';
 import { journal, workspace, type Files } from '../../support/client/migrations.ts';
 import { MAIN } from '../../support/paths.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 
 const { address, database, another, directory } = workspace();
@@ -114,6 +116,79 @@ test('a file with other statements runs with a warning if it indexes a large tab
   assert.deepEqual(await indexesOf(db), ['i', 'j']);
 });
 
+const REBUILD = `CREATE TABLE __new_t (id INTEGER PRIMARY KEY, v); INSERT INTO __new_t SELECT id, v FROM "t";
+  DROP TABLE t; ALTER TABLE __new_t RENAME TO t;`;
+
+test('a dry run does not advise a split that leaves a table without an index', async () => {
+  const db = await database(`${LARGE} CREATE UNIQUE INDEX i ON t (v)`);
+  for (const [drop, advice] of [
+    ['drop /* it */ index i;', /: it also drops an index.* under a new name .* in a later one$/],
+    [REBUILD, /: it also drops a table.* unchanged/],
+    [`DROP INDEX i; ${REBUILD}`, /: it also drops a table.* unchanged/],
+  ] as const) {
+    const { warnings } = await migrate(db, { '1.sql': `${drop} CREATE UNIQUE INDEX i ON t (v);` }, { dryRun: true });
+    assert.match(warnings.join('\n'), advice);
+    assert.doesNotMatch(warnings.join(), /move the indexes/);
+  }
+});
+
+test('warns about an index on a table that gets its rows from a large one', async () => {
+  const index = 'CREATE INDEX i ON u (v);';
+  const mixed = `CREATE TABLE other (v); ${index}`;
+  const blocks = /^the migration 2\.sql blocks writers while it indexes u, [^\n]*$/;
+  const cases: [first: string, second: string, warning: RegExp][] = [
+    ['SELECT 1', `ALTER TABLE main."T" RENAME TO u; ${index}`, blocks],
+    ['SELECT 1', `CREATE TABLE u AS SELECT * FROM t; ${index}`, blocks],
+    ['ALTER TABLE t RENAME TO s', `ALTER TABLE s RENAME TO u; ${index}`, blocks],
+    ['CREATE TABLE u (v); WITH a AS (SELECT v FROM t) INSERT INTO u SELECT v FROM a', mixed, blocks],
+    ['ALTER TABLE t RENAME TO u', index, /^$/],
+    ['ALTER TABLE t RENAME v TO u; CREATE TABLE u (t, v); INSERT INTO u (t) VALUES (1)', mixed, /^$/],
+    ['ALTER TABLE t RENAME TO u', `DROP TABLE u; CREATE TABLE u (v); ${index}`, /^$/],
+  ];
+  for (const [first, second, warning] of cases) {
+    const db = await database(LARGE);
+    for (const dryRun of [true, false]) {
+      const { warnings } = await migrate(db, { '1.sql': first, '2.sql': second }, { dryRun });
+      assert.match(warnings.join('\n'), warning, `${first}; ${second}: ${warnings.join()}`);
+    }
+  }
+});
+
+test('a dry run warns about a WITHOUT ROWID table that an earlier file renames, but not about a copy of it', async () => {
+  const db = await database(table(50_001, 'WITHOUT ROWID'));
+  for (const [first, warning] of [
+    ['ALTER TABLE t RENAME TO u', /cannot index u online: u is a WITHOUT ROWID table/],
+    ['CREATE TABLE u AS SELECT * FROM t', /^$/],
+  ] as const) {
+    const { warnings } = await migrate(db, { '1.sql': first, '2.sql': 'CREATE INDEX i ON u (v)' }, { dryRun: true });
+    assert.match(warnings.join(), warning);
+  }
+});
+
+test('advises splitting a file that indexes too many tables', async () => {
+  const names = Array.from({ length: 100 }, (_, i) => `t${i}`);
+  const db = await database(LARGE);
+  await db.batch(names.map(name => `CREATE TABLE ${name} (v)`));
+  const indexes = names.map(name => `CREATE INDEX ${name}_v ON ${name} (v);`);
+  await assert.rejects(migrate(db, { '1.sql': INDEX + indexes.join('') }), {
+    message: /last commit would be too large.*Split the file into several migrations$/,
+  });
+  const files = { '1.sql': INDEX + indexes.slice(0, 80).join(''), '2.sql': indexes.slice(80).join('') };
+  assert.ok((await migrate(db, files)).isOnline);
+});
+
+test('rejects a schema format below 4, and builds the index after the advised VACUUM', async t => {
+  const file = path.join(temporaryDirectory(t), 'legacy.sqlite');
+  assert.equal((await run(t, 'sqlite3', [file, '.dbconfig legacy_file_format on', LARGE])).code, 0);
+  assert.equal((await run(t, process.execPath, [MAIN, 'import', '-s', address(), '0.db', file])).code, 0);
+  await using db = await connect({ servers: [address()], database: '0.db' });
+  await assert.rejects(migrate(db, { '1.sql': INDEX }), { message: /schema format 1.* Run VACUUM/, committed: false });
+  assert.deepEqual([await indexesOf(db), await db.query('PRAGMA freelist_count')], [[], [{ freelist_count: 0 }]]);
+  await db.exec('VACUUM');
+  assert.ok((await migrate(db, { '1.sql': INDEX })).isOnline);
+  assert.deepEqual(await indexesOf(db), ['i']);
+});
+
 for (const [reason, setup] of [
   ['WITHOUT ROWID', table(50_001, 'WITHOUT ROWID')],
   ['auto_vacuum', `${LARGE} PRAGMA auto_vacuum = FULL; VACUUM`],
@@ -174,4 +249,16 @@ test('the command shows its progress, top shows the build, and Ctrl+C ends it', 
   assert.deepEqual(await indexesOf(db), []);
   assert.equal((await run(t, process.execPath, args)).code, 0);
   assert.deepEqual(await indexesOf(db), ['i']);
+});
+
+test('the command reports each online file as applied, even if a later one fails', async t => {
+  const db = await database(LARGE);
+  const name = (await db.cluster.databases()).map(each => each.name).sort((a, b) => parseInt(b) - parseInt(a))[0]!;
+  const folder = directory({
+    '1.sql': INDEX,
+    '2.sql': 'CREATE INDEX j ON t (v, id)',
+    '3.sql': 'CREATE UNIQUE INDEX u ON t (v / 2)',
+  });
+  const { code, stderr } = await run(t, process.execPath, [MAIN, 'migrate', '-s', address(), '--online', name, folder]);
+  assert.deepEqual([code, stderr.match(/^.*: applied$/gm)], [1, ['1.sql: applied', '2.sql: applied']]);
 });

@@ -46,7 +46,10 @@ const MAX_SCRIPT_PAGES = 200;
 const RECORD_STATEMENTS: ReadonlySet<string> = new Set(['INSERT', 'REPLACE', 'UPDATE', 'DELETE', 'CREATE TABLE']);
 const SCHEMA_SQL = 'SELECT type, name, tbl_name, rootpage, sql FROM sqlite_schema';
 const NEWEST_OBJECT_SQL = 'SELECT type, name, tbl_name, rootpage FROM sqlite_schema ORDER BY rowid DESC LIMIT 1';
+const SCHEMA_FORMAT_OFFSET = 44;
 const LARGEST_ROOT_OFFSET = 52;
+/** In older formats, the entries of a staged index can differ from those of the REINDEX with which the checker compares them. */
+const MIN_SCHEMA_FORMAT = 4;
 
 /** A table's leaf page without cells. */
 const EMPTY_TABLE = new Uint8Array(PAGE_SIZE);
@@ -79,8 +82,7 @@ export class ScriptRunner {
     const recorded = db.snapshot();
     const indexes = statementsOf(this.#script.indexes).flatMap(sql => this.#createIndex(db, recorded, sql) ?? []);
     const changed = db.takeChanged();
-    if (changed.length > MAX_SCRIPT_PAGES)
-      throw buildError('its last commit would be too large. Index WITHOUT ROWID tables in a separate migration');
+    if (changed.length > MAX_SCRIPT_PAGES) throw this.#tooLargeError(changed.length);
     const tables = new Map(indexes.map(({ table }) => [table.name, table]));
     return { db, recorded, result: db.snapshot(), changed, indexes, schema: { cookie: 0, tables } };
   }
@@ -89,6 +91,17 @@ export class ScriptRunner {
   buildIndex(db: PrivateDatabase, { sql }: NewIndex): number {
     this.#runStatement(db, sql);
     return Number(db.query(NEWEST_OBJECT_SQL)[0]![3]);
+  }
+
+  /** Each index and each indexed table takes a page of the last commit. An index on a WITHOUT ROWID table takes all its pages. */
+  #tooLargeError(pages: number): SqlError {
+    const hasWithoutRowid = statementsOf(this.#script.indexes).some(
+      sql => this.#tables.get(parseCreateIndex(sql)!.table)?.withoutRowid,
+    );
+    return buildError(
+      `its last commit would be too large: ${pages} pages, and the limit is ${MAX_SCRIPT_PAGES}. ` +
+        `Split the file into several migrations${hasWithoutRowid ? ', and index WITHOUT ROWID tables in a separate one' : ''}`,
+    );
   }
 
   #runRecord(db: PrivateDatabase): void {
@@ -119,6 +132,12 @@ export class ScriptRunner {
       if (db.query(isLargeTableSql(table.name)).length > 0) throw buildError(`${table.name} is a WITHOUT ROWID table`);
       this.#runStatement(db, sql);
       return undefined;
+    }
+    const format = readUint32(db.page(1), SCHEMA_FORMAT_OFFSET);
+    if (format < MIN_SCHEMA_FORMAT) {
+      throw buildError(
+        `the database has SQLite's legacy schema format ${format}. Run VACUUM at a quiet time to upgrade it, and migrate again`,
+      );
     }
     db.write(new Map([[table.root, EMPTY_TABLE]]));
     this.#runStatement(db, sql);
