@@ -1,8 +1,7 @@
-/** A client's connection pool. It opens connections on demand, lends them out, checks idle ones, and drops those to a former leader. */
+/** A client's connection pool. It opens connections on demand, lends them out, and drops those to a former leader. */
 
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { sleep, waitAtMost } from '../../base/host/index.ts';
-import type { Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -18,10 +17,10 @@ import { withOutcome } from '../transport/failure.ts';
 import { isAtConnectionLimit, type ServerFinder } from '../transport/leader.ts';
 import { Admission, type ConnectionUse } from './admission.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
+import { HealthChecks } from './health-checks.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
 import { SharedSocket, type Connector } from './shared-socket.ts';
 import { ReadSharing } from './sharing.ts';
-import { SocketProber } from './socket-prober.ts';
 import { PoolTimeouts, type TimedWaiter } from './timeouts.ts';
 import { WaitBudget } from './wait-budget.ts';
 
@@ -70,7 +69,7 @@ export class Pool implements LimitedPool {
   #idleSessions: PooledSession[] = [];
   #parkedSession: PooledSession | undefined = undefined;
   readonly #readSharing: ReadSharing;
-  readonly #prober: SocketProber;
+  readonly #healthChecks: HealthChecks;
   readonly #eventLoop: EventLoopMonitor;
   readonly #admission: Admission<Waiter>;
   readonly #timeouts: PoolTimeouts<Waiter>;
@@ -84,16 +83,20 @@ export class Pool implements LimitedPool {
   #phase: 'open' | 'draining' | 'closed' = 'open';
   #closing: Promise<void> | undefined = undefined;
   #onDrained: (() => void) | undefined = undefined;
-  #healthCheckTimer: Timer | undefined = undefined;
-  /** Unresponsive servers for which the pool is looking for a replacement leader. */
-  readonly #unresponsiveServers = new Set<string>();
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
   #lastOpenError: unknown = undefined;
 
   constructor(settings: PoolSettings, finder: ServerFinder) {
     this.#settings = settings;
     this.#readSharing = new ReadSharing(settings.host.clock);
-    this.#prober = new SocketProber(settings.host.clock);
+    this.#healthChecks = new HealthChecks(settings, finder, {
+      sessions: this.#sessions,
+      idleSessions: () => this.#idleSessions,
+      needsChecks: () =>
+        this.#sessions.size > 0 || this.#parkedSession?.isBroken === false || this.#settings.minConnections > 0,
+      closeExpired: () => this.#closeExpired(),
+      onLeaderLost: server => this.#onLeaderLost(server),
+    });
     this.#eventLoop = new EventLoopMonitor(settings.host.clock);
     this.#finder = finder;
     const { maxConnections, isLimitExplicit, limit } = settings;
@@ -459,7 +462,7 @@ export class Pool implements LimitedPool {
         session.lastUsedMs = host.clock.monotonicMs();
         if (session.isBroken) this.discard(session);
         else this.#makeAvailable(session);
-        this.#startHealthChecks();
+        this.#healthChecks.start();
         return;
       } catch (error) {
         this.#lastOpenError = error;
@@ -479,7 +482,7 @@ export class Pool implements LimitedPool {
     }
     this.#openingCount--;
     this.#settings.limit?.release(this);
-    this.#startHealthChecks();
+    this.#healthChecks.start();
   }
 
   async #openOnce(trace: CallTrace | undefined): Promise<PooledSession> {
@@ -518,111 +521,17 @@ export class Pool implements LimitedPool {
     this.#closeAndRemove(session);
   }
 
-  /** Schedules the health checks. They run twice per `checkIntervalMs`, because it takes two checks to find a call silent. */
-  #startHealthChecks(isSecondHalf = false): void {
-    if (this.#healthCheckTimer !== undefined || this.#phase !== 'open') return;
-    const { host, checkIntervalMs } = this.#settings;
-    this.#healthCheckTimer = host.clock.setTimer(checkIntervalMs / 2, () => {
-      this.#healthCheckTimer = undefined;
-      this.#checkSilentConnections();
-      if (isSecondHalf) this.#checkIdleConnections();
-      const hasConnections = this.#sessions.size > 0 || this.#parkedSession?.isBroken === false;
-      if (hasConnections || this.#settings.minConnections > 0) this.#startHealthChecks(!isSecondHalf);
-    });
-  }
-
-  /** Closes surplus idle connections, and checks that the others are still connected to the leader. */
-  #checkIdleConnections(): void {
-    const { host, idleTimeoutMs, minConnections, checkIntervalMs } = this.#settings;
+  /** Closes the connections that have been idle for `idleTimeoutMs`, unless they are needed for `minConnections`. */
+  #closeExpired(): void {
+    const { host, idleTimeoutMs, minConnections } = this.#settings;
     const nowMs = host.clock.monotonicMs();
-    if (this.#parkedSession !== undefined && nowMs - this.#parkedSession.lastUsedMs >= idleTimeoutMs)
-      this.#parkedSession.close();
-    for (const session of [...this.#idleSessions]) {
-      const idleMs = nowMs - session.lastUsedMs;
-      if (idleMs >= idleTimeoutMs && this.#sessions.size > minConnections && !this.#holdsTemporaryObjects(session)) {
+    const isExpired = (session: PooledSession): boolean => nowMs - session.lastUsedMs >= idleTimeoutMs;
+    if (this.#parkedSession !== undefined && isExpired(this.#parkedSession)) this.#parkedSession.close();
+    for (const session of this.#idleSessions.filter(isExpired)) {
+      if (this.#sessions.size > minConnections && !this.#holdsTemporaryObjects(session))
         this.#removeIdle(other => other === session);
-      } else if (idleMs >= checkIntervalMs) {
-        void this.#checkLeadership(session);
-      }
     }
     this.grow();
-  }
-
-  /** Looks for a new leader if a call gets no response. The cause may be a partition, which TCP takes 15 minutes to detect. */
-  #checkSilentConnections(): void {
-    const nowMs = this.#settings.host.clock.monotonicMs();
-    for (const session of this.#sessions) {
-      const { connection } = session;
-      const isSilent = connection.awaitsResponse && connection.receivedBytes === session.bytesAtLastCheck;
-      session.bytesAtLastCheck = connection.awaitsResponse ? connection.receivedBytes : -1;
-      session.socketBytesAtLastCheck = connection.socket.receivedBytes;
-      session.silentSinceMs = isSilent ? Math.min(session.silentSinceMs, nowMs) : Infinity;
-      if (isSilent && !this.#unresponsiveServers.has(connection.memberAddress))
-        void this.#searchForNewLeader(connection);
-    }
-  }
-
-  async #searchForNewLeader(silent: WireConnection): Promise<void> {
-    const { address, memberAddress } = silent;
-    this.#unresponsiveServers.add(memberAddress);
-    try {
-      const leader = await this.#finder.search();
-      leader.close();
-      const isStillLeader = leader.memberAddress === memberAddress;
-      const reason = isStillLeader
-        ? 'was temporarily unreachable'
-        : `is not responding, and ${leader.address} is now the leader`;
-      const error = new DqliteError('CONNECTION', `${address} ${reason}`);
-      const silentSockets = new Set<WireConnection>();
-      for (const session of this.#sessions) {
-        const { connection } = session;
-        if (connection.memberAddress !== memberAddress || !connection.awaitsResponse) continue;
-        const isSocketSilent = connection.socket.receivedBytes === session.socketBytesAtLastCheck;
-        if (isStillLeader && !this.#wasUnreachable(session)) {
-          if (isSocketSilent) void this.#prober.probe(connection.socket);
-          continue;
-        }
-        connection.close(error);
-        if (isSocketSilent) silentSockets.add(connection.socket);
-      }
-      // Close the silent sockets too, because their other channels would wait for the same TCP retransmission.
-      for (const socket of silentSockets) socket.close(error);
-      if (!isStillLeader) this.#onLeaderLost(silent);
-    } catch {
-      // No other leader was found, so keep waiting for the silent server.
-    } finally {
-      this.#unresponsiveServers.delete(memberAddress);
-    }
-  }
-
-  /** Whether the server was unreachable while this connection was silent. If so, TCP's backoff may double the outage. */
-  #wasUnreachable({ connection, bytesAtLastCheck, silentSinceMs }: PooledSession): boolean {
-    return (
-      connection.receivedBytes === bytesAtLastCheck &&
-      this.#finder.lastUnreachableMs(connection.address) >= silentSinceMs
-    );
-  }
-
-  /** Checks that an idle connection's server still leads. A call may take the connection meanwhile, and queues behind the check. */
-  async #checkLeadership(session: PooledSession): Promise<void> {
-    const { connection } = session;
-    const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;
-    const { address } = connection;
-    const timer = host.clock.setTimer(connectTimeoutMs, () => {
-      // If a call has taken the connection, do not close it: the server may just be busy. `#checkSilentConnections` handles that case.
-      if (this.#idleSessions.includes(session))
-        connection.close(new DqliteError('CONNECTION', `${address} is not responding`));
-    });
-    try {
-      const reply = await connection.call({ kind: 'leader' });
-      if (reply.kind !== 'server' || !this.#finder.isStillLeader(connection, reply.address))
-        this.#onLeaderLost(connection);
-      else this.#finder.refreshMembers(connection, checkIntervalMs);
-    } catch {
-      // The connection broke, and `#onBroken` has already handled that.
-    } finally {
-      timer.cancel();
-    }
   }
 
   // --- Closing --------------------------------------------------------------------------------------------------
@@ -635,7 +544,7 @@ export class Pool implements LimitedPool {
 
   async #close(timeoutMs: number): Promise<void> {
     this.#phase = 'draining';
-    this.#healthCheckTimer?.cancel();
+    this.#healthChecks.stop();
     this.#parkedSession?.close();
     this.grow();
     for (const session of this.#idleSessions.splice(0)) this.#closeAndRemove(session);
@@ -645,7 +554,7 @@ export class Pool implements LimitedPool {
     this.#phase = 'closed';
     for (const waiter of this.#admission.removeThrough(Infinity)) waiter.reject(closedError());
     for (const session of this.#sessions) session.close();
-    this.#prober.close();
+    this.#healthChecks.cancelProbes();
   }
 
   /** Lets `close` continue once no call is running and no connection is open. */
