@@ -38,6 +38,7 @@ export const RELEASES = [
   { version: '0.15.0', commit: 'bf9c87ad' },
   { version: '1.0.0-rc.1', commit: '49004621' },
   { version: '1.0.0-rc.2', commit: '5ab66f68' },
+  { version: '1.0.0-rc.3', commit: '9a4fcd6b' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
