@@ -209,6 +209,11 @@ export class Client extends Executor implements AsyncDisposable {
     return !this.#isClosing && (this.#pool.state.busy > 0 || this.#streamContext.streams.size > 0);
   }
 
+  /** For the simulator's check of the pool. @internal */
+  get hasOverlookedCall(): boolean {
+    return this.#pool.hasOverlookedCall;
+  }
+
   /** Closes the idle connections. See `releaseHotReloadedClient` in `index.ts`. @internal */
   releaseIdle(): void {
     this.#pool.releaseIdle();

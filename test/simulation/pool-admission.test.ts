@@ -4,28 +4,21 @@
  */
 
 import assert from 'node:assert/strict';
-import path from 'node:path';
 import { test } from 'node:test';
-import { pathToFileURL } from 'node:url';
 import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { Client } from '../../src/client/client.ts';
-import { releaseFolder, releaseOf, type Release } from '../support/builds/earlier-versions.ts';
 import { repetitions } from '../support/gate.ts';
 import { seeds, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
 import { nestsTransactions, ProgramRun, randomCall, type Step } from './client-programs.ts';
-import { LockWorld } from './lock-world.ts';
-
-async function clientOf(release: Release): Promise<typeof Client> {
-  const file = path.join(releaseFolder(release), 'dist/src/client/client.js');
-  return ((await import(pathToFileURL(file).href)) as { Client: typeof Client }).Client;
-}
+import { clientOf, LockWorld } from './lock-world.ts';
 
 const REFERENCES = {
-  '0.14.1': await clientOf(releaseOf('0.14.1')),
-  '1.0.0-rc.1': await clientOf(releaseOf('1.0.0-rc.1')),
-  '1.0.0-rc.2': await clientOf(releaseOf('1.0.0-rc.2')),
+  '0.14.1': await clientOf('0.14.1'),
+  '1.0.0-rc.1': await clientOf('1.0.0-rc.1'),
+  '1.0.0-rc.2': await clientOf('1.0.0-rc.2'),
+  '1.0.0-rc.3': await clientOf('1.0.0-rc.3'),
 };
 
 const PROGRAMS_PER_SEED = 10;

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { messageOf } from '../../src/base/lib/errors.ts';
 import { Databases } from '../../src/client/databases/databases.ts';
 import type { Client, DqliteError } from '../../src/client/index.ts';
 import { LockWorld, PROMPT_MS } from './lock-world.ts';
@@ -115,26 +116,89 @@ test("an idle reserved connection does not make another client's lock look like 
     const write = (): Promise<unknown> => db.transaction(tx => tx.exec(INSERT));
     const errors = await world.behindLock(operator, 1200, () => [...times(3, write), world.sleep(900).then(write)]);
     assert.equal(errors.length, 1);
+    assert.match(errors[0]!.message, /^no connection became available within 1000 ms/);
   }, DEFAULT_TIMEOUTS));
 
 test('a lock timeout ends a deadlock behind the lock holder, but spares calls that have only just queued', () =>
   LockWorld.run(async world => {
     for (const [delayMs, expected] of [
-      [100, 'TIMEOUT'],
-      [4500, undefined],
+      [0, /may be deadlocked/],
+      [4500, /^committed$/],
     ] as const) {
       await using db = await world.client({ maxConnections: 2 });
-      const holding = db.transaction(() => world.sleep(6000));
-      const busy = assert.rejects(
-        world.sleep(10).then(() => db.exec(INSERT)),
-        { sqliteName: 'SQLITE_BUSY' },
-      );
-      await world.sleep(delayMs);
-      const outcomes = await Promise.allSettled(times(5, () => db.transaction(tx => tx.exec(INSERT))));
-      assert.equal((outcomes.at(-1) as PromiseRejectedResult).reason?.code, expected);
-      await Promise.all([holding, busy]);
+      const optimistic = (): Promise<unknown> => db.transaction(tx => tx.exec(INSERT), { mode: 'concurrent' });
+      const startMs = world.scheduler.nowMs;
+      let peers!: Promise<unknown>;
+      const nested = db.transaction(async tx => {
+        // These fill the pool, and wait for the lock.
+        peers = Promise.allSettled(times(2, optimistic));
+        await world.sleep(100);
+        await tx.exec(INSERT);
+        await world.sleep(delayMs);
+        await Promise.all(times(3, () => HOLDERS['deferred']!(db, async () => {})));
+      });
+      assert.match(await nested.then(() => 'committed', messageOf), expected);
+      assert.ok(world.scheduler.nowMs - startMs < 6000);
+      await peers;
     }
   }, DEFAULT_TIMEOUTS));
+
+for (const name of ['deferred', 'reserve', 'loop']) {
+  test(`a lock holder can await a second ${name} holder behind queued writes`, () =>
+    LockWorld.run(async world => {
+      await using db = await world.client({ maxConnections: 3 });
+      const hold = HOLDERS[name]!;
+      let writes!: Promise<unknown>;
+      await hold(db, () =>
+        db.transaction(async () => {
+          writes = Promise.all(times(10, () => db.exec(INSERT)));
+          await world.sleep(100);
+          await world.answered(
+            hold(db, async () => {}),
+            'the nested holder',
+            500,
+          );
+        }),
+      );
+      await writes;
+    }, DEFAULT_TIMEOUTS));
+}
+
+test('a holder that has yielded to queued writes starts when the call that awaits it takes the lock', () =>
+  LockWorld.run(async (world, operator) => {
+    await using db = await world.client({ maxConnections: 3 });
+    await using _first = await db.reserve();
+    const errors = await world.behindLock(operator, 300, () => [
+      db.transaction(
+        tx => Promise.all([tx.exec(INSERT), world.sleep(100).then(() => HOLDERS['reserve']!(db, async () => {}))]),
+        { mode: 'lazy', timeoutMs: 1000 },
+      ),
+      ...times(10, () => world.sleep(50).then(() => db.exec(INSERT))),
+    ]);
+    assert.deepEqual(errors, []);
+  }, DEFAULT_TIMEOUTS));
+
+test('a holder that has yielded to a write starts when that write is canceled', () =>
+  LockWorld.run(async (world, operator) => {
+    await using db = await world.client({ maxConnections: 2 });
+    await using _first = await db.reserve();
+    const errors = await world.behindLock(operator, 2000, () => [
+      ...times(2, () => db.exec(INSERT)),
+      db.exec(INSERT, [], { timeoutMs: 200 }),
+      world.sleep(100).then(() => db.reserve({ timeoutMs: 100 + PROMPT_MS }).then(second => second.release())),
+    ]);
+    assert.deepEqual(
+      errors.map(({ sql }) => sql),
+      [INSERT],
+    );
+  }, DEFAULT_TIMEOUTS));
+
+test('transactions that fill the pool can await row loops beside a long loop', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 3 });
+    const { loop, deferred } = HOLDERS;
+    await loop!(db, () => Promise.all(times(10, () => deferred!(db, () => loop!(db, async () => {})))));
+  }));
 
 test('a lock timeout does not fail holders that only wait for a connection to open', () =>
   LockWorld.run(async world => {

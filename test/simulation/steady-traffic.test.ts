@@ -76,14 +76,31 @@ async function timed(world: LockWorld, run: ProgramRun, step: Step): Promise<Cal
 const latencyOf = ({ startMs, endMs }: Call): number => endMs - startMs;
 const hasFailed = ({ error }: Call): boolean => error !== undefined;
 
-/** Returns false if the mix fails even without a fault, such as nested calls on a single connection. */
+/** Whether a holder awaits a call that needs a connection. */
+function nestsCalls(step: Step, isInHolder = false): boolean {
+  if (typeof step !== 'object') return isInHolder && typeof step === 'string' && !step.startsWith('tx');
+  if ('all' in step) return step.all.some(part => nestsCalls(part, isInHolder));
+  return isInHolder || step.body.some(part => nestsCalls(part, true));
+}
+
+/** Returns whether calls have failed without a fault, which only nested calls on the smallest pools may do. */
+function failsWithoutFault(calls: readonly Call[], { options, mix }: Scenario): boolean {
+  const errors = calls.filter(hasFailed).map(({ error }) => messageOf(error));
+  if (errors.length === 0) return false;
+  const isTooSmall = (options.maxConnections ?? Infinity) <= 3 && mix.some(step => nestsCalls(step));
+  const hasWaitedForPool = errors.some(message => /no connection became available|may be deadlocked/.test(message));
+  assert.ok(isTooSmall && hasWaitedForPool, `calls failed without a fault: ${errors[0]}`);
+  return true;
+}
+
+/** Returns false if the mix fails even without a fault. */
 async function checkRecovery(world: LockWorld, operator: Client, scenario: Scenario): Promise<boolean> {
   const { options, mix, fault, faultMs } = scenario;
   await using db = await world.client(options);
   const run = new ProgramRun(world, db);
   const alone: Call[] = [];
   for (const step of mix) alone.push(await timed(world, run, step));
-  if (alone.some(hasFailed)) return false;
+  if (failsWithoutFault(alone, scenario)) return false;
   const meanMs = alone.reduce((sum, call) => sum + latencyOf(call), 0) / mix.length;
   const intervalMs = Math.max(MIN_INTERVAL_MS, meanMs / UTILIZATION);
 
@@ -97,7 +114,7 @@ async function checkRecovery(world: LockWorld, operator: Client, scenario: Scena
   };
   await sendFor(Math.max(WINDOW_MS, mix.length * intervalMs));
   const before = await Promise.all(calls);
-  if (before.some(hasFailed)) return false;
+  if (failsWithoutFault(before, scenario)) return false;
   const normalMs = Math.max(...before.map(latencyOf));
 
   let hasFaultEnded = false;

@@ -1,5 +1,6 @@
 /** Decides which call gets a pool's next connection, from the number of connections in each use (design rules, "Pool admission"). */
 
+import { assert } from '../../base/lib/assert.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import type { PooledSession } from './pooled-session.ts';
 
@@ -12,7 +13,8 @@ export type ConnectionUse = 'read' | 'write' | 'locked' | 'snapshot' | 'reserve'
 
 export type UseCounts = Record<ConnectionUse, number>;
 
-const HOLDER_USES: readonly ConnectionUse[] = ['locked', 'snapshot', 'reserve', 'stream'];
+const UNLOCKED_HOLDER_USES: readonly ConnectionUse[] = ['snapshot', 'reserve', 'stream'];
+const HOLDER_USES: readonly ConnectionUse[] = ['locked', ...UNLOCKED_HOLDER_USES];
 const USES: readonly ConnectionUse[] = ['read', 'write', ...HOLDER_USES];
 
 export interface AdmissionLimits {
@@ -30,25 +32,33 @@ export interface Waiting {
   readonly use: ConnectionUse;
 }
 
-/** Whether one more call fits. A use that holders are more likely to await may exceed the limit further. */
-function fits(use: ConnectionUse, inUse: UseCounts, limit: number): boolean {
+/** Two connections for holders, and one each for the first single read and the first single write. */
+const MAX_EXTRA_CONNECTIONS = 4;
+
+/**
+ * Whether one more call fits. A use that holders are more likely to await may exceed the limit further. With `mustYield`, an older
+ * single call is waiting for the count to fall below the limit, so only the first holder of a use may exceed it.
+ */
+export function fits(use: ConnectionUse, inUse: Readonly<UseCounts>, limit: number, mustYield: boolean): boolean {
   if (inUse[use] >= limit) return false;
   const { read, write, locked, snapshot, reserve, stream } = inUse;
   // The first single read and the first single write have spare connections.
   const counted = Math.max(0, read - 1) + Math.max(0, write - 1) + locked + snapshot + reserve + stream;
+  if (counted < limit) return true;
+  const isFirst = inUse[use] === 0;
   switch (use) {
     case 'read':
     case 'write':
-      return inUse[use] === 0 || counted < limit;
+      return isFirst;
     case 'locked':
       // The first such call may exceed the limit by one, so that a backlog of other holders cannot starve it.
-      return counted < (locked === 0 ? limit + 1 : limit);
+      return isFirst && counted < limit + 1;
     case 'snapshot':
-      return counted < limit + 1;
+      return (isFirst || !mustYield) && counted < limit + 1;
     case 'reserve':
     case 'stream':
       // These two uses together get at most one extra connection. A backlog of both would otherwise starve transactions.
-      return counted < limit + 2 && reserve + stream <= limit;
+      return (isFirst || !mustYield) && counted < limit + 2 && reserve + stream <= limit;
   }
 }
 
@@ -74,9 +84,25 @@ export class Admission<Waiter extends Waiting> {
     return this.#inUse;
   }
 
-  /** Whether a call may take a connection now. */
+  /** The most connections that the pool can use. */
+  get maxSize(): number {
+    const { maxConnections, isDefault, ceiling } = this.#limits;
+    return Math.min(ceiling, (isDefault ? 2 * maxConnections : maxConnections) + MAX_EXTRA_CONNECTIONS);
+  }
+
+  /** Whether the next call of this use may take a connection now. */
   admits(use: ConnectionUse): boolean {
     return this.hasRoomFor(use) && !this.#leavesNoneForReads(use, this.#inUse);
+  }
+
+  /** Whether a holder that needs no lock could find the pool full, once the waiting calls have connections. */
+  get isFull(): boolean {
+    const { maxConnections, ceiling } = this.#limits;
+    const count = this.#loans.size + this.#waitingCount;
+    if (count + 1 < Math.min(maxConnections, ceiling)) return false;
+    const demand = { ...this.#inUse };
+    for (const use of HOLDER_USES) demand[use] += this.#waiters[use].length;
+    return UNLOCKED_HOLDER_USES.some(use => !this.admits(use) || !this.#fits(use, demand));
   }
 
   /** Like `admits`, but the call may take the connection that is kept for reads. */
@@ -86,11 +112,19 @@ export class Admission<Waiter extends Waiting> {
 
   #fits(use: ConnectionUse, inUse: UseCounts): boolean {
     const { maxConnections, isDefault } = this.#limits;
-    if (!isDefault) return fits(use, inUse, maxConnections);
-    if (!fits(use, inUse, 2 * maxConnections)) return false;
+    const yieldsToWrite = this.#isBehind(use, 'write') && !this.#hasLoan(session => session.holdsLock);
+    const mustYield = yieldsToWrite || this.#isBehind(use, 'read');
+    if (!isDefault) return fits(use, inUse, maxConnections, mustYield);
+    if (!fits(use, inUse, 2 * maxConnections, mustYield)) return false;
     if (use === 'stream') return true;
     if (use === 'read') return inUse.read < maxConnections;
-    return fits(use, { ...inUse, read: 0, stream: 0 }, maxConnections);
+    return fits(use, { ...inUse, read: 0, stream: 0 }, maxConnections, yieldsToWrite);
+  }
+
+  /** Whether a call of `other` has waited longer than the next call of `use`. */
+  #isBehind(use: ConnectionUse, other: ConnectionUse): boolean {
+    const first = this.#waiters[other].peek();
+    return first !== undefined && first.sequence < (this.#waiters[use].peek()?.sequence ?? Infinity);
   }
 
   /** Whether a write or transaction would take the last assured connection, and might then wait for the lock or await a read. */
@@ -117,7 +151,13 @@ export class Admission<Waiter extends Waiting> {
     return this.#hasLoan(session => session.isWriting);
   }
 
+  isLent(session: PooledSession): boolean {
+    return this.#loans.has(session);
+  }
+
   lent(session: PooledSession, use: ConnectionUse): void {
+    assert(!this.#loans.has(session), 'a connection has one loan at a time');
+    assert(this.#loans.size < this.maxSize, 'a pool lends no more connections than its limits allow');
     this.#loans.set(session, use);
     this.#inUse[use]++;
   }

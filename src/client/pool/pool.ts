@@ -177,6 +177,19 @@ export class Pool implements LimitedPool {
     this.#admission.lent(session, use);
   }
 
+  /** Must be called when a borrower has started its work, and has sent BEGIN unless its transaction is lazy. */
+  started(session: PooledSession): void {
+    if (!session.isAboutToLock) return;
+    session.isAboutToLock = false;
+    this.#onLockChange(session);
+  }
+
+  /** Admission depends on how the borrowers use the write lock. */
+  #onLockChange(session: PooledSession): void {
+    if (this.#admission.waitingCount > 0) this.grow();
+    if (session.holdsLock) this.#timeouts.lockHeld(session);
+  }
+
   /** Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already waiting. */
   takeShared(): PooledSession | undefined {
     if (this.#admission.nextBesideReads !== undefined) return undefined;
@@ -232,7 +245,10 @@ export class Pool implements LimitedPool {
         },
       };
       const leave = (error: DqliteError): void => {
-        if (admission.remove(waiter)) waiter.reject(error);
+        if (!admission.remove(waiter)) return;
+        waiter.reject(error);
+        // A holder may have been yielding to this call.
+        this.grow();
       };
       const expire = (): void => {
         if (!this.#mayTakeLastConnection(use)) {
@@ -332,6 +348,7 @@ export class Pool implements LimitedPool {
   }
 
   #makeAvailable(session: PooledSession): void {
+    assert(!this.#admission.isLent(session), 'an idle connection is not on loan');
     const { limit } = this.#settings;
     if (this.#admission.next !== undefined) {
       this.#lendToNext(session);
@@ -438,16 +455,25 @@ export class Pool implements LimitedPool {
   }
 
   grow(): void {
-    // A call that was not admitted earlier may be waiting beside an idle connection.
-    while (this.#idleSessions.length > 0 && this.#admission.next !== undefined)
-      this.#lendToNext(this.#idleSessions.pop()!);
+    this.#lendIdle();
     while (this.needsConnection && this.#settings.limit?.tryReserve(this) !== false) void this.#openWithRetries();
     if (this.#settings.limit !== undefined && this.#admission.holdsBackWaiter) this.#settings.limit.watch(this);
+  }
+
+  /** Serves the calls that were not admitted earlier, and are waiting beside an idle connection. */
+  #lendIdle(): void {
+    while (this.hasOverlookedCall) this.#lendToNext(this.#idleSessions.pop()!);
+  }
+
+  /** Whether a waiting call could take an idle connection. This must be false between events. */
+  get hasOverlookedCall(): boolean {
+    return this.#idleSessions.length > 0 && this.#admission.next !== undefined;
   }
 
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
   async #openWithRetries(): Promise<void> {
     const { host } = this.#settings;
+    assert(this.size < this.#admission.maxSize, 'a pool opens no more connections than it can use');
     // Do not report an earlier call's error for this attempt.
     if (this.#openingCount === 0 && !isAtConnectionLimit(this.#lastOpenError)) this.#lastOpenError = undefined;
     this.#openingCount++;
@@ -459,6 +485,7 @@ export class Pool implements LimitedPool {
         this.#lastOpenError = undefined;
         this.#sessions.add(session);
         session.connection.onBroken = () => this.#onBroken(session);
+        session.onLockChange = () => this.#onLockChange(session);
         session.lastUsedMs = host.clock.monotonicMs();
         if (session.isBroken) this.discard(session);
         else this.#makeAvailable(session);
@@ -474,6 +501,7 @@ export class Pool implements LimitedPool {
           const { next } = this.#admission;
           if (next !== undefined && this.#admission.remove(next)) next.reject(error);
         }
+        this.#lendIdle();
       }
       if (this.#wantedOpenings < this.#openingCount) break;
       // Add jitter, so that clients do not all retry at once.

@@ -44,6 +44,8 @@ export class PooledSession extends LeaderSession {
   lastActiveMs = 0;
   /** Whether the session is lent to a call that begins with the write lock, and that call has not started yet. */
   isAboutToLock = false;
+  /** Whether the pool was full when the latest statement under the write lock ended. */
+  wasPoolFull = false;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   bytesAtLastCheck = -1;
   /** Like `bytesAtLastCheck`, but for the whole socket, which may carry other channels too. */
@@ -52,8 +54,11 @@ export class PooledSession extends LeaderSession {
   silentSinceMs: number = Infinity;
   /** Whether the latest transaction, or the latest statement outside of one, may have asked for the write lock. */
   #hasWritten = false;
-  /** Like `#hasWritten`, but false for writes that may have changed only temporary tables, which take no lock. */
+  /** Like `#hasWritten`, but false for optimistic writes and those that may have changed only temporary tables, which take no lock. */
   #hasLocked = false;
+  #holdsLock = false;
+  /** Called when `holdsLock` or `mayUseLock` may have changed while a holder keeps the session. */
+  onLockChange: (() => void) | undefined = undefined;
 
   constructor(connection: WireConnection, options: PooledSessionOptions, features: number) {
     super(connection, options, features);
@@ -71,7 +76,17 @@ export class PooledSession extends LeaderSession {
 
   /** Whether the session may hold the write lock or wait for it. An optimistic transaction needs it only to commit. */
   get mayUseLock(): boolean {
-    return this.isWriting || (this.#hasLocked && !this.isIdle && this.provisionalIds === undefined);
+    return this.isWriting || (this.#hasLocked && !this.isIdle);
+  }
+
+  /** Whether the application may be running while this session has the write lock: in a transaction, or in a loop over a write. */
+  get holdsLock(): boolean {
+    return this.#holdsLock;
+  }
+
+  protected override statementEnded(): void {
+    this.#holdsLock = this.#hasLocked && !this.isIdle;
+    if (this.#hasWritten && (this.isReserved || !this.isIdle)) this.onLockChange?.();
   }
 
   override execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<CollectingCall> {
@@ -87,6 +102,8 @@ export class PooledSession extends LeaderSession {
   override stream(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     const send = (sent: BoundSql): Promise<RowStream> => {
       this.#recordEffects(sent);
+      this.#holdsLock ||= this.#hasLocked;
+      if (this.#holdsLock) this.onLockChange?.();
       return super.stream(sent, format, cancellation);
     };
     if (this.#options.temporaryObjects?.needsTracking(this, bound.plan) !== true) return send(bound);
@@ -149,7 +166,7 @@ export class PooledSession extends LeaderSession {
     this.#hasWritten = continuesWrite || plan.mayTakeLock || beginsTransaction;
     const mayBeTemporary = this.createdTempObjects.length + plan.stateUse.created.length > 0;
     const onlyBegins = plan.statements.length === 1 && plan.firstStatement.kind === 'begin';
-    const takesLock = plan.mayTakeLock && (onlyBegins || !mayBeTemporary);
+    const takesLock = plan.mayTakeLock && (onlyBegins || !mayBeTemporary) && this.provisionalIds === undefined;
     this.#hasLocked = (continuesWrite && this.#hasLocked) || takesLock || beginsTransaction;
     this.#options.singleCaller?.recordStatement(this, plan);
     if (!plan.altersConnection) return;

@@ -96,12 +96,13 @@ export class RetryRunner {
         this.#take(plan, use, canShare) ??
         (await this.#acquire(plan, use, cancellation, budget, canShare, after));
       if (session === undefined) return this.run(plan, cancellation, work, { budget, after, isStream });
-      session.isAboutToLock = false;
       budget.stop();
       const startMs = clock.monotonicMs();
       firstTryMs ??= startMs;
       try {
-        return await work(session, this.#pool);
+        const running = work(session, this.#pool);
+        this.#pool.started(session);
+        return await running;
       } catch (error) {
         this.#pool.release(session, error);
         if (error instanceof RetryElsewhere) {

@@ -48,6 +48,16 @@ export class PoolTimeouts<Waiter extends TimedWaiter> {
     session.lastActiveMs = this.#lastLentMs[use] = this.#clock.monotonicMs();
   }
 
+  /** Must be called when a statement has ended on a session that holds the write lock. */
+  lockHeld(session: PooledSession): void {
+    const admission = this.#admission;
+    session.wasPoolFull = admission.isFull || (admission.waitingCount > 0 && !this.#canOpenMore());
+  }
+
+  #canOpenMore(): boolean {
+    return this.#settings.limit?.availableCount !== 0 && !isAtConnectionLimit(this.#openings().lastError);
+  }
+
   /** Returns the error for a call whose wait for a connection has expired. `refundedMs` is that of its `WaitBudget`. */
   errorFor(use: ConnectionUse, refundedMs: number): DqliteError {
     const admission = this.#admission;
@@ -88,7 +98,8 @@ export class PoolTimeouts<Waiter extends TimedWaiter> {
     const sinceMs = this.#clock.monotonicMs() - this.#settings.acquireTimeoutMs / 2;
     // If the queue moves, or writes wait for the lock, only the lock's holder can be the cause.
     const isMoving = (this.#lastLentMs[use] ?? -Infinity) > sinceMs;
-    this.#breakDeadlock(sinceMs, isMoving || admission.hasPendingWrite);
+    const mustHoldLock = isMoving || admission.hasPendingWrite;
+    this.#breakDeadlock(sinceMs, holder => holder.mayUseLock || !mustHoldLock);
   }
 
   /** Must be called when a call has failed for good, because its wait for the lock may have expired. */
@@ -96,14 +107,16 @@ export class PoolTimeouts<Waiter extends TimedWaiter> {
     const error = unwrapOrmError(thrown);
     if (!(error instanceof DqliteError) || !isBusy(error)) return;
     const sinceMs = this.#clock.monotonicMs() - IDLE_LOCK_HOLDER_MS;
-    if ((this.#admission.oldestHolder?.startMs ?? Infinity) <= sinceMs) this.#breakDeadlock(sinceMs, true);
+    if ((this.#admission.oldestHolder?.startMs ?? Infinity) > sinceMs) return;
+    // Any slow transaction fills the pool with its lock's waiters. One that is blocked on the pool found it full already.
+    this.#breakDeadlock(sinceMs, holder => holder.holdsLock && holder.wasPoolFull);
   }
 
   /** Fails the waiting holders if a holder has been idle since then. It may be awaiting one, and the next would block likewise. */
-  #breakDeadlock(sinceMs: number, mustHoldLock: boolean): void {
+  #breakDeadlock(sinceMs: number, isSuspect: (holder: PooledSession) => boolean): void {
     const admission = this.#admission;
-    const isStalled = ({ connection, lastActiveMs, mayUseLock }: PooledSession): boolean =>
-      !connection.awaitsResponse && lastActiveMs <= sinceMs && (mayUseLock || !mustHoldLock);
+    const isStalled = (holder: PooledSession): boolean =>
+      !holder.connection.awaitsResponse && holder.lastActiveMs <= sinceMs && isSuspect(holder);
     if (!admission.hasHolder(isStalled)) return;
     const { lastError } = this.#openings();
     const refusal = isAtConnectionLimit(lastError) ? (lastError as DqliteError) : undefined;

@@ -401,7 +401,11 @@ export class LeaderSession {
     }
     this.#pendingCalls.shift();
     this.#flushFinalizes();
+    this.statementEnded();
   };
+
+  /** Called when the transaction status after a statement is known. */
+  protected statementEnded(): void {}
 
   // --- Statements that need several requests --------------------------------------------------------------------
 
