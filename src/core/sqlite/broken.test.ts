@@ -126,6 +126,20 @@ describe('extreme input that SQLite handles itself', () => {
     }
   });
 
+  test('the depth limit covers a cascade through the columns of one table', async () => {
+    const world = await World.create();
+    const connection = world.connect();
+    const numbered = Array.from({ length: 500 }, (_, i) => i);
+    const columns = numbered.map(i => `c${i + 1} REFERENCES t(c${i}) ON UPDATE CASCADE`);
+    run(connection, `PRAGMA foreign_keys = ON; BEGIN; CREATE TABLE t(c0, ${columns.join()})`);
+    run(connection, `${numbered.map(i => `CREATE UNIQUE INDEX i${i} ON t(c${i});`).join('')} COMMIT`);
+    assert.throws(
+      () => void world.sqlite.run(() => run(connection, 'UPDATE t SET c0 = 1')),
+      /are nested more than 250 levels deep/,
+    );
+    world.closeAndCheck();
+  });
+
   test("maximum recursion works in a worker thread whose native stack is larger than SQLite's WebAssembly stack", async () => {
     const worker = new Worker(new URL('deep-stack.test.helpers.js', import.meta.url), {
       resourceLimits: { stackSizeMb: 16 },

@@ -39,6 +39,8 @@ interface CompiledUpdate {
   readonly table: Pointer;
   readonly trigger: Pointer;
   readonly columns: Set<Pointer>;
+  /** Distinguishes an update from the foreign key actions that it causes in the same table, which SQLite compiles recursively. */
+  readonly stackBytes: number;
 }
 
 export class StatementAnalysis {
@@ -179,12 +181,13 @@ export class StatementAnalysis {
       if (isSameTable && trigger === 0 && table !== this.#targetTable) this.#update = undefined;
       return false;
     }
-    if (action === ACTION_UPDATE && isSameTable && !update.columns.has(column)) {
+    const { stackBytes } = this.#sqlite;
+    if (action === ACTION_UPDATE && isSameTable && update.stackBytes === stackBytes && !update.columns.has(column)) {
       update.columns.add(column);
       return false;
     }
     this.#targetTable ||= table;
-    this.#update = action === ACTION_UPDATE ? { table, trigger, columns: new Set([column]) } : undefined;
+    this.#update = action === ACTION_UPDATE ? { table, trigger, columns: new Set([column]), stackBytes } : undefined;
     return true;
   }
 

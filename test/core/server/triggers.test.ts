@@ -69,3 +69,14 @@ test('an update counts as one change, however many columns it sets', async t => 
     CREATE TABLE child (${columns.map(name => `${name} REFERENCES parent ON DELETE SET NULL`).join()})`);
   await fails(client.exec('DELETE FROM parent'), 18, REFUSAL);
 });
+
+test('each step of a cascade through the columns of one table counts as a change', async t => {
+  const server = await TestNode.start({ engine: { sqlite: { ...defaultEngineOptions.sqlite, maxTriggers: 50 } } });
+  t.after(() => server.close());
+  const client = await server.connect('app');
+  const steps = Array.from({ length: 60 }, (_, i) => i);
+  await client.exec(`CREATE TABLE t (c0, ${steps.map(i => `c${i + 1} REFERENCES t (c${i}) ON UPDATE CASCADE`).join()});
+    ${steps.map(i => `CREATE UNIQUE INDEX i${i} ON t (c${i});`).join('')}`);
+  await fails(client.exec('UPDATE t SET c0 = 1'), 18, REFUSAL);
+  await client.exec('UPDATE t SET c20 = 1');
+});
