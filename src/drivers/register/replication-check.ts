@@ -12,6 +12,7 @@ import {
 } from '../../base/host/processes.ts';
 import { shellQuote } from '../../base/lib/command-text.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
+import { TEMP_PREFIX } from './copy-record.ts';
 import { hookRequireFlag } from './environment.ts';
 import { HookReports } from './evidence.ts';
 import { headerOf } from './fingerprint.ts';
@@ -170,6 +171,8 @@ export class ReplicationCheck {
     if (performance.now() < this.#nextSearchMs) return;
     this.#nextSearchMs = performance.now() + SEARCH_INTERVAL_MS;
     for (const file of new Set(this.#listPids().flatMap(openFilesOf))) {
+      // The hook writes the copies that it publishes from within the application's process.
+      if (path.basename(file).startsWith(TEMP_PREFIX)) continue;
       if (isSqliteFile(file) && this.#files.isUnlisted(file)) this.#hookReports.recordUnlisted(file);
     }
   }

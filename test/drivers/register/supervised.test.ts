@@ -1,10 +1,12 @@
 /** What a supervisor reports about its files and its instance (design rules, "Proof of replication"). */
 
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { FileCatalog } from '../../../src/drivers/register/catalog.ts';
+import { TEMP_PREFIX } from '../../../src/drivers/register/copy-record.ts';
 import { MachineTable } from '../../../src/drivers/register/machines.ts';
 import { PublishedFile } from '../../../src/drivers/register/published-file.ts';
 import { Node } from '../../../src/node/index.ts';
@@ -244,6 +246,26 @@ test(
       child.signal('SIGTERM');
       await child.end();
     }
+  },
+);
+
+test(
+  'a copy that is being published is not reported as an unlisted database',
+  { skip: process.platform !== 'linux' },
+  t => {
+    const directory = fs.realpathSync(temporaryDirectory(t));
+    const instance = temporaryDirectory(t);
+    const evidence = new HookReports(instance);
+    evidence.recordHookLoaded();
+    for (const name of ['other.db', `${TEMP_PREFIX}${randomUUID()}.part-1a2b3c4d`]) {
+      const file = path.join(directory, name);
+      fs.writeFileSync(file, 'SQLite format 3\0'.padEnd(4096, '\0'));
+      const descriptor = fs.openSync(file, 'r');
+      t.after(() => fs.closeSync(descriptor));
+    }
+    const files = new ReplicatedFiles(['app.db'], directory);
+    assert.equal(new ReplicationCheck(files, instance, directory, () => [process.pid]).concerns.length, 1);
+    assert.deepEqual(evidence.unlistedDatabases, [path.join(directory, 'other.db')]);
   },
 );
 
