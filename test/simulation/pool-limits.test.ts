@@ -164,6 +164,24 @@ for (const name of ['deferred', 'reserve', 'loop']) {
     }, DEFAULT_TIMEOUTS));
 }
 
+test('a lock holder with a temporary table can await a second holder behind queued writes', () =>
+  LockWorld.run(async world => {
+    await using db = await world.client({ maxConnections: 3 });
+    await using _first = await db.reserve();
+    let writes!: Promise<unknown>;
+    await db.transaction(
+      async tx => {
+        await tx.exec('CREATE TEMP TABLE scratch (x)');
+        await tx.exec(INSERT);
+        writes = Promise.all(times(10, () => db.exec(INSERT)));
+        await world.sleep(100);
+        await using _second = await db.reserve(PROMPT);
+      },
+      { mode: 'deferred' },
+    );
+    await writes;
+  }, DEFAULT_TIMEOUTS));
+
 test('a holder that has yielded to queued writes starts when the call that awaits it takes the lock', () =>
   LockWorld.run(async (world, operator) => {
     await using db = await world.client({ maxConnections: 3 });

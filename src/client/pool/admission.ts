@@ -112,7 +112,7 @@ export class Admission<Waiter extends Waiting> {
 
   #fits(use: ConnectionUse, inUse: UseCounts): boolean {
     const { maxConnections, isDefault } = this.#limits;
-    const yieldsToWrite = this.#isBehind(use, 'write') && !this.#hasLoan(session => session.holdsLock);
+    const yieldsToWrite = this.#isBehind(use, 'write') && !this.#hasLoan(session => session.mayHoldLock);
     const mustYield = yieldsToWrite || this.#isBehind(use, 'read');
     if (!isDefault) return fits(use, inUse, maxConnections, mustYield);
     if (!fits(use, inUse, 2 * maxConnections, mustYield)) return false;

@@ -84,6 +84,11 @@ export class PooledSession extends LeaderSession {
     return this.#holdsLock;
   }
 
+  /** Like `holdsLock`, but also true if the transaction's writes may have changed only temporary tables. */
+  get mayHoldLock(): boolean {
+    return this.#holdsLock || (this.#hasWritten && !this.isIdle && this.createdTempObjects.length > 0);
+  }
+
   protected override statementEnded(): void {
     this.#holdsLock = this.#hasLocked && !this.isIdle;
     if (this.#hasWritten && (this.isReserved || !this.isIdle)) this.onLockChange?.();
