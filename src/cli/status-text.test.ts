@@ -70,6 +70,14 @@ test('status shows how roles are managed and explains the roles in a two-member 
   );
 });
 
+test('status shows "archive none" only if every member reports that it has no archive', () => {
+  assert.equal(fact('archive', status([{}, {}])), 'none');
+  assert.equal(fact('archive', status([{ version: undefined }])), undefined, 'C dqlite');
+  assert.equal(fact('archive', status([{}, { state: 'gone', hasAnswered: false, version: undefined }])), undefined);
+  const archive = { place: '/archive', entry: 4, lagMs: 0 };
+  assert.match(fact('archive', { ...status([{}]), archive })!, /archived up to entry 4/);
+});
+
 test('status prints "at least" before the leader\'s tenure if the leader does not report it', () => {
   assert.equal(fact('leader', status([{}], 90_000)), 'a:1, for 90s, term 3');
   assert.equal(fact('leader', status([{ version: undefined }], 9_000_000)), 'a:1, for at least 3h, term 3');

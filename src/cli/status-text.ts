@@ -67,6 +67,8 @@ export function statusText(status: ClusterStatus): string {
   }
   if (status.witness !== undefined) overview.push(['witness', witnessText(status.witness)]);
   if (status.archive !== undefined) overview.push(['archive', archiveText(status.archive)]);
+  // A member without a version has sent no report, so it may have an archive.
+  else if (members.every(({ version }) => version !== undefined)) overview.push(['archive', 'none']);
   lines.push(...alignColumns(overview), '');
   lines.push(...alignColumns([['id', 'address', 'role', 'version', 'state'], ...members.map(memberRow)]));
   for (const application of status.applications ?? []) lines.push('', ...applicationLines(application));
