@@ -4,7 +4,6 @@
  */
 
 import { once } from 'node:events';
-import { setTimeout as sleep } from 'node:timers/promises';
 
 const MAX_ATTEMPTS = 5;
 /** If a worker has not finished a job after this time, another one takes it over. */
@@ -38,18 +37,8 @@ export async function work(tenants, match, handle) {
     if (seconds !== null) timers.set(name, setTimeout(wake, Math.min(seconds * 1000, MAX_TIMER_MS), name).unref());
   }
 
-  for (;;) {
-    try {
-      // The first event lists all databases, so it also finds the jobs that were left by a restart.
-      for await (const { changed } of tenants.changes({ match })) for (const name of changed) void wake(name);
-      return;
-    } catch (error) {
-      if (error.code === 'CLOSED') return;
-      if (error.clusterChanged) throw error;
-      console.error(`subscribing again: ${error.message}`);
-      await sleep(1000);
-    }
-  }
+  // The first event lists all databases, so it also finds the jobs that were left by a restart.
+  for await (const { changed } of tenants.changes({ match, resume: true })) for (const name of changed) void wake(name);
 }
 
 function retryDelay(name, error) {

@@ -3,6 +3,7 @@
 import { DqliteError } from '../base/lib/errors.ts';
 import { Cluster } from './admin/cluster.ts';
 import { openChangeFeed, type FeedSource } from './changes/feed.ts';
+import { parseResume } from './changes/resume.ts';
 import type { StreamContext } from './changes/node-stream.ts';
 import { LockManager, once } from './coordination/index.ts';
 import type { LockOptions, OnceOptions, KeyFor, OnceResult } from './coordination/index.ts';
@@ -95,8 +96,9 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #shared: SharedResources | undefined;
   /** Whether `Databases.get` has returned this client, so that other callers may be using it. */
   #isShared = false;
-  #liveQueries: ClientLiveQueries | undefined = undefined;
-  #messageFeed: MessageFeed | undefined = undefined;
+  /** These maps are keyed by `resume`, because all users of a stream share its deadline in an outage. */
+  readonly #liveQueries = new Map<boolean, ClientLiveQueries>();
+  readonly #messageFeeds = new Map<boolean, MessageFeed>();
   #locks: LockManager | undefined = undefined;
   /** Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease renewal. */
   readonly #lockClients: Client[] = [];
@@ -277,19 +279,24 @@ export class Client extends Executor implements AsyncDisposable {
    */
   listen<T = unknown>(channel: string, options: ListenOptions = {}): Subscription<T> {
     this.#checkOpen();
-    checkCallOptions(options);
+    const { resume: given, ...callOptions } = options;
+    const resume = parseResume('listen()', given);
+    checkCallOptions(callOptions);
     warnOfIgnoredOptions('listen()', options, this.defaults, []);
     return new Subscription<T>(channel, options, () => {
-      if (this.#messageFeed === undefined || this.#messageFeed.endReason !== undefined)
-        this.#messageFeed = this.#openMessageFeed();
-      return this.#messageFeed;
+      let feed = this.#messageFeeds.get(resume);
+      if (feed === undefined || feed.endReason !== undefined)
+        this.#messageFeeds.set(resume, (feed = this.#openMessageFeed(resume)));
+      return feed;
     });
   }
 
-  #openMessageFeed(): MessageFeed {
+  #openMessageFeed(resume: boolean): MessageFeed {
     const replica = this.#replica;
     return new MessageFeed({
-      changes: (table, signal) => this.changes({ tables: [table], integers: 'number', signal }),
+      clock: this.#host.clock,
+      resume,
+      changes: (table, signal) => this.changes({ tables: [table], integers: 'number', resume, signal }),
       read: (sql, parameters, signal) => {
         const plan = Object.assign(new ParsedSql(sql), { needsLeader: true });
         return this.iterate({ plan, parameters }, { integers: 'number', timeoutMs: 0, signal });
@@ -299,10 +306,11 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /** @internal */
-  override live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void> {
+  override live(bound: BoundSql, options: QueryOptions, resume: boolean): AsyncGenerator<unknown[], void> {
     checkCallOptions(options);
-    this.#liveQueries ??= new ClientLiveQueries({ ...this.#settings, ...this.#feedSource() });
-    return this.#liveQueries.open(bound, this.rowFormatOf(options), options.signal);
+    if (!this.#liveQueries.has(resume))
+      this.#liveQueries.set(resume, new ClientLiveQueries({ ...this.#settings, ...this.#feedSource(), resume }));
+    return this.#liveQueries.get(resume)!.open(bound, this.rowFormatOf(options), options.signal);
   }
 
   // --- Statements -----------------------------------------------------------------------------------------------
@@ -540,7 +548,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   async end({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number }): Promise<void> {
     this.#isClosing = true;
-    this.#messageFeed?.stop();
+    for (const feed of this.#messageFeeds.values()) feed.stop();
     for (const stream of this.#streamContext.streams) stream.close();
     // Release the locks while their connections are still open.
     await this.#locks?.close(timeoutMs);

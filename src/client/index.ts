@@ -73,6 +73,7 @@ export type {
   CallOptions,
   ChangeEvent,
   ChangesOptions,
+  LiveOptions,
   Column,
   ConnectOptions,
   DateParameters,

@@ -213,7 +213,16 @@ export interface ChangesOptions extends Omit<RowOptions, 'rows'> {
   readonly after?: string | undefined;
   /** Whether to deliver all current rows as inserts when there is no `after`, and again with each reset. */
   readonly initial?: boolean | undefined;
+  /** Whether to wait for the end of an outage, instead of throwing DqliteError NO_LEADER. Default: false. */
+  readonly resume?: boolean | undefined;
   /** Ends the feed with DqliteError ABORTED. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface LiveOptions {
+  /** Whether to wait for the end of an outage, instead of throwing DqliteError NO_LEADER. Default: false. */
+  readonly resume?: boolean | undefined;
+  /** Ends the loop with DqliteError ABORTED. */
   readonly signal?: AbortSignal | undefined;
 }
 

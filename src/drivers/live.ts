@@ -1,9 +1,8 @@
 /** Live query helpers shared by the Drizzle and Kysely drivers. */
 
-import type { CallOptions } from '../client/index.ts';
 import { abortableGenerator } from '../client/internal.ts';
 
-export type LiveOptions = Pick<CallOptions, 'signal'>;
+export type { LiveOptions } from '../client/index.ts';
 
 export type LiveRows = AsyncGenerator<unknown[], void>;
 

@@ -11,11 +11,12 @@ import { expectKind, type ReplyOf } from '../transport/connection.ts';
 import type { ChangeEvent, ChangesOptions, RowChange } from '../types.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { NodeStream, type StreamContext } from './node-stream.ts';
+import { parseResume, retryOutages } from './resume.ts';
 
 /** The minimum interval between events without changes. They keep a saved position from becoming too old. */
 const IDLE_EVENT_INTERVAL_MS = 10_000;
 
-const OPTION_NAMES = ['tables', 'after', 'initial', 'signal', 'integers', 'dates', 'blobs'];
+const OPTION_NAMES = ['tables', 'after', 'initial', 'resume', 'signal', 'integers', 'dates', 'blobs'];
 
 export interface FeedSource {
   readonly context: StreamContext;
@@ -31,7 +32,8 @@ export interface FeedSource {
 export function openChangeFeed(source: FeedSource, options: ChangesOptions): AsyncGenerator<ChangeEvent, void> {
   const problem = findOptionProblem(options);
   if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
-  return abortableGenerator(controller => streamEvents(source, options, controller));
+  const resume = parseResume('changes()', options.resume);
+  return abortableGenerator(controller => streamEvents(source, options, resume, controller));
 }
 
 /** Creates a generator with its own AbortController, which is aborted when the caller invokes `return`. */
@@ -63,6 +65,7 @@ function findOptionProblem(options: ChangesOptions): string | undefined {
 async function* streamEvents(
   source: FeedSource,
   options: ChangesOptions,
+  resume: boolean,
   controller: AbortController,
 ): AsyncGenerator<ChangeEvent, void> {
   source.checkOpen();
@@ -83,11 +86,12 @@ async function* streamEvents(
     featureName: 'change feeds',
     request,
     signal,
+    resume,
   });
   controller.signal.addEventListener('abort', stream.close);
   let delivered = { position: '', atMs: -Infinity };
   try {
-    if (after === undefined) notBefore = await fetchCommitIndex(source, stream.closeSignal);
+    if (after === undefined) notBefore = await fetchCommitIndex(source, resume, stream.closeSignal);
     for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {
       const event = decodeEvent(expectKind('event', reply), format);
       // Before accepting a reset, try the other nodes: this one may have restarted and lost versions that they still retain.
@@ -109,9 +113,10 @@ async function* streamEvents(
 }
 
 /** Returns the leader's commit index, so that a follower does not start the feed before the caller's last write. */
-async function fetchCommitIndex({ token }: FeedSource, closed: AbortSignal): Promise<number> {
+async function fetchCommitIndex({ token, context }: FeedSource, resume: boolean, closed: AbortSignal): Promise<number> {
   try {
-    return parseToken(await token(closed))?.index ?? 0;
+    const retry = { clock: context.host.clock, resume, signal: closed };
+    return parseToken(await retryOutages(retry, () => token(closed)))?.index ?? 0;
   } catch (error) {
     // A C leader does not report its commit index.
     if (closed.aborted || (error instanceof DqliteError && error.code === 'UNSUPPORTED')) return 0;

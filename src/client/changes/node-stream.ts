@@ -40,6 +40,8 @@ export interface NodeStreamOptions {
   /** Builds the request. It is called again for each new connection. */
   readonly request: () => WireRequest;
   readonly signal?: AbortSignal | undefined;
+  /** Whether the search for a node continues beyond `acquireTimeoutMs`. */
+  readonly resume: boolean;
 }
 
 export class NodeStream {
@@ -68,6 +70,7 @@ export class NodeStream {
     this.#options = options;
     context.streams.add(this);
     options.signal?.addEventListener('abort', this.close);
+    if (options.signal?.aborted === true) this.close();
   }
 
   get closeSignal(): AbortSignal {
@@ -203,7 +206,7 @@ export class NodeStream {
       if (errors.some(({ code }) => code === 'CONFIGURATION')) await finder.checkClusterUnchanged();
       const isLate = host.clock.monotonicMs() - this.#searchStartMs! >= settings.acquireTimeoutMs;
       const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(isTransient);
-      if (isLate || isUnsupported) throw this.#noNodeError(isUnsupported);
+      if ((isLate && !this.#options.resume) || isUnsupported) throw this.#noNodeError(isUnsupported);
       await sleep(host.clock, backoffDelayMs(BACKOFF, this.#searchRounds - 2), true);
     }
     const all = await resolvePromptly(host, this.#knownAddresses());
@@ -218,7 +221,7 @@ export class NodeStream {
     if (isUnsupported)
       return new DqliteError('UNSUPPORTED', `no server supports ${featureName} (${reasons})`, { hint });
     return new DqliteError('NO_LEADER', `no node can serve ${featureName} now (${reasons})`, {
-      hint: 'check the cluster with dqlite-node status, then start again from the last position',
+      hint: 'check the cluster with dqlite-node status, then start again from the last position, or pass resume: true',
     });
   }
 

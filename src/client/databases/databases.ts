@@ -8,6 +8,7 @@ import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
 import type { EraseOptions, Erasure } from '../admin/erasure.ts';
 import { abortableGenerator } from '../changes/feed.ts';
 import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
+import { parseResume } from '../changes/resume.ts';
 import { Client, type SharedResources } from '../client.ts';
 import type { ClientHost } from '../host.ts';
 import { readMigrationDirectory } from '../migrations/directory.ts';
@@ -215,6 +216,8 @@ export interface DatabaseChangesOptions {
   readonly match: string;
   /** The position of an earlier event, or a read token. Without it, the first event lists all matching databases. */
   readonly after?: string | undefined;
+  /** Whether to wait for the end of an outage, instead of throwing DqliteError NO_LEADER. Default: false. */
+  readonly resume?: boolean | undefined;
   /** Ends the loop with DqliteError ABORTED. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -228,11 +231,12 @@ const CHANGES_STREAM_OPTIONS = {
 /** Streams the names of changed databases, and resumes after a reconnect. Throws DqliteError USAGE for invalid options. */
 function databaseChanges(
   context: StreamContext,
-  { signal, ...options }: DatabaseChangesOptions,
+  { signal, resume, ...options }: DatabaseChangesOptions,
   checkOpen: () => void,
 ): AsyncGenerator<DatabaseChanges, void> {
   const problem = databaseWatchError(options);
   if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
+  const streamOptions = { ...CHANGES_STREAM_OPTIONS, signal, resume: parseResume('changes()', resume) };
   const watchOptions = { ...options };
   const request = (): WireRequest => ({
     kind: 'watch',
@@ -242,7 +246,7 @@ function databaseChanges(
   });
   return abortableGenerator(async function* (ending) {
     checkOpen();
-    const stream = new NodeStream(context, { ...CHANGES_STREAM_OPTIONS, request, signal });
+    const stream = new NodeStream(context, { ...streamOptions, request });
     ending.signal.addEventListener('abort', stream.close);
     try {
       for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {

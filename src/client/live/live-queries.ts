@@ -10,6 +10,7 @@ import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } fro
 import { STORED_ROWS_SCHEMA, type WireRequest } from '../../protocol/wire/index.ts';
 import { abortableGenerator, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
+import { retryOutages } from '../changes/resume.ts';
 import type { BoundSql } from '../parsing/parsed-sql.ts';
 import { expectKind, type ReplyOf } from '../transport/connection.ts';
 import { errorFromFailure, withOutcome } from '../transport/failure.ts';
@@ -29,6 +30,7 @@ export interface LiveQuerySource extends FeedSource {
   readonly dateParameters: DateParameters;
   readonly doubleQuotedStrings: boolean;
   readonly create: boolean;
+  readonly resume: boolean;
 }
 
 interface LiveQuery {
@@ -118,7 +120,8 @@ export class ClientLiveQueries {
   async #syncWithLeader(signal: AbortSignal): Promise<void> {
     const earlier = this.#position;
     try {
-      const token = await this.#source.token(signal);
+      const { context, resume } = this.#source;
+      const token = await retryOutages({ clock: context.host.clock, resume, signal }, () => this.#source.token(signal));
       // Use the leader's token even if it is older than the known position. That happens if a recovery has lost log entries.
       if (this.#position === earlier) this.#position = token;
       else this.#advancePosition(token);
@@ -180,7 +183,7 @@ export class ClientLiveQueries {
 
   #connect(): void {
     if (this.#stream !== undefined) return;
-    const { context, database, doubleQuotedStrings, create } = this.#source;
+    const { context, database, doubleQuotedStrings, create, resume } = this.#source;
     const request = (): WireRequest => {
       this.#acceptsQueries = false;
       return { ...EMPTY_REQUEST, action: liveAction.open, name: encodeUtf8(database) };
@@ -191,6 +194,7 @@ export class ClientLiveQueries {
       optionalFeatures,
       featureName: 'live queries',
       request,
+      resume,
     });
     this.#stream = stream;
     const endAll = (reason: unknown): void => {

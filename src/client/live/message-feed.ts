@@ -3,6 +3,8 @@
  * whenever it may be incomplete, subscriptions read the table (design rules, "Notifications").
  */
 
+import type { Clock } from '../../base/host/types.ts';
+import { retryOutages } from '../changes/resume.ts';
 import { isTransient } from '../coordination/index.ts';
 import { MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -30,6 +32,8 @@ const START_POSITION: MessagePosition = { id: 0, at: 0 };
 
 /** The parts of the client that the feed needs. */
 export interface MessageSource {
+  readonly clock: Clock;
+  readonly resume: boolean;
   changes(table: string, signal: AbortSignal): AsyncIterable<ChangeEvent>;
   /** Runs a query on the leader. */
   read(sql: string, parameters: readonly Parameter[], signal: AbortSignal): AsyncIterable<unknown>;
@@ -92,6 +96,12 @@ export class MessageFeed {
     };
   }
 
+  /** Runs reads. With `resume`, retries them during an outage, until the feed ends. */
+  retryOutages<T>(work: () => Promise<T> | T): Promise<T> {
+    const { clock, resume } = this.#source;
+    return retryOutages({ clock, resume, signal: this.#controller.signal }, work);
+  }
+
   /** Reads the position of the newest message. With `waitsForPool`, waits indefinitely for a free connection. */
   async readNewest(waitsForPool = false): Promise<MessagePosition> {
     const [newest = START_POSITION] = await this.#read(SELECT_NEWEST, [], waitsForPool);
@@ -136,7 +146,7 @@ export class MessageFeed {
         isComplete = this.#append(event);
       }
       if (isComplete || event.partial) continue;
-      await this.restart();
+      await this.retryOutages(() => this.restart());
       isComplete = true;
       started();
     }

@@ -8,6 +8,8 @@ import type { MessageFeed, MessagePosition, StoredMessage } from './message-feed
 export interface ListenOptions {
   /** The `position` of a notification or of a subscription. Later messages are replayed. Default: only new messages. */
   readonly after?: string | undefined;
+  /** Whether to wait for the end of an outage, also in `ready`, instead of throwing DqliteError NO_LEADER. Default: false. */
+  readonly resume?: boolean | undefined;
   /** Ends the subscription. The loop throws DqliteError ABORTED. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -101,9 +103,16 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     await feed.started;
     if (feed.endReason !== undefined) return this.#close(feed.endReason.error);
     if (this.#readPosition !== undefined) return;
-    const { generation } = feed;
-    this.#deliveredPosition = this.#readPosition = await feed.readNewest();
-    this.#bufferGeneration = generation;
+    await this.#retryOutages(async () => {
+      const { generation } = feed;
+      this.#deliveredPosition = this.#readPosition = await feed.readNewest();
+      this.#bufferGeneration = generation;
+    });
+  }
+
+  /** Stops retrying once this subscription is closed, even if others keep the feed open. */
+  #retryOutages(read: () => Promise<void>): Promise<void> {
+    return this.#feed.retryOutages(() => (this.#isClosed ? undefined : read()));
   }
 
   next(): Promise<IteratorResult<Notification<T>, undefined>> {
@@ -173,7 +182,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   #catchUpFromTable(): Promise<void> {
     return new Promise(resolve => {
       this.#stopWaiting = resolve;
-      void this.#readTable()
+      void this.#retryOutages(() => this.#readTable())
         .catch((error: unknown) => this.#fail(error))
         .then(resolve);
     });

@@ -180,7 +180,7 @@ export abstract class Executor {
   }
 
   /** @internal */
-  live({ plan }: BoundSql, _options: QueryOptions): AsyncGenerator<unknown[], void> {
+  live({ plan }: BoundSql, _options: QueryOptions, _resume: boolean): AsyncGenerator<unknown[], void> {
     throw new DqliteError('USAGE', 'a live query cannot run in a transaction or on a reserved connection', {
       hint: 'create the query with the client',
       sql: plan.sql,

@@ -1,11 +1,12 @@
 /** A query is sent when it is awaited or iterated. `await` returns all rows, `for await` returns rows as they arrive. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { parseResume } from '../changes/resume.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
 import { ParsedSql, type BoundSql } from '../parsing/parsed-sql.ts';
 import { RowIterator } from './row-iterator.ts';
-import type { CallOptions, ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
+import type { ExecResult, LiveOptions, QueryOptions, QueryResult, Row, Value } from '../types.ts';
 
 /** Runs queries. Implemented by the client and by transactions. */
 export interface QueryBackend {
@@ -13,7 +14,7 @@ export interface QueryBackend {
   readonly owner?: QueryBackend;
   collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall>;
   iterate(bound: BoundSql, options: QueryOptions): AsyncIterableIterator<unknown>;
-  live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void>;
+  live(bound: BoundSql, options: QueryOptions, resume: boolean): AsyncGenerator<unknown[], void>;
 }
 
 export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R> {
@@ -122,9 +123,10 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
    *
    *     for await (const rows of db.sql`SELECT * FROM orders WHERE user = ${me}`.live()) render(rows);
    */
-  live({ signal = this.#options.signal }: Pick<CallOptions, 'signal'> = {}): AsyncGenerator<R[], void> {
+  live({ signal = this.#options.signal, resume }: LiveOptions = {}): AsyncGenerator<R[], void> {
+    const resumes = parseResume('live()', resume);
     this.#markStarted();
-    return this.#backend.live(this.#bound, { ...this.#options, signal }) as AsyncGenerator<R[], void>;
+    return this.#backend.live(this.#bound, { ...this.#options, signal }, resumes) as AsyncGenerator<R[], void>;
   }
 
   /** Streams the rows, with backpressure. Breaking out of the loop cancels the query on the server. */

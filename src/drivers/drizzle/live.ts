@@ -35,14 +35,14 @@ interface QueryInternals {
  */
 export function live<T>(
   query: PromiseLike<T> | { execute(): PromiseLike<T> },
-  { signal, placeholders = {} }: DrizzleLiveOptions = {},
+  { signal, resume, placeholders = {} }: DrizzleLiveOptions = {},
 ): AsyncGenerator<T, void> {
   return mapLive(async () => {
     const { executor, query: built, format, logger, map } = findLivePlan(query as QueryInternals | undefined);
     const parameters = fillPlaceholders(built.params, placeholders);
     logger?.logQuery(built.sql, parameters);
     return {
-      rows: createQuery(executor, built.sql, parameters, format).live({ signal }),
+      rows: createQuery(executor, built.sql, parameters, format).live({ signal, resume }),
       map: rows => map(format.adapt(rows)) as T,
     };
   });

@@ -25,7 +25,7 @@ export interface LiveSelect<R> {
  *
  *     for await (const tasks of live(db.selectFrom('task').selectAll().where('owner', '=', me))) render(tasks);
  */
-export function live<R>(query: LiveSelect<R>, { signal }: LiveOptions = {}): AsyncGenerator<R[], void> {
+export function live<R>(query: LiveSelect<R>, { signal, resume }: LiveOptions = {}): AsyncGenerator<R[], void> {
   return mapLive(async () => {
     if ((query as Partial<LiveSelect<R>> | undefined)?.isSelectQueryBuilder !== true) throw notLiveSelectError();
     let captured: Query<unknown> | undefined;
@@ -34,7 +34,7 @@ export function live<R>(query: LiveSelect<R>, { signal }: LiveOptions = {}): Asy
       return { rows: [] };
     });
     if (captured === undefined) throw notLiveSelectError();
-    return { rows: captured.live({ signal }), map: rows => executeIntercepted(query, () => ({ rows })) };
+    return { rows: captured.live({ signal, resume }), map: rows => executeIntercepted(query, () => ({ rows })) };
   });
 }
 

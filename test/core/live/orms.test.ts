@@ -108,3 +108,10 @@ test('a Kysely live query rejects writes, transactions and other dialects', asyn
     /DqliteDialect/,
   );
 });
+
+test('Drizzle and Kysely pass resume to the live query', async () => {
+  const options = { resume: 'yes' as never };
+  const expected = { code: 'USAGE', message: /"resume" must be true or false/ };
+  await assert.rejects(liveKysely(kysely.selectFrom('owner').selectAll(), options).next(), expected);
+  await assert.rejects(liveDrizzle(drizzle(client).select().from(task), options).next(), expected);
+});

@@ -15,6 +15,8 @@ class ApplicationError extends Error {}
 
 interface Observer {
   readonly instance: Instance;
+  /** Whether its listener and live query have the option `resume`. */
+  readonly resume: boolean;
   readonly messages: string[];
   /** The events that had been acknowledged before it started listening, and those that began after it was ready. */
   readonly earlier: ReadonlySet<string>;
@@ -36,7 +38,15 @@ export class LiveCallers {
 
   /** Resolves when the instance has stopped writing. It observes until the run ends. */
   run(instance: Instance): Promise<unknown> {
-    const observer = { instance, messages: [], earlier: new Set(this.#acknowledged), later: undefined, count: -1 };
+    const resume = this.#observers.length % 2 === 1;
+    const observer = {
+      instance,
+      resume,
+      messages: [],
+      earlier: new Set(this.#acknowledged),
+      later: undefined,
+      count: -1,
+    };
     this.#observers.push(observer);
     for (const observing of [this.#listen(observer), this.#watch(observer), this.#readOwnWrites(instance)]) {
       observing.catch((error: unknown) => this.#stage.world.violated(error as Error));
@@ -65,9 +75,9 @@ export class LiveCallers {
   }
 
   async #listen(observer: Observer): Promise<void> {
-    const { instance, messages } = observer;
+    const { instance, resume, messages } = observer;
     for (let after: string | undefined; ; await instance.sleep(100)) {
-      const subscription = instance.db.listen<string>(CHANNEL, { after });
+      const subscription = instance.db.listen<string>(CHANNEL, { after, resume });
       await this.#attempt(async () => {
         await subscription.ready;
         observer.later ??= new Set();
@@ -77,25 +87,25 @@ export class LiveCallers {
           this.#stage.count('listen: message');
           await this.#dawdle(instance);
         }
-      });
+      }, resume);
       after = subscription.position;
       this.#stage.count('listen: resumed');
     }
   }
 
   async #watch(observer: Observer): Promise<void> {
-    const { instance } = observer;
+    const { instance, resume } = observer;
     for (; ; await instance.sleep(100)) {
       let oldest = Math.max(observer.count, this.#acknowledged.size);
       await this.#attempt(async () => {
-        for await (const [row] of counts(instance.db)) {
+        for await (const [row] of counts(instance.db, resume)) {
           assert.ok(row!.count >= oldest, `a live query went back in time, or repeated a result: ${row!.count}`);
           observer.count = row!.count;
           oldest = row!.count + 1;
           this.#stage.count('live: result');
           await this.#dawdle(instance);
         }
-      });
+      }, resume);
     }
   }
 
@@ -117,11 +127,12 @@ export class LiveCallers {
     if (random.chance(0.03)) await instance.sleep(random.float() * 1500);
   }
 
-  async #attempt(work: () => Promise<void>): Promise<void> {
+  async #attempt(work: () => Promise<void>, resume = false): Promise<void> {
     try {
       await work();
     } catch (error) {
       if (!(error instanceof DqliteError || error instanceof ApplicationError)) throw error;
+      assert.ok(!resume || (error as DqliteError).code !== 'NO_LEADER', 'a loop with resume threw NO_LEADER');
     }
   }
 
@@ -142,5 +153,5 @@ export class LiveCallers {
   }
 }
 
-const counts = (db: Client): AsyncIterable<{ count: number }[]> =>
-  db.sql<{ count: number }>`SELECT count(*) AS count FROM event WHERE channel = ${CHANNEL}`.live();
+const counts = (db: Client, resume = false): AsyncIterable<{ count: number }[]> =>
+  db.sql<{ count: number }>`SELECT count(*) AS count FROM event WHERE channel = ${CHANNEL}`.live({ resume });
