@@ -36,6 +36,7 @@ const PLATFORM = [
   'recovery/source',
   'node/http',
   'node/console',
+  'node/embed',
   'node/testing',
   'drivers',
   'cli',

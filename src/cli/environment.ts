@@ -1,19 +1,9 @@
 /** Defaults for options from `DQLITE_*` variables. An option on the command line always takes precedence. */
 
-import { readEnvAddresses, readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
-import { DqliteError } from '../base/lib/errors.ts';
+import { readEnvAddresses, readEnvStrict, readEnvOptional, withConfigErrors } from '../base/lib/environment.ts';
 
 /** The synchronous driver's address variables. Commands read them too, so that they work in an application's environment. */
 const DRIVER_SERVER_VARIABLES = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
-
-/** Calls `read`, and converts a TypeError to DqliteError CONFIGURATION. */
-function withConfigErrors<T>(read: () => T): T {
-  try {
-    return read();
-  } catch (error) {
-    throw error instanceof TypeError ? new DqliteError('CONFIGURATION', error.message) : error;
-  }
-}
 
 /** Reads a variable that selects the data to operate on. Throws DqliteError CONFIGURATION if it is empty. */
 export const nonEmptyVariable = (name: string): string | undefined =>

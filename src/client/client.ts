@@ -40,7 +40,7 @@ import { runTransaction, type TransactionContext } from './transactions/transact
 import { Reserved, type Transaction } from './transactions/transaction.ts';
 import type { CollectingCall } from './transport/call.ts';
 import { Cancellation } from './transport/cancellation.ts';
-import { LeaderFinder } from './transport/leader.ts';
+import { LeaderFinder, type ServerList } from './transport/leader.ts';
 import type {
   ChangeEvent,
   ChangesOptions,
@@ -77,6 +77,8 @@ interface ClientLinks {
   readonly shared?: SharedResources | undefined;
   /** The parent client, which closes this client. */
   readonly owner?: Client;
+  /** Replaces the servers of the settings. */
+  readonly servers?: ServerList;
 }
 
 export class Client extends Executor implements AsyncDisposable {
@@ -114,6 +116,12 @@ export class Client extends Executor implements AsyncDisposable {
     return new Client(resolveSettings(options), host, { closed, embedded });
   }
 
+  /** Like `create`, for servers that are known only on first use. @internal */
+  static createUnresolved(options: Omit<ConnectOptions, 'servers'>, host: ClientHost, servers: ServerList): Client {
+    const settings = resolveSettings({ ...options, servers: ['unresolved:0'] });
+    return new Client({ ...settings, servers: [] }, host, { servers });
+  }
+
   /** Returns a client that uses shared resources. Its `close` only drops idle connections; `end` closes it. @internal */
   static createShared(settings: ClientSettings, host: ClientHost, shared: SharedResources): Client {
     const client = new Client(settings, host, { shared });
@@ -121,11 +129,12 @@ export class Client extends Executor implements AsyncDisposable {
     return client;
   }
 
-  private constructor(settings: ClientSettings, host: ClientHost, { closed, embedded, shared, owner }: ClientLinks) {
+  private constructor(settings: ClientSettings, host: ClientHost, links: ClientLinks) {
+    const { closed, embedded, shared, owner, servers = settings.servers } = links;
     const sqlCache = shared?.sqlCache ?? new ParsedSqlCache();
     const reads = embedded === undefined ? 'leader' : 'local';
     super(sqlCache, { ...settings, reads, maxStalenessMs: embedded?.maxStalenessMs ?? Infinity });
-    const { servers, connectTimeoutMs } = settings;
+    const { connectTimeoutMs } = settings;
     // An internal client uses its owner's finder, so that it rejects a replaced cluster too.
     const finder =
       (owner === undefined ? shared : owner.#streamContext)?.finder ??
@@ -556,6 +565,16 @@ export class Client extends Executor implements AsyncDisposable {
     await this.#pool.close(timeoutMs);
     this.#replica?.close();
     this.#onClosed?.();
+  }
+
+  /** Makes the client usable again once `close` has resolved, because an application has bound it to its ORM. @internal */
+  reopen(): void {
+    if (!this.#pool.reopen()) return;
+    this.#isClosing = false;
+    this.#liveQueries.clear();
+    this.#messageFeeds.clear();
+    this.#locks = undefined;
+    this.#lockClients.length = 0;
   }
 
   [Symbol.asyncDispose](): Promise<void> {

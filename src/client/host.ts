@@ -11,10 +11,10 @@ const PROMPT_LOOKUP_MS = 300;
 export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & {
   /** The only cluster that clients accept. By default, each client accepts the first cluster that it finds. */
   readonly clusterId?: string | undefined;
-  /** Set if the credentials are loaded on first use. Each call starts with it. Throws DqliteError CONFIGURATION. */
+  /** Set if the credentials or other settings are loaded on first use. Each call starts with it. Throws DqliteError CONFIGURATION. */
   readonly loadCredentials?: () => void;
   /** The address of the embedded node. Streams try it first. */
-  readonly embeddedAddress?: string;
+  readonly embeddedAddress?: string | undefined;
   /** The address of a node in this thread. Connections to it need no system calls, so they are not multiplexed. */
   readonly sameThreadAddress?: string | undefined;
   /** Called for each client that uses this host, including the internal clients for locks and migrations. */

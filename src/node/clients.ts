@@ -50,7 +50,7 @@ function rejectReservedOptions(method: string, options: object): void {
 }
 
 /** When the node stops, running calls get this long to finish. */
-const CLOSE_TIMEOUT_MS = 5000;
+export const CLOSE_TIMEOUT_MS = 5000;
 
 export class NodeClients {
   readonly #node: RunningNode;
@@ -79,6 +79,11 @@ export class NodeClients {
       connect: async (to, timeoutMs) => (isDirect(to) ? node.connect(timeoutMs) : remoteNet().connect(to, timeoutMs)),
       flush: () => {},
     });
+  }
+
+  /** Reaches this node in-process, and other members with its current credentials. */
+  get net(): Net {
+    return this.#host.net;
   }
 
   /** Implements `Node.connect`. Rejects with DqliteError USAGE or CLOSED. */

@@ -32,6 +32,13 @@ export type {
 export type { Finding } from '../base/lib/finding.ts';
 export type { ApplicationStatus, MachineSetup, MachineState, MachineStatus } from '../protocol/lease/index.ts';
 export type { ExportedDatabase, ExportManyOptions } from '../recovery/index.ts';
+export {
+  embed,
+  type EmbedClientOptions,
+  type EmbeddedDatabase,
+  type EmbedNodeOptions,
+  type EmbedOptions,
+} from './embed/index.ts';
 export { exportDatabases } from './export-databases.ts';
 export { Node, type NodeEvent } from './node.ts';
 export type { OwnClientOptions, OwnDatabasesOptions } from './clients.ts';

@@ -12,7 +12,7 @@ import {
   stderrLogger,
   withErrField,
 } from '../base/host/index.ts';
-import type { ByteStream, PeerKind, Protection } from '../base/host/index.ts';
+import type { ByteStream, Net, PeerKind, Protection } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { withBigintToJson } from '../base/lib/json.ts';
@@ -31,9 +31,13 @@ export type NodeEvent = ReplicaEvent;
 /** Returns the implementation behind a `Node`. For internal use only. */
 export let runningNodeOf: (node: Node) => RunningNode;
 
+/** Returns the network of a node's clients. For internal use only. */
+export let clientNetOf: (node: Node) => Net;
+
 export class Node {
   static {
     runningNodeOf = node => node.#node;
+    clientNetOf = node => node.#clients.net;
   }
 
   readonly id: ServerId;

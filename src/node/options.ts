@@ -437,7 +437,7 @@ function checkEngine(value: unknown): void {
   }
 }
 
-function rejectUnknownOptions(given: object, names: readonly string[], where = ''): void {
+export function rejectUnknownOptions(given: object, names: readonly string[], where = ''): void {
   const unknown = Object.keys(given).find(name => !names.includes(name));
   if (unknown !== undefined)
     throwUsageError(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);

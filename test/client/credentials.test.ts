@@ -18,7 +18,7 @@ import { PrismaDqlite } from '../../src/drivers/prisma/index.ts';
 import { createAdapter } from '../../src/drivers/socket.io/index.ts';
 import Database, { DatabaseSync } from '../../src/drivers/sync/index.ts';
 import sqlite3 from '../../src/drivers/sync/sqlite3/index.ts';
-import { Node } from '../../src/node/index.ts';
+import { embed, Node } from '../../src/node/index.ts';
 import { createTestCluster, createTestDatabase } from '../../src/node/testing/index.ts';
 import { listClusters, listHistory, openEntry, openPast } from '../../src/recovery/point-in-time/index.ts';
 import { FakeS3, s3Error } from '../support/archive/fake-s3.ts';
@@ -166,6 +166,19 @@ for (const [name, protection, thread] of [
     assert.deepEqual(leaks.names, []);
   });
 }
+
+test('an embedded database hides the credentials of its node', async t => {
+  const leaks = new Leaks();
+  const options = await nodeOptions(t);
+  const node = { ...options, join: [options.address], secret };
+  const database = embed({ database: 'app', node });
+  await database.start();
+  await checkClient(leaks, 'embed', database.client);
+  const conflict = await errorOf(() => embed({ database: 'app', node: { ...node, secret: secret + createSecret() } }));
+  leaks.check({ database, conflict, registry: Reflect.get(globalThis, Symbol.for('dqlite-node.embedding')) });
+  await database.stop();
+  assert.deepEqual(leaks.names, []);
+});
 
 test('the drop-in drivers hide the credentials of their node', async t => {
   // The drivers' node runs until the process exits.

@@ -38,6 +38,7 @@ export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { StreamProxy, StreamForwarder, type StreamMessage } from './shared-stream.ts';
 export { createTemporaryDirectory, temporaryDirectory } from './temporary-file.ts';
 export { Rpc, type RpcMessage } from './rpc.ts';
+export { stopNodeAtExit, type WaitCheck } from './process-exit.ts';
 export { lazyImport } from './installation.ts';
 export { runThread } from './run-thread.ts';
 export { isMainThread } from 'node:worker_threads';

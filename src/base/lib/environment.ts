@@ -3,6 +3,7 @@
  * carriage returns in values.
  */
 
+import { DqliteError } from './errors.ts';
 import { withoutQuotes } from './user-text.ts';
 
 export type Environment = Readonly<Record<string, string | undefined>>;
@@ -37,4 +38,13 @@ export function readEnvAddresses(env: Environment, name: string): string[] | und
   const texts = withoutQuotes(env[name]).split(',');
   const addresses = texts.filter(text => text.trim() !== '');
   return (addresses.length > 0 ? addresses : ['']).map(text => readEnvStrict({ [name]: text }, name)!);
+}
+
+/** Calls `read`, and converts a TypeError to DqliteError CONFIGURATION. */
+export function withConfigErrors<T>(read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    throw error instanceof TypeError ? new DqliteError('CONFIGURATION', error.message) : error;
+  }
 }

@@ -30,7 +30,6 @@ export class HealthChecks {
   readonly #pool: CheckedPool;
   readonly #prober: SocketProber;
   #timer: Timer | undefined = undefined;
-  #isStopped = false;
   /** Unresponsive servers for which a search for a replacement leader is running. */
   readonly #unresponsiveServers = new Set<string>();
 
@@ -43,7 +42,7 @@ export class HealthChecks {
 
   /** Schedules the checks. They run twice per `checkIntervalMs`, because it takes two checks to find a call silent. */
   start(isSecondHalf = false): void {
-    if (this.#timer !== undefined || this.#isStopped) return;
+    if (this.#timer !== undefined) return;
     const { host, checkIntervalMs } = this.#settings;
     this.#timer = host.clock.setTimer(checkIntervalMs / 2, () => {
       this.#timer = undefined;
@@ -53,10 +52,10 @@ export class HealthChecks {
     });
   }
 
-  /** Starts no further checks. */
-  stop(): void {
-    this.#isStopped = true;
+  /** Cancels the next check. */
+  cancel(): void {
     this.#timer?.cancel();
+    this.#timer = undefined;
   }
 
   /** Cancels the running probes, which would keep their sockets open. */

@@ -489,7 +489,7 @@ export class Pool implements LimitedPool {
         session.lastUsedMs = host.clock.monotonicMs();
         if (session.isBroken) this.discard(session);
         else this.#makeAvailable(session);
-        this.#healthChecks.start();
+        this.#startHealthChecks();
         return;
       } catch (error) {
         this.#lastOpenError = error;
@@ -510,7 +510,7 @@ export class Pool implements LimitedPool {
     }
     this.#openingCount--;
     this.#settings.limit?.release(this);
-    this.#healthChecks.start();
+    this.#startHealthChecks();
   }
 
   async #openOnce(trace: CallTrace | undefined): Promise<PooledSession> {
@@ -549,6 +549,10 @@ export class Pool implements LimitedPool {
     this.#closeAndRemove(session);
   }
 
+  #startHealthChecks(): void {
+    if (this.#phase === 'open') this.#healthChecks.start();
+  }
+
   /** Closes the connections that have been idle for `idleTimeoutMs`, unless they are needed for `minConnections`. */
   #closeExpired(): void {
     const { host, idleTimeoutMs, minConnections } = this.#settings;
@@ -572,7 +576,7 @@ export class Pool implements LimitedPool {
 
   async #close(timeoutMs: number): Promise<void> {
     this.#phase = 'draining';
-    this.#healthChecks.stop();
+    this.#healthChecks.cancel();
     this.#parkedSession?.close();
     this.grow();
     for (const session of this.#idleSessions.splice(0)) this.#closeAndRemove(session);
@@ -583,6 +587,14 @@ export class Pool implements LimitedPool {
     for (const waiter of this.#admission.removeThrough(Infinity)) waiter.reject(closedError());
     for (const session of this.#sessions) session.close();
     this.#healthChecks.cancelProbes();
+  }
+
+  /** Accepts calls again. Returns false unless the pool has finished closing. */
+  reopen(): boolean {
+    if (this.#phase !== 'closed') return false;
+    this.#phase = 'open';
+    this.#closing = undefined;
+    return true;
   }
 
   /** Lets `close` continue once no call is running and no connection is open. */

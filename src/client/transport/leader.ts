@@ -97,9 +97,11 @@ const failureKindOf = (error: unknown): 'atLimit' | 'failed' =>
 export const isAtConnectionLimit = (error: unknown): boolean =>
   error instanceof DqliteError && [error, error.cause].map(failureKindOf).includes('atLimit');
 
+/** A function reads the addresses on first use, and throws DqliteError while they are not configured. */
+export type ServerList = readonly string[] | (() => readonly string[]);
+
 export class LeaderFinder implements ServerFinder {
-  /** The configured addresses. */
-  readonly servers: readonly string[];
+  readonly #servers: ServerList;
   readonly #host: ClientHost;
   readonly #timeoutMs: number;
   /** The addresses of the members, as the leader returned them. */
@@ -117,11 +119,16 @@ export class LeaderFinder implements ServerFinder {
   readonly #lastUnreachableMs = new Map<string, number>();
 
   /** With `clusterId`, only that cluster's leader is accepted. */
-  constructor(host: ClientHost, servers: readonly string[], timeoutMs: number, clusterId?: string) {
+  constructor(host: ClientHost, servers: ServerList, timeoutMs: number, clusterId?: string) {
     this.clusterId = clusterId ?? host.clusterId;
     this.#host = host;
-    this.servers = servers;
+    this.#servers = servers;
     this.#timeoutMs = timeoutMs;
+  }
+
+  /** The configured addresses. */
+  get servers(): readonly string[] {
+    return typeof this.#servers === 'function' ? this.#servers() : this.#servers;
   }
 
   /** The address at which the leader was reached, if one is known. */

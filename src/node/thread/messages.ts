@@ -35,7 +35,8 @@ export interface NodeMethods extends Pick<
   'handover' | 'status' | 'reach' | 'renew' | 'renewHttp' | 'share'
 > {
   start(start: NodeThreadData): Promise<NodeIdAndAddresses>;
-  close(): void;
+  /** Never rejects. `stopped` reports the outcome. */
+  close(): Promise<void>;
   /** Starts a task whose attempts run in the application's thread. */
   repeat(id: number, task: MonitoredTask): void;
   /** Sets whether the application has clients that read the local replica. */

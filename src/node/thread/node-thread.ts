@@ -62,7 +62,7 @@ class HostedNode {
 
   readonly #methods: NodeMethods = {
     start: start => this.#start(start),
-    close: () => void this.#close(),
+    close: () => this.#close(),
     handover: () => this.#node!.handover().finally(() => this.#sendState()),
     status: () => this.#node!.status().finally(() => this.#sendState()),
     reach: (index, timeoutMs) => this.#node!.reach(index, timeoutMs),

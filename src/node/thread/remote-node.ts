@@ -23,6 +23,7 @@ import {
   type Thread,
   type RpcMessage,
   type StreamMessage,
+  type WaitCheck,
 } from '../../base/host/index.ts';
 import type { MessagePort } from '../../base/host/mailbox.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
@@ -188,6 +189,11 @@ export class RemoteNode implements RunningNode {
   close(): Promise<void> {
     this.#rpc.send('close');
     return this.#ended;
+  }
+
+  /** Like `close`, for a process that is exiting. Throws what `check` throws. */
+  closeAndBlock(check: WaitCheck): void {
+    if (this.#stopResult === undefined) this.#rpc.callSync(check, 'close');
   }
 
   /** The RPC channel to the node. Throws DqliteError CLOSED if the node has stopped. */

@@ -10,7 +10,7 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { readEnvOptional } from '../../../base/lib/environment.ts';
-import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/replicated/options.ts';
+import { directoryOf } from '../../sync/replicated/options.ts';
 import { maxFileAgeOf, envList, isDeleteAllowed, envWithHook } from '../environment.ts';
 import { HookReports } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
@@ -52,7 +52,7 @@ function install(env: NodeJS.ProcessEnv): void {
     throw new TypeError('DQLITE_REPLICATE_FILES works only under "dqlite-node run"');
   const instance = readEnvOptional(env, 'DQLITE_INSTANCE');
   const hookReports = instance === undefined ? undefined : new HookReports(instance);
-  const directory = path.resolve(dataDirectoryOf(env) ?? DEFAULT_DIRECTORY);
+  const directory = path.resolve(directoryOf({}, env));
   const manager = new DatabaseFileManager({
     files,
     directory,

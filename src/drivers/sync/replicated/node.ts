@@ -15,6 +15,7 @@ import {
   publishUnhandledFailure,
   realClock,
   Rpc,
+  stopNodeAtExit,
 } from '../../../base/host/index.ts';
 import type { Thread, Timer } from '../../../base/host/index.ts';
 import type { Environment } from '../../../base/lib/environment.ts';
@@ -29,8 +30,6 @@ import { TimeZoneCheck } from './time-zone.ts';
 const POLL_MS = 1000;
 /** The node's thread is considered dead after this long without a heartbeat (`HEARTBEAT_SLOT`). */
 const HEARTBEAT_TIMEOUT_MS = 60_000;
-/** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
-const STOP_TIMEOUT_MS = 10_000;
 
 /** Returns the value of a reply. Throws SqlFailure if the call failed. */
 export function unwrapReply({ value, failed }: CallReply): unknown {
@@ -86,18 +85,6 @@ export class NodeThreadProxy {
     }
   }
 
-  /** Transfers leadership, then stops the node. */
-  end(): void {
-    const checkTimeout = (waitedMs: number, hasExited: boolean): void => {
-      if (hasExited || waitedMs >= STOP_TIMEOUT_MS) throw threadExitedError();
-    };
-    try {
-      this.rpc.callSync(checkTimeout, 'end');
-    } catch {
-      // The process exits anyway, and the other members continue without this node.
-    }
-  }
-
   /** Returns a callback that throws if the node's thread has died. It watches `HEARTBEAT_SLOT`, because a blocked thread gets no exit event. */
   livenessCheck(): (waitedMs: number, hasExited: boolean) => void {
     let lastPulse = 0;
@@ -136,19 +123,6 @@ function checkSameEnvironment({ options, env }: RunningNode, explicit: Partial<T
 const isSameOption = (a: unknown, b: unknown): boolean =>
   a === b || isDeepStrictEqual(deserialize(serialize(a)), deserialize(serialize(b)));
 
-/** Runs `work` after all 'exit' handlers, even those added later, because they may still write. Node.js has no event for this. */
-function afterExitHandlers(work: () => void): void {
-  const emit = process.emit.bind(process) as (...event: unknown[]) => boolean;
-  const emitAndEnd = (...event: unknown[]): boolean => {
-    try {
-      return emit(...event);
-    } finally {
-      if (event[0] === 'exit') work();
-    }
-  };
-  Object.assign(process, { emit: emitAndEnd });
-}
-
 export const runningNodeOptions = (): ThreadNodeOptions => runningNode!.options;
 
 /** Whether a node is running, or these options name an existing data directory. Does not start a node. */
@@ -170,7 +144,7 @@ export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThre
     // serving requests yet.
     nextTick(() => thread.rpc.send('started'));
     // Transfer leadership before exiting, so that clients see no error.
-    afterExitHandlers(() => thread.end());
+    stopNodeAtExit(check => thread.rpc.callSync(check, 'end'));
     return thread;
   }
   if (isEnvSandboxed()) checkSameEnvironment(runningNode, explicit);

@@ -1,12 +1,12 @@
 /** Builds the node's options from the environment and from the options of the first database that is opened. */
 
-import { existsSync } from 'node:fs';
-import path from 'node:path';
 import { commandText } from '../../../base/lib/command-text.ts';
-import { readEnvAddresses, readEnvStrict, readEnvOptional, type Environment } from '../../../base/lib/environment.ts';
-import { withoutQuotes } from '../../../base/lib/user-text.ts';
+import { readEnvOptional, type Environment } from '../../../base/lib/environment.ts';
+import { dataDirectoryOf, placementOf, protectionOf } from '../../../node/embed/environment.ts';
 import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
 import { printNotice } from '../print.ts';
+
+const DEFAULT_DIRECTORY = 'dqlite-data';
 
 /** The node options that can be sent to another thread. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
@@ -87,29 +87,18 @@ export function readModeOf({ reads }: ClusterOptions, env: Environment): 'local'
 
 /** Returns the data directory of the node. Throws TypeError. */
 export const directoryOf = (explicit: Partial<ThreadNodeOptions>, env: Environment): string =>
-  explicit.directory ?? dataDirectoryOf(env) ?? DEFAULT_DIRECTORY;
+  explicit.directory ?? dataDirectoryOf(env, printNotice) ?? DEFAULT_DIRECTORY;
 
 /** Fills in omitted options from the environment. Throws TypeError if there is no address. */
 export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
-  const address = explicit.address ?? readEnvStrict(env, 'DQLITE_ADDRESS');
+  const { address, directory = DEFAULT_DIRECTORY, join } = placementOf(explicit, env, printNotice);
   if (address === undefined) {
     throw new TypeError(
       'the node needs an address, such as 10.0.0.1:9001: set DQLITE_ADDRESS or the "address" option (see ' +
         'docs/guides/synchronous-driver.md)',
     );
   }
-  const options: { -readonly [Name in keyof NodeOptions]: NodeOptions[Name] } = {
-    ...explicit,
-    address,
-    directory: directoryOf(explicit, env),
-  };
-  const join = explicit.join ?? readEnvAddresses(env, 'DQLITE_JOIN');
-  if (join !== undefined) options.join = join;
-  if (explicit.secret !== undefined || explicit.secretFile !== undefined || explicit.tls !== undefined) return options;
-  const secretFile = readEnvOptional(env, 'DQLITE_SECRET_FILE');
-  if (readEnvOptional(env, 'DQLITE_SECRET') !== undefined) options.secret = env['DQLITE_SECRET'];
-  else if (secretFile !== undefined) options.secretFile = secretFile;
-  return options;
+  return { ...explicit, address, directory, ...(join && { join }), ...protectionOf(explicit, env) };
 }
 
 /** Returns the command that imports a file. It omits the secret, which the command reads from the environment. */
@@ -118,43 +107,4 @@ export function importCommandOf(options: ThreadNodeOptions, database: string, fi
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   const words = ['--dir', directory, '--address', address, '-s', join.join(), ...secret, database, file];
   return commandText(['import', ...words]);
-}
-
-export const DEFAULT_DIRECTORY = 'dqlite-data';
-
-const hasNodeData = (directory: string): boolean =>
-  ['dqlite-node-id', 'metadata1'].some(file => existsSync(path.join(directory, file)));
-
-/**
- * Returns the directory specified by DQLITE_DIRECTORY. Version 0.3.0 took the value literally, so a node's data may be
- * in a directory with quotes or spaces in its name. If exactly one such directory exists, it is used. Throws TypeError
- * if there are several.
- */
-export function dataDirectoryOf(env: Environment): string | undefined {
-  const name = 'DQLITE_DIRECTORY';
-  const literal = env[name];
-  if (literal === undefined) return undefined;
-  const intended = withoutQuotes(literal);
-  if (intended === '') return literal !== '' && hasNodeData(literal) ? literal : readEnvStrict(env, name);
-  const spellings = new Set([intended, literal]);
-  // Try quoted and padded spellings too: the user may have fixed the variable after 0.3.0 created the directory.
-  if (!hasNodeData(intended))
-    for (const other of [`"${intended}"`, `'${intended}'`, `${intended} `, `${intended}\r`]) spellings.add(other);
-  const [used, ...others] = new Map(
-    [...spellings].filter(hasNodeData).map(text => [path.resolve(text), text]),
-  ).values();
-  if (used === undefined) return readEnvStrict(env, name);
-  const shown = (directory: string): string => JSON.stringify(path.resolve(directory));
-  if (others.length > 0) {
-    throw new TypeError(
-      `${name} is ${JSON.stringify(literal)}, and both ${shown(used)} and ${shown(others[0]!)} contain node data: ` +
-        `make sure that the correct directory is named ${shown(intended)}, and move the other one elsewhere`,
-    );
-  }
-  if (used !== intended) {
-    printNotice(
-      `dqlite-node uses ${shown(used)} for ${name}, because that directory contains the node's data. Rename it to ${shown(intended)}`,
-    );
-  }
-  return used;
 }

@@ -3,7 +3,7 @@
  * may start at different times. The application therefore waits, and prints which nodes it is waiting for.
  */
 
-import { stderrLogger, sleep, type Logger, type LogLevel, type ThreadHost } from '../../../base/host/index.ts';
+import { sleep, type ThreadHost } from '../../../base/host/index.ts';
 import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
 import type { Client } from '../../../client/index.ts';
 
@@ -31,20 +31,6 @@ export interface StartupContext {
   readonly servers: readonly string[];
   /** Prints why startup is waiting. */
   report(text: string): void;
-}
-
-/** Returns the node's logger. It rewrites the hint to run `dqlite-node bootstrap`, because the driver bootstraps automatically. */
-export function nodeLogger(level: LogLevel = 'warn'): Logger {
-  const logger = stderrLogger(level, 'dqlite-node');
-  const hint =
-    'start the application on every machine in the join list: the cluster is then bootstrapped automatically';
-  const withDriverHint = (fields: { readonly hint?: unknown }): object =>
-    typeof fields.hint === 'string' && fields.hint.includes('dqlite-node bootstrap') ? { ...fields, hint } : fields;
-  return {
-    ...logger,
-    info: (fields, message) => logger.info(withDriverHint(fields), message),
-    warn: (fields, message) => logger.warn(withDriverHint(fields), message),
-  };
 }
 
 /** Resolves when there is a leader. Bootstraps the cluster if necessary. Rejects with DqliteError. */

@@ -10,6 +10,7 @@ import {
   createClientHost,
   nodejsHost,
   Rpc,
+  stderrLogger,
   type ThreadHost,
   type ThreadPort,
 } from '../../../base/host/index.ts';
@@ -18,6 +19,7 @@ import { readEnvOptional } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
+import { withAutomaticBootstrapHint } from '../../../node/bootstrap/automatic.ts';
 import { Node } from '../../../node/index.ts';
 import { printNotice } from '../print.ts';
 import { takeActiveHandles } from '../replicated/activity.ts';
@@ -26,7 +28,7 @@ import type { DriverArguments, DriverMethod, ThreadMethods, ThreadCallbacks } fr
 import type { ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { MirrorStream, type MirrorReceiver, type MirrorRequest } from './mirror-stream.ts';
-import { waitForLeader, nodeLogger } from './start.ts';
+import { waitForLeader } from './start.ts';
 
 const loadRecovery = lazyImport(() => import('../../../recovery/index.ts'));
 
@@ -173,7 +175,7 @@ class SyncThread implements NodeAccess {
       process.exit(1);
     };
     try {
-      const logger = nodeLogger(this.#options.stderrLevel);
+      const logger = withAutomaticBootstrapHint(stderrLogger(this.#options.stderrLevel ?? 'warn', 'dqlite-node'));
       this.#node = await Node.start({ ...this.#options, logger, thread: false, dedicatedThread: true, onFailure });
       return true;
     } catch (error) {

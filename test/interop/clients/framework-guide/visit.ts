@@ -1,5 +1,7 @@
 import { DrizzleQueryError, sql } from 'drizzle-orm';
-import { client, db } from './db.js';
+import { database, db } from './db.js';
+
+const { client } = database;
 
 /** The long read needs another thread, REGEXP another package, and `instanceof` a single copy of Drizzle. */
 export async function visit() {

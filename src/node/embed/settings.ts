@@ -1,0 +1,110 @@
+/** Decides from the options and the environment what `embed` runs. Incomplete settings are an error, and never select a default. */
+
+import path from 'node:path';
+import { absolutePath, type Protection } from '../../base/host/index.ts';
+import { readEnvAddresses, readEnvOptional, readEnvStrict, withConfigErrors } from '../../base/lib/environment.ts';
+import type { Environment } from '../../base/lib/environment.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { checkServers } from '../../client/options.ts';
+import { placementOf, protectionOf, type Placement } from './environment.ts';
+import { normalizeOptions, type NodeOptions } from '../options.ts';
+import type { EmbedNodeOptions, EmbedOptions } from './options.ts';
+
+const DEVELOPMENT_ADDRESS = '127.0.0.1:9019';
+const DEVELOPMENT_DIRECTORY = '.dqlite';
+const MEMBER_VARIABLES = { address: 'DQLITE_ADDRESS', join: 'DQLITE_JOIN', directory: 'DQLITE_DIRECTORY' } as const;
+
+export type EmbedSettings = { readonly servers: readonly string[]; readonly protection: Protection } & (
+  | { readonly mode: 'member' | 'development'; readonly node: NodeOptions }
+  | { readonly mode: 'client' }
+);
+
+function throwConfigurationError(message: string, hint: string): never {
+  throw new DqliteError('CONFIGURATION', message, { hint, committed: false });
+}
+
+/** Throws DqliteError CONFIGURATION or USAGE. `notify` reports a data directory whose name differs from the variable's value. */
+export function resolveEmbedSettings(
+  { node = {}, client = {}, development = false }: EmbedOptions,
+  env: Environment,
+  notify: (text: string) => void,
+): EmbedSettings {
+  return withConfigErrors(() => {
+    const member = placementOf(node, env, notify);
+    if (Object.values(member).some(value => value !== undefined)) return memberSettings(node, member, env);
+    const servers = client.servers ?? readEnvAddresses(env, 'DQLITE_SERVERS');
+    if (servers !== undefined) {
+      const protection = protectionOf(client, {}) ?? protectionOf(node, env) ?? {};
+      return { mode: 'client', servers: checkServers(servers, true), protection };
+    }
+    if (development) return developmentSettings(node, env);
+    throwConfigurationError(
+      'embed() has no cluster to use: neither DQLITE_ADDRESS nor DQLITE_SERVERS is set',
+      'to embed a node, set DQLITE_ADDRESS, DQLITE_JOIN, DQLITE_DIRECTORY and DQLITE_SECRET_FILE. For separate servers, set ' +
+        'DQLITE_SERVERS. On a development machine, pass development: true',
+    );
+  });
+}
+
+function memberSettings(explicit: EmbedNodeOptions, member: Placement, env: Environment): EmbedSettings {
+  const { address, directory, join } = member;
+  if (address === undefined || directory === undefined || join === undefined) {
+    const missing = Object.entries(MEMBER_VARIABLES).filter(([name]) => !member[name as keyof Placement]);
+    throwConfigurationError(
+      `an embedded node also needs ${missing.map(([name, variable]) => `${variable} (node.${name})`).join(' and ')}`,
+      "set the node's address, the addresses of all members and the data directory. To use separate servers, set only DQLITE_SERVERS",
+    );
+  }
+  checkAbsolute('DQLITE_DIRECTORY (node.directory)', directory);
+  const protection =
+    protectionOf(explicit, env) ??
+    throwConfigurationError(
+      'an embedded node needs a secret: set DQLITE_SECRET_FILE (node.secretFile)',
+      'create the file once with "npx dqlite-node secret", and copy it to every machine',
+    );
+  const [archive, http] = [archiveOf(explicit, env), httpOf(explicit, env)];
+  const node = normalizeOptions({ ...explicit, address, directory, join, ...protection, archive, http } as NodeOptions);
+  return { mode: 'member', node, protection, servers: [...new Set([...node.join!, node.address])] };
+}
+
+/** A relative path would lie inside the release, which the next deployment replaces. */
+function checkAbsolute(name: string, directory: unknown): void {
+  if (typeof directory !== 'string' || path.isAbsolute(directory)) return;
+  throwConfigurationError(
+    `${name} must be an absolute path, not "${directory}"`,
+    'choose a directory outside the project and the release, such as /srv/app/data',
+  );
+}
+
+function archiveOf({ archive }: EmbedNodeOptions, env: Environment): EmbedNodeOptions['archive'] {
+  if (typeof archive === 'string' || archive?.to !== undefined) return archive;
+  const to = readEnvStrict(env, 'DQLITE_ARCHIVE');
+  if (to?.includes('://') === false) checkAbsolute('DQLITE_ARCHIVE', to);
+  return archive === undefined ? to : { ...archive, to };
+}
+
+function httpOf({ http }: EmbedNodeOptions, env: Environment): EmbedNodeOptions['http'] {
+  if (http !== undefined && typeof http !== 'object') return http;
+  const address = http?.address ?? readEnvOptional(env, 'DQLITE_HTTP');
+  return address === undefined ? undefined : { ...http, address };
+}
+
+/** The options in the code also serve production, so those that would reach its cluster or its archive are left out. */
+function developmentSettings(explicit: EmbedNodeOptions, env: Environment): EmbedSettings {
+  const variable = ['DQLITE_SECRET', 'DQLITE_SECRET_FILE', 'DQLITE_ARCHIVE'].find(name => readEnvOptional(env, name));
+  if (variable !== undefined) {
+    throwConfigurationError(
+      `${variable} is set, but neither DQLITE_ADDRESS nor DQLITE_SERVERS is`,
+      `complete the settings of the cluster, or remove ${variable} to run a development node`,
+    );
+  }
+  const node = normalizeOptions({
+    ...explicit,
+    ...{ secret: undefined, secretFile: undefined, tls: undefined, plainTextUntil: undefined },
+    ...{ archive: undefined, witness: undefined, bind: undefined },
+    address: DEVELOPMENT_ADDRESS,
+    directory: absolutePath(DEVELOPMENT_DIRECTORY),
+    http: httpOf(explicit, env),
+  } as NodeOptions);
+  return { mode: 'development', node, protection: {}, servers: [node.address] };
+}

@@ -1,0 +1,130 @@
+/** What `embed` runs for each combination of options and variables. */
+
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { test } from 'node:test';
+import { checkEmbedOptions, findDifference, type EmbedOptions } from '../../../src/node/embed/options.ts';
+import { resolveEmbedSettings } from '../../../src/node/embed/settings.ts';
+import type { Variables } from './application.ts';
+
+const DIRECTORY = path.resolve('/srv/app/data');
+const ARCHIVE = path.resolve('/mnt/backup');
+const MEMBER = {
+  DQLITE_ADDRESS: '127.0.0.1:9002',
+  DQLITE_JOIN: '"127.0.0.1:9001,127.0.0.1:9002"\r',
+  DQLITE_DIRECTORY: DIRECTORY,
+  DQLITE_SECRET_FILE: 'cluster.secret',
+};
+const SERVERS = { DQLITE_SERVERS: '127.0.0.1:9005' };
+
+const resolve = (env: Variables, options: Partial<EmbedOptions> = {}) =>
+  resolveEmbedSettings({ database: 'app.db', ...options }, env, () => {});
+
+function nodeOf(env: Variables, options: Partial<EmbedOptions> = {}) {
+  const settings = resolve(env, options);
+  assert.notEqual(settings.mode, 'client');
+  return 'node' in settings ? JSON.parse(JSON.stringify(settings.node)) : undefined;
+}
+
+test('the variables are defaults for the options of the node', () => {
+  const env = { ...MEMBER, ...SERVERS, DQLITE_ARCHIVE: ARCHIVE, DQLITE_HTTP: '127.0.0.1:8081' };
+  const member = { address: '127.0.0.1:9002', join: ['127.0.0.1:9001', '127.0.0.1:9002'], directory: DIRECTORY };
+  assert.deepEqual(nodeOf(env, { development: true }), {
+    ...member,
+    secretFile: 'cluster.secret',
+    archive: ARCHIVE,
+    http: { address: '127.0.0.1:8081' },
+  });
+  assert.deepEqual(resolve(env).servers, member.join);
+  const tokens = ['0123456789abcdef'];
+  const node = { secret: 'explicit', archive: { autoRestore: true }, http: { tokens }, leases: true };
+  assert.deepEqual(nodeOf(env, { node }), {
+    ...member,
+    ...node,
+    archive: { to: ARCHIVE, autoRestore: true },
+    http: { address: '127.0.0.1:8081', tokens },
+  });
+});
+
+for (const development of [false, true]) {
+  test(`incomplete settings are an error with development: ${development}`, () => {
+    const rejects = (env: Variables, message: RegExp): void =>
+      assert.throws(() => resolve(env, { development }), { code: 'CONFIGURATION', message });
+    for (const name of Object.keys(MEMBER)) {
+      rejects({ ...MEMBER, ...SERVERS, [name]: undefined }, new RegExp(name));
+      rejects({ ...MEMBER, ...SERVERS, [name]: '' }, new RegExp(name));
+      rejects({ [name]: MEMBER[name as keyof typeof MEMBER] }, /DQLITE_(?:ADDRESS|JOIN)/);
+    }
+    rejects({ ...MEMBER, DQLITE_DIRECTORY: 'data' }, /DQLITE_DIRECTORY .* must be an absolute path/);
+    rejects({ ...MEMBER, DQLITE_ARCHIVE: 'backup' }, /DQLITE_ARCHIVE must be an absolute path/);
+    rejects({ ...MEMBER, DQLITE_ARCHIVE: '' }, /DQLITE_ARCHIVE is empty/);
+    rejects({ DQLITE_ARCHIVE: ARCHIVE }, /DQLITE_ADDRESS nor DQLITE_SERVERS/);
+    rejects({ DQLITE_SERVERS: '' }, /DQLITE_SERVERS is empty/);
+  });
+}
+
+test('options for an archive without its location are an error', () => {
+  assert.throws(() => resolve(MEMBER, { node: { archive: { autoRestore: true } } }), { code: 'USAGE' });
+});
+
+test('DQLITE_SERVERS alone selects a plain client, also in development', () => {
+  assert.deepEqual(resolve({ ...SERVERS, DQLITE_SECRET_FILE: 'a.secret' }, { development: true }), {
+    mode: 'client',
+    servers: ['127.0.0.1:9005'],
+    protection: { secretFile: 'a.secret' },
+  });
+  const client = { servers: ['127.0.0.1:9006'], secretFile: 'b.secret' };
+  assert.deepEqual(resolve({ ...SERVERS, DQLITE_SECRET_FILE: 'a.secret' }, { client }), {
+    mode: 'client',
+    servers: client.servers,
+    protection: { secretFile: 'b.secret' },
+  });
+});
+
+test("a development node needs the flag, and uses neither production's archive nor its secret", () => {
+  assert.throws(() => resolve({}), { code: 'CONFIGURATION', message: /no cluster to use/ });
+  const node = {
+    archive: 's3://bucket/app',
+    witness: 's3://bucket/w',
+    secretFile: 'a',
+    bind: '0.0.0.0:9001',
+    leases: true,
+  };
+  assert.deepEqual(nodeOf({}, { development: true, node }), {
+    address: '127.0.0.1:9019',
+    directory: path.resolve('.dqlite'),
+    leases: true,
+  });
+});
+
+test('rejects options that need the main thread at exit, and misspelled ones', () => {
+  const keys = () => ({ accessKeyId: '', secretAccessKey: '' });
+  for (const [options, message] of [
+    [{ node: { server: {} } }, /node\.server/],
+    [{ node: { dial() {} } }, /node\.dial/],
+    [{ client: { dial() {} } }, /client\.dial/],
+    [{ node: { host: {} } }, /node\.host/],
+    [{ node: { thread: false } }, /thread: false/],
+    [{ node: { archive: { to: 's3://b/p', keys } } }, /node\.archive\.keys/],
+    [{ node: { witness: { to: 's3://b/p', keys } } }, /node\.witness\.keys/],
+    [{ node: { adress: '' } }, /unknown option "node\.adress"/],
+    [{ migration: 'drizzle' }, /unknown option "migration"/],
+    [{ development: 'false' }, /"development" .* boolean/],
+    [{ migrate: { strict: true } }, /requires "migrations"/],
+  ] as const)
+    assert.throws(() => checkEmbedOptions({ database: 'app.db', ...options } as never), { code: 'USAGE', message });
+});
+
+test('a comparison of options names the difference, and ignores functions', () => {
+  const options = () => ({
+    node: { join: ['a'], onFailure() {}, logger: { id: Math.random() }, plainTextUntil: new Date(1) },
+  });
+  assert.equal(findDifference(options(), { ...options(), client: {}, migrate: undefined }), undefined);
+  for (const [node, difference] of [
+    [{ join: ['a', 'b'] }, 'node.join.1'],
+    [{ plainTextUntil: new Date(2) }, 'node.plainTextUntil'],
+    [{ archive: { days: 1 } }, 'node.archive.days'],
+    [{ join: 'a' }, 'node.join'],
+  ] as const)
+    assert.equal(findDifference(options(), { node: { ...options().node, ...node } }), difference);
+});
