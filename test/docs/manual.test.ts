@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { copiedFiles, NEST, NEXT, NUXT, SVELTEKIT } from '../support/docs/frameworks.ts';
 import { ROOT } from '../support/paths.ts';
 
 const read = (...parts: string[]): string => readFileSync(path.join(ROOT, ...parts), 'utf8');
@@ -21,6 +22,14 @@ test('the path to production has five pages, and fewer than 8,000 words', () => 
   const pages = [...INDEX.matchAll(/^\d\. \[.*?\]\((.*?)\)/gm)].map(([, page]) => page!);
   assert.equal(pages.length, 5);
   assert.ok(wordsIn(pages) < 8000, `${wordsIn(pages)} words`);
+});
+
+test('a framework needs at most 20 copied lines of code', () => {
+  for (const framework of [NEXT, SVELTEKIT, NUXT, NEST]) {
+    const lines = Object.values(copiedFiles(framework)).flatMap(text => text.split('\n'));
+    const code = lines.filter(line => !/^\s*(?:\/\/|$)/.test(line));
+    assert.ok(code.length <= 20, `${framework.fixture}: ${code.length} lines`);
+  }
 });
 
 test('the index links to every other page', () => {

@@ -58,12 +58,32 @@ test('the example with two members behind their own HTTPS servers works', async 
   }
 });
 
+/** The example service of releases up to 1.0.0-rc.3 uses `Node.start`. */
+const HAS_EMBED = programs.some(({ text }) => text.includes('import { embed }'));
+
+const withJoinList = (addresses: readonly string[]): Record<string, string> => ({
+  "'10.0.0.1:9001', '10.0.0.2:9001', '10.0.0.3:9001'": addresses.map(to => `'${to}'`).join(', '),
+});
+
+if (HAS_EMBED) {
+  test('the example that starts a node itself works', async t => {
+    const cwd = temporaryDirectory(t);
+    writeFileSync(path.join(cwd, 'cluster.secret'), createSecret(), { mode: 0o600 });
+    const address = `127.0.0.1:${await freePort()}`;
+    const file = program(t, 'node.mjs', withJoinList([address]));
+    await new Child(t, process.execPath, [file], { cwd, env: { ...process.env, NODE_ADDRESS: address } }).line(
+      /it works/,
+      DEADLINE_MS,
+    );
+  });
+}
+
 const isVoter = ({ role }: Server): boolean => role === 'voter';
 
 test('the example service with three embedded nodes bootstraps and survives a rolling restart', async t => {
   const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
   const ports = [await freePort(), await freePort(), await freePort()];
-  const replaced = { "'10.0.0.1:9001', '10.0.0.2:9001', '10.0.0.3:9001'": addresses.map(to => `'${to}'`).join(', ') };
+  const replaced = HAS_EMBED ? {} : withJoinList(addresses);
   const file = program(t, 'service.mjs', { ...replaced, 'server.listen(8080);': 'server.listen(process.env.PORT);' });
   mkdirSync(path.join(path.dirname(file), 'migrations'));
   writeFileSync(path.join(path.dirname(file), 'migrations/1_visit.sql'), 'CREATE TABLE visit (path TEXT)');
@@ -71,7 +91,14 @@ test('the example service with three embedded nodes bootstraps and survives a ro
   const start = (position: number, cwd: string): Child =>
     new Child(t, process.execPath, [file], {
       cwd,
-      env: { ...process.env, NODE_ADDRESS: addresses[position]!, PORT: String(ports[position]) },
+      env: {
+        ...process.env,
+        [HAS_EMBED ? 'DQLITE_ADDRESS' : 'NODE_ADDRESS']: addresses[position]!,
+        DQLITE_JOIN: addresses.join(),
+        DQLITE_DIRECTORY: path.join(cwd, 'data'),
+        DQLITE_SECRET_FILE: 'cluster.secret',
+        PORT: String(ports[position]),
+      },
     });
   const folders = addresses.map(() => temporaryDirectory(t));
   for (const folder of folders) writeFileSync(path.join(folder, 'cluster.secret'), secret);

@@ -75,9 +75,14 @@ class Machine {
   }
 
   start(): void {
-    const env = { ...process.env, HOST: this.#host, NODE_ADDRESS: `${this.#host}:${NODE_PORT}` };
-    const options = { cwd: this.directory, env, mayCrash: this.release === 'bad' };
-    const child = (this.#child = new Child(this.#t, process.execPath, ['current/service.mjs'], options));
+    const unit = fileOfGuide('[Unit]')
+      .replaceAll('/srv/app', this.directory)
+      .replace('/mnt', path.dirname(this.directory));
+    const variables = [...unit.matchAll(/\b([A-Z_]+)=(\S+)/g)].map(([, name, value]) => [name, value]);
+    const own = { DQLITE_ADDRESS: `${this.#host}:${NODE_PORT}`, DQLITE_HTTP: '127.0.0.1:0', HOST: this.#host };
+    const env = { ...process.env, ...Object.fromEntries(variables), ...own };
+    const options = { cwd: /^WorkingDirectory=(.*)/m.exec(unit)![1]!, env, mayCrash: this.release === 'bad' };
+    const child = (this.#child = new Child(this.#t, process.execPath, ['service.mjs'], options));
     void child.exited.then(async ({ code }) => {
       if (code === 0) return;
       this.crashes++;

@@ -8,10 +8,14 @@ import { withoutQuotes } from '../../base/lib/user-text.ts';
 import type { NodeOptions } from '../options.ts';
 
 /** The options that decide which data a node uses. */
-export type Placement = { readonly [Name in 'address' | 'directory' | 'join']?: NodeOptions[Name] | undefined };
+export type MemberIdentity = { readonly [Name in 'address' | 'directory' | 'join']?: NodeOptions[Name] | undefined };
 
 /** Fills in omitted options from the environment, without fallback values. Throws TypeError for a malformed variable. */
-export function placementOf(explicit: Placement, env: Environment, notify: (text: string) => void): Placement {
+export function memberIdentityOf(
+  explicit: MemberIdentity,
+  env: Environment,
+  notify: (text: string) => void,
+): MemberIdentity {
   return {
     address: explicit.address ?? readEnvStrict(env, 'DQLITE_ADDRESS'),
     directory: explicit.directory ?? dataDirectoryOf(env, notify),

@@ -6,7 +6,7 @@ import { readEnvAddresses, readEnvOptional, readEnvStrict, withConfigErrors } fr
 import type { Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { checkServers } from '../../client/options.ts';
-import { placementOf, protectionOf, type Placement } from './environment.ts';
+import { memberIdentityOf, protectionOf, type MemberIdentity } from './environment.ts';
 import { normalizeOptions, type NodeOptions } from '../options.ts';
 import type { EmbedNodeOptions, EmbedOptions } from './options.ts';
 
@@ -30,7 +30,7 @@ export function resolveEmbedSettings(
   notify: (text: string) => void,
 ): EmbedSettings {
   return withConfigErrors(() => {
-    const member = placementOf(node, env, notify);
+    const member = memberIdentityOf(node, env, notify);
     if (Object.values(member).some(value => value !== undefined)) return memberSettings(node, member, env);
     const servers = client.servers ?? readEnvAddresses(env, 'DQLITE_SERVERS');
     if (servers !== undefined) {
@@ -46,10 +46,10 @@ export function resolveEmbedSettings(
   });
 }
 
-function memberSettings(explicit: EmbedNodeOptions, member: Placement, env: Environment): EmbedSettings {
+function memberSettings(explicit: EmbedNodeOptions, member: MemberIdentity, env: Environment): EmbedSettings {
   const { address, directory, join } = member;
   if (address === undefined || directory === undefined || join === undefined) {
-    const missing = Object.entries(MEMBER_VARIABLES).filter(([name]) => !member[name as keyof Placement]);
+    const missing = Object.entries(MEMBER_VARIABLES).filter(([name]) => !member[name as keyof MemberIdentity]);
     throwConfigurationError(
       `an embedded node also needs ${missing.map(([name, variable]) => `${variable} (node.${name})`).join(' and ')}`,
       "set the node's address, the addresses of all members and the data directory. To use separate servers, set only DQLITE_SERVERS",

@@ -2,7 +2,7 @@
 
 import { commandText } from '../../../base/lib/command-text.ts';
 import { readEnvOptional, type Environment } from '../../../base/lib/environment.ts';
-import { dataDirectoryOf, placementOf, protectionOf } from '../../../node/embed/environment.ts';
+import { dataDirectoryOf, memberIdentityOf, protectionOf } from '../../../node/embed/environment.ts';
 import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
 import { printNotice } from '../print.ts';
 
@@ -91,7 +91,7 @@ export const directoryOf = (explicit: Partial<ThreadNodeOptions>, env: Environme
 
 /** Fills in omitted options from the environment. Throws TypeError if there is no address. */
 export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
-  const { address, directory = DEFAULT_DIRECTORY, join } = placementOf(explicit, env, printNotice);
+  const { address, directory = DEFAULT_DIRECTORY, join } = memberIdentityOf(explicit, env, printNotice);
   if (address === undefined) {
     throw new TypeError(
       'the node needs an address, such as 10.0.0.1:9001: set DQLITE_ADDRESS or the "address" option (see ' +

@@ -1,11 +1,19 @@
-import { Controller, Get, Module } from '@nestjs/common';
-import { visit } from './visit.js';
+import { Controller, Get, Module, Query } from '@nestjs/common';
+import { respond, writeLater } from './visit.js';
 
 @Controller()
 class VisitController {
+  #writesAtShutdown = false;
+
   @Get('visit')
-  get() {
-    return visit();
+  get(@Query('action') action?: string) {
+    if (action !== 'later') return respond(action);
+    this.#writesAtShutdown = true;
+    return {};
+  }
+
+  async onApplicationShutdown() {
+    if (this.#writesAtShutdown) await writeLater();
   }
 }
 

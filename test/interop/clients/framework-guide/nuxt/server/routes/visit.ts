@@ -1,4 +1,4 @@
-import { visit } from '../utils/visit';
+import { respond } from '../utils/visit';
 
 // oxlint-disable-next-line import/no-default-export -- Nuxt requires it
-export default defineEventHandler(visit);
+export default defineEventHandler(event => respond(getRequestURL(event).searchParams.get('action')));

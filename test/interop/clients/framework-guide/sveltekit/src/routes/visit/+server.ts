@@ -1,5 +1,5 @@
-import { visit } from '../../lib/server/visit';
+import { respond } from '../../lib/server/visit';
 
-export async function GET() {
-  return Response.json(await visit());
+export async function GET({ url }: { url: URL }) {
+  return Response.json(await respond(url.searchParams.get('action')));
 }
