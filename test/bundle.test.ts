@@ -45,7 +45,8 @@ test('file tracers can find the programs of threads, the version file and SQLite
   const files = [...readFileSync(list, 'utf8').matchAll(/resolve\('(.*)'\)/g)].map(([, specifier]) =>
     path.basename(createRequire(list).resolve(specifier!)),
   );
-  for (const name of ['dqlite-node-thread.js', 'node-thread.js', 'read-program.js', 'version.js', 'sqlite3.wasm'])
+  const programs = ['node-thread.js', 'log-program.js', 'read-program.js'];
+  for (const name of ['dqlite-node-thread.js', ...programs, 'version.js', 'sqlite3.wasm'])
     assert.ok(files.includes(name), name);
   const chunks = readdirSync(path.join(BUNDLE, 'dqlite-node-chunks')).map(name =>
     path.join(BUNDLE, 'dqlite-node-chunks', name),
@@ -55,7 +56,11 @@ test('file tracers can find the programs of threads, the version file and SQLite
       chunks.find(chunk => modulesIn(chunk).some(name => name.startsWith(module)))!,
       'utf8',
     ).includes('../traced-files.js');
-  assert.deepEqual(['node/thread/remote-node', 'client/client'].map(refersToList), [true, false]);
+  assert.deepEqual(['node/thread/remote-node', 'client/client', 'base/host/node.'].map(refersToList), [
+    true,
+    false,
+    false,
+  ]);
 });
 
 test('each entry point exports the same names, and its classes and functions keep theirs', async () => {

@@ -1,6 +1,13 @@
 /** A dqlite node that runs in the current thread. It wires together storage, replication and the client services. */
 
-import { nodejsHost, silentLogger, waitAtMost, warnOfLoopbackName } from '../base/host/index.ts';
+import {
+  isMainThread,
+  nodejsHost,
+  silentLogger,
+  waitAtMost,
+  warnOfLoopbackName,
+  withLogThread,
+} from '../base/host/index.ts';
 import type { MonitoredTask, ByteStream, Logger, PeerKind, Protection, Timer } from '../base/host/index.ts';
 import { bytesToKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
 import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
@@ -52,7 +59,8 @@ export class LocalNode implements RunningNode {
     const system = options.host ?? nodejsHost();
     const failures = new LoggedFailures(options.logger ?? silentLogger, system.clock);
     const logger = options.http === undefined ? failures : new EventJournal(failures, system.clock);
-    const encryption = new ConnectionSecurity(options, system, logger);
+    const needsLogThread = options.host === undefined && options.dedicatedThread === true && !isMainThread;
+    const encryption = new ConnectionSecurity(options, needsLogThread ? withLogThread(system, logger) : system, logger);
     const { host } = encryption;
     const { join, directory } = options;
     await finishDiscarding(host.files, directory);

@@ -51,6 +51,16 @@ const ARCHIVE_PROGRAM = `
   await node.close();
   console.log(String(children().length));`;
 
+const LOG_THREAD_PROGRAM = `
+  import { Node } from 'dqlite-node';
+  let report;
+  const reported = new Promise(resolve => (report = resolve));
+  const log = (fields, message) => message.includes('log thread') && report(message);
+  const logger = { trace: log, debug: log, info: log, warn: log, error: log, fatal: log };
+  const node = await Node.start({ address: 'node.test:1', bind: '127.0.0.1:0', directory: 'data', logger });
+  console.log(await reported);
+  await node.close();`;
+
 const SYNC_PROGRAM = `
   import Database from 'dqlite-node/sync';
   const db = new Database('app.db', { address: '127.0.0.1:0', directory: 'data' });
@@ -114,3 +124,9 @@ test(
     assert.equal(stdout, '"rows":[[1]]\n"rows":[[2]]\ntrue\n0\n', stderr);
   },
 );
+
+test('a bundled node starts its log thread', async t => {
+  const project = await bundled(t, LOG_THREAD_PROGRAM);
+  const { stdout, stderr } = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
+  assert.equal(stdout, 'the log thread is ready\n', stderr);
+});

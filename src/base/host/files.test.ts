@@ -1,14 +1,16 @@
 /** Contract tests for both implementations of `Files`: the real file system and the simulated disk. */
 
 import assert from 'node:assert/strict';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, test, type TestContext } from 'node:test';
+import { within } from '../../../test/support/wait.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { SeededRandom } from '../lib/random.ts';
 import { SimulatedFiles } from '../simulation/index.ts';
 import { FileError, nodejsHost, type Files, type FileErrorCode } from './index.ts';
+import { observedHost } from './log-thread.test.helpers.ts';
 
 interface Subject {
   readonly files: Files;
@@ -20,6 +22,25 @@ function real(context: TestContext): Subject {
   const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-files-'));
   context.after(() => rmSync(directory, { recursive: true }));
   return { files: nodejsHost().files, directory };
+}
+
+/** Returns files that send every write to the log thread, in a directory that is locked until the test ends. */
+async function withLogThread(context: TestContext): Promise<Subject> {
+  const { host, ready } = observedHost();
+  const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-files-'));
+  const lock = await host.files.lock(directory);
+  context.after(() => lock.release().then(() => rmSync(directory, { recursive: true })));
+  await within(ready, 'the log thread');
+  // The checks expect an empty directory.
+  for (const name of readdirSync(directory)) rmSync(path.join(directory, name));
+  const open = host.files.open.bind(host.files);
+  host.files.open = async (target, options) => {
+    const file = await open(target, { ...options, durable: true });
+    const write = file.write.bind(file);
+    file.write = (pieces, offset, blocking) => write(pieces, offset, blocking, true);
+    return file;
+  };
+  return { files: host.files, directory };
 }
 
 function simulated(): Subject {
@@ -58,9 +79,9 @@ async function make({ files, directory }: Subject, name: string, bytes: Uint8Arr
   return target;
 }
 
-function conformance(subjectOf: (context: TestContext) => Subject): void {
+function conformance(subjectOf: (context: TestContext) => Subject | Promise<Subject>): void {
   const check = (name: string, body: (subject: Subject) => Promise<void>): void => {
-    test(name, context => body(subjectOf(context)));
+    test(name, async context => body(await subjectOf(context)));
   };
 
   check('open requires an existing file for read and write, and a new file for create', async subject => {
@@ -268,10 +289,14 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     // Of several attempts at the same time, one succeeds.
     const attempts = await Promise.allSettled(Array.from({ length: 8 }, () => files.lock(data)));
     assert.equal(attempts.filter(({ status }) => status === 'fulfilled').length, 1);
+    for (const attempt of attempts) if (attempt.status === 'fulfilled') await attempt.value.release();
   });
 }
 
 describe('the real file system', () => conformance(real));
+
+// The tests run concurrently, because each waits for its thread to start.
+describe('the real file system with a log thread', { concurrency: true }, () => conformance(withLogThread));
 
 /** In /proc, Node's recursive mkdir retries forever. */
 test('makeDirectory fails if the directory cannot be created', { skip: process.platform !== 'linux' }, async () => {

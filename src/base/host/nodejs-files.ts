@@ -7,6 +7,8 @@ import { NodejsBlockingFile } from './blocking-file.ts';
 import { retryWhileBusy } from './busy-files.ts';
 import { CachedInodes } from './cached-inodes.ts';
 import { diskSpace } from './disk-space.ts';
+import type { FileId } from './log-program.ts';
+import type { LogThread } from './log-thread.ts';
 import { fileError } from './system-text.ts';
 import { lockDirectory } from './nodejs-lock.ts';
 import { realClock } from './real-clock.ts';
@@ -42,7 +44,7 @@ function statIfExists(target: string): Promise<fs.BigIntStats | undefined> {
   return callFs<fs.BigIntStats>(target, done => fs.stat(target, { bigint: true }, done)).catch(ignoreMissingFile);
 }
 
-function isSameFile(one: fs.BigIntStats, other: fs.BigIntStats | undefined): boolean {
+function isSameFile(one: FileId, other: FileId | undefined): boolean {
   return one.ino === other?.ino && one.dev === other.dev;
 }
 
@@ -51,9 +53,9 @@ export function absolutePath(target: string): string {
   return path.resolve(target);
 }
 
-/** Larger writes always use the thread pool, because blocking this thread would delay other requests too long. */
+/** Larger writes always use another thread, because blocking this one would delay other requests too long. */
 const MAX_BLOCKING_BYTES = 1024 * 1024;
-/** After a blocking write slower than this, writes use the thread pool for `SLOW_BACKOFF_FACTOR` times its duration. */
+/** After a blocking write slower than this, writes use another thread for `SLOW_BACKOFF_FACTOR` times its duration. */
 const SLOW_WRITE_MS = 5;
 const SLOW_BACKOFF_FACTOR = 20;
 
@@ -76,6 +78,12 @@ class BlockingWriter {
   }
 }
 
+/** What the files of a locked directory share. */
+interface LockedDirectory {
+  readonly inodes: CachedInodes | undefined;
+  readonly logThread: LogThread | undefined;
+}
+
 class NodejsFile implements File {
   readonly path: string;
   readonly #descriptor: number;
@@ -83,8 +91,11 @@ class NodejsFile implements File {
   readonly #syncWrites: boolean;
   readonly #blockingWriter: BlockingWriter;
   readonly #inodes: CachedInodes | undefined;
-  /** The file's attributes, if the latest check found it at its path. */
-  #statsInPlace: fs.BigIntStats | undefined = undefined;
+  readonly #logThread: LogThread | undefined;
+  /** The thread runs calls in order, so it is done with this file once this call has settled. */
+  #lastThreadCall: Promise<unknown> | undefined = undefined;
+  /** The file's identity, if the latest check found it at its path. */
+  #statsInPlace: FileId | undefined = undefined;
   #blockingFile: NodejsBlockingFile | undefined = undefined;
 
   constructor(
@@ -92,23 +103,24 @@ class NodejsFile implements File {
     descriptor: number,
     syncWrites: boolean,
     blockingWrites: BlockingWriter,
-    inodes: CachedInodes | undefined,
+    { inodes, logThread }: LockedDirectory,
   ) {
     this.path = target;
     this.#descriptor = descriptor;
     this.#syncWrites = syncWrites;
     this.#blockingWriter = blockingWrites;
     this.#inodes = inodes;
+    this.#logThread = logThread;
   }
 
   read(target: Uint8Array, offset: number): Promise<number> {
     return callFs(this.path, done => fs.read(this.#descriptor, target, 0, target.length, offset, done));
   }
 
-  write(pieces: readonly Uint8Array[], offset: number, blocking = false): Promise<void> {
-    if (!blocking || this.#syncWrites) return this.#writeInThreadPool(pieces, offset);
+  write(pieces: readonly Uint8Array[], offset: number, blocking = false, isAppend = false): Promise<void> {
     let size = 0;
     for (const { length } of pieces) size += length;
+    if (!blocking || this.#syncWrites) return this.#writeInBackground(pieces, size, offset, isAppend);
     let written: number;
     try {
       written = this.#blockingWriter.write(this.#descriptor, pieces, size, offset);
@@ -117,7 +129,23 @@ class NodejsFile implements File {
     }
     return written === size
       ? Promise.resolve()
-      : this.#writeInThreadPool(dropLeadingBytes(pieces, written), offset + written);
+      : this.#writeInBackground(dropLeadingBytes(pieces, written), size - written, offset + written, isAppend);
+  }
+
+  #writeInBackground(pieces: readonly Uint8Array[], size: number, offset: number, isAppend: boolean): Promise<void> {
+    const thread = this.#logThread;
+    if (!isAppend || thread?.acceptsWrite(size) !== true) return this.#writeInThreadPool(pieces, offset);
+    return this.#awaitThread(thread.write(this.#descriptor, pieces, size, offset, this.#syncWrites));
+  }
+
+  /** Converts the errors of a call to the log thread, and makes `close` wait for it. */
+  async #awaitThread<Result>(call: Promise<Result>): Promise<Result> {
+    this.#lastThreadCall = call;
+    try {
+      return await call;
+    } catch (error) {
+      throw error instanceof DqliteError ? error : fileError(error as Error, this.path);
+    }
   }
 
   async #writeInThreadPool(pieces: readonly Uint8Array[], offset: number): Promise<void> {
@@ -149,18 +177,27 @@ class NodejsFile implements File {
 
   async isInPlace(): Promise<boolean> {
     if (this.#statsInPlace !== undefined && isSameFile(this.#statsInPlace, this.#inodes?.stat(this.path))) return true;
-    const open = await callFs<fs.BigIntStats>(this.path, done => fs.fstat(this.#descriptor, { bigint: true }, done));
-    const isInPlace = isSameFile(open, await statIfExists(this.path));
+    const open = await this.#identify(this.#descriptor);
+    const isInPlace = isSameFile(open, await this.#identify(this.path).catch(ignoreMissingFile));
     this.#statsInPlace = isInPlace ? open : undefined;
     return isInPlace;
+  }
+
+  #identify(file: number | string): Promise<FileId> {
+    if (this.#logThread?.acceptsCalls === true) return this.#awaitThread(this.#logThread.identify(file));
+    return callFs<fs.BigIntStats>(this.path, done =>
+      typeof file === 'number' ? fs.fstat(file, { bigint: true }, done) : fs.stat(file, { bigint: true }, done),
+    );
   }
 
   blocking(): NodejsBlockingFile {
     return (this.#blockingFile ??= new NodejsBlockingFile({ descriptor: this.#descriptor, path: this.path }));
   }
 
-  close(): Promise<void> {
+  async close(): Promise<void> {
     this.#blockingFile?.invalidate();
+    // Another file could get the descriptor's number, and then receive the pending write.
+    if (this.#lastThreadCall !== undefined) await this.#lastThreadCall.catch(() => {});
     return callFs(this.path, done => fs.close(this.#descriptor, done));
   }
 }
@@ -183,7 +220,13 @@ function dropLeadingBytes(pieces: readonly Uint8Array[], size: number): Uint8Arr
 export class NodejsFiles implements Files {
   readonly #blockingWriter = new BlockingWriter();
   /** Has an entry for each locked directory, by normalized path. */
-  readonly #inodes = new Map<string, CachedInodes | undefined>();
+  readonly #locked = new Map<string, LockedDirectory>();
+  readonly #newLogThread: (() => LogThread) | undefined;
+
+  /** With `newLogThread`, each directory has a log thread while it is locked. */
+  constructor(newLogThread?: () => LogThread) {
+    this.#newLogThread = newLogThread;
+  }
 
   async open(target: string, { mode, durable = false }: OpenOptions): Promise<File> {
     const { O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_DSYNC } = fs.constants;
@@ -191,12 +234,14 @@ export class NodejsFiles implements Files {
     // O_DSYNC makes a durable write one system call instead of two, but is unreliable on macOS and missing on Windows.
     if (durable && isLinux) flags |= O_DSYNC;
     const descriptor = await callFs<number>(target, done => fs.open(target, flags, FILE_MODE, done));
-    const inodes = this.#inodesOf(path.dirname(target));
-    return new NodejsFile(target, descriptor, durable && !isLinux, this.#blockingWriter, inodes);
+    const locked = this.#locked.get(path.join(path.dirname(target), '.'));
+    // No commit waits for the checks of other files, such as the page file.
+    const shared = { inodes: locked?.inodes, logThread: durable ? locked?.logThread : undefined };
+    return new NodejsFile(target, descriptor, durable && !isLinux, this.#blockingWriter, shared);
   }
 
   #inodesOf(directory: string): CachedInodes | undefined {
-    return this.#inodes.get(path.join(directory, '.'));
+    return this.#locked.get(path.join(directory, '.'))?.inodes;
   }
 
   list(directory: string): Promise<string[]> {
@@ -321,14 +366,21 @@ export class NodejsFiles implements Files {
   async lock(directory: string): Promise<DirectoryLock> {
     try {
       const inodes = await CachedInodes.of(directory);
-      const lock = await lockDirectory(directory, inodes);
+      const lock = await lockDirectory(directory, inodes, file =>
+        logThread?.acceptsCalls === true ? logThread.identify(file) : undefined,
+      );
+      const logThread: LogThread | undefined = this.#newLogThread?.();
       const key = path.join(directory, '.');
-      this.#inodes.set(key, inodes);
+      this.#locked.set(key, { inodes, logThread });
       return {
         weakness: lock.weakness,
-        check: () => lock.check(),
-        release: () => {
-          this.#inodes.delete(key);
+        check: async () => {
+          await lock.check();
+          logThread?.checkAlive();
+        },
+        release: async () => {
+          this.#locked.delete(key);
+          await logThread?.close();
           return lock.release();
         },
       };

@@ -21,6 +21,7 @@ import { retryWhileBusy } from './busy-files.ts';
 import { findFlockHolder, findLogWriter } from './c-node.ts';
 import type { CachedInodes } from './cached-inodes.ts';
 import { closeFile, openFile, openLocked, type FlockResult } from './flock.ts';
+import type { FileId } from './log-program.ts';
 import { realClock } from './real-clock.ts';
 import { errorCodeOf } from './system-text.ts';
 import { sleep } from './timers.ts';
@@ -60,7 +61,14 @@ interface LockFileOwner {
   readonly flock: boolean;
 }
 
-export async function lockDirectory(directory: string, cache?: CachedInodes): Promise<DirectoryLock> {
+/** Identifies a file without the thread pool, and rejects like `fs.stat`. Returns undefined if the caller must use the pool. */
+type Identify = (file: string) => Promise<FileId> | undefined;
+
+export async function lockDirectory(
+  directory: string,
+  cache?: CachedInodes,
+  identify?: Identify,
+): Promise<DirectoryLock> {
   // Use an absolute path, because the process may change its working directory later.
   const root = path.resolve(directory);
   const { O_RDWR, O_CREAT } = constants;
@@ -84,7 +92,12 @@ export async function lockDirectory(directory: string, cache?: CachedInodes): Pr
     // Keep the lock file open, so that no other file can get its inode.
     const lockFile = await openLockFile(lockPath);
     const { ino } = await fstatAsync(lockFile, { bigint: true });
-    return new NodejsLock(directory, { path: lockPath, text, inode: ino, cache }, [lockFile, descriptor], result);
+    return new NodejsLock(
+      directory,
+      { path: lockPath, text, inode: ino, cache, identify },
+      [lockFile, descriptor],
+      result,
+    );
   } catch (error) {
     await closeFile(descriptor);
     throw error;
@@ -102,6 +115,7 @@ interface LockFile {
   readonly text: string;
   readonly inode: bigint;
   readonly cache: CachedInodes | undefined;
+  readonly identify: Identify | undefined;
 }
 
 class NodejsLock implements DirectoryLock {
@@ -131,9 +145,10 @@ class NodejsLock implements DirectoryLock {
   }
 
   async #isInPlace(): Promise<boolean> {
+    const { path: file, inode, cache, identify } = this.#file;
     try {
-      const { ino } = this.#file.cache?.stat(this.#file.path) ?? (await fs.stat(this.#file.path, { bigint: true }));
-      return ino === this.#file.inode;
+      const { ino } = cache?.stat(file) ?? (await (identify?.(file) ?? fs.stat(file, { bigint: true })));
+      return ino === inode;
     } catch (error) {
       // Only these error codes prove that the directory was removed.
       return !['ENOENT', 'ENOTDIR', 'ESTALE'].includes(errorCodeOf(error));

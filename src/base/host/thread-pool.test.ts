@@ -1,25 +1,14 @@
-import { execFileSync } from 'node:child_process';
 import { pbkdf2 } from 'node:crypto';
-import fs from 'node:fs';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { temporaryDirectory } from '../../../test/support/temporary.ts';
+import { withFullPool } from '../../../test/support/thread-pool.ts';
 import { until } from '../../../test/support/wait.ts';
 import { sampleThreadPool } from './thread-pool.ts';
 
 const LINUX = { skip: process.platform !== 'linux' && 'this needs /proc' };
 
 test('hung file calls fill the pool, but do not count as computing', LINUX, async t => {
-  const pipe = `${temporaryDirectory(t)}/pipe`;
-  execFileSync('mkfifo', [pipe]);
-  const opened = Array.from({ length: 32 }, () => fs.promises.open(pipe));
-  try {
-    await until(() => sampleThreadPool() === 'full', 'a full pool');
-  } finally {
-    const writer = fs.openSync(pipe, 'r+');
-    for (const file of await Promise.all(opened)) await file.close();
-    fs.closeSync(writer);
-  }
+  await withFullPool(t, () => until(() => sampleThreadPool() === 'full', 'a full pool'));
   await until(() => sampleThreadPool() === 'free', 'a free pool');
 });
 

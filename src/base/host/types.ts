@@ -65,9 +65,10 @@ export interface File {
   /**
    * Writes the buffers consecutively. The data is durable when this resolves if the file was opened as durable, and
    * otherwise after `sync`. Set `blocking` if no other work is waiting: the write may then block this thread if that is
-   * faster.
+   * faster. Set `isAppend` for an append to the log, which a host may keep from queuing behind other work. It rejects with
+   * DqliteError IO if the host can no longer run appends, and the data may then have been written.
    */
-  write(pieces: readonly Uint8Array[], offset: number, blocking?: boolean): Promise<void>;
+  write(pieces: readonly Uint8Array[], offset: number, blocking?: boolean, isAppend?: boolean): Promise<void>;
   sync(): Promise<void>;
   /** Sets the size. Durable only after `sync`, even if the file was opened as durable. */
   truncate(size: number): Promise<void>;
@@ -133,7 +134,7 @@ export interface Files {
 export interface DirectoryLock {
   /** A warning for the log, set if this system's lock cannot exclude every other process. */
   readonly weakness?: string | undefined;
-  /** Rejects with DqliteError IO if the directory was deleted or replaced since it was locked. */
+  /** Rejects with DqliteError IO if the directory was deleted or replaced since it was locked, or the host can no longer run appends. */
   check(): Promise<void>;
   release(): Promise<void>;
 }

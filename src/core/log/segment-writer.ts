@@ -107,7 +107,7 @@ export class SegmentWriter {
       allocated = Math.ceil((end + TRAILING_ZERO_BYTES) / this.#preallocationStep) * this.#preallocationStep;
       pieces.push(zeros.subarray(0, allocated - end));
     }
-    await this.#file.write(pieces, this.usedBytes, blocking);
+    await this.#file.write(pieces, this.usedBytes, blocking, true);
     this.#lastBatch = { offset: this.batchOffset, header };
     this.usedBytes = end;
     this.#allocatedBytes = allocated;

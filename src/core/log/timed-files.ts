@@ -51,9 +51,9 @@ export class TimedFiles implements Files {
     return {
       path: file.path,
       read: (target, offset) => this.#track('read', path, false, file.read(target, offset), target.length),
-      write: (pieces, offset, blocking) => {
+      write: (pieces, offset, blocking, isAppend) => {
         const bytes = pieces.reduce((sum, { length }) => sum + length, 0);
-        const write = (): Promise<void> => file.write(pieces, offset, blocking);
+        const write = (): Promise<void> => file.write(pieces, offset, blocking, isAppend);
         if (options.durable === true) return this.#track('write', path, false, this.#sample(write, bytes), bytes);
         unsyncedBytes += bytes;
         return this.#track('write', path, true, write(), bytes);

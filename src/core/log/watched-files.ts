@@ -136,7 +136,7 @@ export class WatchedFiles implements Files {
       path: file.path,
       read: (target, offset) => file.read(target, offset),
       write: expected.isBeingWritten
-        ? (pieces, offset, blocking) => file.write(pieces, offset, blocking)
+        ? (pieces, offset, blocking, isAppend) => file.write(pieces, offset, blocking, isAppend)
         : (pieces, offset) => withStampRefresh(() => file.write(pieces, offset)),
       sync: () => file.sync(),
       truncate: size => file.truncate(size),
