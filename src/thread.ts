@@ -5,7 +5,8 @@
 
 import { packerMain as packer } from './recovery/archive/index.ts';
 import { indexMain as indexer, runnerMain as runner, writerMain as writer } from './core/engine/index.ts';
-import { logMain as log, runThread } from './base/host/index.ts';
+import { runThread } from './base/host/index.ts';
+import { main as log } from './base/host/log-program.ts';
 import { main as node } from './node/thread/node-thread.ts';
 import { main as restorePoint } from './recovery/point-in-time/restore-point-program.ts';
 import { main as query } from './recovery/point-in-time/query-program.ts';

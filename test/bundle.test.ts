@@ -56,11 +56,7 @@ test('file tracers can find the programs of threads, the version file and SQLite
       chunks.find(chunk => modulesIn(chunk).some(name => name.startsWith(module)))!,
       'utf8',
     ).includes('../traced-files.js');
-  assert.deepEqual(['node/thread/remote-node', 'client/client', 'base/host/node.'].map(refersToList), [
-    true,
-    false,
-    false,
-  ]);
+  assert.deepEqual(['node/thread/remote-node', 'client/client'].map(refersToList), [true, false]);
 });
 
 test('each entry point exports the same names, and its classes and functions keep theirs', async () => {
@@ -83,4 +79,14 @@ test('a stack trace names the function and its part of the source', async () => 
   const { connect } = await load(exports['./client'].default);
   const error = await connect({ servers: [], database: 'x' }).catch((error: Error) => error);
   assert.match(error.stack, /at checkServers \(.*\/client-[\w-]+\.mjs:\d+:\d+\)/);
+});
+
+test("a traced build of the client does not include the node's files", () => {
+  const files = new Set([path.join(BUNDLE, 'client/index.js')]);
+  for (const file of files) {
+    const source = readFileSync(file, 'utf8');
+    assert.ok(!source.includes('traced-files.js'), file);
+    for (const [, name] of source.matchAll(/^import [^"]*"(\.[^"]+)"/gm)) files.add(path.join(file, '..', name!));
+  }
+  assert.ok(files.size > 5, `${files.size} files`);
 });

@@ -1,15 +1,9 @@
 /** A dqlite node that runs in the current thread. It wires together storage, replication and the client services. */
 
-import {
-  isMainThread,
-  nodejsHost,
-  silentLogger,
-  waitAtMost,
-  warnOfLoopbackName,
-  withLogThread,
-} from '../base/host/index.ts';
+import { isMainThread, nodejsHost, silentLogger, waitAtMost, warnOfLoopbackName } from '../base/host/index.ts';
 import type { MonitoredTask, ByteStream, Logger, PeerKind, Protection, Timer } from '../base/host/index.ts';
 import { bytesToKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
+import { withLogThread } from '../base/host/log-thread-host.ts';
 import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
 import type { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
 import type { ReplicaPosition } from '../protocol/read-token.ts';

@@ -30,8 +30,6 @@ export { readExactly, readSmallFile, removeIfExists, writeAndClose, type Readabl
 export { KEEP_ALIVE_MS } from './nodejs-net.ts';
 export { socketLookup } from './name-lookup.ts';
 export { nodejsHost, sameBytes } from './node.ts';
-export { withLogThread } from './log-thread-host.ts';
-export { main as logMain } from './log-program.ts';
 export { loadCredentials, splitKeySource } from './s3/credentials.ts';
 export { parseS3Url } from './s3/address.ts';
 export { s3LocationOf, watchS3Credentials, type S3Options } from './s3/keys.ts';

@@ -1,4 +1,4 @@
-/** The host of an embedded node. It is not in `node.ts`, which clients load, because a tracer would then copy the node's files too. */
+/** The host of an embedded node. `index.ts` must not export it, or a traced build of a client would include the node's files. */
 
 import { LogThread } from './log-thread.ts';
 import { NodejsFiles } from './nodejs-files.ts';
