@@ -143,6 +143,12 @@ test('a lock timeout ends a deadlock behind the lock holder, but spares calls th
     }
   }, DEFAULT_TIMEOUTS));
 
+/** Starts writes that wait for the lock. The first is canceled, so the queue has moved, and holders would yield to it. */
+function queueWrites(db: Client): Promise<unknown> {
+  const canceled = assert.rejects(db.exec(INSERT, [], { timeoutMs: 30 }), { code: 'TIMEOUT' });
+  return Promise.all([canceled, ...times(10, () => db.exec(INSERT))]);
+}
+
 for (const name of ['deferred', 'reserve', 'loop']) {
   test(`a lock holder can await a second ${name} holder behind queued writes`, () =>
     LockWorld.run(async world => {
@@ -151,7 +157,7 @@ for (const name of ['deferred', 'reserve', 'loop']) {
       let writes!: Promise<unknown>;
       await hold(db, () =>
         db.transaction(async () => {
-          writes = Promise.all(times(10, () => db.exec(INSERT)));
+          writes = queueWrites(db);
           await world.sleep(100);
           await world.answered(
             hold(db, async () => {}),
@@ -173,12 +179,25 @@ test('a lock holder with a temporary table can await a second holder behind queu
       async tx => {
         await tx.exec('CREATE TEMP TABLE scratch (x)');
         await tx.exec(INSERT);
-        writes = Promise.all(times(10, () => db.exec(INSERT)));
+        writes = queueWrites(db);
         await world.sleep(100);
         await using _second = await db.reserve(PROMPT);
       },
       { mode: 'deferred' },
     );
+    await writes;
+  }, DEFAULT_TIMEOUTS));
+
+test("another client's lock holder can await a second holder behind the writes that wait for its lock", () =>
+  LockWorld.run(async (world, operator) => {
+    await using db = await world.client({ maxConnections: 3 });
+    await using _first = await db.reserve();
+    let writes!: Promise<unknown>;
+    await operator.transaction(async () => {
+      writes = Promise.all(times(10, () => db.exec(INSERT)));
+      await world.sleep(100);
+      await using _second = await db.reserve(PROMPT);
+    });
     await writes;
   }, DEFAULT_TIMEOUTS));
 
@@ -191,7 +210,7 @@ test('a holder that has yielded to queued writes starts when the call that await
         tx => Promise.all([tx.exec(INSERT), world.sleep(100).then(() => HOLDERS['reserve']!(db, async () => {}))]),
         { mode: 'lazy', timeoutMs: 1000 },
       ),
-      ...times(10, () => world.sleep(50).then(() => db.exec(INSERT))),
+      world.sleep(20).then(() => queueWrites(db)),
     ]);
     assert.deepEqual(errors, []);
   }, DEFAULT_TIMEOUTS));
@@ -201,13 +220,14 @@ test('a holder that has yielded to a write starts when that write is canceled', 
     await using db = await world.client({ maxConnections: 2 });
     await using _first = await db.reserve();
     const errors = await world.behindLock(operator, 2000, () => [
+      db.exec(INSERT, [], { timeoutMs: 30 }),
       ...times(2, () => db.exec(INSERT)),
       db.exec(INSERT, [], { timeoutMs: 200 }),
       world.sleep(100).then(() => db.reserve({ timeoutMs: 100 + PROMPT_MS }).then(second => second.release())),
     ]);
     assert.deepEqual(
       errors.map(({ sql }) => sql),
-      [INSERT],
+      [INSERT, INSERT],
     );
   }, DEFAULT_TIMEOUTS));
 

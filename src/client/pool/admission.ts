@@ -73,6 +73,9 @@ export class Admission<Waiter extends Waiting> {
     stream: new Queue(),
   };
   #waitingCount = 0;
+  /** The sequence number of the latest waiter, and its value when a single write last returned its connection. */
+  #lastSequence = 0;
+  #sequenceAtWriteEnd = 0;
   readonly #loans = new Map<PooledSession, ConnectionUse>();
   readonly #inUse: UseCounts = { read: 0, write: 0, locked: 0, snapshot: 0, reserve: 0, stream: 0 };
 
@@ -112,13 +115,19 @@ export class Admission<Waiter extends Waiting> {
 
   #fits(use: ConnectionUse, inUse: UseCounts): boolean {
     const { maxConnections, isDefault } = this.#limits;
-    const yieldsToWrite = this.#isBehind(use, 'write') && !this.#hasLoan(session => session.mayHoldLock);
+    const yieldsToWrite = this.#isBehind(use, 'write') && this.#areWritesMoving;
     const mustYield = yieldsToWrite || this.#isBehind(use, 'read');
     if (!isDefault) return fits(use, inUse, maxConnections, mustYield);
     if (!fits(use, inUse, 2 * maxConnections, mustYield)) return false;
     if (use === 'stream') return true;
     if (use === 'read') return inUse.read < maxConnections;
     return fits(use, { ...inUse, read: 0, stream: 0 }, maxConnections, yieldsToWrite);
+  }
+
+  /** False if the waiting writes may be behind a lock whose holder, of this client or another, awaits a call of this pool. */
+  get #areWritesMoving(): boolean {
+    const hasSeenWriteEnd = this.#waiters.write.peek()!.sequence <= this.#sequenceAtWriteEnd;
+    return hasSeenWriteEnd && !this.#hasLoan(session => session.mayHoldLock);
   }
 
   /** Whether a call of `other` has waited longer than the next call of `use`. */
@@ -167,6 +176,7 @@ export class Admission<Waiter extends Waiting> {
     if (use === undefined) return;
     this.#loans.delete(session);
     this.#inUse[use]--;
+    if (use === 'write') this.#sequenceAtWriteEnd = this.#lastSequence;
   }
 
   /** Whether a call waits only because a connection is kept for reads. */
@@ -195,6 +205,7 @@ export class Admission<Waiter extends Waiting> {
   add(waiter: Waiter): void {
     this.#waiters[waiter.use].push(waiter);
     this.#waitingCount++;
+    this.#lastSequence = waiter.sequence;
   }
 
   /** Returns false if the call is not waiting. */
