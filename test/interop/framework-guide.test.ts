@@ -4,7 +4,6 @@ import assert from 'node:assert/strict';
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { isDeepStrictEqual } from 'node:util';
 import { administer, connect } from '../../src/client/index.ts';
 import { CLIENTS } from '../support/builds/packages.ts';
 import { Child, run } from '../support/child.ts';
@@ -243,24 +242,29 @@ async function checkDeployment(t: TestContext, scope: Scope, project: string, fr
 
 async function checkDevelopment(scope: Scope, project: string, framework: Framework): Promise<void> {
   const script = framework === NEST ? 'start:dev' : 'dev';
-  const { child, request, visit } = await startServer(scope, project, `npm run ${script}`, {});
-  const serves = (expected: object): Promise<void> =>
-    until(
-      async () => {
-        const response = await request('version').catch(() => undefined);
-        return response?.ok === true && isDeepStrictEqual(await response.json().catch(() => {}), expected);
-      },
-      `the server responds with ${JSON.stringify(expected)}`,
-    ).catch((error: unknown) => {
-      throw new Error(child.stdout + child.stderr, { cause: error });
+  const { child, request } = await startServer(scope, project, `npm run ${script}`, {});
+  // TypeScript's watcher restarts the server whenever a directory appears in or above the project, so any request can fail.
+  const get = (action: string): Promise<Record<string, unknown> | undefined> =>
+    request(action)
+      .then(response => (response.ok ? (response.json() as Promise<Record<string, unknown>>) : undefined))
+      .catch(() => undefined);
+  const eventually = (isSo: () => Promise<boolean>, what: string): Promise<void> =>
+    until(isSo, what).catch((cause: unknown) => {
+      throw new Error(`${what}:\n${child.stdout}${child.stderr}`, { cause });
     });
-  await serves({ version: 'first', count: 0 });
-  assert.deepEqual(await visit(), visited(1));
-  const open = request('slow').catch(() => {});
-  await serves({ version: 'first', count: 1 });
+  const hasRowIn = async (version: string): Promise<boolean> => {
+    const state = await get('version');
+    return state?.['version'] === version && state['count'] !== 0;
+  };
+  await eventually(async () => (await get('visit'))?.['matches'] === 1, 'the server uses its database');
+  let open: Promise<unknown> | undefined;
+  await eventually(() => {
+    open ??= get('slow').finally(() => (open = undefined));
+    return hasRowIn('first');
+  }, 'a slow request has begun');
   const file = path.join(project, framework.modules, 'visit.ts');
   write(file, readFileSync(file, 'utf8').replace("'first'", "'second'"));
-  await serves({ version: 'second', count: 1 });
+  await eventually(() => hasRowIn('second'), 'the new code finds the data');
   await open;
   assert.doesNotMatch(child.stdout + child.stderr, /LOCKED/);
   assert.ok(existsSync(path.join(project, '.dqlite/.gitignore')));
