@@ -76,6 +76,7 @@ class Player {
     for (const step of this.#workload.violations()) await this.#autocommit(step);
     for (const unit of this.#workload.largeRows()) await this.#unit(withFlushes(unit));
     for (const step of this.#workload.largeResults()) await this.#autocommit(step);
+    for (const unit of this.#workload.boundLimits()) await this.#unit(unit);
     const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);

@@ -40,7 +40,9 @@ function failure(error: unknown): Answer {
 }
 
 /** The client's `collect` runs any statement, whether or not it returns rows. */
-async function collect(on: Client | Transaction, plan: ParsedSql, parameters: readonly Value[]): Promise<Answer> {
+async function collect(on: Client | Transaction, plan: ParsedSql, values: readonly Value[]): Promise<Answer> {
+  // The server must treat a missing parameter as NULL, whatever an earlier call has bound.
+  const parameters = values.at(-1) === null ? values.slice(0, -1) : values;
   try {
     const { rows, columns, result } = await on.collect({ plan, parameters }, { rows: 'array', integers: 'bigint' });
     if (columns.length === 0) return counted(plan.sql, result.rowsAffected, () => result.lastInsertId);

@@ -175,6 +175,29 @@ export class Workload {
     ];
   }
 
+  /**
+   * Returns units that repeat statements with a bound limit, whose integers stay bound between executions. The last parameter
+   * follows an integer with NULL, which the client's subject leaves out.
+   */
+  boundLimits(): Unit[] {
+    const rows = 'FROM (SELECT 1 FROM sqlite_schema LIMIT ?), (SELECT ? AS v)';
+    const statements = [
+      `SELECT v ${rows}`,
+      `SELECT v, ${SLOW} AS one ${rows}`,
+      `SELECT json(v || '{') AS malformed ${rows}`,
+      `INSERT INTO limited (v) SELECT v ${rows}`,
+      'INSERT INTO limited (n, v) VALUES ((SELECT 1 LIMIT ?), ?)',
+    ];
+    const units = statements.flatMap((sql): Unit[] => {
+      const values = [this.#n(), this.#n(), null, this.#random.pick(ODD_VALUES), null];
+      const steps = [...values.map(value => plain(sql, 2n, value)), plain(sql, 1n, this.#n())];
+      // A slow write makes some routes replay the transaction.
+      const transaction = { ...this.#transaction(), steps: [...steps, this.#slowWrite()] };
+      return [...steps.map((step): Unit => ({ kind: 'statement', step })), transaction];
+    });
+    return [{ kind: 'other', step: special('CREATE TABLE limited (id INTEGER PRIMARY KEY, n, v)') }, ...units];
+  }
+
   /** Returns units that edit `sqlite_schema`, and then depend on the edits. */
   schemaEdits(): Unit[] {
     const n = this.#n;

@@ -112,6 +112,12 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     find: "return outcome ?? 'unsuitable';",
     replace: "if (this.isOpen) client.copyCounters(this.#connection); return outcome ?? 'unsuitable';",
   },
+  'a missing parameter keeps the integer of an earlier call': {
+    route: 'inline',
+    file: 'core/sqlite/statement',
+    find: 'this.#keptIntegers?.beginExecution();',
+    replace: '',
+  },
   'a read skips the lock barrier': { route: 'early-responses', ...SKIPS_BARRIER },
   'a shadow connection accepts any rows': { route: 'early-responses', ...IGNORES_ROWS },
   'a local read misses the temporary tables of its client': {

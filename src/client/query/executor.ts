@@ -131,7 +131,7 @@ export abstract class Executor {
   }
 
   /**
-   * Creates a prepared statement, which each connection compiles once. Close it when you are done.
+   * Creates a prepared statement, which each connection compiles once, unless its plan depends on a parameter. Close it when you are done.
    *
    *     const byId = db.prepare<User>('SELECT * FROM user WHERE id = ?');
    *     const [user] = await byId.query([id]);

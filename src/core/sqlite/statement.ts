@@ -16,6 +16,7 @@ import {
 import type { StatementAnalysis } from './statement-analysis.ts';
 import { hasEndedWithFail } from './internals/conflict-resolution.ts';
 import type { Pointer } from './internals/wasm.ts';
+import { KeptIntegers } from './kept-integers.ts';
 import type { ConnectionSearch } from './search/connection-search.ts';
 import type { SearchFeature } from './search/visibility.ts';
 import type { Sqlite } from './sqlite.ts';
@@ -80,6 +81,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   /** The statistics entry that counts this statement's executions. The engine caches it here. */
   statistics: object | undefined = undefined;
   #companions: CompiledStatement<Owner>[] | undefined = undefined;
+  /** Set once SQLite has recompiled the statement, which suggests that its plan depends on a parameter. */
+  #keptIntegers: KeptIntegers | undefined = undefined;
   readonly #readTables: readonly string[];
   readonly #searchedTables: readonly string[];
   readonly #searchFeatures: readonly SearchFeature[];
@@ -141,6 +144,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     if (!this.#isRunning) {
       const code = this.connection.recoverFromFailedWrite();
       if (code !== SQLITE_OK) return code;
+      this.#keptIntegers?.beginExecution();
       this.#clearCounts();
       this.#isRunning = this.#hasCounts = true;
       if (this.needsLock) this.connection.file.recordWrite((this.#addsData ??= addsData(this.sql)));
@@ -227,20 +231,54 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return hasEndedWithFail(this.connection.sqlite.heap, this.pointer);
   }
 
-  clearBindings(): void {
-    this.connection.sqlite.exports.sqlite3_clear_bindings(this.pointer);
-  }
-
-  /** Ends the execution. A cached statement is made ready for reuse, and any other is freed. */
+  /** Ends the execution. A cached statement is made ready for reuse, with NULL parameters, and any other is freed. */
   finish(isCached: boolean): void {
     if (!isCached) return this.finalize();
     this.reset();
-    this.clearBindings();
+    if (this.parameterCount > 0) this.#releaseParameters();
     this.#clearCounts();
     this.computedMs = 0;
   }
 
-  /** Binds a copy of a text or blob. Returns SQLite's result code. */
+  #releaseParameters(): void {
+    if (this.#keptIntegers !== undefined) return this.#keptIntegers.endExecution();
+    const { exports } = this.connection.sqlite;
+    exports.sqlite3_clear_bindings(this.pointer);
+    if (this.recompileCount > 0) this.#keptIntegers = new KeptIntegers(exports, this.pointer, this.parameterCount);
+  }
+
+  // The `bind` methods return SQLite's result code. A statement that is reused through `finish` must be bound only with them,
+  // because `step` can replace any other value with NULL.
+
+  bindNull(index: number): number {
+    return this.#recordBinding(index, false, this.connection.sqlite.exports.sqlite3_bind_null(this.pointer, index));
+  }
+
+  bindInt32(index: number, value: number): number {
+    return this.#recordBinding(
+      index,
+      true,
+      this.connection.sqlite.exports.sqlite3_bind_int(this.pointer, index, value),
+    );
+  }
+
+  bindInt64(index: number, value: bigint): number {
+    return this.#recordBinding(
+      index,
+      true,
+      this.connection.sqlite.exports.sqlite3_bind_int64(this.pointer, index, value),
+    );
+  }
+
+  bindDouble(index: number, value: number): number {
+    return this.#recordBinding(
+      index,
+      false,
+      this.connection.sqlite.exports.sqlite3_bind_double(this.pointer, index, value),
+    );
+  }
+
+  /** Binds a copy of a text or blob. */
   bindBytes(index: number, bytes: Uint8Array, isText: boolean): number {
     const { sqlite } = this.connection;
     // Allocate a byte even for an empty value: a null pointer would bind NULL.
@@ -250,6 +288,11 @@ export class CompiledStatement<Owner extends StatementOwner> {
       ? sqlite.exports.sqlite3_bind_text(this.pointer, index, copy, bytes.length, TRANSIENT)
       : sqlite.exports.sqlite3_bind_blob(this.pointer, index, copy, bytes.length, TRANSIENT);
     sqlite.releaseScratch(copy);
+    return this.#recordBinding(index, false, code);
+  }
+
+  #recordBinding(index: number, isInteger: boolean, code: number): number {
+    if (code === SQLITE_OK) this.#keptIntegers?.recordBinding(index, isInteger);
     return code;
   }
 

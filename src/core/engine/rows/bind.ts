@@ -85,18 +85,16 @@ function rejectExtraParameters(cursor: ParameterCursor): void {
 }
 
 function bindValue(statement: SqlStatement, index: number, cursor: ParameterCursor): number {
-  const { exports } = statement.connection.sqlite;
-  const { pointer } = statement;
   switch (cursor.type) {
     case valueType.integer:
     case valueType.unixtime:
       return bindInteger(statement, index, cursor);
     case valueType.float:
-      return exports.sqlite3_bind_double(pointer, index, cursor.double());
+      return statement.bindDouble(index, cursor.double());
     case valueType.null:
-      return exports.sqlite3_bind_null(pointer, index);
+      return statement.bindNull(index);
     case valueType.boolean:
-      return exports.sqlite3_bind_int(pointer, index, cursor.boolean() ? 1 : 0);
+      return statement.bindInt32(index, cursor.boolean() ? 1 : 0);
     case valueType.text:
     case valueType.countedText:
     case valueType.iso8601:
@@ -106,11 +104,10 @@ function bindValue(statement: SqlStatement, index: number, cursor: ParameterCurs
 }
 
 function bindInteger(statement: SqlStatement, index: number, cursor: ParameterCursor): number {
-  const { exports } = statement.connection.sqlite;
   const { bytes, offset } = cursor;
   const low = bytes[offset]! | (bytes[offset + 1]! << 8) | (bytes[offset + 2]! << 16) | (bytes[offset + 3]! << 24);
   const high = bytes[offset + 4]! | (bytes[offset + 5]! << 8) | (bytes[offset + 6]! << 16) | (bytes[offset + 7]! << 24);
   // Nearly all integers fit in 32 bits, and need no BigInt.
-  if (high === low >> 31) return exports.sqlite3_bind_int(statement.pointer, index, low);
-  return exports.sqlite3_bind_int64(statement.pointer, index, cursor.int64());
+  if (high === low >> 31) return statement.bindInt32(index, low);
+  return statement.bindInt64(index, cursor.int64());
 }

@@ -90,8 +90,7 @@ export class RowidInsert {
 
   /** Returns whether the table has no row with one of the ids from `first` on. Throws SqlError. */
   isFree(first: number): boolean {
-    const { connection, pointer } = this.#takenQuery;
-    connection.sqlite.exports.sqlite3_bind_double(pointer, 1, first);
+    this.#takenQuery.bindDouble(1, first);
     return readNumber(this.#takenQuery) === 0;
   }
 }

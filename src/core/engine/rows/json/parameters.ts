@@ -38,13 +38,11 @@ export function bindAll(statement: SqlStatement, { positional, named }: Paramete
 const parameterError = (message: string): SqlError => new SqlError(SQLITE_RANGE, message);
 
 function bind(statement: SqlStatement, index: number, value: BoundValue): number {
-  const { pointer, connection } = statement;
-  const { exports } = connection.sqlite;
-  if (value === null) return exports.sqlite3_bind_null(pointer, index);
-  if (typeof value === 'number') return exports.sqlite3_bind_double(pointer, index, value);
+  if (value === null) return statement.bindNull(index);
+  if (typeof value === 'number') return statement.bindDouble(index, value);
   if (typeof value === 'bigint') {
-    if (value >= -INT32_LIMIT && value < INT32_LIMIT) return exports.sqlite3_bind_int(pointer, index, Number(value));
-    if (value >= -INT64_LIMIT && value < INT64_LIMIT) return exports.sqlite3_bind_int64(pointer, index, value);
+    if (value >= -INT32_LIMIT && value < INT32_LIMIT) return statement.bindInt32(index, Number(value));
+    if (value >= -INT64_LIMIT && value < INT64_LIMIT) return statement.bindInt64(index, value);
     throw parameterError(`${value} does not fit in 64 bits`);
   }
   const isText = typeof value === 'string';
