@@ -33,6 +33,7 @@ const (
 	revisionsPerLookup  = 10
 	revisionsPerList    = 100
 	revisionsPerCompact = 1000
+	pollLimit           = 500
 	maxConnections      = 80
 )
 
@@ -51,12 +52,12 @@ const (
 		INSERT INTO event (path, replaces, body, replaced_body)
 		SELECT ?1, ?2, ?3, (SELECT body FROM event WHERE revision = ?2)
 		WHERE ?2 = (SELECT coalesce(max(revision), 0) FROM event WHERE path = ?1)`
-	pollSQL = `SELECT revision, path, body, replaced_body FROM event WHERE revision > ? ORDER BY revision`
+	pollSQL = `SELECT revision, path, body, replaced_body FROM event WHERE revision > ? ORDER BY revision LIMIT ?`
 	// A lookup is a list of one path.
 	listSQL = `
 		SELECT revision, path, body FROM event
 		WHERE revision IN (SELECT max(revision) FROM event WHERE path BETWEEN ?1 AND ?2 GROUP BY path)
-		ORDER BY path`
+		ORDER BY path LIMIT ?3`
 	compactSQL = `
 		DELETE FROM event WHERE revision IN (
 			SELECT replaces FROM event WHERE revision > (SELECT revision FROM compacted) AND revision <= ?
@@ -139,7 +140,8 @@ func (s *store) put(object int) int64 {
 }
 
 func (s *store) poll(watcher *tally) {
-	rows := must(s.poller.Query(watcher.count.Load()))
+	first := watcher.count.Load()
+	rows := must(s.poller.Query(first, pollLimit))
 	for rows.Next() {
 		var revision int64
 		var path, body, replacedBody sql.RawBytes
@@ -150,6 +152,9 @@ func (s *store) poll(watcher *tally) {
 		watcher.add(revision, body)
 	}
 	check(rows.Err())
+	if watcher.count.Load()-first == pollLimit {
+		s.poll(watcher)
+	}
 }
 
 func (s *store) list() {
@@ -163,7 +168,8 @@ func (s *store) lookUp() {
 }
 
 func (s *store) listRange(first, last string, expected int) {
-	rows := must(s.lister.Query(first, last))
+	// Kubernetes asks for one more row than it needs, to learn whether the list continues.
+	rows := must(s.lister.Query(first, last, expected+1))
 	count := 0
 	for rows.Next() {
 		count++

@@ -61,9 +61,10 @@ async function addToCart({ db }: Caller, size: ShopSize): Promise<void> {
   await db.transaction(async tx => {
     await tx.query('SELECT * FROM "products" WHERE "id" = ?', product);
     const [item] = await tx.query<{ id: number }>(
-      'SELECT * FROM "cart_items" WHERE "user_id" = ? AND "product_id" = ? LIMIT 1',
+      'SELECT * FROM "cart_items" WHERE "user_id" = ? AND "product_id" = ? LIMIT ?',
       user,
       product,
+      1,
     );
     if (item === undefined) {
       await tx.query(
@@ -110,7 +111,7 @@ async function ship({ db }: Caller, size: ShopSize): Promise<Totals> {
 }
 
 async function browse({ db }: Caller, size: ShopSize): Promise<void> {
-  await db.query('SELECT * FROM "products" WHERE "id" >= ? ORDER BY "id" LIMIT 10', popularProduct(size));
+  await db.query('SELECT * FROM "products" WHERE "id" >= ? ORDER BY "id" LIMIT ?', popularProduct(size), 10);
   await db.query('SELECT * FROM "cart_items" WHERE "user_id" = ?', between(1, size.users));
 }
 
