@@ -105,7 +105,7 @@ export class LeadershipConfirmation {
   tick(): void {
     const { nowMs, settings } = this.#core;
     this.#mustProbeAll = true;
-    const number = this.#reads.startRoundIfDue(nowMs, settings.heartbeatMs, settings.electionTimeoutMs);
+    const number = this.#reads.nextProbeIfDue(nowMs, settings.heartbeatMs, settings.electionTimeoutMs);
     if (number !== undefined) this.#sendProbes(number);
   }
 
@@ -121,7 +121,7 @@ export class LeadershipConfirmation {
       return;
     // Reset the response times, so that later rounds probe the voters that respond first.
     for (const progress of this.#progress.values()) progress.probeLatencyMs = Infinity;
-    this.#sendProbes(this.#reads.startRound(nowMs));
+    this.#sendProbes(this.#reads.nextProbe(nowMs));
   }
 
   /** Handles a voter's response to the probe with this number. */

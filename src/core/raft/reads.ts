@@ -81,20 +81,20 @@ export class ReadRounds {
   /** Starts a round if reads wait and fewer than `MAX_READ_ROUNDS` rounds are unanswered. Returns its probe number. */
   nextRound(nowMs: number): number | undefined {
     if (this.#waitingReads.length === 0 || this.#rounds.length >= MAX_READ_ROUNDS) return undefined;
-    return this.startRound(nowMs);
+    return this.nextProbe(nowMs);
   }
 
-  /** At each heartbeat: starts a round if answers are overdue or the lease needs renewal. Returns its probe number. */
-  startRoundIfDue(nowMs: number, heartbeatMs: number, electionTimeoutMs: number): number | undefined {
+  /** At each heartbeat: returns a new probe number if answers are overdue or the lease needs renewal. */
+  nextProbeIfDue(nowMs: number, heartbeatMs: number, electionTimeoutMs: number): number | undefined {
     const oldest = this.#rounds.peek();
     const isOverdue = oldest !== undefined && nowMs - oldest.sentMs >= heartbeatMs;
     const isLeaseWanted = this.extendsLease && nowMs - this.#lastReadMs < electionTimeoutMs;
     if (!isOverdue && !isLeaseWanted) return undefined;
-    return this.startRound(nowMs);
+    return this.nextProbe(nowMs);
   }
 
-  /** Returns a new probe number even if no reads are waiting, because its response also confirms earlier rounds. */
-  startRound(nowMs: number): number {
+  /** Returns a new probe number, whose response also confirms earlier rounds. Starts a round only if reads are waiting. */
+  nextProbe(nowMs: number): number {
     const number = ++this.#lastProbeNumber;
     if (this.#waitingReads.length > 0) {
       this.#rounds.push({ number, sentMs: nowMs, requests: this.#waitingReads });
