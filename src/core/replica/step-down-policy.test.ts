@@ -21,7 +21,7 @@ const UNWRITABLE = { disk: { state: 'unwritable', latencyMs: 1 } } as const;
 const SILENT = { silentMs: 3000 };
 const FAULTY = { ...UNWRITABLE, fault: 'EIO' };
 const HUNG = { ...FAULTY, isHung: true };
-const OVERDUE = { commitWaitMs: 12_000 };
+const OVERDUE = { quorumWaitMs: 12_000 };
 /** The leader's majority needs the unwritable voter, but the other three would be one. */
 const SPLIT = [{}, UNWRITABLE, SILENT, SILENT];
 const both = (voter: Voter): Voter[] => [voter, voter];
@@ -44,8 +44,7 @@ function factsOf(leader: Leader, voters: readonly Voter[], nowMs: number): Leade
     storedIndex: 5,
     lastIndex: 5,
     hasCommittedInTerm: true,
-    commitWaitMs: 0,
-    readWaitMs: 0,
+    quorumWaitMs: 0,
     fault: undefined,
     isHung: false,
     hangMs: 4500,
@@ -76,9 +75,7 @@ const TICKS: readonly [situation: string, Leader, Voter[], firstAction?: string]
   ['the followers are silent', OVERDUE, both(SILENT)],
   ['slow links and a small backlog', OVERDUE, both({ lagBytes: 550_000 }), '1.5 s: blocked-majority, resign'],
   ['a backlog that explains the delay', OVERDUE, both({ lagBytes: 2_400_000 })],
-  ['overdue reads on slow links', { readWaitMs: 4500 }, both({}), '1.5 s: blocked-majority, resign'],
-  ['reads behind a backlog', { readWaitMs: 12_000 }, both({ lagBytes: 2_400_000 })],
-  ['overdue reads and silent followers', { readWaitMs: 12_000 }, both(SILENT)],
+  ['the shortest overdue wait on slow links', { quorumWaitMs: 4500 }, both({}), '1.5 s: blocked-majority, resign'],
   ['overdue commits and slow followers', OVERDUE, both(diskOf(500))],
   ['overdue commits and a split cluster', OVERDUE, SPLIT, '1.5 s: blocked-majority, resign'],
   ['an idle leader of a split cluster', {}, SPLIT],
@@ -107,8 +104,8 @@ test('the leader of a pair blames the link only if neither a disk nor a backlog 
     const facts = factsOf(leader, [voter], 0);
     return waitsForSlowLink(facts, decideOnTick(facts, INITIAL_MEMORY).memory);
   };
-  assert.deepEqual([blamesLink(OVERDUE, {}), blamesLink({ readWaitMs: 4500 }, {})], [true, true]);
-  assert.equal(blamesLink({ readWaitMs: 4499 }, {}), false);
+  assert.deepEqual([blamesLink(OVERDUE, {}), blamesLink({ quorumWaitMs: 4500 }, {})], [true, true]);
+  assert.equal(blamesLink({ quorumWaitMs: 4499 }, {}), false);
   assert.equal(blamesLink({ ...OVERDUE, lastIndex: 6, storedIndex: 6 }, {}), true);
   assert.equal(blamesLink({ ...OVERDUE, lastIndex: 6 }, {}), false);
   for (const voter of [{ lagBytes: 2_400_000 }, diskOf(500), { match: 6 }])

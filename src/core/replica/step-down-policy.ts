@@ -37,10 +37,8 @@ export interface LeaderFacts extends Pick<VoterFacts, 'disk' | 'isDamaged'> {
   readonly storedIndex: LogIndex;
   readonly lastIndex: LogIndex;
   readonly hasCommittedInTerm: boolean;
-  /** The age of the oldest uncommitted entry. */
-  readonly commitWaitMs: number;
-  /** The age of the oldest read probe that no majority has answered. */
-  readonly readWaitMs: number;
+  /** The age of the oldest uncommitted entry, or of the oldest read probe that no majority has answered if that is older. */
+  readonly quorumWaitMs: number;
   /** Describes what is wrong with the disk or the page file. */
   readonly fault: string | undefined;
   readonly isHung: boolean;
@@ -106,7 +104,7 @@ export function skipTick(memory: StepDownMemory, nowMs: number): StepDownMemory 
 export function decideOnTick(facts: LeaderFacts, before: StepDownMemory): StepDownDecision {
   const intervalMs = Math.min(facts.nowMs - before.lastTickMs, facts.electionTimeoutMs);
   const lags = distantVoters(facts).map(({ lagBytes }) => lagBytes);
-  const peakLagBytes = quorumWaitMs(facts) < BLOCKING_MS ? 0 : Math.max(before.peakLagBytes, ...lags);
+  const peakLagBytes = facts.quorumWaitMs < BLOCKING_MS ? 0 : Math.max(before.peakLagBytes, ...lags);
   const isBlocking = blocksOtherMajority(facts, peakLagBytes);
   const blockingForMs = isBlocking ? before.blockingForMs + Math.min(intervalMs, BLOCKING_MS / 3) : 0;
   const testEntry = facts.isHung ? before.testEntry : undefined;
@@ -183,14 +181,9 @@ function majorityNeedsUnwritable(facts: LeaderFacts, canWrite: (voter: VoterFact
   return reachesMajority(facts) && 1 + writing < majority && writing + silent >= majority;
 }
 
-/** Reads count too, because a write can wait for one, such as its prepare, before it reaches the log. */
-export function quorumWaitMs(facts: Pick<LeaderFacts, 'commitWaitMs' | 'readWaitMs'>): number {
-  return Math.max(facts.commitWaitMs, facts.readWaitMs);
-}
-
 function isQuorumOverdue(facts: LeaderFacts, peakLagBytes: number): boolean {
   const transferMs = distantVoters(facts).length === 0 ? 0 : peakLagBytes / SATURATED_LINK_BYTES_PER_MS;
-  return quorumWaitMs(facts) >= Math.max(BLOCKING_MS, facts.hangMs, transferMs);
+  return facts.quorumWaitMs >= Math.max(BLOCKING_MS, facts.hangMs, transferMs);
 }
 
 /** Whether commits or reads are overdue while a voter's link is slow. The leader of a pair then turns to its witness. */

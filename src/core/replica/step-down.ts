@@ -11,7 +11,6 @@ import {
   decideOnStarvation,
   decideOnTick,
   INITIAL_MEMORY,
-  quorumWaitMs,
   skipTick,
   waitsForSlowLink,
 } from './step-down-policy.ts';
@@ -31,7 +30,7 @@ export class StepDownMonitor {
   readonly #electionTimeoutMs: number;
   #memory = INITIAL_MEMORY;
   #isHandingOver = false;
-  /** The result of `waitsForSlowLink` at the last tick. */
+  /** The result of `waitsForSlowLink` at the last tick, if this node leads a pair. Only the witness needs it. */
   hasSlowLink = false;
 
   constructor(node: LeadingNode, followers: FollowerMonitor, electionTimeoutMs: number) {
@@ -51,7 +50,7 @@ export class StepDownMonitor {
     }
     const facts = this.#factsAt(nowMs);
     this.#carryOut(decideOnTick(facts, this.#memory), facts);
-    this.hasSlowLink = waitsForSlowLink(facts, this.#memory);
+    this.hasSlowLink = facts.voterCount === 2 && waitsForSlowLink(facts, this.#memory);
   }
 
   /** Must be called when this node gets too little CPU time. */
@@ -67,20 +66,20 @@ export class StepDownMonitor {
     const all = voters(raft.configuration);
     const commitWaitMs = this.#followers.lagMs({ match: raft.commitIndex }, nowMs);
     const readWaitMs = nowMs - (raft.unconfirmedSinceMs ?? nowMs);
-    const waitMs = quorumWaitMs({ commitWaitMs, readWaitMs });
+    // Reads count too, because a write can wait for one, such as its prepare, before it reaches the log.
+    const quorumWaitMs = Math.max(commitWaitMs, readWaitMs);
     return {
       nowMs,
       electionTimeoutMs: this.#electionTimeoutMs,
       voterCount: all.length,
       followers: all
         .flatMap(({ id }) => raft.progress!.get(id) ?? [])
-        .map(voter => this.#factsOf(voter, nowMs, waitMs)),
+        .map(voter => this.#factsOf(voter, nowMs, quorumWaitMs)),
       commitIndex: raft.commitIndex,
       storedIndex: raft.storedIndex,
       lastIndex: raft.log.lastIndex,
       hasCommittedInTerm: raft.log.termAt(raft.commitIndex) === raft.term,
-      commitWaitMs,
-      readWaitMs,
+      quorumWaitMs,
       disk: raft.disk,
       isDamaged: raft.isDamaged,
       fault: disk.fault?.message ?? pageDamage,
@@ -93,11 +92,11 @@ export class StepDownMonitor {
     };
   }
 
-  #factsOf(voter: PeerProgress, nowMs: number, waitMs: number): VoterFacts {
+  #factsOf(voter: PeerProgress, nowMs: number, quorumWaitMs: number): VoterFacts {
     const { peer, state, match, disk, isDamaged, countsForQuorum, isVersionKnown } = voter;
     const silentMs = nowMs - voter.lastReplyMs;
     // Counting visits every missing entry, and only a slow commit or read needs the result.
-    const lagBytes = waitMs < BLOCKING_MS ? 0 : this.#node.log.bytesAfter(match);
+    const lagBytes = quorumWaitMs < BLOCKING_MS ? 0 : this.#node.log.bytesAfter(match);
     return { peer, state, match, disk, isDamaged, countsForQuorum, isVersionKnown, silentMs, lagBytes };
   }
 
