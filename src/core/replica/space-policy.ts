@@ -217,10 +217,15 @@ export function shouldStartSnapshot(space: SpaceMeasurement, facts: SpaceFacts):
   return isCompactionDue(space, facts) && !facts.isWriting;
 }
 
+/** Whether a snapshot or flush that leaves `remainingBytes` fits only if the reserve is released. */
+function needsReserve(remainingBytes: number, reserveBytes: number): boolean {
+  return remainingBytes < reserveBytes + SNAPSHOT_OVERHEAD_BYTES;
+}
+
 /** Returns how much of the reserve to release before a snapshot. */
 export function reserveForSnapshot(space: SpaceMeasurement, reserveBytes: number, isRetry: boolean): number {
   const { afterSnapshotBytes } = space;
-  const isTight = isRetry || afterSnapshotBytes < reserveBytes + SNAPSHOT_OVERHEAD_BYTES;
+  const isTight = isRetry || needsReserve(afterSnapshotBytes, reserveBytes);
   if (!isTight || afterSnapshotBytes <= 0) return 0;
   // Entries that arrive meanwhile take some of the freed space, so keep at most the part for elections.
   return Math.max(0, reserveBytes - (afterSnapshotBytes >= DELETE_FLOOR_BYTES ? ELECTION_BYTES : 0));
@@ -254,7 +259,7 @@ export function pageFileSettings(space: SpaceMeasurement, facts: SpaceFacts): Pa
 function doesFlushNeedReserve({ afterSnapshotBytes }: SpaceMeasurement, facts: SpaceFacts): boolean {
   // A flush writes only applied pages, so a follower's backlog does not count.
   const afterFlushBytes = afterSnapshotBytes + (facts.isLeading ? 0 : facts.unappliedBytes);
-  return afterFlushBytes < facts.reserveBytes + SNAPSHOT_OVERHEAD_BYTES;
+  return needsReserve(afterFlushBytes, facts.reserveBytes);
 }
 
 /** Returns the free slots to give back to the file system. A write needs as much space in the log, which cannot use them. */
