@@ -1,6 +1,8 @@
 /** Observes the online index builds of all simulated nodes: their steps, their errors, and the resources that they hold. */
 
 import { BuildThread } from '../../../src/core/engine/online-index/build-thread.ts';
+import { IndexBuilds } from '../../../src/core/engine/online-index/index-builds.ts';
+import type { StepLimits } from '../../../src/core/engine/online-index/messages.ts';
 import { StepRunner } from '../../../src/core/engine/online-index/step-runner.ts';
 import { RunnerPages } from '../../../src/core/engine/session/runner-pages.ts';
 import type { ClusterWorld } from '../cluster-world.ts';
@@ -9,8 +11,20 @@ import { watch } from '../page-events.ts';
 
 export type BuildEvent = 'step starts' | 'staging commit' | 'last step starts' | 'last commit';
 
+/** A node does not expose its engine, so this sets the limits when a build arrives. Returns a function that ends that. */
+function limitSteps(limits: () => StepLimits | undefined): () => void {
+  const { add } = IndexBuilds.prototype;
+  IndexBuilds.prototype.add = function (this: IndexBuilds, ...values) {
+    this.stepLimits = limits() ?? this.stepLimits;
+    return add.apply(this, values);
+  };
+  return () => (IndexBuilds.prototype.add = add);
+}
+
 export class BuildWatch {
   onEvent: (event: BuildEvent) => void = () => {};
+  /** If set, the limits of the next builds on any node. */
+  stepLimits: StepLimits | undefined = undefined;
   readonly #threads = new Set<BuildThread>();
   /** Includes the versions of write runners. */
   readonly #lentVersions = new Set<RunnerPages>();
@@ -19,6 +33,7 @@ export class BuildWatch {
   /** The caller must call `close`. */
   constructor(world: ClusterWorld) {
     this.#restores = [
+      limitSteps(() => this.stepLimits),
       watch(RunnerPages, 'shareVersion', (_, pages) => this.#lentVersions.add(pages)),
       watch(RunnerPages, 'release', (_, pages) => this.#lentVersions.delete(pages)),
       watch(BuildThread, 'run', (_, thread) => {

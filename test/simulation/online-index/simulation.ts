@@ -7,7 +7,6 @@ import { buildIndexes } from '../../../src/client/migrations/online.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { randomStreamFor } from '../../../src/base/simulation/index.ts';
 import { quoteName } from '../../../src/base/sql/quote.ts';
-import { STEP_LIMITS } from '../../../src/core/engine/online-index/build-steps.ts';
 import { IndexWorkload } from '../../core/engine/online-index/workload.ts';
 import type { ClusterWorld } from '../cluster-world.ts';
 import { clientOf, feedWorld } from '../feed-simulation.ts';
@@ -114,7 +113,7 @@ class Run {
   ): Promise<{ error: DqliteError | undefined; wasDisturbed: boolean }> {
     const [world, random, watch, db] = [this.#world, this.#random, this.#watch, this.#db];
     const stagingPages = random.pick([2, 4, 12]);
-    Object.assign(STEP_LIMITS, { stagingPages, lastPages: random.pick([4 * stagingPages, 1024]) });
+    watch.stepLimits = { stagingPages, lastPages: random.pick([4 * stagingPages, 1024]) };
     await using connection = await retried(world, () => db.reserve());
     const canceling = new AbortController();
     const cancel = (): void => canceling.abort();
@@ -235,7 +234,6 @@ export async function simulateBuilds(seed: number, count: Count): Promise<void> 
     const violation = paging.violationIn(line);
     if (violation !== undefined) world.violated(violation);
   });
-  const limits = { ...STEP_LIMITS };
   const watch = new BuildWatch(world);
   const stopMoving = watchMovedTransactions(count, randomStreamFor(seed, 'moves'));
   try {
@@ -244,6 +242,5 @@ export async function simulateBuilds(seed: number, count: Count): Promise<void> 
   } finally {
     stopMoving();
     watch.close();
-    Object.assign(STEP_LIMITS, limits);
   }
 }

@@ -4,20 +4,15 @@ import { packPages, spaceUsage } from '../../pages/index.ts';
 import type { WriteBase } from '../runners/write-messages.ts';
 import { IndexBuilder } from './builder.ts';
 import { CommitChecker } from './checker.ts';
-import type { BuildStep, BuildStepResult, IndexScript, ScriptLimits } from './messages.ts';
+import type { BuildStep, BuildStepResult, IndexScript, ScriptLimits, StepLimits } from './messages.ts';
 import type { PlannedCommit } from './placement.ts';
 import { PrivateDatabase, type Pages, type PrivateResources } from './private-database.ts';
 import { ScriptRunner } from './script.ts';
 
-export interface StepLimits {
-  /** The most index pages in a staging commit. */
-  readonly stagingPages: number;
-  /** The most index pages in the last commit. */
-  readonly lastPages: number;
-}
+type StepOutcome = Pick<BuildStepResult, 'commit' | 'needsStaging'>;
 
 /** Four staging commits fill a trunk of the freelist. Each has 1 MiB. */
-export const STEP_LIMITS: StepLimits = { stagingPages: 254, lastPages: 1024 };
+export const STEP_LIMITS: StepLimits = Object.freeze({ stagingPages: 254, lastPages: 1024 });
 
 /**
  * After a step, the thread keeps reading three versions: that of the build, that of the latest `finish`, and that of the latest
@@ -43,7 +38,7 @@ export class BuildSteps {
   }
 
   get built(): BuildStepResult {
-    return { stagedPages: 0, unstagedPages: this.#builder.builtPages };
+    return { stagedPages: 0, builtPages: this.#builder.builtPages, needsStaging: true };
   }
 
   /** Runs the step `stage` or `finish`. */
@@ -51,30 +46,30 @@ export class BuildSteps {
     const db = new PrivateDatabase(this.#resources, base);
     this.#builder.noteChanges(changed);
     this.#checker.noteChanges(changed);
-    const result = action === 'stage' ? this.#stage(db, limits.stagingPages) : this.#finish(db, limits.lastPages);
-    return { ...result, stagedPages: this.#builder.placement.stagedPages };
+    const result = action === 'stage' ? this.#stage(db, limits.stagingPages) : this.#finish(db, limits);
+    return { ...result, builtPages: this.#builder.builtPages, stagedPages: this.#builder.placement.stagedPages };
   }
 
-  #stage(db: PrivateDatabase, limit: number): Omit<BuildStepResult, 'stagedPages'> {
+  #stage(db: PrivateDatabase, limit: number): StepOutcome {
     const plan = this.#builder.placement.stage(db.base, limit);
     const commit = plan.writes.size === 0 ? undefined : commitOf(db.base, plan);
     if (commit !== undefined) this.#checker.checkStaging(db.base, commit);
     db.close();
-    return { commit, unstagedPages: plan.isComplete ? 0 : Infinity };
+    return { commit, needsStaging: !plan.isComplete };
   }
 
-  #finish(db: PrivateDatabase, limit: number): Omit<BuildStepResult, 'stagedPages'> {
+  #finish(db: PrivateDatabase, limits: StepLimits): StepOutcome {
     const run = this.#script.run(db);
     this.#builder.catchUp(run);
     if (this.#indexed !== this.#checked) this.#indexed?.close();
     this.#indexed = db;
-    const plan = this.#builder.planLast(run, limit);
-    if (plan === undefined) return { unstagedPages: Infinity };
+    const plan = this.#builder.planLast(run, limits.lastPages);
+    if (plan === undefined) return { needsStaging: true };
     const commit = commitOf(db.base, plan);
     this.#checker.checkLast(run, commit);
     this.#checked?.close();
     this.#checked = db;
-    return { commit, unstagedPages: plan.placed };
+    return { commit, needsStaging: plan.placed > limits.stagingPages };
   }
 }
 

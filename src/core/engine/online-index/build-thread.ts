@@ -6,7 +6,14 @@ import { errorOf } from '../runners/read-messages.ts';
 import { RunnerThread } from '../runners/runner-thread.ts';
 import { INDEX_BUILD_SLOT, type WriteRunners } from '../runners/write-runners.ts';
 import { main } from './index-program.ts';
-import type { BuildStep, FromBuildThread, IndexScript, BuildStepResult, ToBuildThread } from './messages.ts';
+import type {
+  BuildStep,
+  FromBuildThread,
+  IndexScript,
+  BuildStepResult,
+  StepLimits,
+  ToBuildThread,
+} from './messages.ts';
 
 const PROGRAM = {
   module: new URL('./index-program.js', import.meta.url).href,
@@ -24,7 +31,13 @@ export class BuildThread extends RunnerThread<ToBuildThread, FromBuildThread> {
   #isClosed = false;
 
   /** The thread shares the limits of `runners`. `failed` is called if a step fails or the thread exits, unless it was closed. */
-  constructor(threads: Threads, runners: WriteRunners, script: IndexScript, failed: (error: SqlError) => void) {
+  constructor(
+    threads: Threads,
+    runners: WriteRunners,
+    script: IndexScript,
+    stepLimits: StepLimits,
+    failed: (error: SqlError) => void,
+  ) {
     super(threads, PROGRAM, runners.clock);
     this.exited = new Promise(resolve => (this.#resolveExited = resolve));
     this.#runners = runners;
@@ -32,7 +45,7 @@ export class BuildThread extends RunnerThread<ToBuildThread, FromBuildThread> {
     const { limits, spill, tempUsed, options } = runners;
     const { maxSchemaBytes, maxStatementMs } = options;
     const settings = { limits, spill, tempUsed, slot: INDEX_BUILD_SLOT, maxSchemaBytes, maxStatementMs };
-    this.post({ kind: 'begin', script, control: this.control, ...settings });
+    this.post({ kind: 'begin', script, stepLimits, control: this.control, ...settings });
   }
 
   run(step: Omit<BuildStep, 'kind' | 'job'>, done: (result: BuildStepResult) => void): void {

@@ -8,10 +8,9 @@ import { PAGE_SIZE, spaceUsage } from '../../pages/index.ts';
 import { databasesFullMessage, diskSpaceError, pageFileError, quotaError, SqlError } from '../../sqlite/index.ts';
 import type { DatabaseSession, DoneCallback } from '../interfaces.ts';
 import type { ClientState } from '../session/client-state.ts';
-import { STEP_LIMITS } from './build-steps.ts';
 import type { BuildThread } from './build-thread.ts';
 import { buildError, schemaChangedError } from './errors.ts';
-import type { IndexScript } from './messages.ts';
+import type { IndexScript, StepLimits } from './messages.ts';
 import { buildRejection, LOCK_BUDGET_MS, StepRunner, type LockedResult } from './step-runner.ts';
 
 /** A build fails after this many rounds of catching up with the writers. */
@@ -29,6 +28,7 @@ const tooFastError = (): SqlError =>
 /** It is a session of its database, so that it learns of lost leadership, changed permissions and deletions. */
 export class IndexBuild implements DatabaseSession {
   readonly isLocal = false;
+  readonly stepLimits: StepLimits;
   readonly #client: ClientState;
   readonly #script: IndexScript;
   readonly #startMs: number;
@@ -42,7 +42,8 @@ export class IndexBuild implements DatabaseSession {
   #outcome: { readonly error: SqlError | undefined } | undefined = undefined;
   #onOutcome: (() => void) | undefined = undefined;
 
-  constructor(client: ClientState, script: IndexScript) {
+  constructor(client: ClientState, script: IndexScript, stepLimits: StepLimits) {
+    this.stepLimits = stepLimits;
     this.#client = client;
     this.#script = script;
     this.#startMs = client.engine.clock.monotonicMs();
@@ -98,16 +99,16 @@ export class IndexBuild implements DatabaseSession {
   async #buildAndPublish(steps: StepRunner): Promise<LockedResult> {
     const { clock } = this.#client.engine;
     this.#phase = 'building';
-    this.#builtPages = (await steps.build()).unstagedPages;
+    this.#builtPages = (await steps.build()).builtPages;
     this.#checkSpace();
-    const stepsPerCopy = Math.ceil(this.#builtPages / STEP_LIMITS.stagingPages);
+    const stepsPerCopy = Math.ceil(this.#builtPages / this.stepLimits.stagingPages);
     this.#stagingStepsLeft = MAX_STAGING_FACTOR * stepsPerCopy + EXTRA_STAGING_STEPS;
     for (let round = 0; round < MAX_ROUNDS; round++) {
       // A rehearsal of the last step leaves that step only the changes of one round to apply and to check.
       const startMs = clock.monotonicMs();
       if (round > 0) this.#phase = 'checking';
-      const { commit, unstagedPages } = await steps.rehearse();
-      if (unstagedPages > STEP_LIMITS.stagingPages) await this.#stage(steps);
+      const { commit, needsStaging } = await steps.rehearse();
+      if (needsStaging) await this.#stage(steps);
       if (commit === undefined || (round < MAX_ROUNDS / 2 && clock.monotonicMs() - startMs > LOCK_BUDGET_MS)) continue;
       const result = await this.#runLocked(steps, 'finish');
       if (result.outcome !== undefined) return result;
@@ -119,11 +120,11 @@ export class IndexBuild implements DatabaseSession {
   async #stage(steps: StepRunner): Promise<void> {
     this.#phase = 'staging';
     while (this.#stagingStepsLeft-- > 0) {
-      const { outcome, wasInTime, stagedPages, unstagedPages } = await this.#runLocked(steps, 'stage');
+      const { outcome, wasInTime, stagedPages, needsStaging } = await this.#runLocked(steps, 'stage');
       if (outcome !== undefined) await steps.whenCommitted(outcome);
       if (!wasInTime) continue;
       this.#stagedPages = stagedPages;
-      if (unstagedPages === 0) return;
+      if (!needsStaging) return;
     }
     throw tooFastError();
   }

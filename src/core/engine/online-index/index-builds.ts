@@ -5,12 +5,15 @@ import { SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import type { WriteRunners } from '../runners/write-runners.ts';
 import type { ClientState } from '../session/client-state.ts';
+import { STEP_LIMITS } from './build-steps.ts';
 import { BuildThread } from './build-thread.ts';
 import { IndexBuild } from './index-build.ts';
-import type { IndexScript } from './messages.ts';
+import type { IndexScript, StepLimits } from './messages.ts';
 import { buildRejection } from './step-runner.ts';
 
 export class IndexBuilds {
+  /** The limits of the builds that are added from now on. Tests use small ones. */
+  stepLimits: StepLimits = STEP_LIMITS;
   readonly #threads: Threads;
   readonly #runners: WriteRunners;
   #waiting: IndexBuild[] = [];
@@ -32,7 +35,7 @@ export class IndexBuilds {
     const rejection = buildRejection(client);
     if (rejection !== undefined) throw rejection;
     if (client.inTransaction) throw new SqlError(SQLITE_MISUSE, 'an index build cannot start inside a transaction');
-    const build = new IndexBuild(client, script);
+    const build = new IndexBuild(client, script, this.stepLimits);
     this.#waiting.push(build);
     this.#startNext();
     return build;
@@ -48,7 +51,7 @@ export class IndexBuilds {
     const build = this.#running === undefined ? this.#waiting.shift() : undefined;
     if (build === undefined) return;
     const exited = build
-      .run((script, failed) => new BuildThread(this.#threads, this.#runners, script, failed))
+      .run((script, failed) => new BuildThread(this.#threads, this.#runners, script, build.stepLimits, failed))
       .finally(() => {
         this.#running = undefined;
         this.#startNext();

@@ -4,7 +4,7 @@ import type { ThreadHost, ThreadMain } from '../../../base/host/types.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { pageFileError, SharedMemoryBudget, Sqlite, SqlError } from '../../sqlite/index.ts';
 import { failureOf, RunnerClock } from '../runners/runner-clock.ts';
-import { BuildSteps, STEP_LIMITS } from './build-steps.ts';
+import { BuildSteps } from './build-steps.ts';
 import { buildError } from './errors.ts';
 import type { BuildStep, FromBuildThread, BuildStepResult, ToBuildThread } from './messages.ts';
 
@@ -55,7 +55,7 @@ class IndexProgram {
   }
 
   #run(step: BuildStep): BuildStepResult {
-    if (step.action !== 'build') return this.#steps!.run(step, STEP_LIMITS);
+    if (step.action !== 'build') return this.#steps!.run(step, this.#settings.stepLimits);
     const resources = { sqlite: this.#sqlite, openFile: this.#host.blockingFile, spareBuffers: [] };
     this.#steps = new BuildSteps(resources, step.base, this.#settings.script, this.#settings);
     return this.#steps.built;

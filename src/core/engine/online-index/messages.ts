@@ -32,17 +32,28 @@ export interface BuildStep {
 
 export type ScriptLimits = Pick<EngineOptions, 'maxSchemaBytes' | 'maxStatementMs'>;
 
+export interface StepLimits {
+  /** The most index pages in a staging commit. */
+  readonly stagingPages: number;
+  /** The most index pages in the last commit. */
+  readonly lastPages: number;
+}
+
 export type BuildSettings = ScriptLimits & Pick<WriteSettings, 'limits' | 'spill' | 'control' | 'tempUsed' | 'slot'>;
 
-export type ToBuildThread = ({ readonly kind: 'begin'; readonly script: IndexScript } & BuildSettings) | BuildStep;
+export type ToBuildThread =
+  | ({ readonly kind: 'begin'; readonly script: IndexScript; readonly stepLimits: StepLimits } & BuildSettings)
+  | BuildStep;
 
 export interface BuildStepResult {
   /** A commit on the step's version. It has passed the checker. */
   readonly commit?: (PackedPages & { readonly usage: SpaceUsage }) | undefined;
   /** The number of index pages that are staged, once `commit` is published. */
   readonly stagedPages: number;
-  /** The number of index pages that are not. After `build`, it is the size of the indexes. Infinity means many. */
-  readonly unstagedPages: number;
+  /** The size of the indexes after `build`, in pages. */
+  readonly builtPages: number;
+  /** After `stage`: whether pages remain. After `finish`: whether more remain than fit one staging commit. */
+  readonly needsStaging: boolean;
 }
 
 export type FromBuildThread =

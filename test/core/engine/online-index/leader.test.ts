@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
-import { after, test, type TestContext } from 'node:test';
+import { test, type TestContext } from 'node:test';
 import { encodeUtf8 } from '../../../../src/base/lib/bytes.ts';
 import type { EngineOptions } from '../../../../src/core/engine/index.ts';
-import { BuildSteps, STEP_LIMITS } from '../../../../src/core/engine/online-index/build-steps.ts';
+import { BuildSteps } from '../../../../src/core/engine/online-index/build-steps.ts';
 import { EngineWorld, type EngineClient, type Outcome } from '../../../support/engine/engine-world.ts';
 import { run } from '../../../support/engine/pending-writes.ts';
 
@@ -16,15 +16,10 @@ const FILL = `CREATE TABLE t (v); CREATE TABLE history (name PRIMARY KEY);
 const ANN = `key:${'a'.repeat(64)}`;
 const MAX_TICKS = 20_000;
 
-const DEFAULT_LIMITS = { ...STEP_LIMITS };
-
-// The index has about 55 pages.
-Object.assign(STEP_LIMITS, { stagingPages: 5, lastPages: 10 });
-// Other test files may follow in this process.
-after(() => Object.assign(STEP_LIMITS, DEFAULT_LIMITS));
-
 async function prepare(t: TestContext, options?: Partial<EngineOptions>): Promise<EngineWorld> {
   const world = await EngineWorld.following(options, undefined, true);
+  // The index has about 55 pages.
+  world.engine.indexBuilds!.stepLimits = { stagingPages: 5, lastPages: 10 };
   world.lead();
   t.after(() => world.close());
   for (const name of ['x', 'y']) await exec(world, FILL, name);

@@ -17,8 +17,8 @@ import { BtreeFile } from '../../../../src/core/row-diff/index.ts';
 import { TreeCursor } from '../../../../src/core/row-diff/cursor.ts';
 import { defaultEngineOptions } from '../../../../src/core/engine/options.ts';
 import type { WriteBase } from '../../../../src/core/engine/runners/write-messages.ts';
-import { BuildSteps, STEP_LIMITS, type StepLimits } from '../../../../src/core/engine/online-index/build-steps.ts';
-import type { BuildStepResult } from '../../../../src/core/engine/online-index/messages.ts';
+import { BuildSteps, STEP_LIMITS } from '../../../../src/core/engine/online-index/build-steps.ts';
+import type { BuildStepResult, StepLimits } from '../../../../src/core/engine/online-index/messages.ts';
 import {
   PrivateDatabase,
   resultOf,
@@ -89,7 +89,7 @@ export class StepWorld {
   }
 
   stageAll(): void {
-    while (this.step('stage', true).unstagedPages > 0);
+    while (this.step('stage', true).needsStaging);
   }
 
   /** Runs `work` on a private copy. */
