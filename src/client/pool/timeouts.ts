@@ -3,6 +3,7 @@
 import type { Clock } from '../../base/host/types.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { RAISE_TIMEOUT } from '../../base/lib/timeout-advice.ts';
 import type { ClientSettings } from '../options.ts';
 import { isBusy, unwrapOrmError, withOutcome } from '../transport/failure.ts';
 import { isAtConnectionLimit } from '../transport/leader.ts';
@@ -66,13 +67,12 @@ export class PoolTimeouts<Waiter extends TimedWaiter> {
     const expired = `no connection became available within ${Math.round(acquireTimeoutMs + refundedMs)} ms`;
     const message = `${expired}: ${describeUses(admission.inUse)}`;
     if (use === 'read' && admission.inUse.read > 0 && !admission.admits(use)) {
-      const hint =
-        'earlier reads are still running: check for slow queries, or raise acquireTimeoutMs or maxConnections';
+      const hint = `earlier reads are still running: check for slow queries, or ${RAISE_TIMEOUT.acquireOrPoolSize}`;
       return timeoutError(message, hint);
     }
     if (admission.hasPendingWrite && admission.isBehindWriters(use)) {
-      const options = isAcquireTimeoutExplicit ? 'acquireTimeoutMs and busyTimeoutMs' : 'busyTimeoutMs';
-      const hint = `earlier writes are still running or waiting for the write lock: raise ${options} to outlast a long write`;
+      const raise = isAcquireTimeoutExplicit ? RAISE_TIMEOUT.acquireAndBusy : 'raise busyTimeoutMs';
+      const hint = `earlier writes are still running or waiting for the write lock: ${raise} to outlast a long write`;
       return timeoutError(message, hint);
     }
     if (this.#awaitsOpening(use))
@@ -128,7 +128,7 @@ export class PoolTimeouts<Waiter extends TimedWaiter> {
 export function noResponseError(acquireTimeoutMs: number): DqliteError {
   return timeoutError(
     `no server responded within ${acquireTimeoutMs} ms`,
-    'check whether the servers are overloaded, or raise acquireTimeoutMs',
+    `check whether the servers are overloaded, or ${RAISE_TIMEOUT.acquire}`,
   );
 }
 
