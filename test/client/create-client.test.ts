@@ -8,7 +8,7 @@ import { test } from 'node:test';
 import { sql } from 'drizzle-orm';
 import { Kysely, sql as kyselySql } from 'kysely';
 import { createSecret } from '../../src/base/host/index.ts';
-import { createClient, type Client } from '../../src/client/index.ts';
+import { createClient, DqliteError, type Client } from '../../src/client/index.ts';
 import { drizzle } from '../../src/drivers/drizzle/index.ts';
 import { DqliteDialect } from '../../src/drivers/kysely/index.ts';
 import { PrismaDqlite } from '../../src/drivers/prisma/index.ts';
@@ -134,7 +134,11 @@ test('the adapters accept a client that has not connected, and has once found no
     async () => (await kyselySql`SELECT 1`.execute(kysely)).rows.length,
     async () => (await prisma.queryRaw({ sql: 'SELECT 1', args: [], argTypes: [] })).rows.length,
   ];
-  await Promise.all(queries.map(query => assert.rejects(query())));
+  // Drizzle may wrap the client's error, and the Prisma adapter translates it.
+  const isNoLeader = (error: unknown): boolean =>
+    error instanceof DqliteError ? error.code === 'NO_LEADER' : error instanceof Error && isNoLeader(error.cause);
+  const expected = [isNoLeader, isNoLeader, { name: 'DriverAdapterError', message: 'DatabaseNotReachable' }];
+  await Promise.all(queries.map((query, i) => assert.rejects(query(), expected[i]!)));
   await using _node = await Node.start({ address, directory: temporaryDirectory(t) });
   for (const query of queries) assert.equal(await query(), 1);
   await prisma.dispose();
