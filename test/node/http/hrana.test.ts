@@ -447,3 +447,17 @@ test("a Hrana transaction is directed to its node's own URL if the operator has 
   assert.equal(base_url, `${url}app/`);
   await pipeline(other.node.httpAddress!, [{ type: 'close' }], baton);
 });
+
+test('a statement with a bound limit reuses no named value, also after binding has failed', async t => {
+  const sql = 'SELECT :a, :b LIMIT :n';
+  const withNamed = (values: Record<string, number>): object => {
+    const named = Object.entries(values).map(([name, n]) => ({ name, value: { type: 'integer', value: String(n) } }));
+    return { type: 'execute', stmt: { sql, named_args: named } };
+  };
+  const calls = [1, 2, 3].map(a => withNamed({ a, b: 7, n: 1 }));
+  calls.push(withNamed({ a: 4, n: 1 }), withNamed({ a: 5, b: 8, n: 1 }));
+  const [, , third, incomplete, last] = await results(await httpNode(t), ...calls);
+  assert.deepEqual(valuesOf(third), [['3', '7']]);
+  assert.match(JSON.stringify(incomplete), /parameter :b has no value/);
+  assert.deepEqual(valuesOf(last), [['5', '8']]);
+});
