@@ -251,31 +251,23 @@ export class CompiledStatement<Owner extends StatementOwner> {
   // because `step` can replace any other value with NULL.
 
   bindNull(index: number): number {
-    return this.#recordBinding(index, false, this.connection.sqlite.exports.sqlite3_bind_null(this.pointer, index));
+    const code = this.connection.sqlite.exports.sqlite3_bind_null(this.pointer, index);
+    return this.#recordBinding(index, false, code);
   }
 
   bindInt32(index: number, value: number): number {
-    return this.#recordBinding(
-      index,
-      true,
-      this.connection.sqlite.exports.sqlite3_bind_int(this.pointer, index, value),
-    );
+    const code = this.connection.sqlite.exports.sqlite3_bind_int(this.pointer, index, value);
+    return this.#recordBinding(index, true, code);
   }
 
   bindInt64(index: number, value: bigint): number {
-    return this.#recordBinding(
-      index,
-      true,
-      this.connection.sqlite.exports.sqlite3_bind_int64(this.pointer, index, value),
-    );
+    const code = this.connection.sqlite.exports.sqlite3_bind_int64(this.pointer, index, value);
+    return this.#recordBinding(index, true, code);
   }
 
   bindDouble(index: number, value: number): number {
-    return this.#recordBinding(
-      index,
-      false,
-      this.connection.sqlite.exports.sqlite3_bind_double(this.pointer, index, value),
-    );
+    const code = this.connection.sqlite.exports.sqlite3_bind_double(this.pointer, index, value);
+    return this.#recordBinding(index, false, code);
   }
 
   /** Binds a copy of a text or blob. */
