@@ -72,18 +72,18 @@ export const ENTRY_POINTS: readonly EntryPoint[] = [
   },
   {
     name: 'dqlite-node/kysely',
-    summary: 'The [Kysely dialect](../../guides/orms.md#kysely).',
+    summary: 'The [Kysely dialect](../../guides/kysely.md).',
     index: 'drivers/kysely/index.d.ts',
   },
   {
     name: 'dqlite-node/drizzle',
-    summary: 'The [Drizzle driver](../../guides/orms.md#drizzle).',
+    summary: 'The [Drizzle driver](../../guides/drizzle.md).',
     index: 'drivers/drizzle/index.d.ts',
     others: { 'drivers/drizzle/database-0.d.ts': ['Database0'], 'drivers/drizzle/types-1.d.ts': ['Database1'] },
   },
   {
     name: 'dqlite-node/prisma',
-    summary: 'The [Prisma adapter](../../guides/orms.md#prisma).',
+    summary: 'The [Prisma adapter](../../guides/prisma.md).',
     index: 'drivers/prisma/index.d.ts',
   },
   {

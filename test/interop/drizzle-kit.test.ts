@@ -1,4 +1,4 @@
-/** The real drizzle-kit, with the setup of docs/guides/orms.md. */
+/** The real drizzle-kit, with the setup of docs/guides/drizzle.md. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -34,7 +34,7 @@ async function setUp(t: Scope) {
   const { node } = await cluster.leader();
   const db = await node.connect('app');
   const cwd = projectFrom(t, 'drizzle-kit');
-  writeExamples(cwd, 'docs/guides/orms.md');
+  writeExamples(cwd, 'docs/guides/drizzle.md');
   const [schema, out] = [path.join(cwd, 'schema.ts'), path.join(cwd, 'drizzle')];
   writeFileSync(schema, SCHEMA);
   const kit = async (...args: string[]): Promise<string> => {

@@ -1,4 +1,4 @@
-/** The known differences between our adapters and libSQL. Each is a row of the table "Values" in docs/guides/orms.md. */
+/** The known differences between our adapters and libSQL. Each is a row of the table "Values" in docs/reference/orm-adapters.md. */
 
 import type { Case, Orm } from './cases.ts';
 import { THROWS, type Observation } from './observe.ts';
@@ -17,7 +17,7 @@ interface Mismatch extends Case {
 }
 
 interface Difference {
-  /** The first cell of the row in the guide. */
+  /** The first cell of the row in the reference. */
   readonly subject: string;
   readonly explains: (mismatch: Mismatch) => boolean;
   /** Whether the later steps must still be the same. */

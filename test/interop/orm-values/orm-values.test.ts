@@ -1,6 +1,6 @@
 /**
  * Each ORM on our adapter and on libSQL, over generated tables. Results and stored bytes must be the same, except for the
- * differences that the ORM guide lists. The gate runs a sample of the cases, and so does `SEED=7 npm run interop -- orm-values`.
+ * differences that the reference lists. The gate runs a sample of the cases, and so does `SEED=7 npm run interop -- orm-values`.
  */
 
 import assert from 'node:assert/strict';
@@ -199,7 +199,8 @@ if (USES_DEFAULT_SEEDS) {
 }
 
 test('the ORM guide lists exactly the known differences', () => {
-  const [, section] = /^## Values\n([^]*?)^## /m.exec(readFileSync(path.join(ROOT, 'docs/guides/orms.md'), 'utf8'))!;
+  const page = readFileSync(path.join(ROOT, 'docs/reference/orm-adapters.md'), 'utf8');
+  const [, section] = /^## Values\n([^]*?)^## /m.exec(page)!;
   const [_header, _rule, ...subjects] = [...section!.matchAll(/^\| (.*?) \|/gm)].map(([, subject]) => subject!);
   assert.deepEqual(subjects.sort(), SUBJECTS);
 });

@@ -20,6 +20,9 @@ export interface Integration {
   readonly isInGate?: boolean;
 }
 
+const DRIZZLE = 'docs/guides/drizzle.md';
+const PRISMA = 'docs/guides/prisma.md';
+const KYSELY = 'docs/guides/kysely.md';
 const ORMS = 'docs/guides/orms.md';
 const SYNC = 'docs/guides/synchronous-driver.md';
 
@@ -69,18 +72,18 @@ const SEQUELIZE = `import { Sequelize } from 'sequelize';
 const NATIVE: readonly Integration[] = [
   {
     name: 'Drizzle with the native adapter',
-    source: `${example(ORMS, 'dqlite-node/drizzle', 'const db')}
+    source: `${example(DRIZZLE, 'dqlite-node/drizzle', 'const db')}
       export default await libraries.onDrizzle(db);`,
     isInGate: true,
   },
   {
     name: 'Prisma with the native adapter',
-    source: `${example(ORMS, 'new PrismaDqlite')}
+    source: `${example(PRISMA, 'new PrismaDqlite')}
       export default libraries.onPrisma(prisma);`,
   },
   {
     name: 'Kysely with the native adapter',
-    source: `${example(ORMS, 'new Kysely', 'const db')}
+    source: `${example(KYSELY, 'new Kysely', 'const db')}
       export default libraries.onKysely(db);`,
   },
   {
