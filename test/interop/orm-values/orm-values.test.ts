@@ -34,7 +34,7 @@ interface Installation {
   readonly installed: string;
   /** A later version for libSQL, if the installed one's libSQL driver converts mismatched values differently. */
   readonly reference?: string;
-  /** Recognizes a limitation of this version, which "Supported versions" in the ORM guide lists. */
+  /** Recognizes a limitation of this version, which "Supported versions" in the reference lists. */
   readonly isLimitation?: (item: Case, ours: Observation) => boolean;
   readonly isInGate: boolean;
 }
@@ -198,7 +198,7 @@ if (USES_DEFAULT_SEEDS) {
   fullTest('each known difference occurs', () => assert.deepEqual([...subjectsSeen].sort(), SUBJECTS));
 }
 
-test('the ORM guide lists exactly the known differences', () => {
+test('the reference lists exactly the known differences', () => {
   const page = readFileSync(path.join(ROOT, 'docs/reference/orm-adapters.md'), 'utf8');
   const [, section] = /^## Values\n([^]*?)^## /m.exec(page)!;
   const [_header, _rule, ...subjects] = [...section!.matchAll(/^\| (.*?) \|/gm)].map(([, subject]) => subject!);
