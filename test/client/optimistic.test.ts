@@ -486,17 +486,53 @@ for (const [what, schema, sql, more = []] of [
   ['a column named rowid', 'CREATE TABLE t (rowid)', 'INSERT INTO t VALUES (?) RETURNING oid'],
   ['a table of the product', TABLE.replace(' t ', ' dqlite_t '), INSERT.replace(' t ', ' dqlite_t ')],
 ] as const) {
-  test(`with ${what}, ids stay in commit order, and the second attempt takes the lock`, async t => {
+  test(`with ${what}, ids stay in commit order, and the third conflict takes the lock`, async t => {
     const { db, name } = await open(t, schema);
     const locks: boolean[] = [];
-    const work = async (tx: Transaction): Promise<void> => {
+    await db.transaction(async tx => {
       await tx.query(sql, ['a', ...more]);
       locks.push(node.engine.databases.get(name)!.lock.owner !== undefined);
-    };
-    await around(db, work, () => db.transaction(async tx => await tx.query(sql, ['b', ...more])));
-    assert.deepEqual(locks, [false, true]);
+      if (!locks.at(-1)) await db.transaction(async other => await other.query(sql, [`b${locks.length}`, ...more]));
+    });
+    assert.deepEqual(locks, [false, false, false, true]);
+    const table = /INTO (\w+)/.exec(sql)![1];
+    const rows = await db.query(`SELECT * FROM ${table} ORDER BY oid`, [], { rows: 'array' });
+    assert.deepEqual(
+      rows.map(row => row.at(-1)),
+      ['b1', 'b2', 'b3', 'a'],
+    );
   });
 }
+
+test('the last attempt takes the lock before the third conflict of ids, and the second does without the option', async t => {
+  const { db, plain, name } = await open(t, 'CREATE TABLE t (v)');
+  const sql = 'INSERT INTO t SELECT 1 RETURNING rowid';
+  for (const [client, retries, expected] of [
+    [db, 2, [false, false, true]],
+    [plain, 10, [false, true]],
+  ] as const) {
+    const locks: boolean[] = [];
+    const work = async (tx: Transaction): Promise<void> => {
+      await tx.query(sql);
+      locks.push(node.database(name).lock.owner !== undefined);
+      if (!locks.at(-1)) await db.query(sql);
+    };
+    await client.transaction(work, { retries });
+    assert.deepEqual(locks, expected);
+  }
+});
+
+test("Kysely's transaction helper counts the conflicts of ids across its attempts", async t => {
+  const { db, name } = await open(t, 'CREATE TABLE t (v)');
+  const kysely = new Kysely({ dialect: new DqliteDialect(db) });
+  const locks: boolean[] = [];
+  await transaction(kysely, async tx => {
+    await kyselySql`INSERT INTO t SELECT 1 RETURNING rowid`.execute(tx);
+    locks.push(node.database(name).lock.owner !== undefined);
+    if (!locks.at(-1)) await db.exec('INSERT INTO t VALUES (2)');
+  });
+  assert.deepEqual(locks, [false, false, false, true]);
+});
 
 test('only the last of ten retries takes the lock, and top names the statement that conflicts', async t => {
   const { db, name } = await open(t, `${TABLE}; CREATE TABLE hot (n); INSERT INTO hot VALUES (0)`);

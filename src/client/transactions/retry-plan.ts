@@ -7,6 +7,11 @@ type Mode = NonNullable<TransactionOptions['mode']>;
 
 const MODES: readonly Mode[] = ['immediate', 'lazy', 'concurrent', 'deferred'];
 const OPTIMISTIC_RETRIES = 10;
+/** A locked attempt makes the other inserts of its table conflict too (design rules, "Optimistic transactions"). */
+const ID_CONFLICTS_BEFORE_LOCK = 3;
+
+/** Why an attempt had no effect. `needsLock` means that another attempt without the lock would probably fail in the same way. */
+export type RetryCause = 'needsLock' | 'idConflict' | 'other';
 
 export interface RetryPlanOptions extends TransactionOptions {
   /** Without a `mode`, every attempt takes the write lock. Unlike a `mode`, this keeps the client's default retries. */
@@ -19,6 +24,7 @@ export class RetryPlan {
   /** The number of attempts before the current one. */
   retryCount = 0;
   readonly #maxRetries: number;
+  #idConflicts = 0;
 
   /** With `isOptimistic`, a transaction without a `mode` has retries by default. Throws DqliteError USAGE. */
   constructor(options: RetryPlanOptions, isOptimistic: boolean) {
@@ -32,9 +38,10 @@ export class RetryPlan {
   }
 
   /** Moves on after an attempt that had no effect. Returns false if no retry is left. */
-  advance(needsLock: boolean): boolean {
+  advance(cause: RetryCause): boolean {
     if (this.retryCount + 1 > this.#maxRetries) return false;
     this.retryCount++;
+    const needsLock = cause === 'idConflict' ? ++this.#idConflicts >= ID_CONFLICTS_BEFORE_LOCK : cause === 'needsLock';
     // The last attempt runs with the write lock, so that it cannot conflict.
     if (this.mode === 'concurrent' && (needsLock || this.retryCount >= this.#maxRetries)) this.mode = 'immediate';
     if (this.mode === 'deferred' && needsLock) this.mode = 'immediate';

@@ -11,7 +11,7 @@ import { isBusy, isHandoverAbort, canRetryOnAnotherServer, unwrapOrmError } from
 import { BEGIN, BEGIN_IMMEDIATE } from '../transport/session.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import { Transaction, type TransactionServices } from './transaction.ts';
-import { RetryPlan, type RetryPlanOptions } from './retry-plan.ts';
+import { RetryPlan, type RetryCause, type RetryPlanOptions } from './retry-plan.ts';
 
 export interface AttemptOptions extends RetryPlanOptions {
   /** If set, only one attempt runs. If that advances the plan, the caller must call again. */
@@ -28,7 +28,7 @@ export interface TransactionContext extends TransactionServices {
 
 type Attempt<T> =
   | { readonly isCommitted: true; readonly result: T }
-  | { readonly isCommitted: false; readonly failure: unknown; readonly mayRetry: boolean; readonly needsLock: boolean };
+  | { readonly isCommitted: false; readonly failure: unknown; readonly mayRetry: boolean; readonly cause: RetryCause };
 
 export async function runTransaction<T>(
   client: TransactionContext,
@@ -67,8 +67,7 @@ export async function runTransaction<T>(
         attempt.isCommitted ? undefined : attempt.failure,
       );
       if (attempt.isCommitted) return attempt.result;
-      if (cancellation?.error !== undefined || !attempt.mayRetry || !plan.advance(attempt.needsLock))
-        throw attempt.failure;
+      if (cancellation?.error !== undefined || !attempt.mayRetry || !plan.advance(attempt.cause)) throw attempt.failure;
       await client.retries.backOff(plan.retryCount, attempt.failure);
       if (callerRetries !== undefined) throw attempt.failure;
     }
@@ -104,13 +103,18 @@ async function runAttempt<T>(
     // Retry any error if it may result from a conflict that the callback caught, or from stale reads on a deposed leader. An
     // optimistic transaction detects a deposed leader by its failed ROLLBACK, which breaks the session.
     const mayBeStale = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.abortCause));
-    const mayRecur = session.supports(feature.optimistic) ? isRowidConflict : isConflict;
-    const causes = [failure, transaction.abortCause];
-    // After a handover, BEGIN IMMEDIATE waits for the next leader. Any other mode could waste an attempt on this one.
-    const needsLock =
-      causes.some(isLockConflict) || causes.some(isHandoverAbort) || (ids?.wasRead === true && causes.some(mayRecur));
-    return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), needsLock };
+    const cause = retryCauseOf([failure, transaction.abortCause], session, ids?.wasRead === true);
+    return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), cause };
   }
+}
+
+function retryCauseOf(errors: readonly unknown[], session: PooledSession, hasReadId: boolean): RetryCause {
+  // After a handover, BEGIN IMMEDIATE waits for the next leader. Any other mode could waste an attempt on this one.
+  if (errors.some(isLockConflict) || errors.some(isHandoverAbort)) return 'needsLock';
+  if (!hasReadId) return 'other';
+  if (session.supports(feature.optimistic)) return errors.some(isRowidConflict) ? 'idConflict' : 'other';
+  // Without that feature no id is reserved, so every concurrent insert would cause another conflict.
+  return errors.some(isConflict) ? 'needsLock' : 'other';
 }
 
 const isConflict = (error: unknown): error is DqliteError & { sqliteCode: typeof SQLITE_BUSY_SNAPSHOT } =>

@@ -63,7 +63,7 @@ export const FAILURES = {
   lockConflict: {
     text: 'this transaction was rolled back because a concurrent transaction changed data that it had read. Retry it with the write lock, because it has a search or a long read',
   },
-  /** A retry without the lock would probably conflict again. Requires `feature.optimistic`. */
+  /** Retries without the lock can keep conflicting. Requires `feature.optimistic`. */
   rowidConflict: {
     text: 'this transaction was rolled back because a concurrent transaction took the id of a row that it had inserted. Retry it',
   },
