@@ -5,6 +5,7 @@ import { absolutePath, type Protection } from '../../base/host/index.ts';
 import { readEnvAddresses, readEnvOptional, readEnvStrict, withConfigErrors } from '../../base/lib/environment.ts';
 import type { Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { withoutQuotes } from '../../base/lib/user-text.ts';
 import { checkServers } from '../../client/options.ts';
 import { memberIdentityOf, protectionOf, type MemberIdentity } from './environment.ts';
 import { normalizeOptions, type NodeOptions } from '../options.ts';
@@ -55,6 +56,7 @@ function memberSettings(explicit: EmbedNodeOptions, member: MemberIdentity, env:
       "set the node's address, the addresses of all members and the data directory. To use separate servers, set only DQLITE_SERVERS",
     );
   }
+  if (explicit.join === undefined) checkNoEmptyMember(env['DQLITE_JOIN']!);
   checkAbsolute('DQLITE_DIRECTORY (node.directory)', directory);
   const protection =
     protectionOf(explicit, env) ??
@@ -67,6 +69,20 @@ function memberSettings(explicit: EmbedNodeOptions, member: MemberIdentity, env:
   return { mode: 'member', node, protection, servers: [...new Set([...node.join!, node.address])] };
 }
 
+/** If `$PEERS` is unset in `$SELF,$PEERS`, each machine would bootstrap its own empty cluster. */
+function checkNoEmptyMember(list: string): void {
+  if (
+    withoutQuotes(list)
+      .split(',')
+      .every(address => address.trim() !== '')
+  )
+    return;
+  throwConfigurationError(
+    `DQLITE_JOIN has an empty entry: ${JSON.stringify(list)}`,
+    'add the missing address, or remove the extra comma',
+  );
+}
+
 /** A relative path would lie inside the release, which the next deployment replaces. */
 function checkAbsolute(name: string, directory: unknown): void {
   if (typeof directory !== 'string' || path.isAbsolute(directory)) return;
@@ -77,9 +93,11 @@ function checkAbsolute(name: string, directory: unknown): void {
 }
 
 function archiveOf({ archive }: EmbedNodeOptions, env: Environment): EmbedNodeOptions['archive'] {
-  if (typeof archive === 'string' || archive?.to !== undefined) return archive;
-  const to = readEnvStrict(env, 'DQLITE_ARCHIVE');
-  if (to?.includes('://') === false) checkAbsolute('DQLITE_ARCHIVE', to);
+  const explicit = typeof archive === 'string' ? archive : archive?.to;
+  const to = explicit ?? readEnvStrict(env, 'DQLITE_ARCHIVE');
+  if (typeof to === 'string' && !to.includes('://'))
+    checkAbsolute(explicit === undefined ? 'DQLITE_ARCHIVE' : 'node.archive', to);
+  if (typeof archive === 'string') return archive;
   return archive === undefined ? to : { ...archive, to };
 }
 

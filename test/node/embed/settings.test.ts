@@ -63,6 +63,16 @@ for (const development of [false, true]) {
   });
 }
 
+test('rejects a list of members with an empty entry', () => {
+  for (const DQLITE_JOIN of ['127.0.0.1:9002,', '127.0.0.1:9002,,', '" ,127.0.0.1:9002"'])
+    assert.throws(() => resolve({ ...MEMBER, DQLITE_JOIN }), { code: 'CONFIGURATION', message: /empty entry/ });
+});
+
+test('rejects a relative archive in the code', () => {
+  for (const archive of ['backup', { to: 'backup' }])
+    assert.throws(() => resolve(MEMBER, { node: { archive } }), { code: 'CONFIGURATION', message: /absolute path/ });
+});
+
 test('options for an archive without its location are an error', () => {
   assert.throws(() => resolve(MEMBER, { node: { archive: { autoRestore: true } } }), { code: 'USAGE' });
 });
