@@ -105,6 +105,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease renewal. */
   readonly #lockClients: Client[] = [];
   #isClosing = false;
+  #runningCloseCount = 0;
 
   /**
    * Returns a client that connects on first use. Calls `closed` when the client is closed. With `embedded`, reads run
@@ -559,22 +560,29 @@ export class Client extends Executor implements AsyncDisposable {
     this.#isClosing = true;
     for (const feed of this.#messageFeeds.values()) feed.stop();
     for (const stream of this.#streamContext.streams) stream.close();
-    // Release the locks while their connections are still open.
-    await this.#locks?.close(timeoutMs);
-    await Promise.all(this.#lockClients.map(lockClient => lockClient.close({ timeoutMs })));
-    await this.#pool.close(timeoutMs);
+    this.#runningCloseCount++;
+    try {
+      // Release the locks while their connections are still open.
+      await this.#locks?.close(timeoutMs);
+      await Promise.all(this.#lockClients.map(lockClient => lockClient.close({ timeoutMs })));
+      await this.#pool.close(timeoutMs);
+    } finally {
+      this.#runningCloseCount--;
+    }
     this.#replica?.close();
     this.#onClosed?.();
   }
 
-  /** Makes the client usable again once `close` has resolved, because an application has bound it to its ORM. @internal */
-  reopen(): void {
-    if (!this.#pool.reopen()) return;
+  /** Makes a closed client usable again, because an application has bound it to its ORM. Returns false while it is closing. @internal */
+  reopen(): boolean {
+    if (this.#runningCloseCount > 0) return false;
+    if (!this.#pool.reopen()) return true;
     this.#isClosing = false;
     this.#liveQueries.clear();
     this.#messageFeeds.clear();
     this.#locks = undefined;
     this.#lockClients.length = 0;
+    return true;
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -16,7 +16,9 @@ const checkStopTimeout: WaitCheck = (waitedMs, hasExited) => {
  */
 export function stopNodeAtExit(stop: (check: WaitCheck) => void): void {
   const emit = process.emit.bind(process) as (...event: unknown[]) => boolean;
+  let isExiting = false;
   const emitAndStop = (...event: unknown[]): boolean => {
+    if (event[0] === 'exit') isExiting = true;
     try {
       return emit(...event);
     } finally {
@@ -24,6 +26,21 @@ export function stopNodeAtExit(stop: (check: WaitCheck) => void): void {
     }
   };
   Object.assign(process, { emit: emitAndStop });
+  // A library can restore an earlier `process.emit`, as signal-exit does.
+  addLastExitListener(() => {
+    if (!isExiting) tryStop(stop);
+  });
+}
+
+/** Marks the listeners that stay last, also in other copies of this package. They would otherwise move each other forever. */
+const STAYS_LAST = Symbol.for('dqlite-node.last-exit-listener');
+
+function addLastExitListener(listener: () => void): void {
+  process.on('exit', Object.assign(listener, { [STAYS_LAST]: true }));
+  process.on('newListener', (event: string | symbol, added: object) => {
+    if (event === 'exit' && !(STAYS_LAST in added))
+      void Promise.resolve().then(() => process.off('exit', listener).on('exit', listener));
+  });
 }
 
 function tryStop(stop: (check: WaitCheck) => void): void {

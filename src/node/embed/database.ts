@@ -96,9 +96,14 @@ export class DatabaseStartup {
   async #attempt(stopped: Promise<unknown>, signal: AbortSignal): Promise<void> {
     this.#failure = undefined;
     try {
+      // A call that directly follows `start` must wait for it, and not find the client closed.
+      this.client.reopen();
       await stopped;
       signal.throwIfAborted();
-      this.client.reopen();
+      while (!this.client.reopen()) {
+        await this.client.close();
+        signal.throwIfAborted();
+      }
       // Later calls would use such connections without waiting.
       if (!this.#isStarted && this.client.pool.idle > 0) this.client.releaseIdle();
       await this.#prepare(signal);
@@ -134,9 +139,9 @@ export class DatabaseStartup {
   }
 
   async #migrate(node: Node, stopSignal: AbortSignal): Promise<void> {
-    const { database, migrations, migrate } = this.options;
+    const { database, migrations, migrate, client: { doubleQuotedStrings } = {} } = this.options;
     const signal = migrate?.signal === undefined ? stopSignal : AbortSignal.any([stopSignal, migrate.signal]);
-    const setup = await node.connect(database, { acquireTimeoutMs: MEMBER_WAIT_MS });
+    const setup = await node.connect(database, { acquireTimeoutMs: MEMBER_WAIT_MS, doubleQuotedStrings });
     try {
       await setup.cluster.bootstrap({ signal });
       await setup.cluster.leader({ signal });

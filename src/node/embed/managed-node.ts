@@ -2,7 +2,7 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { realClock, sleep, stopNodeAtExit, type Logger } from '../../base/host/index.ts';
+import { isMainThread, realClock, sleep, stopNodeAtExit, type Logger, type WaitCheck } from '../../base/host/index.ts';
 import { errorCodeOf } from '../../base/host/system-text.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { withAutomaticBootstrapHint } from '../bootstrap/automatic.ts';
@@ -45,8 +45,7 @@ export class ManagedNode {
     };
     const startOnce = isDevelopment ? startForDevelopment : Node.start;
     const node = await retryWhileLocked(() => startOnce(complete), signal);
-    if (this.#latest === undefined)
-      stopNodeAtExit(check => (runningNodeOf(this.#latest!) as RemoteNode).closeAndBlock(check));
+    if (this.#latest === undefined) stopNodeAtExit(check => closeOrKill(this.#latest!, check, logger));
     this.node = this.#latest = node;
     if (isDevelopment) {
       const fields = { address: node.boundAddress, directory: options.directory };
@@ -61,6 +60,22 @@ export class ManagedNode {
     this.node = undefined;
     await node?.close();
   }
+}
+
+/** Node.js joins its threads at exit, so it would wait forever for one that hangs in a system call, as on a dead disk. */
+function closeOrKill(node: Node, check: WaitCheck, logger: Logger): void {
+  (runningNodeOf(node) as RemoteNode).closeAndBlock((waitedMs, hasExited) => {
+    try {
+      check(waitedMs, hasExited);
+    } catch (error) {
+      if (hasExited || !isMainThread) throw error;
+      try {
+        logger.error({ hint: 'check the disk and the archive' }, 'killing the process, because its node did not close');
+      } finally {
+        process.kill(process.pid, 'SIGKILL');
+      }
+    }
+  });
 }
 
 async function retryWhileLocked(start: () => Promise<Node>, signal: AbortSignal): Promise<Node> {

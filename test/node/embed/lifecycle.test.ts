@@ -1,7 +1,8 @@
 /** `embed` in real processes: startup, development mode, `stop`, and the exit of the process. */
 
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync, rmSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
@@ -137,6 +138,87 @@ test('stop finishes running calls and ends subscriptions, and the same client wo
   app.input('');
   assert.deepEqual(await app.end(), { code: 0, signal: null });
 });
+
+test("migrations use the client's doubleQuotedStrings", async t => {
+  const { project, members } = await createProject(t);
+  addMigration(project, '2_seed.sql', 'INSERT INTO note VALUES ("first");');
+  const app = new Application(t, project, members[0]!, { client: { doubleQuotedStrings: true } });
+  await app.start();
+  assert.deepEqual(await app.query(NOTES), [{ text: 'first' }]);
+});
+
+test('start reopens a client that is still closing, and a call directly after it waits', async t => {
+  const { project, members } = await createProject(t);
+  const app = new Application(t, project, members[0]!);
+  await app.start();
+  await app.run(async ({ database: { client, start } }) => {
+    const reserved = await client.reserve();
+    const closing = client.close();
+    setImmediate(() => void reserved.release());
+    await Promise.all([start(), closing]);
+  });
+  assert.deepEqual(await app.query(NOTES), []);
+  await app.stop();
+  await app.run(({ database: { client, start } }) => Promise.all([start(), client.listen('channel').ready]));
+});
+
+test('the node closes at exit, after the exit handlers, even if a library has restored process.emit', async t => {
+  const { project, members } = await createProject(t);
+  const app = new Application(t, project, members[0]!);
+  const directory = members[0]!['DQLITE_DIRECTORY']!;
+  await app.run(async ({ database }, data: string) => {
+    // The package signal-exit saves and restores the function like this.
+    const { emit } = process;
+    await database.start();
+    process.emit = emit;
+    const fs = await import('node:fs');
+    process.on('exit', () => fs.writeSync(1, `at exit: ${fs.readdirSync(data).join()}\n`));
+  }, directory);
+  app.run(() => process.exit(3)).catch(() => {});
+  assert.equal((await app.end(10_000)).code, 3);
+  assert.match(app.stdout, /at exit: .*open-/);
+  assert.ok(!hasOpenSegment(directory));
+});
+
+test(
+  'an exiting process ends although its node hangs in a system call',
+  { skip: process.platform === 'win32' },
+  async t => {
+    const { project, members } = await createProject(t);
+    const preload = path.join(project, 'hang.cjs');
+    writeFileSync(
+      preload,
+      `if (require('node:worker_threads').threadId === 1) {
+      const channel = new BroadcastChannel('hang');
+      channel.unref();
+      channel.onmessage = () => require('node:fs').readFileSync('fifo');
+    }`,
+    );
+    execFileSync('mkfifo', [path.join(project, 'fifo')]);
+    const app = new Application(t, project, members[0]!, {}, true);
+    await app.run(async ({ database }, file: string) => {
+      const { default: threads } = await import('node:worker_threads');
+      const { Worker: Original } = threads;
+      const Worker = class extends Original {
+        constructor(url: string | URL, options: object) {
+          super(url, { ...options, execArgv: ['--require', file] });
+        }
+      };
+      Object.assign(threads, { Worker });
+      (await import('node:module')).syncBuiltinESMExports();
+      await database.start();
+    }, preload);
+    app
+      .run(async () => {
+        new BroadcastChannel('hang').postMessage(null);
+        // This returns once the node's thread has opened the pipe, in which it then waits for data.
+        (await import('node:fs')).openSync('fifo', 'w');
+        process.exit(3);
+      })
+      .catch(() => {});
+    assert.equal((await app.end(15_000)).signal, 'SIGKILL');
+  },
+);
 
 test('calls wait for start within their own timeouts, and stop ends a start that waits for members', async t => {
   const { project, members } = await createProject(t, 3);
