@@ -226,6 +226,12 @@ export class Client extends Executor implements AsyncDisposable {
     return this.#pool.hasOverlookedCall;
   }
 
+  /** Makes later calls open a new socket. Connections in use are closed when their calls end. @internal */
+  retireConnections(): void {
+    this.#streamContext.finder.forgetLeader();
+    if (this.#pool.idleCount > 0) this.#pool.releaseIdle();
+  }
+
   /** Closes the idle connections. See `releaseHotReloadedClient` in `index.ts`. @internal */
   releaseIdle(): void {
     this.#pool.releaseIdle();

@@ -61,6 +61,10 @@ export class DatabaseStartup {
     return (this.#resolved = { ...settings, host: createLazyClientHost(nodejsHost(), settings.protection) });
   }
 
+  get #mustWait(): boolean {
+    return !this.#isStarted && this.#starting !== undefined;
+  }
+
   /** Runs at the start of each call. Throws DqliteError CONFIGURATION or USAGE. */
   #checkUsable(): void {
     const { host } = this.#target;
@@ -71,14 +75,16 @@ export class DatabaseStartup {
       throw new DqliteError('CONFIGURATION', message, { cause, hint, committed: false });
     }
     if (this.#managed.node === undefined) host.loadCredentials?.();
+    // Only opening a socket waits, so this call must not use one that an earlier call has opened.
+    if (this.#mustWait) this.client.retireConnections();
   }
 
   async #connect(address: string, timeoutMs: number): ReturnType<Net['connect']> {
     // A call also waits for a `start` that directly follows it.
     await Promise.resolve();
     const { mode, host } = this.#target;
-    if (!this.#isStarted && this.#starting !== undefined) {
-      await waitAtMost(host.clock, START_POLL_MS, this.#starting).catch(() => {});
+    if (this.#mustWait) {
+      await waitAtMost(host.clock, START_POLL_MS, this.#starting!).catch(() => {});
       if (!this.#isStarted) throw stillStartingError();
     }
     const { node } = this.#managed;
@@ -104,8 +110,6 @@ export class DatabaseStartup {
         await this.client.close();
         signal.throwIfAborted();
       }
-      // Later calls would use such connections without waiting.
-      if (!this.#isStarted && this.client.pool.idle > 0) this.client.releaseIdle();
       await this.#prepare(signal);
       signal.throwIfAborted();
       this.#isStarted = true;

@@ -288,6 +288,23 @@ test('three instances', async t => {
     assert.equal(await plain.run(({ database }) => database.node === undefined), true);
   });
 
+  await t.test('a call waits for start even if earlier calls have left connections open', async () => {
+    await apps[0]!.stop();
+    apps[0] = open(0);
+    const rows = await apps[0].run(async ({ database: { client, start } }) => {
+      const [kept, released] = [await client.reserve(), await client.reserve()];
+      await client.query('SELECT 1');
+      const starting = start();
+      await released.release();
+      const results = await Promise.all([1, 2, 3].map(() => client.query('SELECT * FROM tag')));
+      await Promise.all([kept.release(), starting]);
+      return results.flat();
+    });
+    assert.deepEqual(rows, []);
+    addMigration(project, '3_label.sql', 'CREATE TABLE label (name);');
+    await until(hasThreeVoters, 'all members are voters');
+  });
+
   await t.test(
     'an exiting leader hands over with an open transaction, and another instance loses no write',
     async () => {
@@ -317,7 +334,7 @@ test('three instances', async t => {
 
       apps[leader] = open(leader);
       const early = apps[leader].run(({ database }) =>
-        Promise.all([database.client.query('SELECT * FROM tag').then(), database.start()]),
+        Promise.all([database.client.query('SELECT * FROM label').then(), database.start()]),
       );
       assert.deepEqual((await early)[0], []);
     },
