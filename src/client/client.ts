@@ -229,7 +229,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** Makes later calls open a new socket. Connections in use are closed when their calls end. @internal */
   retireConnections(): void {
     this.#streamContext.finder.forgetLeader();
-    if (this.#pool.idleCount > 0) this.#pool.releaseIdle();
+    this.#pool.retireIdle();
   }
 
   /** Closes the idle connections. See `releaseHotReloadedClient` in `index.ts`. @internal */

@@ -401,10 +401,16 @@ export class Pool implements LimitedPool {
     return session !== undefined && this.#settings.singleCaller?.holdsTempObjects(session) === true;
   }
 
-  /** Closes the idle connections, except those with temporary tables or settings, and sets `minConnections` to 0. */
+  /** Like `retireIdle`, but also sets `minConnections` to 0. */
   releaseIdle(): void {
     if (this.hasConnectionState) return;
     this.#settings = { ...this.#settings, minConnections: 0 };
+    this.retireIdle();
+  }
+
+  /** Closes the idle connections, except those with temporary tables or settings. */
+  retireIdle(): void {
+    if (this.hasConnectionState) return;
     this.#removeIdle(session => !this.#holdsTemporaryObjects(session));
   }
 
