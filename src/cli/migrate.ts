@@ -82,7 +82,7 @@ export async function run(args: string[]): Promise<number> {
 
 /** Prints each migration's name, and the progress of online index builds: as a bar on a terminal, and otherwise as occasional lines. */
 async function withBuildProgress<T>(
-  work: (progress: Pick<MigrateOptions, 'applying' | 'building'>) => Promise<T>,
+  work: (progress: Pick<MigrateOptions, 'applying' | 'building' | 'built'>) => Promise<T>,
 ): Promise<T> {
   let nextLineMs = 0;
   let last: { readonly name: string; readonly runsForMs: number } | undefined;
@@ -91,21 +91,14 @@ async function withBuildProgress<T>(
     notice('Interrupted. A running index build is canceled. "migrate --status" shows what was applied.');
     process.exit(INTERRUPTED_EXIT_CODE);
   };
-  const reportApplied = (): void => {
-    if (last !== undefined) notice(`${last.name}: applied`);
-    last = undefined;
-  };
   try {
-    const result = await withProgress('indexing', update =>
+    return await withProgress('indexing', update =>
       work({
-        applying: name => {
-          // A migration starts only after the previous one is applied.
-          reportApplied();
-          printAboveProgress(printText, name);
-        },
+        applying: name => printAboveProgress(printText, name),
+        built: name => notice(`${name}: applied`),
         building: (name, activity) => {
-          if (!process.listeners('SIGINT').includes(onInterrupt)) process.once('SIGINT', onInterrupt);
-          if (last !== undefined && activity.runsForMs < last.runsForMs)
+          if (last === undefined) process.once('SIGINT', onInterrupt);
+          if (last?.name === name && activity.runsForMs < last.runsForMs)
             notice(`${name}: the leader has changed, so the build starts again`);
           last = { name, runsForMs: activity.runsForMs };
           update(activity.stagedBytes, activity.totalBytes || 1, describeIndexBuild(activity));
@@ -115,8 +108,6 @@ async function withBuildProgress<T>(
         },
       }),
     );
-    reportApplied();
-    return result;
   } finally {
     process.off('SIGINT', onInterrupt);
   }

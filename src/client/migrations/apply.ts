@@ -38,6 +38,7 @@ export interface ApplyContext {
   /** See `MigrateOptions`. */
   readonly online: boolean;
   readonly building: ((name: string, activity: IndexBuildActivity) => void) | undefined;
+  readonly built: ((name: string) => void) | undefined;
 }
 
 type ForeignKeysSetting = 'on' | 'off';
@@ -124,16 +125,18 @@ async function runOnline(
   migration: Migration,
   { statements }: MigrationScript,
 ): Promise<boolean> {
-  const { db, host, call, building } = context;
+  const { db, host, call, building, built } = context;
   const { name } = migration;
   const script = {
     record: `${recorder.prologueSql(migration)}\n${recorder.epilogueSql(migration)}`,
     indexes: statements.map(({ text }) => text).join('\n'),
   };
   try {
-    return await runWithQuoteFallback(context, migration, ({ session }) =>
+    const isApplied = await runWithQuoteFallback(context, migration, ({ session }) =>
       buildIndexes(session, script, host.clock, call, activity => building?.(name, activity)),
     );
+    if (isApplied) built?.(name);
+    return isApplied;
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
     // An instance without the option ends the build by applying the migration itself.

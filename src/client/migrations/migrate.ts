@@ -45,6 +45,8 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly online?: boolean | undefined;
   /** Called several times a second during an online build. @internal */
   readonly building?: ((name: string, activity: IndexBuildActivity) => void) | undefined;
+  /** Called when this call has applied a migration online. @internal */
+  readonly built?: ((name: string) => void) | undefined;
 }
 
 export const emitMigrationWarning = (message: string): void =>
@@ -76,10 +78,10 @@ export async function migrate(
   options: MigrateOptions = {},
 ): Promise<string[]> {
   const { applying, baseline = false, dryRun = false, ignoreHistory = [], signal, timeoutMs } = options;
-  const { warning: warn = emitMigrationWarning, online = false, building } = options;
+  const { warning: warn = emitMigrationWarning, online = false, building, built } = options;
   const { db } = clients;
   const call = { signal, timeoutMs };
-  const context = { ...clients, host, call, warn, online, building, isStrict: strictnessOf(options.strict) };
+  const context = { ...clients, host, call, warn, online, building, built, isStrict: strictnessOf(options.strict) };
   const applied: string[] = [];
   /** The migrations that this call has attempted. They are not retried, even if a stale replica is missing their records. */
   const done = new Set<Migration>();
