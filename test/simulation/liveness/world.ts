@@ -4,8 +4,9 @@ import { FileError } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { Supervisor } from '../../../src/cli/supervisor/supervisor.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
-import { voters } from '../../../src/core/raft/index.ts';
+import { majorityOf, voters } from '../../../src/core/raft/index.ts';
 import { leaseTimeouts } from '../../../src/protocol/lease/index.ts';
+import { Violation } from '../history.ts';
 import { IdleInstance } from '../supervision/world.ts';
 import { WitnessWorld, type Machine, type WitnessWorldOptions } from '../witness/world.ts';
 import { FAULTS, type Fault } from './faults.ts';
@@ -16,6 +17,8 @@ export const RESUME_MS = 15_000;
 const CONGESTED_LATENCY_MS = 6000;
 /** If that leader's disk hangs too, the guarantee also adds the longest wait for its followers to store a test entry. */
 const FOLLOWER_TEST_MS = 7500;
+/** The guarantee adds two writes of a slow disk whose vote decides an election. A disk that counts as writable takes up to 3.5 s here. */
+const SLOW_VOTE_MS = 7000;
 /** With these limits, even a small database is read from the page file. */
 export const PAGED: WitnessWorldOptions['engine'] = {
   flushBytes: 4 * PAGE_SIZE,
@@ -36,10 +39,14 @@ export class LivenessWorld extends WitnessWorld {
   /** The instance of the application that started last, and the process that supervises it. */
   #application: { readonly instance: IdleInstance<Machine>; readonly host: Machine['host'] } | undefined = undefined;
 
+  /** When a machine last won an election that needed the vote of a slow disk. */
+  #slowVoteMs = -Infinity;
+
   constructor(options: LivenessWorldOptions, trace?: (line: string) => void) {
     super({ hasOption: options.size === 2, ...options }, trace);
     this.onLog = (name, { role, term }: { role?: string; term?: number }) => {
       if (term !== undefined && role !== undefined) this.trace(`${name} is ${role} in term ${term}`);
+      if (role === 'leader' && this.#needsSlowVoter(name)) this.#slowVoteMs = this.scheduler.nowMs;
     };
   }
 
@@ -144,14 +151,30 @@ export class LivenessWorld extends WitnessWorld {
     while (this.scheduler.nowMs < endMs) await this.writesResume();
   }
 
-  writesResume(): Promise<void> {
+  async writesResume(): Promise<void> {
     const has = (machine: Machine, ...names: string[]): boolean =>
       names.some(name => this.faultsOf(machine).includes(FAULTS[name]!));
     const congested = this.members.filter(machine => has(machine, 'congested network'));
     const isHungToo = congested.some(machine => has(machine, 'hung disk', 'hung writes', 'hung log'));
-    return this.writes(
-      RESUME_MS + (congested.length > 0 ? CONGESTED_LATENCY_MS : 0) + (isHungToo ? FOLLOWER_TEST_MS : 0),
+    const startMs = this.scheduler.nowMs;
+    try {
+      await this.writes(
+        RESUME_MS + (congested.length > 0 ? CONGESTED_LATENCY_MS : 0) + (isHungToo ? FOLLOWER_TEST_MS : 0),
+      );
+    } catch (error) {
+      if (!(error instanceof Violation) || this.#slowVoteMs < startMs) throw error;
+      await this.until(() => this.writtenMs > startMs, 'writes resume after a slow vote', SLOW_VOTE_MS);
+    }
+  }
+
+  /** Whether a partition leaves this machine a majority only with a voter whose disk is slow. */
+  #needsSlowVoter(name: string): boolean {
+    const { network, members } = this;
+    const reached = members.filter(
+      other => !network.isBlocked(name, other.name) && !network.isBlocked(other.name, name),
     );
+    const fast = reached.filter(machine => !this.faultsOf(machine).includes(FAULTS['slow disk']!));
+    return reached.length < members.length && fast.length < reached.length && fast.length < majorityOf(members.length);
   }
 
   #supervise(machine: Machine): void {
