@@ -11,7 +11,7 @@ import { stopProcess } from './processes.ts';
 
 const POLL_MS = 50;
 /** The V8 option that docs/operations/deployment.md uses to start nodes. */
-const HEAP_GROWTH = '--heap-growing-percent=300';
+export const HEAP_GROWTH = '--heap-growing-percent=300';
 
 export function executableOf(root: string): string {
   const { bin } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { bin: Record<string, string> };

@@ -41,12 +41,12 @@ export const HEADLINES: readonly Headline[] = [
     cells: [peersRate('ours', READ, '1'), peersRate('PostgreSQL', READ, '1'), peersRate('ours', LEASED_READ, '1')],
   },
   {
-    workload: 'TPC-C-like over 1 ms links, by default',
+    workload: 'TPC-C-like from three instances, by default',
     peer: 'PostgreSQL',
     cells: [mixRate('TPC-C-like', 'default'), mixRate('TPC-C-like', READ_COMMITTED)],
   },
   {
-    workload: 'TPC-C-like over 1 ms links, `optimistic: true`',
+    workload: 'TPC-C-like from three instances, `optimistic: true`',
     peer: 'PostgreSQL',
     cells: [mixRate('TPC-C-like', '`optimistic`'), mixRate('TPC-C-like', READ_COMMITTED)],
   },
@@ -122,7 +122,7 @@ function callersPanel(sections: PageSections, title: string, workload: string): 
 /** Returns the charts by their paths in the repository. */
 export function chartsOf(sections: PageSections): Record<string, string> {
   return {
-    'docs/transactions.svg': barChart('Calls per second with 16 callers and 1 ms on every link (higher is better)', [
+    'docs/transactions.svg': barChart('Calls per second from three instances, 1 ms apart (higher is better)', [
       mixPanel(sections, 'ORM-style shop', 'shop'),
       mixPanel(sections, 'TPC-C-like', 'TPC-C-like'),
     ]),

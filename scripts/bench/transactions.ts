@@ -1,20 +1,25 @@
-/** Interactive transactions over a delayed network, on three nodes and on PostgreSQL with two standbys. */
+/**
+ * Interactive transactions of three application instances over a delayed network. Each instance embeds a node, or
+ * connects to PostgreSQL with two standbys. The first is on the machine of the leader or primary.
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { connect } from '../../src/client/index.ts';
-import type { Route } from './cluster.ts';
+import { administer, connect } from '../../src/client/index.ts';
+import { ROOT } from '../../test/support/paths.ts';
+import { freePort } from '../../test/support/ports.ts';
+import { HEAP_GROWTH, untilVoters, type Route } from './cluster.ts';
 import { dqliteDatabase, firstRow, postgresDatabase, type Database } from './database.ts';
-import { checkInvariants, type Mix, type Totals } from './mixes/mix.ts';
-import { MixRunner, type MixTurn } from './mixes/runner.ts';
-import { withFullTextIndex } from './mixes/shop-fts.ts';
-import { shopMix } from './mixes/shop.ts';
-import { tpccMix } from './mixes/tpcc.ts';
+import { LoadProcess } from './load-process.ts';
+import { mixesOf, type MixName } from './mixes/catalog.ts';
+import { addTotals, checkInvariants, type Totals } from './mixes/mix.ts';
+import type { MixTurn } from './mixes/runner.ts';
 import { describeRounds, interleave, type Benchmark, type Plan } from './plan.ts';
 import { postgresPool, postgresPrograms, startPostgres } from './postgres.ts';
-import { startCpuClocks } from './processes.ts';
+import { scriptPath, startCpuClocks } from './processes.ts';
 import { ROUND_TRIP_MS, startRelay } from './relay.ts';
-import { leaderPid, newFolder, portOf, startOurCluster } from './servers.ts';
+import { eventually, newFolder, portOf } from './servers.ts';
 import { medianCell, number, percentileCells, ratioCell, ratioDigits, type Tables } from './tables.ts';
+import type { InstanceRequest, InstanceSetup } from './transactions-load.ts';
 
 const SIDE_NAMES = {
   'read-committed': 'PostgreSQL READ COMMITTED',
@@ -26,39 +31,78 @@ const SIDE_NAMES = {
 };
 type Side = keyof typeof SIDE_NAMES;
 const SIDES = Object.keys(SIDE_NAMES) as Side[];
-const WORKLOADS = ['shop', 'tpcc', 'shop-fts'];
-const CALLERS = 16;
+const MIX_NAMES: Record<MixName, string> = {
+  shop: 'shop',
+  tpcc: 'TPC-C-like',
+  ledger: 'ledger',
+  'shop-fts': 'shop with FTS5',
+};
+const WORKLOADS = Object.keys(MIX_NAMES);
+/** The callers of each instance. */
+const CALLERS = [6, 5, 5];
+const DATABASE = 'bench.db';
 /** Long enough to open the connections and prepare the statements. */
 const SHORT_WARM_UP_SECONDS = 1;
-/** After the shop, only the code for the index is cold. */
-const FTS_WARM_UP_SECONDS = 10;
+/** After the shop, little of the code is cold. */
+const LATE_WARM_UP_SECONDS = 10;
 /** Lets the servers finish the background work of a turn. */
 const SETTLE_MS = 50;
+
+type Instance = LoadProcess<InstanceRequest, MixTurn>;
 
 interface System {
   readonly name: 'ours' | 'baseline' | 'PostgreSQL';
   /** For loading and checking. */
   readonly db: Database;
-  readonly sides: Partial<Record<Side, Database>>;
-  leaderPid(): Promise<number>;
+  readonly sides: readonly Side[];
+  readonly instances: readonly Instance[];
+  /** Returns the processes on the leader's machine. Throws if that is no longer the first instance's. */
+  leaderPids(): Promise<number[]>;
 }
 
-type TurnsBySide = ReadonlyMap<Side, readonly (MixTurn & { readonly leaderCpuUs: number })[]>;
+/** The calls of all instances. */
+type Turn = Omit<MixTurn, 'added'> & { readonly leaderCpuUs: number };
+type TurnsBySide = ReadonlyMap<Side, readonly Turn[]>;
+
+const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
 async function runScripts(db: Database, scripts: readonly string[]): Promise<void> {
   for (const sql of scripts) await db.script(sql);
 }
 
-async function startOurs(directory: string, route: Route, load: readonly string[], root?: string): Promise<System> {
-  const server = await startOurCluster(directory, [], root, route);
-  const servers = [`127.0.0.1:${await route(portOf(server))}`];
-  const options = { servers, database: 'bench.db', maxConnections: CALLERS, idleTimeoutMs: 3_600_000 };
-  const client = await connect(options);
-  const db = dqliteDatabase(client, {}, { mode: 'deferred' });
-  const optimistic = dqliteDatabase(await connect({ ...options, optimistic: true }));
-  const sides = { default: db, retries: dqliteDatabase(client, { retries: 10 }), optimistic };
+function startInstance(position: number, server: InstanceSetup['server'], size: number, password = ''): Instance {
+  const firstCaller = sum(CALLERS.slice(0, position));
+  const setup: InstanceSetup = { server, database: DATABASE, size, callers: CALLERS[position]!, firstCaller };
+  const args = [HEAP_GROWTH, scriptPath('transactions-load'), JSON.stringify(setup)];
+  return new LoadProcess(`instance ${position + 1}`, args, { env: { ...process.env, PGPASSWORD: password } });
+}
+
+async function startOurs(
+  directory: string,
+  route: Route,
+  load: readonly string[],
+  size: number,
+  root: string,
+): Promise<System> {
+  const instances: Instance[] = [];
+  const servers: string[] = [];
+  for (const position of CALLERS.keys()) {
+    const [id, port] = [position + 1, await freePort()];
+    const address = `127.0.0.1:${await route(port)}`;
+    const location = { address, bind: `127.0.0.1:${port}`, directory: newFolder(directory, String(id)) };
+    instances.push(startInstance(position, { root, id, ...location, join: servers.slice(0, 1) }, size));
+    servers.push(address);
+    await eventually(() => administer({ servers: [address] }).leader());
+  }
+  await untilVoters(servers[0]!, CALLERS.length);
+  const db = dqliteDatabase(await connect({ servers, database: DATABASE }));
   await runScripts(db, [...load, 'ANALYZE']);
-  return { name: 'ours', db, sides, leaderPid: () => leaderPid(server) };
+  const leaderPids = async (): Promise<number[]> => {
+    const { id } = await administer({ servers }).leader();
+    if (id !== 1n) throw new Error(`the leadership has moved to node ${id}, which changes where the callers sit`);
+    return [instances[0]!.child.pid!];
+  };
+  return { name: 'ours', db, sides: ['default', 'retries', 'optimistic'], instances, leaderPids };
 }
 
 async function startTheirs(
@@ -66,45 +110,65 @@ async function startTheirs(
   directory: string,
   route: Route,
   load: readonly string[],
+  size: number,
 ): Promise<System> {
   const server = await startPostgres(programs, directory, {
     route,
     settings: ['shared_buffers=256MB'],
     load: pool => runScripts(postgresDatabase(pool), [...load, 'VACUUM ANALYZE']),
   });
-  const pool = postgresPool(await route(portOf(server)), server.secret, CALLERS);
-  const db = postgresDatabase(pool);
+  const [localPort, delayedPort] = [portOf(server), await route(portOf(server))];
+  const instances = CALLERS.map((_, position) =>
+    startInstance(position, { postgresPort: position === 0 ? localPort : delayedPort }, size, server.secret),
+  );
   return {
     name: 'PostgreSQL',
-    db,
-    sides: { 'read-committed': db, serializable: postgresDatabase(pool, 'SERIALIZABLE') },
-    leaderPid: async () => server.children[0]!.pid!,
+    db: postgresDatabase(postgresPool(localPort, server.secret, 1)),
+    sides: ['read-committed', 'serializable'],
+    instances,
+    leaderPids: async () => [server.children[0]!.pid!, instances[0]!.child.pid!],
+  };
+}
+
+/** Runs the callers of all instances at once, and adds what they have written to `acknowledged`. */
+async function runTurn(system: System, request: InstanceRequest, acknowledged: Totals): Promise<Turn> {
+  const cpuUs = startCpuClocks(await system.leaderPids());
+  const turns = await Promise.all(system.instances.map(instance => instance.ask(request)));
+  await sleep(SETTLE_MS);
+  for (const { added } of turns) addTotals(acknowledged, added);
+  return {
+    rate: sum(turns.map(({ rate }) => rate)),
+    latenciesMs: turns.flatMap(({ latenciesMs }) => latenciesMs),
+    retries: sum(turns.map(({ retries }) => retries)),
+    leaderCpuUs: sum(cpuUs()),
   };
 }
 
 /** Throws if a call fails or the data is inconsistent afterwards. */
-async function measureMix(mix: Mix, systems: readonly System[], plan: Plan): Promise<TurnsBySide> {
+async function measureMix(mixName: MixName, systems: readonly System[], plan: Plan): Promise<TurnsBySide> {
+  const mix = mixesOf(plan.size)[mixName];
   const acknowledged = new Map<System, Totals>();
   for (const system of systems) acknowledged.set(system, { ...(await firstRow<Totals>(system.db, mix.totals)) });
   const sides = SIDES.flatMap(side => {
-    const system = systems.find(candidate => side in candidate.sides);
+    const system = systems.find(candidate => candidate.sides.includes(side));
     const isWanted = plan.sides.includes(side) || (side === 'optimistic' && plan.sides.includes('baseline'));
     if (system === undefined || !isWanted) return [];
-    return { side, system, runner: new MixRunner(mix, system.sides[side]!, acknowledged.get(system)!) };
+    const mode = side === 'baseline' ? 'optimistic' : side;
+    const run = (seconds: number): Promise<Turn> =>
+      runTurn(system, { mix: mixName, mode, seconds }, acknowledged.get(system)!);
+    return { side, system, run };
   });
   // Our sides share a cluster, so only its last one needs to warm up the JIT compiler.
-  for (const { side, system, runner } of sides) {
+  for (const { side, system, run } of sides) {
     const isLast = side === sides.findLast(other => other.system === system)!.side;
     const limit = isLast && !isPostgres(side) ? Infinity : SHORT_WARM_UP_SECONDS;
-    await runner.run(CALLERS, Math.min(limit, plan['warm-up-seconds']));
+    await run(Math.min(limit, plan['warm-up-seconds']));
   }
-  const turns = await interleave(sides, plan.rounds, async ({ system, runner }) => {
-    const cpuUs = startCpuClocks([await system.leaderPid()]);
-    const turn = await runner.run(CALLERS, plan.seconds);
-    await sleep(SETTLE_MS);
-    return { ...turn, leaderCpuUs: cpuUs()[0]! };
-  });
-  for (const [{ name, db }, totals] of acknowledged) await checkInvariants(name, db, mix, totals);
+  const turns = await interleave(sides, plan.rounds, ({ run }) => run(plan.seconds));
+  for (const [system, totals] of acknowledged) {
+    await system.leaderPids();
+    await checkInvariants(system.name, system.db, mix, totals);
+  }
   return new Map(sides.map(({ side }, position) => [side, turns[position]!]));
 }
 
@@ -119,7 +183,7 @@ const HEADINGS = [
   'ours : baseline',
   'retries per call',
   'p99 ms',
-  'leader CPU µs per call',
+  "leader machine's CPU µs per call",
 ];
 
 function rowsOf(label: string, turnsBySide: TurnsBySide): string[][] {
@@ -127,7 +191,7 @@ function rowsOf(label: string, turnsBySide: TurnsBySide): string[][] {
   return [...turnsBySide].map(([side, turns]) => {
     const latenciesMs = turns.flatMap(turn => turn.latenciesMs);
     const perCall = (field: 'retries' | 'leaderCpuUs'): number =>
-      turns.reduce((sum, turn) => sum + turn[field], 0) / latenciesMs.length;
+      sum(turns.map(turn => turn[field])) / latenciesMs.length;
     return [
       label,
       SIDE_NAMES[side],
@@ -147,46 +211,52 @@ function isPostgres(side: string): boolean {
 }
 
 async function measureTransactions(directory: string, plan: Plan): Promise<Tables> {
-  const has = (workload: string): boolean => plan.workloads.includes(workload);
-  const shop = shopMix(plan.size);
-  const tpcc = tpccMix(plan.size);
-  const load = [...(has('tpcc') ? tpcc.load : []), ...(has('shop') || has('shop-fts') ? shop.load : [])];
+  const has = (workload: MixName): boolean => plan.workloads.includes(workload);
+  const mixes = mixesOf(plan.size);
+  const loaded = (['tpcc', 'shop', 'ledger'] as const).filter(
+    name => has(name) || (name === 'shop' && has('shop-fts')),
+  );
+  const load = loaded.flatMap(name => mixes[name].load);
   const relay = startRelay(directory);
   const route: Route = target => relay.ask({ target });
   console.error('loading the data');
-  const ours = await startOurs(newFolder(directory, 'ours'), route, load);
+  const ours = await startOurs(newFolder(directory, 'ours'), route, load, plan.size, ROOT);
   const systems = [ours];
   if (plan.sides.includes('baseline')) {
-    const baseline = await startOurs(newFolder(directory, 'baseline'), route, load, plan.baseline);
-    systems.push({ ...baseline, name: 'baseline', sides: { baseline: baseline.sides.optimistic! } });
+    const baseline = await startOurs(newFolder(directory, 'baseline'), route, load, plan.size, plan.baseline);
+    systems.push({ ...baseline, name: 'baseline', sides: ['baseline'] });
   }
   const programs = plan.sides.some(isPostgres) && (has('shop') || has('tpcc')) ? postgresPrograms() : undefined;
-  if (programs !== undefined) systems.push(await startTheirs(programs, newFolder(directory, 'postgres'), route, load));
+  const theirs =
+    programs === undefined
+      ? []
+      : [await startTheirs(programs, newFolder(directory, 'postgres'), route, load, plan.size)];
   await relay.ask({ roundTripMs: ROUND_TRIP_MS });
 
-  const measure = async (label: string, mix: Mix, on = systems, changes: Partial<Plan> = {}): Promise<string[][]> => {
-    console.error(`measuring: ${label}`);
-    return rowsOf(label, await measureMix(mix, on, { ...plan, ...changes }));
+  const measure = async (name: MixName, on: readonly System[], changes: Partial<Plan> = {}): Promise<string[][]> => {
+    if (!has(name)) return [];
+    console.error(`measuring: ${MIX_NAMES[name]}`);
+    return rowsOf(MIX_NAMES[name], await measureMix(name, on, { ...plan, ...changes }));
   };
-  const tpccRows = has('tpcc') ? await measure('TPC-C-like', tpcc) : [];
-  const shopRows = has('shop') ? await measure('shop', shop) : [];
-  const table = [HEADINGS, ...shopRows, ...tpccRows];
+  const afterShop = {
+    sides: plan.sides.filter(side => side !== 'retries'),
+    'warm-up-seconds': Math.min(plan['warm-up-seconds'], has('shop') ? LATE_WARM_UP_SECONDS : Infinity),
+  };
+  const tpccRows = await measure('tpcc', [...systems, ...theirs]);
+  const shopRows = await measure('shop', [...systems, ...theirs]);
+  const ledgerRows = await measure('ledger', systems, afterShop);
   // This mix must run last, because its triggers stay on the shop's table.
-  if (has('shop-fts')) {
-    const indexed = withFullTextIndex(shop);
-    await runScripts(ours.db, indexed.load);
-    const rows = await measure('shop with FTS5', indexed, [ours], {
-      sides: plan.sides.filter(side => side !== 'retries'),
-      'warm-up-seconds': Math.min(plan['warm-up-seconds'], has('shop') ? FTS_WARM_UP_SECONDS : Infinity),
-    });
-    table.push(...rows);
-  }
-  const caption = `${CALLERS} callers and a round trip of ${ROUND_TRIP_MS} ms on every link, in ${describeRounds(plan)}.`;
-  return { tables: [[caption, table]] };
+  if (has('shop-fts')) await runScripts(ours.db, mixes['shop-fts'].load);
+  const indexedRows = await measure('shop-fts', [ours], afterShop);
+  const [near, ...far] = CALLERS;
+  const caption =
+    `Three instances, with ${near} callers on the leader's machine and ${far.join(' and ')} on the others. ` +
+    `A round trip between machines takes ${ROUND_TRIP_MS} ms. Measured in ${describeRounds(plan)}.`;
+  return { tables: [[caption, [HEADINGS, ...shopRows, ...tpccRows, ...indexedRows, ...ledgerRows]]] };
 }
 
 export const transactions: Benchmark = {
-  summary: 'Transaction mixes over a network, compared with PostgreSQL; --size scales the data, in percent',
+  summary: 'Transaction mixes of three instances, compared with PostgreSQL; --size scales the data, in percent',
   defaults: {
     rounds: 5,
     seconds: 3,

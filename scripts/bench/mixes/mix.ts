@@ -7,6 +7,10 @@ export class Rollback extends Error {}
 
 export type Totals = Record<string, number>;
 
+export function addTotals(totals: Totals, added: Totals): void {
+  for (const [name, amount] of Object.entries(added)) totals[name] = (totals[name] ?? 0) + amount;
+}
+
 export interface Caller {
   readonly db: Database;
   readonly index: number;

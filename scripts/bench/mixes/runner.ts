@@ -1,15 +1,17 @@
-/** Runs the turns of one side of a mix, and adds up what its calls have written. */
+/** Runs the turns of one side of a mix in one application instance. */
 
 import type { Database } from '../database.ts';
 import { between } from '../generators.ts';
 import { repeat } from '../plan.ts';
-import { Rollback, type Call, type Mix, type Totals } from './mix.ts';
+import { addTotals, Rollback, type Call, type Mix, type Totals } from './mix.ts';
 
 export interface MixTurn {
   /** Calls per second. Calls that finish after the turn count for everything but this. */
   readonly rate: number;
   readonly latenciesMs: readonly number[];
   readonly retries: number;
+  /** What the acknowledged calls have added to the totals. */
+  readonly added: Totals;
 }
 
 function observingRetries(db: Database, onRetry: () => void): Database {
@@ -28,18 +30,16 @@ function observingRetries(db: Database, onRetry: () => void): Database {
 export class MixRunner {
   readonly #mix: Mix;
   readonly #db: Database;
-  readonly #acknowledged: Totals;
   #deck: Call[] = [];
 
-  /** The runners of one database share `acknowledged`. */
-  constructor(mix: Mix, db: Database, acknowledged: Totals) {
+  constructor(mix: Mix, db: Database) {
     this.#mix = mix;
     this.#db = db;
-    this.#acknowledged = acknowledged;
   }
 
-  /** Throws if a call fails. */
-  async run(callers: number, seconds: number): Promise<MixTurn> {
+  /** The callers' indexes start at `firstCaller`. Throws if a call fails. */
+  async run(callers: number, firstCaller: number, seconds: number): Promise<MixTurn> {
+    const added: Totals = {};
     const latenciesMs: number[] = [];
     let retries = 0;
     let finishedInTime = 0;
@@ -48,8 +48,7 @@ export class MixRunner {
     await repeat(callers, { seconds }, async index => {
       const startMs = performance.now();
       try {
-        const added = await this.#nextCall()({ db, index });
-        for (const [name, amount] of Object.entries(added ?? {})) this.#acknowledged[name]! += amount;
+        addTotals(added, (await this.#nextCall()({ db, index: firstCaller + index })) ?? {});
       } catch (error) {
         if (!(error instanceof Rollback)) throw error;
       }
@@ -57,7 +56,7 @@ export class MixRunner {
       latenciesMs.push(doneMs - startMs);
       if (doneMs <= endMs) finishedInTime++;
     });
-    return { rate: finishedInTime / seconds, latenciesMs, retries };
+    return { rate: finishedInTime / seconds, latenciesMs, retries, added };
   }
 
   /** Draws without replacement, so that a short turn also has the right proportions. */

@@ -1,0 +1,15 @@
+/** The mixes by name, which the benchmark and its application instances both need. */
+
+import { ledgerMix } from './ledger.ts';
+import type { Mix } from './mix.ts';
+import { withFullTextIndex } from './shop-fts.ts';
+import { shopMix } from './shop.ts';
+import { tpccMix } from './tpcc.ts';
+
+export type MixName = 'shop' | 'tpcc' | 'ledger' | 'shop-fts';
+
+/** `size` scales the data, in percent. */
+export function mixesOf(size: number): Record<MixName, Mix> {
+  const shop = shopMix(size);
+  return { shop, tpcc: tpccMix(size), ledger: ledgerMix, 'shop-fts': withFullTextIndex(shop) };
+}
