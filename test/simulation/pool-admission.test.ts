@@ -89,11 +89,22 @@ async function firstFailure(world: LockWorld, operator: Client, release: typeof 
   return undefined;
 }
 
+/** Whether a transaction awaits another while optimistic and deferred ones can have all the connections of their use. */
+function nestsInFullPool({ maxConnections = 16, callers }: Program): boolean {
+  const unlocked = callers.filter(
+    ({ step }) => typeof step === 'object' && 'scope' in step && ['concurrent', 'deferred'].includes(step.scope),
+  );
+  const count = unlocked.reduce((sum, group) => sum + group.count, 0);
+  return count > maxConnections && callers.some(({ step }) => nestsTransactions(step));
+}
+
 /** Returns a release that completes the program at every timing. */
 async function releaseThatCompletes(world: LockWorld, operator: Client, program: Program) {
   for (const [version, release] of Object.entries(REFERENCES)) {
     // Only this release guessed which transaction another one was awaiting.
     if (version === '1.0.0-rc.2' && program.callers.some(({ step }) => nestsTransactions(step))) continue;
+    // Before 1.0.0-rc.3, a lock holder started only after an older backlog of these, which could also starve it.
+    if (version !== '1.0.0-rc.3' && nestsInFullPool(program)) continue;
     if ((await firstFailure(world, operator, release, program)) === undefined) return version;
   }
   return undefined;
@@ -115,4 +126,20 @@ test('a program that an earlier release completes still completes, with at most 
     }, DEFAULT_TIMEOUTS);
   }
   if (USES_DEFAULT_SEEDS) assert.ok(completed > (tested.length * PROGRAMS_PER_SEED) / 2, `${completed} completed`);
+});
+
+test('a lock holder that awaits a transaction behind optimistic ones ends within the lock timeout', async () => {
+  const nested: Step = { scope: 'lazy', body: ['txWrite', { scope: 'deferred', body: ['txRead', 'read'] }, 'read'] };
+  const callers: Program['callers'] = [
+    { count: 5, intervalMs: 0, step: { scope: 'concurrent', body: ['txWrite'] } },
+    { count: 1, intervalMs: 0, step: nested },
+  ];
+  const program = { maxConnections: 4, lockedMs: 0, callers };
+  await LockWorld.run(async (world, operator) => {
+    const startMs = world.scheduler.nowMs;
+    const failure = await failureOf(world, operator, Client, program, TIMINGS[0]!);
+    assert.match(failure!, /database is locked/);
+    const elapsedMs = world.scheduler.nowMs - startMs;
+    assert.ok(elapsedMs < 5500, `all calls ended after ${elapsedMs} ms`);
+  }, DEFAULT_TIMEOUTS);
 });
