@@ -110,10 +110,10 @@ suite('the documentation site', { skip }, () => {
     await page.evaluate("document.querySelector('#local-search button').click()");
     await page.becomes("document.activeElement?.id === 'localsearch-input'", 'the search has opened');
     await page.type('cancelGraceMs');
-    const result = `document.querySelector('#localsearch-list a[href$="guides/client.html#timeouts-and-cancellation"]')`;
-    await page.becomes(`${result} !== null`, 'the guide is a result');
+    const result = `document.querySelector('#localsearch-list a[href$="reference/client-rules.html#timing-options"]')`;
+    await page.becomes(`${result} !== null`, 'the reference is a result');
     await page.evaluate(`${result}.click()`);
-    await page.becomes("document.title.startsWith('Client')", 'the guide has opened');
+    await page.becomes("document.title.startsWith('Client rules')", 'the reference has opened');
     await page.shows(/These are all timing options/);
   });
 
