@@ -1,9 +1,9 @@
-/** What the search runs: the simulations, the differential test, the property tests, and all other seeded tests. */
+/** What the search runs: the simulations, the differential tests, the property tests, and all other seeded tests. */
 
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { ROUTES } from '../../test/differential/routes.ts';
+import { PLAN_ROUTES, ROUTES } from '../../test/differential/routes.ts';
 import { SIMULATIONS } from '../../test/simulation/kinds.ts';
 import { ROOT } from '../../test/support/paths.ts';
 import { describeFailures, runTestProcess, testFileArguments, type ProcessResult } from '../test/process.ts';
@@ -18,6 +18,7 @@ const FLAGS = [...SIMULATION_FLAGS, '--stack-trace-limit=0'];
 const SIMULATION_BATCH_MS = 45_000;
 const SIMULATION_LIMIT_MS = 600_000;
 const DIFFERENTIAL = 'test/differential/differential.test.ts';
+const CACHED_STATEMENTS = 'test/differential/cached-statements.test.ts';
 const DIFFERENTIAL_SEEDS = 8;
 
 function failureOf(label: string, result: ProcessResult, command: string): Failure | undefined {
@@ -51,20 +52,22 @@ async function runFile(file: string, env: Readonly<Record<string, string>>): Pro
   return { passed: failure === undefined ? 1 : 0, failure };
 }
 
-function differentialKind(): SearchKind {
-  const routes = Object.keys(ROUTES);
+/** Runs the routes of a differential test in rotation. */
+function routesKind(name: string, file: string, routes: readonly string[], weight: number): SearchKind {
   const run = async ({ seed, turn }: Batch): Promise<BatchResult> => {
     const env = { SEED: String(seed), SEEDS: String(DIFFERENTIAL_SEEDS), ROUTE: routes[turn % routes.length]! };
-    const { passed, failure } = await runFile(DIFFERENTIAL, env);
+    const { passed, failure } = await runFile(file, env);
     return { passed: passed * DIFFERENTIAL_SEEDS, failure };
   };
-  return { name: 'differential', unit: 'seeds', weight: 1.5, run };
+  return { name, unit: 'seeds', weight, run };
 }
 
 /** Runs the test files that import `module` in rotation. */
 function importersKind(name: string, module: string, weight: number): SearchKind {
   const files = [...filesOf('unit'), ...filesOf('system')].filter(
-    file => file !== DIFFERENTIAL && readFileSync(path.join(ROOT, file), 'utf8').includes(`/${module}';`),
+    file =>
+      ![DIFFERENTIAL, CACHED_STATEMENTS].includes(file) &&
+      readFileSync(path.join(ROOT, file), 'utf8').includes(`/${module}';`),
   );
   const run = ({ seed, turn }: Batch): Promise<BatchResult> =>
     runFile(files[turn % files.length]!, { SEED: String(seed) });
@@ -74,7 +77,8 @@ function importersKind(name: string, module: string, weight: number): SearchKind
 export function searchKinds(): SearchKind[] {
   return [
     importersKind('randomized', 'support/seeds.ts', 2),
-    differentialKind(),
+    routesKind('differential', DIFFERENTIAL, Object.keys(ROUTES), 1.5),
+    routesKind('cached-statements', CACHED_STATEMENTS, Object.keys(PLAN_ROUTES), 0.75),
     ...Object.keys(SIMULATIONS).map(simulationKind),
     importersKind('property', 'support/fast-check.ts', 0.5),
   ];

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
 import type { CommitGate } from './commit-gate.ts';
+import { PlanWorkload } from './plan-workload.ts';
 import { Reference, type Answer } from './reference.ts';
 import { committedOf, withObjects, type Subject } from './subjects.ts';
 import { EDIT, plain, SCHEMA, Workload, type Step, type TransactionUnit, type Unit } from './workload.ts';
@@ -34,11 +35,15 @@ export interface Counts {
   early: number;
 }
 
+/** `general` is the workload of the differential test, and `plans` that of the test of cached statements. */
+export type WorkloadName = 'general' | 'plans';
+
 /** Rejects with the first difference. */
-export async function play(seed: number, stage: Stage, counts: Counts): Promise<void> {
-  const player = new Player(new Workload(seed, stage.hasFunctions), stage, counts);
+export async function play(workload: WorkloadName, seed: number, stage: Stage, counts: Counts): Promise<void> {
+  const player = new Player(stage, counts);
   try {
-    await player.play();
+    if (workload === 'plans') await player.playPlans(new PlanWorkload(seed));
+    else await player.playGeneral(new Workload(seed, stage.hasFunctions));
   } catch (error) {
     const history = player.history.join('\n');
     throw new Error(`${history}\n\nSEED=${seed}: ${(error as Error).message}`, { cause: error });
@@ -51,33 +56,45 @@ const CONFLICT = 'SQLITE_BUSY_SNAPSHOT';
 
 class Player {
   readonly history: string[] = [];
-  readonly #workload: Workload;
   readonly #stage: Stage;
   readonly #counts: Counts;
   readonly #mine: Reference;
   readonly #other: Reference;
+  #hasTemporary = false;
 
-  constructor(workload: Workload, stage: Stage, counts: Counts) {
-    this.#workload = workload;
+  constructor(stage: Stage, counts: Counts) {
     this.#stage = stage;
     this.#counts = counts;
     this.#mine = new Reference(undefined, stage.subject.hasBooleans);
     this.#other = new Reference(this.#mine.file, stage.other.hasBooleans);
   }
 
-  async play(): Promise<void> {
+  async playGeneral(workload: Workload): Promise<void> {
+    this.#hasTemporary = workload.hasTemporary;
     this.#other.exec(SCHEMA);
     const created = await this.#stage.other.script!(SCHEMA, []);
     assert.ok(!hasFailed(created), `cannot create the schema: ${inspect(created)}`);
-    for (let i = 0; i < UNITS; i++) await this.#unit(withFlushes(this.#workload.next()));
-    for (const unit of this.#workload.schemaEdits()) await this.#unit(withFlushes(unit));
-    for (const unit of this.#workload.searches()) await this.#unit(unit);
-    for (const unit of this.#workload.tunings()) await this.#unit(withFlushes(unit));
-    for (const step of this.#workload.violations()) await this.#autocommit(step);
-    for (const unit of this.#workload.largeRows()) await this.#unit(withFlushes(unit));
-    for (const step of this.#workload.largeResults()) await this.#autocommit(step);
-    for (const unit of this.#workload.boundLimits()) await this.#unit(unit);
-    const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
+    for (let i = 0; i < UNITS; i++) await this.#unit(withFlushes(workload.next()));
+    for (const unit of workload.schemaEdits()) await this.#unit(withFlushes(unit));
+    for (const unit of workload.searches()) await this.#unit(unit);
+    for (const unit of workload.tunings()) await this.#unit(withFlushes(unit));
+    for (const step of workload.violations()) await this.#autocommit(step);
+    for (const unit of workload.largeRows()) await this.#unit(withFlushes(unit));
+    for (const step of workload.largeResults()) await this.#autocommit(step);
+    for (const unit of workload.boundLimits()) await this.#unit(unit);
+    this.#compareContents(new Reference(await this.#stage.download()));
+  }
+
+  async playPlans(workload: PlanWorkload): Promise<void> {
+    for (const unit of workload.units()) await this.#unit(unit);
+    const ours = new Reference(await this.#stage.download());
+    ours.exec('DROP TABLE IF EXISTS sqlite_stat1; DROP TABLE IF EXISTS sqlite_stat4');
+    this.#compareContents(ours);
+  }
+
+  /** Closes all references. */
+  #compareContents(ours: Reference): void {
+    const theirs = new Reference(this.#mine.file);
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);
     theirs.close();
@@ -87,8 +104,9 @@ class Player {
 
   async #unit(unit: Unit): Promise<void> {
     const stage = this.#stage;
+    if (unit.kind === 'tuning') return this.#compare(await this.#ask(stage.other.run, plain(unit.sql), 'tuning'), {});
     // SQLite's VACUUM loses the indexes of a table that a temporary one hides.
-    if (unit.kind === 'statement' && unit.step.sql === 'VACUUM' && this.#workload.hasTemporary) {
+    if (unit.kind === 'statement' && unit.step.sql === 'VACUUM' && this.#hasTemporary) {
       await this.#step(plain('DROP TABLE IF EXISTS temp.d'));
     }
     // SQLite rejects some ALTER TABLE statements without noticing that another connection has changed the schema.
@@ -300,7 +318,7 @@ class Player {
       const answer = await this.#ask(other.run, rival, 'other');
       if (!hasFailed(answer, 'SQLITE_BUSY')) rivalAnswer = answer;
       // A step that needed the lock and did not get it makes the next one take it.
-      else assert.ok(!hasTime || this.#workload.hasTemporary || steps.some(step => !step.isPlain), 'took the lock');
+      else assert.ok(!hasTime || this.#hasTemporary || steps.some(step => !step.isPlain), 'took the lock');
       return true;
     });
     this.history.push(commits ? 'COMMIT;' : 'ROLLBACK;');

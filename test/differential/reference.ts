@@ -126,7 +126,10 @@ export class Reference {
   #run({ sql, parameters }: Step): Answer {
     let statement: ReturnType<InstanceType<typeof oo1.DB>['prepare']> | undefined;
     // Otherwise FTS5 checks data that it cached before another connection's write, and reports corruption.
-    if (sql === 'PRAGMA integrity_check') this.exec("SELECT 1 FROM note('x'); SELECT 1 FROM doc_index('x')");
+    if (sql === 'PRAGMA integrity_check') {
+      const tables = this.#db.selectValues("SELECT name FROM main.sqlite_schema WHERE sql LIKE '% USING fts5(%'");
+      for (const name of tables) this.exec(`SELECT 1 FROM ${name as string}('x')`);
+    }
     try {
       statement = this.#db.prepare(sql);
       const pointer = statement.pointer!;

@@ -1,20 +1,20 @@
-/** Runs seeds on one route, and prints the counts as JSON: `route-process.js ROUTE FIRST_SEED SEEDS`. */
+/** Runs seeds on one route, and prints the counts as JSON: `route-process.js WORKLOAD ROUTE FIRST_SEED SEEDS`. */
 
 import { takeCoverage } from 'node:v8';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { play, type Counts } from './play.ts';
-import { ROUTES } from './routes.ts';
+import { play, type Counts, type WorkloadName } from './play.ts';
+import { PLAN_ROUTES } from './routes.ts';
 
-const [route, first, seeds] = process.argv.slice(2) as [string, string, string];
+const [workload, route, first, seeds] = process.argv.slice(2) as [WorkloadName, string, string, string];
 const cleanups: (() => unknown)[] = [];
 const scope = { after: (work: () => unknown) => void cleanups.unshift(work) };
 const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
-const open = await ROUTES[route]!.start(scope, directory);
+const open = await PLAN_ROUTES[route]!.start(scope, directory);
 const counts: Counts = { statements: 0, errors: 0, replays: 0, conflicts: 0, early: 0 };
 try {
   for (let seed = Number(first); seed < Number(first) + Number(seeds); seed++) {
     const stage = await open(`random-${seed}.db`);
-    await play(seed, stage, counts);
+    await play(workload, seed, stage, counts);
     await Promise.all([stage.subject.close(), stage.other.close(), stage.uncommitted?.reader.close()]);
   }
   console.log(JSON.stringify(counts));

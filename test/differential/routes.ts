@@ -361,4 +361,24 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'paged-sync': syncRoute('primary', 'local', { ...RUNNERS, ...PAGED }),
 };
 
+/** A private database has no other client, so the subject also plays that part. */
+const memoryRoute: Route = {
+  start: async () => async () => {
+    const db = new Database(':memory:');
+    const subject = syncSubject(db);
+    return {
+      subject,
+      other: subject,
+      transactions: 'locked',
+      hasFunctions: false,
+      hasTime: false,
+      download: async () => new Uint8Array(db.serialize()),
+      upload: () => assert.fail('a private database accepts no upload'),
+    };
+  },
+};
+
+/** The routes of the test of cached statements. Its workload does not need a second connection. */
+export const PLAN_ROUTES: Readonly<Record<string, Route>> = { ...ROUTES, memory: memoryRoute };
+
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;

@@ -4,10 +4,11 @@ import path from 'node:path';
 import { Child } from '../support/child.ts';
 import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 import type { Scope } from '../support/temporary.ts';
-import type { Counts } from './play.ts';
-import { ROUTES } from './routes.ts';
+import type { Counts, WorkloadName } from './play.ts';
+import { PLAN_ROUTES } from './routes.ts';
 
 export interface RouteRun {
+  readonly workload?: WorkloadName;
   readonly route: string;
   readonly firstSeed: number;
   readonly seeds: number;
@@ -21,9 +22,10 @@ export interface RouteRun {
 export type RouteOutcome = { readonly counts: Counts } | { readonly difference: string };
 
 export async function runRoute(scope: Scope, run: RouteRun): Promise<RouteOutcome> {
-  const { route, firstSeed, seeds, patches = [], coverage } = run;
-  const root = patchedBuild(scope, [...(ROUTES[route]!.patches ?? []), ...patches]);
-  const args = [path.join(root, 'dist/test/differential/route-process.js'), route, String(firstSeed), String(seeds)];
+  const { workload = 'general', route, firstSeed, seeds, patches = [], coverage } = run;
+  const root = patchedBuild(scope, [...(PLAN_ROUTES[route]!.patches ?? []), ...patches]);
+  const script = path.join(root, 'dist/test/differential/route-process.js');
+  const args = [script, workload, route, String(firstSeed), String(seeds)];
   // Cached code makes coverage imprecise.
   const env =
     coverage === undefined

@@ -35,6 +35,8 @@ export type Unit =
   | { readonly kind: 'other'; readonly step: Step }
   /** The database is replaced by a file with the same content. */
   | { readonly kind: 'upload' }
+  /** Another client changes indexes or statistics, which the reference does not have. */
+  | { readonly kind: 'tuning'; readonly sql: string }
   | TransactionUnit;
 
 export const SCHEMA = `

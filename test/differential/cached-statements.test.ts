@@ -1,0 +1,38 @@
+/**
+ * Statements that run many times with changing parameters, on every route. The reference compiles each call anew, and has no
+ * indexes or statistics. `SEED=7 SEEDS=1 ROUTE=sync npm test -- cached-statements` repeats a run.
+ */
+
+import assert from 'node:assert/strict';
+import { gateTestIf, repetitions } from '../support/gate.ts';
+import { FIRST_SEED, seedCount } from '../support/seeds.ts';
+import { PLAN_ROUTES } from './routes.ts';
+import { runRoute } from './run-route.ts';
+
+const { ROUTE } = process.env;
+/** Together, these use every statement cache. */
+const GATE_ROUTES = new Set([
+  'inline',
+  'runners',
+  'early-responses',
+  'optimistic',
+  'local-reads',
+  'live',
+  'http',
+  'sync',
+  'sqlite3',
+  'memory',
+]);
+
+for (const route of ROUTE === undefined ? Object.keys(PLAN_ROUTES) : [ROUTE]) {
+  const routeTest = gateTestIf(GATE_ROUTES.has(route));
+  routeTest(
+    `cached statements on route ${route} return the same results as fresh ones (SEED=${FIRST_SEED})`,
+    async t => {
+      const seeds = seedCount(repetitions(6, { gate: 3 }));
+      const outcome = await runRoute(t, { workload: 'plans', route, firstSeed: FIRST_SEED, seeds });
+      if ('difference' in outcome) assert.fail(outcome.difference);
+      t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);
+    },
+  );
+}
