@@ -1,6 +1,6 @@
 /**
  * Runs the same random statements on our node, over the wire protocol, and in Debian's `sqlite3` program. Rows, errors,
- * changes(), last_insert_rowid() and the final databases must match. The SQLite versions differ (3.54.1 in the node, 3.40.1 in
+ * changes(), last_insert_rowid() and the final databases must match. The SQLite versions differ (3.55.0 in the node, 3.40.1 in
  * Debian), so `KNOWN` lists the legitimate differences with their reasons.
  */
 

@@ -9,7 +9,7 @@ import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { watchAllocations } from './allocations.ts';
-import { hookFts5Deadline, replaceBuiltIn, readWildcards } from './built-ins.ts';
+import { hookFts5Deadline, replaceBuiltIn, readWildcards, STATIC_DATA_END } from './built-ins.ts';
 import { hasEndedWithFail } from './conflict-resolution.ts';
 import { findCounters, readCounter, writeCounter } from './counters.ts';
 import {
@@ -28,6 +28,8 @@ import { wasm, type Pointer } from './wasm.ts';
 
 const OPEN_READWRITE_CREATE = 6;
 const PAGE_BYTES = 64 * 1024;
+/** The size of the module's own stack, which follows the static data. */
+const STACK_BYTES = 512 * 1024;
 
 interface Prepared {
   readonly pointer: Pointer;
@@ -203,6 +205,8 @@ assumption(6, 'the values of a row lie side by side, with the flags that they ha
 });
 
 assumption(7, 'functions that are built in are described in the static data', build => {
+  const end = build.exports.emscripten_stack_get_current() - STACK_BYTES;
+  assert.ok(end <= STATIC_DATA_END, `the static data ends at ${end}, above STATIC_DATA_END`);
   const calls: string[] = [];
   const replace = (...names: string[]): void =>
     replaceBuiltIn(build, build.heap, names, original => (context, count, values) => {
@@ -336,8 +340,8 @@ assumption(14, 'a failed statement remembers its conflict resolution', build => 
 
 assumption(15, 'the module imports only known system calls', () => {
   const known = `
-    chmod faccessat fchmod fchown32 fcntl64 fstat64 ftruncate64 getcwd ioctl lstat64 mkdirat newfstatat openat readlinkat
-    rmdir stat64 unlinkat utimensat fd_close fd_fdstat_get fd_read fd_seek fd_sync fd_write _mmap_js _munmap_js
+    chmod faccessat fchmod fchown32 fcntl64 fstat64 ftruncate64 getcwd geteuid32 ioctl lstat64 mkdirat newfstatat openat
+    readlinkat rmdir stat64 unlinkat utimensat fd_close fd_fdstat_get fd_read fd_seek fd_sync fd_write _mmap_js _munmap_js
     _localtime_js _tzset_js clock_time_get emscripten_date_now emscripten_get_now environ_get environ_sizes_get
     emscripten_get_heap_max emscripten_resize_heap memory`.split(/\s+/);
   const file = createRequire(import.meta.url).resolve('@sqlite.org/sqlite-wasm/sqlite3.wasm');

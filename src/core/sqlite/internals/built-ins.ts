@@ -16,7 +16,7 @@ import type { Pointer } from './wasm.ts';
 export type SqlFunction = (context: Pointer, count: number, values: Pointer) => void;
 
 /** SQLite's static data is below this address. */
-export const STATIC_DATA_END: number = 256 * 1024;
+export const STATIC_DATA_END: number = 320 * 1024;
 /** Field offsets in `FuncDef`, in words. `BUILT_IN_FLAGS` holds the flags of a built-in UTF-8 function. */
 export const FLAGS_OFFSET = 1;
 export const FUNCTION_OFFSET = 4;

@@ -40,7 +40,7 @@ const STATE = { hash: 0, table: 8, skipsDirectDeletes: 12, value: 16, size: 20 }
 const UNDECIDED = 2;
 
 /** The offsets of `sqlite3.pPreUpdate`, `PreUpdate.v`, `PreUpdate.pCsr`, `PreUpdate.iNewReg`, `Vdbe.aMem` and `VdbeCursor.nField`. */
-const OFFSET = { change: 280, statement: 0, cursor: 4, newRegister: 28, registers: 88, storedColumns: 52 };
+const OFFSET = { change: 292, statement: 0, cursor: 4, newRegister: 28, registers: 88, storedColumns: 52 };
 /** The flags of a REAL that is held as an integer, and of a blob whose trailing zeros are only counted. */
 const VALUE_INTEGRAL_FLOAT = 0x20;
 const VALUE_ZERO_BLOB = 0x400;

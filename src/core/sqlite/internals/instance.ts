@@ -21,7 +21,7 @@ import { MAX_PAGES, systemCalls } from './system-calls.ts';
 import { wasm, type Exports, type Pointer, type WasmMemory } from './wasm.ts';
 
 /** The exact version is required: this project depends on build internals, such as callback order and heap layout. */
-const EXPECTED_VERSION = '3.54.1';
+const EXPECTED_VERSION = '3.55.0';
 const WASM_SPECIFIER = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
 /** The path at which bundlers emit the WASM file (docs/guides/embedding.md). */
 const BUNDLED_PATH = './sqlite3.wasm';
@@ -87,7 +87,7 @@ export class WasmInstance {
     const version = this.heap.string(this.exports.sqlite3_libversion());
     if (version !== EXPECTED_VERSION) {
       throw new DqliteError('UNSUPPORTED', `found SQLite ${version}, but ${EXPECTED_VERSION} is required`, {
-        hint: 'install exactly @sqlite.org/sqlite-wasm 3.54.1-build1',
+        hint: 'install exactly @sqlite.org/sqlite-wasm 3.55.0-build1',
       });
     }
     this.exports.sqlite3_initialize();
