@@ -10,10 +10,9 @@ import { PLAN_ROUTES } from './routes.ts';
 import { runRoute } from './run-route.ts';
 
 const { ROUTE } = process.env;
-/** Together, these use every statement cache. */
+/** Together, these use every statement cache. Runners have none. */
 const GATE_ROUTES = new Set([
   'inline',
-  'runners',
   'early-responses',
   'optimistic',
   'local-reads',
