@@ -12,6 +12,7 @@ import { httpOptionsOf, type NodeValues } from './node-options.ts';
 const PROGRAM_MODULES = [
   '../../src/cli/main.js',
   '../../../package.json',
+  '@exodus/bytes/encoding.js',
   '@sqlite.org/sqlite-wasm/sqlite3.wasm',
   'aws4',
   're2js',

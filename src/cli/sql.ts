@@ -32,7 +32,7 @@ const OPTIONS = {
   'double-quoted-strings': flag`treat a double-quoted name that is not a column as a string (needed for old dumps)`,
   'foreign-keys': onOffOption`enforce foreign keys (default: on, but a script that defines tables may load child rows first
     and rebuild tables)`,
-  encoding: text('NAME')`encoding of scripts that are not UTF-8 or UTF-16, such as windows-1252`,
+  encoding: text('NAME')`encoding of scripts that are not UTF-8 and have no byte-order mark, such as windows-1252`,
   at: text('TIME')`query the database as it was at a restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry
     number. Requires an archive`,
   ...CONNECTION_OPTIONS,

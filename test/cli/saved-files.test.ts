@@ -72,7 +72,7 @@ for (const [name, content, options] of LOADED) {
 }
 
 const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, message: RegExp, schema?: string])[] = [
-  ['windows-1252', windows1252, /people\.csv, line 3: invalid UTF-8\n.*--encoding windows-1252/],
+  ['windows-1252', windows1252, /people\.csv is not UTF-8 text: .*\n.*--encoding windows-1252/],
   ['semicolons', SEMICOLONS, /line 1 has only one column name, "id;name;paid"\n.*--separator ";"/],
   ['a title', `Report,,\n${SAMPLE}`, /line 1 is missing 2 of 3 column names\n.*--skip 1/],
   [

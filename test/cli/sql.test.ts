@@ -128,7 +128,7 @@ test('sql rejects input that is not UTF-8 unless --encoding is set', async t => 
   shell.process.stdin.end(Buffer.from([0x53, 0xff, 0x0a]));
   const { code } = await shell.end();
   assert.equal(code, 1);
-  assert.match(shell.stderr, /the input, line 2: invalid UTF-8\n {2}hint: .*--encoding windows-1252/);
+  assert.match(shell.stderr, /the input is not UTF-8 text: .*\n {2}hint: .*--encoding windows-1252/);
   const again = new Child(t, process.execPath, [MAIN, 'sql', '-s', address, 'x.db', '--encoding', 'windows-1252']);
   again.process.stdin.end(Buffer.from("SELECT 'Zo\xeb';\n", 'latin1'));
   assert.equal((await again.end()).code, 0);

@@ -46,6 +46,7 @@ async function install(scope: Scope, project: string, tarball: string): Promise<
   mkdirSync(modules);
   renameSync(path.join(project, 'package'), path.join(modules, NAME));
   for (const dependency of [
+    '@exodus',
     '@sqlite.org',
     '@types',
     'undici-types',

@@ -17,7 +17,7 @@ export const IMPORT_HELP: readonly string[] = [
   '--header                      the first record contains column names',
   '--skip N                      skip the first N records',
   '--batch N                     commit every N rows',
-  '--encoding NAME               file encoding, if not UTF-8 or UTF-16',
+  '--encoding NAME               file encoding, if not UTF-8 or marked as UTF-16',
   '--decimal C                   decimal separator for numeric columns',
   '--trim                        remove spaces around fields',
   '--no-quotes                   treat quotes as ordinary characters',

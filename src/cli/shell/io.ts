@@ -6,7 +6,7 @@ import type { Writable } from 'node:stream';
 import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { escapeControls } from '../../base/lib/terminal-text.ts';
-import { StreamingTextDecoder } from '../../base/lib/user-text.ts';
+import { decodeTextFile } from '../../base/host/text-file.ts';
 
 /** Thrown when the process that reads the output has exited. */
 export class OutputClosed extends Error {
@@ -63,15 +63,9 @@ export class ShellOutput {
 }
 
 /** Decodes text in an encoding that the user can specify. Rejects with DqliteError USAGE for invalid bytes. */
-export async function* decodeText(
-  bytes: AsyncIterable<Uint8Array>,
-  name: string,
-  encoding?: string,
-): AsyncGenerator<string> {
+export function decodeText(bytes: AsyncIterable<Uint8Array>, name: string, encoding?: string): AsyncGenerator<string> {
   const hint = 'save it as UTF-8, or specify its encoding (older Windows programs need --encoding windows-1252)';
-  const stream = new StreamingTextDecoder({ name, encoding, hint });
-  for await (const chunk of bytes) yield stream.push(chunk);
-  yield stream.end();
+  return decodeTextFile(bytes, { name, encoding, hint });
 }
 
 /** Yields lines in batches as they arrive. Each includes its newline, except possibly the last. */
@@ -93,8 +87,10 @@ export async function* splitIntoLines(chunks: AsyncIterable<string>): AsyncGener
 
 /** Reads a text file. Rejects with DqliteError IO, or USAGE for invalid bytes. */
 export async function* fileText(path: string, encoding?: string): AsyncGenerator<string> {
+  // A stream that fails before its first read emits an unhandled error, so open the file only then.
+  const bytes = { [Symbol.asyncIterator]: () => createReadStream(path)[Symbol.asyncIterator]() };
   try {
-    yield* decodeText(createReadStream(path), path, encoding);
+    yield* decodeText(bytes, path, encoding);
   } catch (error) {
     if (error instanceof DqliteError) throw error;
     throw new DqliteError('IO', `cannot read ${path}: ${systemErrorText(error)}`, { cause: error });

@@ -2,8 +2,8 @@
 
 import { readdir, readFile, stat } from 'node:fs/promises';
 import path from 'node:path';
+import { decodeTextFile } from '../../base/host/text-file.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { decodeText } from '../../base/lib/user-text.ts';
 import { hexDigest, type ToolFormat, type Migration, type MigrationRejection } from './migration.ts';
 import { extractUpSection } from './sections.ts';
 
@@ -49,7 +49,9 @@ export async function readText(root: string, file: string): Promise<{ bytes: Uin
   const bytes = await readFile(target).catch((cause: unknown) => {
     throw unreadableError(target, cause);
   });
-  return { bytes, text: decodeText(bytes, { name: target, hint: 'save it as UTF-8' }) };
+  let text = '';
+  for await (const piece of decodeTextFile([bytes], { name: target, hint: 'save it as UTF-8' })) text += piece;
+  return { bytes, text };
 }
 
 /** Reads one migration. `format` is the caller's guess from the file name, which markers in a plain file can refine. */

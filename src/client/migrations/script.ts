@@ -70,7 +70,7 @@ export function parseScript(sql: string): MigrationScript {
     mayInsert: runs(/\b(?:INSERT|REPLACE)\b/i),
     hasVacuum: all.some(({ head }) => VACUUM.test(head)),
     omittedPragmas: pragmas.map(({ name }) => name).filter(isFileLevelPragma),
-    rejection: malformedSqlRejection(sql, isComplete) ?? transactionControlRejection(all),
+    rejection: isComplete ? transactionControlRejection(all) : TRUNCATED,
   };
 }
 
@@ -113,13 +113,10 @@ function splitScript(sql: string): { all: MigrationStatement[]; isComplete: bool
   return { all, isComplete: !isInTrigger(stage), mayDelete };
 }
 
-function malformedSqlRejection(sql: string, isComplete: boolean): MigrationRejection | undefined {
-  if (sql.includes('\0'))
-    return { reason: 'contains a NUL character', hint: 'the file may be corrupt, or it may mix UTF-8 and UTF-16' };
-  return isComplete
-    ? undefined
-    : { reason: 'ends inside a comment, a string or a trigger', hint: 'check whether the file is truncated' };
-}
+const TRUNCATED: MigrationRejection = {
+  reason: 'ends inside a comment, a string or a trigger',
+  hint: 'check whether the file is truncated',
+};
 
 const isInTrigger = (stage: ScanState): boolean => stage === 'trigger' || stage === 'trigger;';
 

@@ -38,13 +38,13 @@ test('preserves ID file lines written by a later version', async t => {
   assert.equal(read(), '2 a:1\nplace rack 7\nstate joining\n');
 });
 
-test('reads an ID file edited on Windows, with a BOM, CRLF or UTF-16', async t => {
+test('reads an ID file edited on Windows, unless it was saved as UTF-16', async t => {
   const text = `\uFEFF2 a:1 \r\ncluster ${CLUSTER}\r\n\r\n`;
-  for (const saved of [text, Buffer.from(text, 'utf16le')]) {
-    const file = await IdFile.open(files, directoryWith(t, saved).directory);
-    assert.deepEqual(file.self, { id: 2n, address: 'a:1' });
-    assert.equal(file.note('cluster'), CLUSTER);
-  }
+  const file = await IdFile.open(files, directoryWith(t, text).directory);
+  assert.deepEqual(file.self, { id: 2n, address: 'a:1' });
+  assert.equal(file.note('cluster'), CLUSTER);
+  const { directory } = directoryWith(t, Buffer.from(text, 'utf16le'));
+  await assert.rejects(IdFile.open(files, directory), { code: 'CONFIGURATION', hint: /UTF-8/ });
 });
 
 test('a missing ID file means no identity, and a damaged one is rejected', async t => {

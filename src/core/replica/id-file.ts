@@ -7,7 +7,6 @@
 import { readSmallFile, writeAndClose, type Files } from '../../base/host/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { decodeAscii } from '../../base/lib/user-text.ts';
 import type { ServerId } from '../raft/index.ts';
 
 /** The value of the `state` line during an automatic restore. An empty log then means the restore is unfinished. */
@@ -53,14 +52,15 @@ export class IdFile {
     const path = files.join(directory, ID_FILE);
     const bytes = await readSmallFile(files, path);
     if (bytes === undefined) return new IdFile(files, directory, undefined, new Map());
-    const [first = '', ...further] = decodeAscii(bytes)
+    const [first = '', ...further] = new TextDecoder()
+      .decode(bytes)
       .split('\n')
       .map(line => line.trimEnd());
     const [, id, address] = FIRST_LINE.exec(first) ?? [];
     const notes = further.filter(line => line !== '').map(line => KEY_VALUE_LINE.exec(line));
     if (id === undefined || address === undefined || notes.includes(null)) {
       throw new DqliteError('CONFIGURATION', `${path} does not identify a node`, {
-        hint: 'correct the file: the first line must be "<id> <address>", and any other lines "<key> <value>"',
+        hint: 'correct the file, and save it as UTF-8: the first line must be "<id> <address>", and any other lines "<key> <value>"',
       });
     }
     const values = new Map(notes.map(match => [match![1]!, match![2]!]));

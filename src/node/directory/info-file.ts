@@ -5,7 +5,6 @@
 
 import { readSmallFile, type Files } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { decodeAscii } from '../../base/lib/user-text.ts';
 import type { ServerId } from '../../core/raft/index.ts';
 import type { NodeOptions } from '../options.ts';
 
@@ -27,7 +26,7 @@ export async function readInfoYaml(
 ): Promise<InfoYaml | undefined> {
   const bytes = await readSmallFile(files, files.join(directory, INFO_FILE));
   if (bytes === undefined) return undefined;
-  const fields = parseFields(directory, decodeAscii(bytes));
+  const fields = parseFields(directory, new TextDecoder().decode(bytes));
   const id = fields.get('ID');
   const address = fields.get('Address') ?? asked.address;
   if ((id === undefined || asked.id === undefined || id === String(asked.id)) && address === asked.address) {

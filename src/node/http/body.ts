@@ -2,8 +2,7 @@
 
 import type { Clock } from '../../base/host/types.ts';
 import { MIB } from '../../base/lib/bytes.ts';
-import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { decodeText } from '../../base/lib/user-text.ts';
+import { messageOf } from '../../base/lib/errors.ts';
 import { SMALL_REQUEST_BYTES, RequestMemory, type RequestSender } from '../../core/server/index.ts';
 import type { HttpExchange } from './exchange.ts';
 import { HttpFailure, invalidRequest } from './failure.ts';
@@ -144,13 +143,14 @@ function endOfString(body: Buffer, start: number): number {
   return body.length;
 }
 
+const strictUtf8 = new TextDecoder('utf-8', { fatal: true });
+
 /** Decodes the body as UTF-8. Throws HttpFailure. */
 function decodeBody(body: Buffer): string {
   try {
-    return decodeText(body, { name: 'the body', hint: 'send the JSON as UTF-8' });
-  } catch (error) {
-    if (!(error instanceof DqliteError)) throw error;
-    throw invalidRequest(`${error.message}: ${error.hint}`);
+    return strictUtf8.decode(body);
+  } catch {
+    throw invalidRequest('the body is not UTF-8 text: send the JSON as UTF-8, without compression');
   }
 }
 

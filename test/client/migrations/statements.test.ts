@@ -35,10 +35,11 @@ test('rejects a truncated file or one with unbalanced transactions', async () =>
     [`BEGIN; ${TWO}`, /2.sql contains an unmatched BEGIN/],
     [`BEGIN; BEGIN; ${TWO} COMMIT; COMMIT;`, /2.sql contains an unmatched BEGIN/],
     [`BEGIN; ${TWO} ROLLBACK;`, /2.sql contains a ROLLBACK/],
-    [`${TWO} -- \0`, /2.sql contains a NUL character/],
   ] as const) {
     await assert.rejects(db.migrate(directory({ '1.sql': ONE, '2.sql': sql })), { message, committed: false });
   }
+  const withNul = db.migrate(directory({ '1.sql': ONE, '2.sql': `${TWO} -- \0` }));
+  await assert.rejects(withNul, { code: 'USAGE', message: /2.sql is not UTF-8 text: .* contains a NUL character/ });
   assert.deepEqual(await logOf(db), []);
 });
 

@@ -149,7 +149,7 @@ test('rejects invalid values and values that JSON cannot represent, instead of c
   assert.match((await results(address, { type: 'execute', stmt }))[0]!.error!.message, /want_rows.*true or false/);
   const latin1 = Buffer.from(JSON.stringify({ requests: [execute("SELECT 'ü'")] }), 'latin1');
   const { status, text } = await ask(address, '/app/v2/pipeline', { body: latin1 });
-  assert.deepEqual([status, /the body, line 1: invalid UTF-8/.test(text)], [400, true], text);
+  assert.deepEqual([status, /the body is not UTF-8 text/.test(text)], [400, true], text);
 });
 
 test('an infinite REAL is sent as NULL from version 3 on, because clients cannot parse it', async () => {

@@ -3,7 +3,6 @@
 import { readFileSync } from 'node:fs';
 import { readFile, stat } from 'node:fs/promises';
 import path from 'node:path';
-import { decodeAscii } from '../../lib/user-text.ts';
 import { queueFileCheck, unreadableFileError } from '../file-checks.ts';
 import type { Credentials } from '../types.ts';
 import { SecretCredentials } from './credentials.ts';
@@ -44,13 +43,19 @@ export class SecretFile {
   }
 }
 
+/** In Windows PowerShell, `dqlite-node secret > cluster.secret` writes UTF-16. Invalid bytes are tolerated, because comments can have them. */
+function credentialText(bytes: Uint8Array): string {
+  const isUtf16 = bytes[0] === 0xff && bytes[1] === 0xfe;
+  return normalizePem(new TextDecoder(isUtf16 ? 'utf-16le' : 'utf-8').decode(bytes));
+}
+
 /**
  * Reads a file with a secret, tokens, certificates or keys. Returns certificates and keys normalized for OpenSSL.
  * Throws DqliteError CONFIGURATION.
  */
 export function readCredentialFile(file: string): string {
   try {
-    return normalizePem(decodeAscii(readFileSync(file)));
+    return credentialText(readFileSync(file));
   } catch (error) {
     throw unreadableFileError(file, error);
   }
@@ -64,7 +69,7 @@ function rereadCredentialFile(file: string): Promise<string | undefined> {
     try {
       const stats = await stat(file);
       if (stats.isFIFO() || stats.isSocket() || stats.isCharacterDevice()) return undefined;
-      return normalizePem(decodeAscii(await readFile(file)));
+      return credentialText(await readFile(file));
     } catch (error) {
       throw unreadableFileError(file, error);
     }

@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
 import { test } from 'node:test';
 import { DqliteError } from '../../lib/errors.ts';
-import { decodeAscii } from '../../lib/user-text.ts';
+import { temporaryDirectory } from '../../../../test/support/temporary.ts';
+import { readCredentialFile } from './secret-file.ts';
 import { formatClientFile, clientIdOfCertificate, createSecret, issueClientFile, parseSecretFile } from './secret.ts';
 
 test('every node derives the same certificates from a secret, with different ones for members and clients', () => {
@@ -19,18 +22,22 @@ test('every node derives the same certificates from a secret, with different one
   assert.notDeepEqual(parseSecretFile(createSecret(), 'c'), first);
 });
 
-test('parses cluster and client secret files in common text formats', () => {
+test('parses cluster and client secret files in common text formats', t => {
+  const file = path.join(temporaryDirectory(t), 'cluster.secret');
+  const readBack = (bytes: Buffer): string => {
+    writeFileSync(file, bytes);
+    return readCredentialFile(file);
+  };
   const secrets = createSecret() + createSecret();
   const clients = formatClientFile(parseSecretFile(secrets, 'a'));
   for (const text of [secrets, clients]) {
     const right = parseSecretFile(text, 'a');
-    const utf16 = Buffer.from(`\uFEFF${text}`, 'utf16le');
     const saved = {
       'with CRLF and a mark': `\uFEFF${text.replaceAll('\n', '\r\n')}`,
       'in quotes': `"${text.trim()}"`,
       'as a variable with \\n': `'${text.replaceAll('\n', String.raw`\n`)}'`,
-      'by PowerShell': decodeAscii(utf16),
-      'by PowerShell, read as UTF-8': utf16.toString(),
+      'by PowerShell': readBack(Buffer.from(`\uFEFF${text}`, 'utf16le')),
+      'with a comment in windows-1252': readBack(Buffer.from(`# Tromsø\n${text}`, 'latin1')),
       'with comments': `# Oslo\n\n ${text.trim()} # until May`,
     };
     for (const [how, other] of Object.entries(saved)) assert.deepEqual(parseSecretFile(other, 'a'), right, how);

@@ -47,9 +47,8 @@ export function createSecret(): string {
 
 /** Parses a secret file or a client file. Throws DqliteError CONFIGURATION, whose message names `source` but never contains the secret. */
 export function parseSecretFile(text: string, source: string): SecretKeys {
-  const ascii = stripUtf16Artifacts(text);
-  if (ascii.includes('-----BEGIN ')) return parseClientFile(ascii, source);
-  const keys = parseSecrets(ascii, source);
+  if (text.includes('-----BEGIN ')) return parseClientFile(text, source);
+  const keys = parseSecrets(text, source);
   const member = keys.map(secret => deriveKeyPair(secret, 'member'));
   return {
     member,
@@ -61,9 +60,8 @@ export function parseSecretFile(text: string, source: string): SecretKeys {
 
 /** Derives one key per secret for wrapping an archive's encryption key. Returns none for a client file. Throws like `parseSecretFile`. */
 export function archiveWrappingKeys(text: string, source: string): Uint8Array[] {
-  const ascii = stripUtf16Artifacts(text);
-  if (ascii.includes('-----BEGIN ')) return [];
-  return parseSecrets(ascii, source).map(secret => deriveKey(secret, 'archive'));
+  if (text.includes('-----BEGIN ')) return [];
+  return parseSecrets(text, source).map(secret => deriveKey(secret, 'archive'));
 }
 
 /** Returns an identifier for a key from `archiveWrappingKeys` that reveals nothing about the key. */
@@ -71,14 +69,9 @@ export function wrappingKeyId(secret: Uint8Array): string {
   return createHash('sha256').update(secret).digest('hex').slice(0, 16);
 }
 
-/** Strips the U+FFFD and NUL characters that result when UTF-16 from PowerShell's `>` is decoded as UTF-8. */
-function stripUtf16Artifacts(text: string): string {
-  return text.replaceAll(/^\uFFFD+|\0/g, '');
-}
-
-function parseSecrets(ascii: string, source: string): Buffer[] {
+function parseSecrets(text: string, source: string): Buffer[] {
   // Environment variables often have quotes around the whole value, and a literal `\n` for each newline.
-  const lines = parseValueLines(withoutQuotes(ascii.replaceAll(/\\r|\\n/g, '\n')));
+  const lines = parseValueLines(withoutQuotes(text.replaceAll(/\\r|\\n/g, '\n')));
   const secrets = lines.map(line => SECRET_LINE.exec(withoutQuotes(line.text))?.[1]);
   if (secrets.length === 0 || secrets.includes(undefined)) {
     const wrong = lines[secrets.indexOf(undefined)];
@@ -87,7 +80,7 @@ function parseSecrets(ascii: string, source: string): Buffer[] {
     throw new DqliteError('CONFIGURATION', `${source}: ${what}`, {
       hint: isPath
         ? 'this option takes the contents of the secret file. To pass a path, use --secret-file or secretFile'
-        : 'generate a secret with: dqlite-node secret > cluster.secret',
+        : 'check that the text is UTF-8, or generate a secret with: dqlite-node secret > cluster.secret',
     });
   }
   return secrets.map(secret => Buffer.from(secret!, 'base64url'));
