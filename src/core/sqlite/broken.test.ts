@@ -145,7 +145,7 @@ describe('extreme input that SQLite handles itself', () => {
       resourceLimits: { stackSizeMb: 16 },
     });
     const [results] = (await once(worker, 'message')) as [unknown[]];
-    assert.deepEqual(results, [1990, 0, [1000, '3E8', 'X', 1], ['ok']]);
+    assert.deepEqual(results, [1000, 0, [1000, '3E8', 'X', 1], ['ok']]);
     await worker.terminate();
   });
 });

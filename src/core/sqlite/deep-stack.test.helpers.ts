@@ -7,9 +7,9 @@ import { isMainThread, parentPort } from 'node:worker_threads';
 import type { SqlConnection } from './index.ts';
 import { numbers, run, World, type Value } from './sqlite.test.helpers.ts';
 
-/** A chain of columns, each generated from the previous one. */
+/** A chain of columns, each generated from the previous one. The zeros make 1,000 of them exceed the module's own stack. */
 export function generatedColumns(connection: SqlConnection, count: number): Value {
-  const columns = Array.from({ length: count }, (_, i) => `c${i + 1} AS (c${i} + 1)`);
+  const columns = Array.from({ length: count }, (_, i) => `c${i + 1} AS (c${i} + 1 + 0 + 0)`);
   run(connection, `CREATE TABLE g(c0, ${columns.join(', ')}); INSERT INTO g(c0) VALUES (0)`);
   return run(connection, `SELECT c${count} FROM g`)[0]![0]!;
 }
@@ -29,7 +29,7 @@ export function cascade(connection: SqlConnection, count: number): Value {
 if (!isMainThread && parentPort !== null) {
   const world = await World.create();
   const results = [
-    generatedColumns(world.connect(), 1990),
+    generatedColumns(world.connect(), 1000),
     cascade(world.connect(), 250),
     // Overwritten memory would show up here: in functions, collations or the file system.
     ...run(

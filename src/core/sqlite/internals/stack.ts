@@ -4,7 +4,7 @@ import type { Exports } from './wasm.ts';
 
 /**
  * The size of the new stack, at least twice what a statement can need within SQLite's limits. The module's own 512 KiB stack
- * is too small: in a worker thread, a chain of 1,500 generated columns overflows it and silently overwrites SQLite's static
+ * is too small: in a worker thread, a chain of 1,000 generated columns can overflow it and silently overwrite SQLite's static
  * data, which lies directly below it.
  */
 const STACK_SIZE = 4 * 1024 * 1024;
