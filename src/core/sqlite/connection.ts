@@ -551,7 +551,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     // connection setting, so deny any attempt to do so.
     if (!this.#compiling) return changesSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.decision;
     if (this.hasFullTextTables && action === ACTION_READ) this.#flagIfFullText(first);
-    return this.#analysis.add(verdict, action, first, second, schema, trigger);
+    return this.#analysis.add(this.pointer, verdict, action, first, second, schema, trigger);
   }
 
   get hasFullTextTables(): boolean {

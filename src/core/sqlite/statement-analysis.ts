@@ -21,6 +21,7 @@ import {
   AUTHORIZER_DENY,
   COUNTER_TABLE,
 } from './constants.ts';
+import { currentParser, instructionCount } from './internals/compiler-position.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
@@ -39,8 +40,9 @@ interface CompiledUpdate {
   readonly table: Pointer;
   readonly trigger: Pointer;
   readonly columns: Set<Pointer>;
-  /** Distinguishes an update from the foreign key actions that it causes in the same table, which SQLite compiles recursively. */
-  readonly stackBytes: number;
+  /** The parser of the statement, trigger or foreign key action, and the number of instructions that precede the update. */
+  readonly parser: Pointer;
+  readonly position: number;
 }
 
 export class StatementAnalysis {
@@ -55,8 +57,8 @@ export class StatementAnalysis {
   #changeCount = 0;
   /** The latest change, if it is an update that may set further columns. */
   #update: CompiledUpdate | undefined = undefined;
-  /** The name of the table that the statement changes first. */
-  #targetTable: Pointer = 0;
+  /** The parser of the statement itself, once it has reported a change. */
+  #outermostParser: Pointer = 0;
   /** The name of the table that the statement or a foreign key action has changed last. */
   #changedTable: Pointer = 0;
   /** One bit for each action (ACTION_*) that the statement has outside of triggers and views. */
@@ -104,7 +106,7 @@ export class StatementAnalysis {
     this.#actions = 0;
     this.#changeCount = 0;
     this.#update = undefined;
-    this.#targetTable = this.#changedTable = 0;
+    this.#outermostParser = this.#changedTable = 0;
     this.insertedTables = [];
     this.updatedTables = [];
     this.searchedTables = [];
@@ -117,6 +119,7 @@ export class StatementAnalysis {
 
   /** Records the statement's next action. Returns the authorizer's decision. */
   add(
+    db: Pointer,
     verdict: Authorization,
     action: number,
     first: Pointer,
@@ -129,7 +132,7 @@ export class StatementAnalysis {
     if (trigger === 0 && action < 32) this.#actions |= 1 << action;
     if (action === ACTION_CREATE_TABLE) this.#createdTable ??= this.#sqlite.heap.string(first);
     this.autoVacuumMode ??= autoVacuumSetting(this.#sqlite.heap, action, first, second);
-    if (this.#beginsChange(action, first, second, trigger)) {
+    if (this.#beginsChange(db, action, first, second, trigger)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
       if (trigger === 0) this.#recordChangedTable(first);
       const table = this.#sqlite.heap.string(first)!;
@@ -171,23 +174,30 @@ export class StatementAnalysis {
 
   /**
    * Returns whether the action begins a table change. SQLite reports an update once for each column, and does not report
-   * where it ends. So an update continues until another change begins, or until one of its columns is set again.
+   * where it ends. It generates no instructions between the columns of one update, so any new instruction ends the update.
    */
-  #beginsChange(action: number, table: Pointer, column: Pointer, trigger: Pointer): boolean {
+  #beginsChange(db: Pointer, action: number, table: Pointer, column: Pointer, trigger: Pointer): boolean {
     const update = this.#update;
     const isSameTable = update?.table === table && update.trigger === trigger;
     if (!isRowChange(action)) {
-      // A foreign key action reads its table only in its WHERE clause, which follows its columns.
-      if (isSameTable && trigger === 0 && table !== this.#targetTable) this.#update = undefined;
+      // Consecutive foreign key actions have the same parser address and position. Each ends with a WHERE clause that reads
+      // the columns that it has set.
+      const isForeignKeyAction = isSameTable && trigger === 0 && update.parser < this.#outermostParser;
+      if (isForeignKeyAction && update.columns.has(column)) this.#update = undefined;
       return false;
     }
-    const { stackBytes } = this.#sqlite;
-    if (action === ACTION_UPDATE && isSameTable && update.stackBytes === stackBytes && !update.columns.has(column)) {
+    const { heap } = this.#sqlite;
+    const parser = currentParser(heap, db);
+    const position = instructionCount(heap, parser);
+    const isSamePlace = isSameTable && update.parser === parser && update.position === position;
+    if (action === ACTION_UPDATE && isSamePlace && !update.columns.has(column)) {
       update.columns.add(column);
       return false;
     }
-    this.#targetTable ||= table;
-    this.#update = action === ACTION_UPDATE ? { table, trigger, columns: new Set([column]), stackBytes } : undefined;
+    // A virtual table can compile its own statements before the statement reports its first change.
+    this.#outermostParser = Math.max(this.#outermostParser, parser);
+    this.#update =
+      action === ACTION_UPDATE ? { table, trigger, columns: new Set([column]), parser, position } : undefined;
     return true;
   }
 

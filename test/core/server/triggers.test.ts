@@ -80,3 +80,73 @@ test('each step of a cascade through the columns of one table counts as a change
   await fails(client.exec('UPDATE t SET c0 = 1'), 18, REFUSAL);
   await client.exec('UPDATE t SET c20 = 1');
 });
+
+const COLUMNS = Array.from({ length: 60 }, (_, i) => `c${i}`);
+const forColumns = (count: number, sql: (column: string) => string, separator = ' '): string =>
+  COLUMNS.slice(0, count).map(sql).join(separator);
+const triggerOf = (body: string): string =>
+  `CREATE TABLE source (a); CREATE TRIGGER g AFTER INSERT ON source BEGIN ${body} END`;
+const upsertOf = (count: number): string =>
+  `INSERT INTO wide (c0) VALUES (1) ${forColumns(count, name => `ON CONFLICT (${name}) DO UPDATE SET ${name} = 2`)}`;
+const WIDE = `CREATE TABLE wide (${COLUMNS.join()});
+  ${forColumns(60, name => `CREATE UNIQUE INDEX ${name} ON wide (${name});`)}`;
+const FIRE = 'INSERT INTO source VALUES (1)';
+
+/** Each returns a schema, and a statement that compiles `count` changes besides its own. */
+const DISJOINT_UPDATES: Record<string, (count: number) => [schema: string, statement: string]> = {
+  'a trigger': count => [WIDE + triggerOf(forColumns(count, name => `UPDATE wide SET ${name} = 1;`)), FIRE],
+  'a trigger that uses UPDATE FROM': count => [
+    WIDE + triggerOf(forColumns(count, name => `UPDATE wide SET ${name} = a FROM source;`)),
+    FIRE,
+  ],
+  'a virtual table': count => [
+    `CREATE VIRTUAL TABLE words USING fts5 (${COLUMNS.join()});` +
+      triggerOf(forColumns(count, name => `UPDATE words SET ${name} = 1;`)),
+    FIRE,
+  ],
+  'an upsert': count => [WIDE, upsertOf(count)],
+  'an upsert in a trigger': count => [WIDE + triggerOf(`${upsertOf(count - 1)};`), FIRE],
+  'foreign keys that reference their own table': count => [
+    `CREATE TABLE t (id INTEGER PRIMARY KEY, ${forColumns(count, name => `${name} REFERENCES t ON DELETE SET NULL`, ',')})`,
+    'DELETE FROM t',
+  ],
+  'foreign keys that cascade in their own table': count => [
+    `CREATE TABLE t (a, b, ${forColumns(count, name => `${name}, ${name}b`, ',')}, PRIMARY KEY (a, b),
+      ${forColumns(count, name => `FOREIGN KEY (${name}, ${name}b) REFERENCES t ON UPDATE CASCADE`)})`,
+    'UPDATE t SET a = 1',
+  ],
+};
+
+for (const [name, sqlOf] of Object.entries(DISJOINT_UPDATES)) {
+  test(`updates of different columns count separately in ${name}`, async t => {
+    const server = await TestNode.start({ engine: { sqlite: { ...defaultEngineOptions.sqlite, maxTriggers: 50 } } });
+    t.after(() => server.close());
+    const run = async (count: number): Promise<void> => {
+      const client = await server.connect(`app${count}`);
+      for (const sql of sqlOf(count)) await client.exec(sql);
+    };
+    await run(49);
+    await fails(run(50), 18, REFUSAL);
+  });
+}
+
+test('an update counts as one change, whatever its columns are set to', async t => {
+  const server = await TestNode.start({ engine: { sqlite: { ...defaultEngineOptions.sqlite, maxTriggers: 50 } } });
+  t.after(() => server.close());
+  const client = await server.connect('app');
+  await client.exec(`CREATE TABLE wide (${COLUMNS.join()});
+    CREATE VIEW latest AS SELECT max(c0) AS c FROM wide`);
+  const values = [
+    'c0',
+    '(SELECT c FROM latest)',
+    '(SELECT sum(c0) OVER () FROM wide)',
+    '(WITH v (a) AS (VALUES (1), (2)) SELECT a FROM v)',
+    "(SELECT value FROM json_each('[1]'))",
+    'c0 IN (VALUES (1), (2), (3))',
+  ];
+  const assignments = values.map(value => forColumns(60, name => `${name} = ${value}`, ','));
+  for (const set of [...assignments, `(${COLUMNS.join()}) = (SELECT * FROM wide)`]) {
+    const updates = `UPDATE wide SET ${set}; INSERT INTO wide (c0) VALUES (NULL) ON CONFLICT DO UPDATE SET ${set};`;
+    await client.exec(`${updates} ${triggerOf(updates)}; ${FIRE}; DROP TABLE source`);
+  }
+});

@@ -8,8 +8,10 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { ACTION_UPDATE } from '../constants.ts';
 import { watchAllocations } from './allocations.ts';
 import { hookFts5Deadline, replaceBuiltIn, readWildcards, STATIC_DATA_END } from './built-ins.ts';
+import { currentParser, instructionCount } from './compiler-position.ts';
 import { hasEndedWithFail } from './conflict-resolution.ts';
 import { findCounters, readCounter, writeCounter } from './counters.ts';
 import {
@@ -348,4 +350,30 @@ assumption(15, 'the module imports only known system calls', () => {
   const names = wasm.Module.imports(new wasm.Module(readFileSync(file))).map(({ name }) => name);
   const unknown = names.filter(name => !known.includes(name.replace('__syscall_', '')));
   assert.deepEqual(unknown, [], `unknown imports: ${unknown.join(', ')}`);
+});
+
+assumption(16, 'the authorizer can find the position of the compiler', build => {
+  const { db, exports, heap } = build;
+  build.run('CREATE TABLE t (a)');
+  build.run('CREATE TABLE u (a, b, c)');
+  build.run(
+    'CREATE TRIGGER g AFTER UPDATE ON t BEGIN UPDATE u SET a = 1, b = (SELECT a FROM t); UPDATE u SET c = 1; END',
+  );
+  const parsers: Pointer[] = [];
+  const positions: number[] = [];
+  const authorize = (_context: Pointer, action: number): number => {
+    if (action !== ACTION_UPDATE) return SQLITE_OK;
+    parsers.push(currentParser(heap, db));
+    positions.push(instructionCount(heap, parsers.at(-1)!));
+    return SQLITE_OK;
+  };
+  exports.sqlite3_set_authorizer(db, build.installCallback(authorize, 'i(pipppp)'), 0);
+  build.run('UPDATE t SET a = 1');
+  assert.deepEqual(
+    parsers.map(parser => Math.sign(parser - parsers[0]!)),
+    [0, -1, -1, -1],
+  );
+  assert.equal(positions[0], 1, 'a program does not begin with one instruction');
+  assert.equal(positions[2], positions[1], 'SQLite generates instructions between the columns of an update');
+  assert.ok(positions[3]! > positions[2]!, 'the position does not advance with an update');
 });
