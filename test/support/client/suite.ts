@@ -218,7 +218,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
   });
 
   suiteTest("the documented SQL converts ISO timestamps with a T to SQLite's format", async () => {
-    const manual = readFileSync(path.join(ROOT, 'docs/reference/upgrading-from-0.x.md'), 'utf8');
+    const manual = readFileSync(path.join(ROOT, 'docs/reference/client-rules.md'), 'utf8');
     const [update, remove] = [...manual.matchAll(/^(?:UPDATE|DELETE) .* GLOB .*$/gm)].map(([line]) => line);
     await using client = await fresh({ dateParameters: 'iso', dates: 'date' });
     const times = ['2026-05-05T11:00:00Z', '2026-05-05T12:00:00.120Z'].map(text => new Date(text));
