@@ -55,6 +55,7 @@ const GUIDES: Readonly<Record<Release['version'], Guides>> = {
   '1.0.0-rc.1': { documents: ['README.md', 'docs/quick-start.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
   '1.0.0-rc.2': { documents: ['README.md', 'docs/quick-start.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
   '1.0.0-rc.3': { documents: ['README.md', 'docs/quick-start.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
+  '1.0.0-rc.4': { documents: ['README.md', 'docs/quick-start.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
 };
 
 for (const release of RELEASES) {

@@ -39,6 +39,7 @@ export const RELEASES = [
   { version: '1.0.0-rc.1', commit: '49004621' },
   { version: '1.0.0-rc.2', commit: '5ab66f68' },
   { version: '1.0.0-rc.3', commit: '9a4fcd6b' },
+  { version: '1.0.0-rc.4', commit: '028cf586' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
