@@ -8,7 +8,7 @@ import os from 'node:os';
 import path from 'node:path';
 import { choiceOption, numberOption, UsageError } from '../src/cli/usage.ts';
 import { endWithOutside, inNamespaces, isInside, namespacesMissing } from '../test/chaos/namespaces.ts';
-import { LAST_RELEASE, releaseFolder, releaseOf, RELEASES } from '../test/support/builds/earlier-versions.ts';
+import { lastReleaseDirectory } from '../test/support/builds/last-release.ts';
 import { freshSeed } from '../test/support/seeds.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
@@ -23,7 +23,6 @@ directories, new addresses, partitions. In the end all nodes are lost for good, 
                    the same seed gives a similar run, not the same one
   --nodes N        how many (default 5)
   --mixed          one node runs the last release (needs at least 4 nodes)
-  --release X.Y.Z  like --mixed, with this release
   --c-member       an additional machine runs C dqlite (needs at most 5 nodes, and gcc, libdqlite-dev and sqlite3)
   --supervisor     instead runs an application under "dqlite-node run" on three machines, and kills, pauses and partitions
                    its supervisor, the application or both, or hangs its disk (needs gcc)
@@ -52,19 +51,14 @@ const options = {
   nodes: TEXT,
   witness: TEXT,
   fault: TEXT,
-  release: TEXT,
   ...flags,
 } as const;
 const { values } = scriptArguments(options, USAGE);
 const seconds = orUsage(USAGE, () => numberOption('seconds', values.seconds, [1, 1_000_000])) ?? 600;
 const seed = orUsage(USAGE, () => numberOption('seed', values.seed, [0, 2 ** 32])) ?? freshSeed();
-const VERSIONS = RELEASES.map(({ version }) => version);
-const mixedVersion = values.release ?? (values.mixed === true ? LAST_RELEASE.version : undefined);
-const release = orUsage(USAGE, () =>
-  mixedVersion === undefined ? undefined : releaseOf(choiceOption('release', mixedVersion, VERSIONS)),
-);
+const isMixed = values.mixed === true;
 const hasCMember = values['c-member'] === true;
-const nodes = orUsage(USAGE, () => numberOption('nodes', values.nodes, [release ? 4 : 3, hasCMember ? 5 : 9])) ?? 5;
+const nodes = orUsage(USAGE, () => numberOption('nodes', values.nodes, [isMixed ? 4 : 3, hasCMember ? 5 : 9])) ?? 5;
 const store = orUsage(USAGE, () =>
   values.witness === undefined ? undefined : choiceOption('witness', values.witness, ['s3', 'directory'] as const),
 );
@@ -74,7 +68,7 @@ const isSupervised = values.supervisor === true;
 const isLiveness = values.liveness === true;
 orUsage(USAGE, () => {
   if (!isLiveness) return;
-  const other = ['supervisor', 'mixed', 'release', 'c-member', 'lose-writes'].find(option => option in values);
+  const other = ['supervisor', 'mixed', 'c-member', 'lose-writes'].find(option => option in values);
   if (other !== undefined) throw new UsageError(`--liveness cannot be combined with --${other}`);
   if (nodes % 2 === 0) throw new UsageError('--liveness requires an odd number of nodes');
 });
@@ -89,7 +83,7 @@ async function outside(): Promise<void> {
     process.exit(2);
   }
   // Building a release can need the npm registry, which is unreachable from the namespaces.
-  if (release !== undefined) releaseFolder(release);
+  if (isMixed) lastReleaseDirectory();
   const folder = mkdtempSync(path.join(os.tmpdir(), 'dqlite-node-chaos-'));
   const code = await inNamespaces({ [FOLDER]: folder });
   if (code === 1 || process.env['KEEP_TEMPORARY'] !== undefined) console.error(`logs and directories: ${folder}`);
@@ -110,7 +104,7 @@ async function createChaos(): Promise<{ readonly counts: Record<string, number>;
   if (store !== undefined)
     return new (isSupervised ? PairApplicationChaos : PairChaos)(scope, { ...common, store, leases, only });
   if (isSupervised) return new SupervisedChaos(scope, { ...common, only });
-  return new Chaos(scope, { ...common, nodes, release, hasCMember, losesWrites: values['lose-writes'] === true });
+  return new Chaos(scope, { ...common, nodes, isMixed, hasCMember, losesWrites: values['lose-writes'] === true });
 }
 
 async function inside(): Promise<void> {
@@ -126,7 +120,7 @@ async function inside(): Promise<void> {
   for (const [what, count] of Object.entries(chaos.counts)) console.log(`${String(count).padStart(8)} ${what}`);
   if (failure !== undefined) {
     console.error(failure);
-    const versions = `${release ? ` --release ${release.version}` : ''}${hasCMember ? ' --c-member' : ''}`;
+    const versions = `${isMixed ? ' --mixed' : ''}${hasCMember ? ' --c-member' : ''}`;
     const pair = store === undefined ? '' : ` --witness ${store}`;
     const modes = `${isLiveness ? ' --liveness' : ''}${leases ? ' --leases' : ''}`;
     const faults = only ? ` --fault '${only.source}'` : '';

@@ -24,7 +24,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-          # Some randomized tests build an earlier release.
+          # Some randomized tests build the last release.
           fetch-depth: 0
       - uses: actions/setup-node@v7
         with:

@@ -22,7 +22,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-          # The upgrade tests build earlier releases.
+          # The upgrade tests build the last release.
           fetch-depth: 0
       - uses: actions/setup-node@v7
         with:

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type Client } from '../../src/client/index.ts';
-import { LAST_RELEASE, releaseFolder } from '../../test/support/builds/earlier-versions.ts';
+import { LAST_RELEASE, lastReleaseDirectory } from '../../test/support/builds/last-release.ts';
 import { median } from '../../test/support/median.ts';
 import { ROOT } from '../../test/support/paths.ts';
 import { createObjects, listObjects } from './busy-machine.ts';
@@ -131,7 +131,7 @@ async function measureStart(
 }
 
 async function measureRelease(directory: string, plan: Plan): Promise<Tables> {
-  const roots = { ours: ROOT, twin: ROOT, baseline: plan.baseline || releaseFolder(LAST_RELEASE) };
+  const roots = { ours: ROOT, twin: ROOT, baseline: plan.baseline || lastReleaseDirectory() };
   const servers: Server[] = [];
   for (const [name, root] of Object.entries(roots))
     servers.push(await startOurCluster(newFolder(directory, name), [], root));

@@ -4,7 +4,7 @@
  *   unit     quick, with a sample of everything
  *   system   the other files that need only sqlite3, openssl, curl and git: clusters, processes, long simulations
  *   interop  against other software: test/interop
- *   stress   long runs, mutation tests and earlier releases: test/stress
+ *   stress   long runs, mutation tests and compatibility: test/stress
  *   gate     what `.ci/run` runs in addition to `unit`
  *   full     all files, for `.ci/run --full`
  */
@@ -93,7 +93,6 @@ const STRESS_IN_GATE = [
   'test/stress/chaos.',
   'test/stress/compatibility-data/',
   'test/stress/compatibility-functions.',
-  'test/stress/compatibility-online-index.',
   'test/stress/compatibility-programs.',
   'test/stress/compatibility-surface.',
   'test/stress/hung-disk.',

@@ -18,7 +18,7 @@ import { nodejsHost } from '../../src/base/host/node.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { checkReplica, Violation, type History } from '../simulation/history.ts';
 import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
-import { mainOf, releaseFolder, type Release } from '../support/builds/earlier-versions.ts';
+import { lastReleaseDirectory, mainOf } from '../support/builds/last-release.ts';
 import { Failure } from '../support/client/connection.ts';
 import { contentOf } from '../support/cluster/mixed-cluster.ts';
 import { compileCNode } from '../support/cluster/peers.ts';
@@ -47,8 +47,8 @@ export interface ChaosOptions {
   readonly report: (line: string) => void;
   /** Restores older copies of all nodes' directories instead of injecting survivable faults. The run must detect this. */
   readonly losesWrites: boolean;
-  /** An earlier release for the second machine. */
-  readonly release: Release | undefined;
+  /** Whether the second machine runs the last release. */
+  readonly isMixed: boolean;
   /**
    * An additional machine runs C dqlite. A C leader does not confirm its reads, so no checked read may reach it: the
    * workers connect only to the other machines, and the applications, which would follow any leader, run no statements.
@@ -105,12 +105,12 @@ export class Chaos extends CheckedCluster {
   }
 
   async #create(): Promise<Lan> {
-    const { nodes, release, hasCMember, folder } = this.#options;
+    const { nodes, isMixed, hasCMember, folder } = this.#options;
     const names = Array.from({ length: nodes }, (_, number) => `n${number + 1}`);
     const lan = await Lan.create(hasCMember ? [...names, C_NAME] : names);
     const paged = pagedMain();
     for (const [i, name] of names.entries()) {
-      const unpaged = release !== undefined && i === 1 ? mainOf(releaseFolder(release)) : MAIN;
+      const unpaged = isMixed && i === 1 ? mainOf(lastReleaseDirectory()) : MAIN;
       const isPaged = i % 2 === 0;
       const runsApplication = i >= nodes - APPLICATION_MACHINES;
       this.#machines.push(this.#machine(lan, name, runsApplication, isPaged ? paged : unpaged, isPaged));

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
-import { LAST_RELEASE, mainOf, releaseFolder } from '../support/builds/earlier-versions.ts';
+import { lastReleaseDirectory, mainOf } from '../support/builds/last-release.ts';
 import { run } from '../support/child.ts';
 import { statusShowing } from '../support/cluster/witness.ts';
 import { MAIN } from '../support/paths.ts';
@@ -48,7 +48,7 @@ test('an application keeps its writes and moves between versions while its machi
     await writeThrough(machines);
   };
 
-  for (const machine of machines) machine.start(machines, { main: mainOf(releaseFolder(LAST_RELEASE)) });
+  for (const machine of machines) machine.start(machines, { main: mainOf(lastReleaseDirectory()) });
   await settled();
   for (const machine of machines) {
     await moveTo(machine);

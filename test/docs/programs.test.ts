@@ -21,7 +21,7 @@ import { until } from '../support/wait.ts';
 const DEADLINE_MS = 60_000;
 const END_OF_HEAD = '\r\n\r\n';
 
-/** GUIDES is the folder of an earlier version, whose programs are run then (test/stress/compatibility-programs.test.ts). */
+/** GUIDES is the directory of the last release, whose programs are run then (test/stress/compatibility-programs.test.ts). */
 const GUIDES = process.env['GUIDES'] ?? ROOT;
 const programs = ['guides/lxd.md', 'guides/embedding.md', 'reference/custom-transports.md', 'HTTPS.md', 'EMBEDDING.md']
   .filter(name => existsSync(path.join(GUIDES, 'docs', name)))

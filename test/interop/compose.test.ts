@@ -17,7 +17,7 @@ import {
   hasDocker,
   outputOf,
 } from '../support/builds/docker.ts';
-import { LAST_RELEASE, releaseFolder } from '../support/builds/earlier-versions.ts';
+import { LAST_RELEASE, lastReleaseDirectory } from '../support/builds/last-release.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
@@ -238,11 +238,7 @@ async function testTwoMachines(t: TestContext, { app }: Images): Promise<void> {
 
 test('the image and the Compose files', { skip: !hasDocker() && 'requires Docker with Compose' }, async t => {
   const current = await buildPackageImage(t, ROOT);
-  const previous = await buildPackageImage(
-    t,
-    releaseFolder(LAST_RELEASE),
-    `--build-arg=VERSION=${LAST_RELEASE.version}`,
-  );
+  const previous = await buildPackageImage(t, lastReleaseDirectory(), `--build-arg=VERSION=${LAST_RELEASE.version}`);
   const app = await buildImage(t, `--build-arg=BASE=${current}`, path.join(ROOT, 'test/fixtures/compose'));
   const images = { current, previous, app };
   await t.test("the number of cores follows a container's CPU limit", async () => {

@@ -7,7 +7,6 @@ import { nodejsHost } from '../../src/base/host/index.ts';
 import { FakeS3 } from '../support/archive/fake-s3.ts';
 import { checkCreate } from '../support/archive/object-store.ts';
 import { BUCKET, startGarage, startSeaweedFs, type S3Server } from '../support/archive/s3-servers.ts';
-import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
 import { Child } from '../support/child.ts';
 import { TestCluster, type MemberOptions } from '../support/cluster/cluster.ts';
 import { compileCNode } from '../support/cluster/peers.ts';
@@ -15,7 +14,7 @@ import { statusShowing, witnessIs } from '../support/cluster/witness.ts';
 import { Page } from '../support/http/browser.ts';
 import { choose, fits, HTTP, options } from '../support/http/console.ts';
 import { freePort } from '../support/ports.ts';
-import { temporaryDirectory, type Scope } from '../support/temporary.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 
 const LOCATION = `s3://${BUCKET}/witness`;
 
@@ -37,40 +36,22 @@ test('Garage is rejected as a witness because it ignores If-None-Match', async t
   for (const member of cluster.members) await member.stop();
 });
 
-const OTHERS: Record<string, (scope: Scope, directory: string, address: string) => Promise<string[]>> = {
-  'C dqlite': async (scope, directory, address) => [
-    await compileCNode(scope, temporaryDirectory(scope)),
-    ...[directory, '2', address, '1000'],
-  ],
-  ...Object.fromEntries(
-    RELEASES.filter(({ version }) => ['0.6.0', '0.7.0'].includes(version)).map(release => [
-      `version ${release.version}`,
-      async (_scope: Scope, directory: string, address: string) => [
-        ...[process.execPath, mainOf(releaseFolder(release)), 'serve', '--id', '2', '--new'],
-        ...['--dir', directory, '--address', address],
-      ],
-    ]),
-  ),
-};
-
-for (const [name, commandOf] of Object.entries(OTHERS)) {
-  test(`a member with ${name} prevents enabling a witness, and gets no vote from a witness`, async t => {
-    const cluster = await TestCluster.start(t, 1, { roles: {} });
-    const { admin } = cluster;
-    const address = `127.0.0.1:${await freePort()}`;
-    const [program, ...args] = await commandOf(t, temporaryDirectory(t), address);
-    await new Child(t, program!, args).line(/./);
-    const location = temporaryDirectory(t);
-    await admin.setWitness(location);
-    await admin.add({ id: 2n, address, role: 'standby' });
-    const unsupported = new RegExp(`${address} does not support a witness`);
-    const { witness, members } = await statusShowing(cluster.servers, 'why', ({ problems }) =>
-      unsupported.test(problems.join()),
-    );
-    assert.deepEqual([witness?.state, members[1]!.role], ['oneCopy', 'standby']);
-    await assert.rejects(admin.setWitness(path.join(location, 'other')), unsupported);
-  });
-}
+test('a member with C dqlite prevents enabling a witness, and gets no vote from a witness', async t => {
+  const cluster = await TestCluster.start(t, 1, { roles: {} });
+  const { admin } = cluster;
+  const address = `127.0.0.1:${await freePort()}`;
+  const program = await compileCNode(t, temporaryDirectory(t));
+  await new Child(t, program, [temporaryDirectory(t), '2', address, '1000']).line(/./);
+  const location = temporaryDirectory(t);
+  await admin.setWitness(location);
+  await admin.add({ id: 2n, address, role: 'standby' });
+  const unsupported = new RegExp(`${address} does not support a witness`);
+  const { witness, members } = await statusShowing(cluster.servers, 'why', ({ problems }) =>
+    unsupported.test(problems.join()),
+  );
+  assert.deepEqual([witness?.state, members[1]!.role], ['oneCopy', 'standby']);
+  await assert.rejects(admin.setWitness(path.join(location, 'other')), unsupported);
+});
 
 test('the console adds a witness, and shows its states', options, async t => {
   const { endpoint } = await FakeS3.start(t);

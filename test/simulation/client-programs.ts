@@ -12,7 +12,6 @@ const INSERT = 'INSERT INTO t VALUES (?)';
 const LARGE = { rowCount: 9, rowBytes: 100_000 };
 const SMALL = { rowCount: 2, rowBytes: 1 };
 
-const MODES = ['immediate', 'lazy', 'deferred', 'concurrent'] as const;
 /** The body of `smallLoop` runs for each row, and that of the others for the first. `leftLoop` then ends with `break`. */
 const LOOPS = ['smallLoop', 'largeLoop', 'leftLoop'] as const;
 /** These can run without the write lock. */
@@ -53,16 +52,6 @@ export function randomCall(random: SeededRandom, depth = 0, isLocked = false): S
   ];
   const body = Array.from({ length: random.below(depth === 0 ? 4 : 2) }, (): Step => random.pick(steps)());
   return { scope, body: [writes ? 'txWrite' : 'txRead', ...body] };
-}
-
-const isTransaction = (scope: Scope): boolean => isIn(MODES, scope) || isIn(LOCKING_SCOPES, scope);
-
-/** Whether a transaction in this step awaits another transaction of the same client. */
-export function nestsTransactions(step: Step, isInTransaction = false): boolean {
-  if (typeof step !== 'object') return false;
-  if ('all' in step) return step.all.some(part => nestsTransactions(part, isInTransaction));
-  if (isInTransaction && isTransaction(step.scope)) return true;
-  return step.body.some(part => nestsTransactions(part, isInTransaction || isTransaction(step.scope)));
 }
 
 /** Idempotency keys must differ between the runs on one database. */

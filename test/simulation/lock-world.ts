@@ -5,15 +5,15 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Client } from '../../src/client/client.ts';
 import type { ConnectOptions, DqliteError } from '../../src/client/index.ts';
-import { releaseFolder, releaseOf, type Release } from '../support/builds/earlier-versions.ts';
+import { lastReleaseDirectory } from '../support/builds/last-release.ts';
 import { ClusterWorld, type ClusterWorldOptions } from './cluster-world.ts';
 
 /** A few round trips. */
 export const PROMPT_MS = 50;
 
-/** Returns the client class of an earlier release. */
-export async function clientOf(version: Release['version']): Promise<typeof Client> {
-  const file = path.join(releaseFolder(releaseOf(version)), 'dist/src/client/client.js');
+/** Returns the client class of the last release. */
+export async function lastReleaseClient(): Promise<typeof Client> {
+  const file = path.join(lastReleaseDirectory(), 'dist/src/client/client.js');
   return ((await import(pathToFileURL(file).href)) as { Client: typeof Client }).Client;
 }
 
@@ -47,7 +47,7 @@ export class LockWorld extends ClusterWorld {
     return true;
   }
 
-  /** `release` is the client class of an earlier release. */
+  /** `release` is the client class of the last release. */
   async client(options: Partial<ConnectOptions>, release: typeof Client = Client): Promise<Client> {
     const db = await release.connect({ servers: this.addresses, database: 'x.db', ...options }, this.clientHost);
     if (release === Client) this.#clients.push(db);

@@ -87,8 +87,6 @@ interface TrafficResult {
   readonly sources: readonly SourceResult[];
   /** How long calls continued after the last one had started. */
   readonly drainMs: number;
-  /** The number of connections in use or awaited when the slow call began its pause. */
-  readonly busyAtSlowCall: number;
 }
 
 function randomSource(random: SeededRandom, kind: CallKind): Source {
@@ -152,17 +150,13 @@ export async function runTraffic(traffic: Traffic, release: typeof Client): Prom
   async function scenario(world: LockWorld): Promise<void> {
     await using db = await world.client({ maxConnections }, release);
     const endMs = world.scheduler.nowMs + DURATION_MS;
-    let busyAtSlowCall = 0;
-    const pause = (): Promise<void> => {
-      busyAtSlowCall = db.pool.busy + db.pool.waiting;
-      return world.sleep(slowCall!.pauseMs);
-    };
+    const pause = (): Promise<void> => world.sleep(slowCall!.pauseMs);
     const slow = world.sleep(SLOW_CALL_START_MS).then(() => slowCall && CALLS[slowCall.kind](db, pause));
     const [sources] = await Promise.all([
       Promise.all(traffic.sources.map(source => runSource(world, db, source))),
       Promise.allSettled([slow]),
     ]);
-    result = { sources, drainMs: world.scheduler.nowMs - endMs, busyAtSlowCall };
+    result = { sources, drainMs: world.scheduler.nowMs - endMs };
   }
   await LockWorld.run(scenario, DEFAULT_TIMEOUTS, { roundTripMs });
   return result;

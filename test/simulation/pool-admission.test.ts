@@ -1,6 +1,6 @@
 /**
- * Runs random programs of nested calls on small pools, in simulated time. The references are the clients of earlier releases, each
- * of which held back different calls (design rules, "Pool admission").
+ * Runs random programs of nested calls on small pools, in simulated time. The reference is the client of the last release
+ * (design rules, "Pool admission").
  */
 
 import assert from 'node:assert/strict';
@@ -11,15 +11,10 @@ import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { Client } from '../../src/client/client.ts';
 import { repetitions } from '../support/gate.ts';
 import { seeds, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
-import { nestsTransactions, ProgramRun, randomCall, type Step } from './client-programs.ts';
-import { clientOf, LockWorld } from './lock-world.ts';
+import { ProgramRun, randomCall, type Step } from './client-programs.ts';
+import { lastReleaseClient, LockWorld } from './lock-world.ts';
 
-const REFERENCES = {
-  '0.14.1': await clientOf('0.14.1'),
-  '1.0.0-rc.1': await clientOf('1.0.0-rc.1'),
-  '1.0.0-rc.2': await clientOf('1.0.0-rc.2'),
-  '1.0.0-rc.3': await clientOf('1.0.0-rc.3'),
-};
+const REFERENCE = await lastReleaseClient();
 
 const PROGRAMS_PER_SEED = 10;
 
@@ -89,28 +84,7 @@ async function firstFailure(world: LockWorld, operator: Client, release: typeof 
   return undefined;
 }
 
-/** Whether a transaction awaits another while optimistic and deferred ones can have all the connections of their use. */
-function nestsInFullPool({ maxConnections = 16, callers }: Program): boolean {
-  const unlocked = callers.filter(
-    ({ step }) => typeof step === 'object' && 'scope' in step && ['concurrent', 'deferred'].includes(step.scope),
-  );
-  const count = unlocked.reduce((sum, group) => sum + group.count, 0);
-  return count > maxConnections && callers.some(({ step }) => nestsTransactions(step));
-}
-
-/** Returns a release that completes the program at every timing. */
-async function releaseThatCompletes(world: LockWorld, operator: Client, program: Program) {
-  for (const [version, release] of Object.entries(REFERENCES)) {
-    // Only this release guessed which transaction another one was awaiting.
-    if (version === '1.0.0-rc.2' && program.callers.some(({ step }) => nestsTransactions(step))) continue;
-    // Before 1.0.0-rc.3, a lock holder started only after an older backlog of these, which could also starve it.
-    if (version !== '1.0.0-rc.3' && nestsInFullPool(program)) continue;
-    if ((await firstFailure(world, operator, release, program)) === undefined) return version;
-  }
-  return undefined;
-}
-
-test('a program that an earlier release completes still completes, with at most four extra connections', async () => {
+test('a program that the last release completes still completes, with at most four extra connections', async () => {
   const tested = seeds(repetitions(30, { gate: 6 }));
   let completed = 0;
   for (const seed of tested) {
@@ -120,8 +94,8 @@ test('a program that an earlier release completes still completes, with at most 
         const program = randomProgram(random);
         const failure = await firstFailure(world, operator, Client, program);
         if (failure === undefined) completed++;
-        const version = failure && (await releaseThatCompletes(world, operator, program));
-        if (version) assert.fail(`seed ${seed}: ${version} completes it: ${failure}: ${JSON.stringify(program)}`);
+        else if ((await firstFailure(world, operator, REFERENCE, program)) === undefined)
+          assert.fail(`seed ${seed}: the last release completes it: ${failure}: ${JSON.stringify(program)}`);
       }
     }, DEFAULT_TIMEOUTS);
   }

@@ -35,8 +35,8 @@ test(
   },
 );
 
-fullTest('multiplexing and page deltas work with members that run version 0.5.0 and C dqlite', { skip }, async t => {
-  const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--release', '0.5.0', '--c-member');
+fullTest('multiplexing and page deltas work with members that run the last release and C dqlite', { skip }, async t => {
+  const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--mixed', '--c-member');
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);
   assert.match(stdout, /^ *\d+ channels$/m);

@@ -1,10 +1,10 @@
-/** Earlier releases keep their runtime dependencies when the checkout upgrades its own. */
+/** The last release keeps its runtime dependencies when the checkout upgrades its own. */
 
 import assert from 'node:assert/strict';
 import { cpSync, existsSync, readFileSync, realpathSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { installDependencies, LAST_RELEASE, releaseFolder, releaseOf } from '../support/builds/earlier-versions.ts';
+import { installDependencies, lastReleaseDirectory } from '../support/builds/last-release.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
@@ -26,13 +26,10 @@ function assertInstalled(directory: string, { dependencies }: Manifest): void {
   assert.ok(!existsSync(path.join(modules, 'typescript')), 'a development dependency is installed');
 }
 
-// 0.1.0 needs `yaml`, which is not in the checkout.
-for (const release of [releaseOf('0.1.0'), LAST_RELEASE]) {
-  test(`version ${release.version} has a private copy of the dependencies that it pins`, () => {
-    const directory = releaseFolder(release);
-    assertInstalled(directory, manifestIn(directory));
-  });
-}
+test('the last release has a private copy of the dependencies that it pins', () => {
+  const directory = lastReleaseDirectory();
+  assertInstalled(directory, manifestIn(directory));
+});
 
 test('dependencies that match the checkout are copied without npm', t => {
   // npm would fail here, because package.json is missing.

@@ -1,15 +1,14 @@
-/** Everything that earlier versions document still exists: every command-line option, function, method, field and route. */
+/** Everything that the last release documents still exists: every command-line option, function, method, field and route. */
 
 import assert from 'node:assert/strict';
-import { existsSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { after } from 'node:test';
+import { after, test } from 'node:test';
 import { apiReference } from '../../scripts/api.ts';
 import { run } from '../support/child.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
-import { LAST_RELEASE, mainOf, releaseFolder, RELEASES, releasesSince } from '../support/builds/earlier-versions.ts';
+import { lastReleaseDirectory, mainOf } from '../support/builds/last-release.ts';
 import { ROOT } from '../support/paths.ts';
-import { gateTestIf } from '../support/gate.ts';
 
 const commandLine = new CommandLine({ after });
 
@@ -18,12 +17,12 @@ interface Declared {
   readonly members: ReadonlySet<string>;
 }
 
-/** Removed on purpose: it only threw an error, where `JSON.stringify` of a query had worked in version 0.1.0. */
-const CORRECTED: ReadonlySet<string> = new Set(['Query.toJSON']);
+/** Removed on purpose, with an upgrade step in the changelog. */
+const REMOVED: ReadonlySet<string> = new Set(['ArchiveReport.mergeWaitsFor']);
 
-/** Returns the API reference of a release. Up to version 0.3.0 it is directly in `docs`, and up to 0.10.0 one page. */
+/** Returns all pages of a release's API reference. */
 function referenceIn(root: string): string {
-  const file = ['docs/reference/api.md', 'docs/api.md'].map(name => path.join(root, name)).find(existsSync)!;
+  const file = path.join(root, 'docs/reference/api.md');
   const text = readFileSync(file, 'utf8');
   const pages = [...text.matchAll(/\]\((api\/[^)]+)\)/g)].map(([, page]) => path.join(path.dirname(file), page!));
   return [text, ...pages.map(page => readFileSync(page, 'utf8'))].join('\n');
@@ -43,7 +42,7 @@ function declarations(text: string): ReadonlyMap<string, Declared> {
     const [, inherited = ''] = / extends (.*) \{\}?$/.exec(head) ?? /^type .* = (.*);$/.exec(head) ?? [];
     const members = lines.map(line => /^ {2}(?:(?:readonly|static|get) )*(\w+)[?(<:]/.exec(line)?.[1]);
     members.push(...[...entry.matchAll(/^#### .*\.(\w+)$/gm)].map(([, method]) => method));
-    // Two entry points can export one name. Earlier references list only the first.
+    // Two entry points can export one name.
     if (found.has(name)) continue;
     found.set(name, {
       parents: inherited.match(/\w+/g) ?? [],
@@ -61,49 +60,43 @@ function has(all: ReadonlyMap<string, Declared>, name: string, member: string): 
 const currentPages = apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true });
 const current = declarations([...currentPages.values()].join('\n'));
 
-for (const release of RELEASES) {
-  const { version } = release;
+test('every API declaration of the last release still exists', () => {
+  const gone: string[] = [];
+  const before = declarations(referenceIn(lastReleaseDirectory()));
+  assert.ok(before.size > 20, `${before.size} declarations were found`);
+  for (const [name, { members }] of before) {
+    if (!current.has(name)) gone.push(name);
+    for (const member of members) if (!has(current, name, member)) gone.push(`${name}.${member}`);
+  }
+  assert.deepEqual(
+    gone.filter(name => !REMOVED.has(name)),
+    [],
+  );
+});
 
-  const releaseTest = gateTestIf(release === LAST_RELEASE);
-  releaseTest(`every API declaration of version ${version} still exists`, () => {
-    const gone: string[] = [];
-    const before = declarations(referenceIn(releaseFolder(release)));
-    assert.ok(before.size > 20, `${before.size} declarations were found`);
-    for (const [name, { members }] of before) {
-      if (!current.has(name)) gone.push(name);
-      for (const member of members) if (!has(current, name, member)) gone.push(`${name}.${member}`);
+test('every command and option of the last release still exists', async t => {
+  const main = mainOf(lastReleaseDirectory());
+  const help = async (...args: string[]): Promise<string> =>
+    (await run(t, process.execPath, [main, ...args, '--help'])).stdout;
+  const refused: string[] = [];
+  let count = 0;
+  for (const [, command] of (await help()).matchAll(/^ {2}dqlite-node (\w+)/gm)) {
+    for (const [, option] of (await help(command!)).matchAll(/^ {2}(?:-\w, )?(--[a-z0-9-]+)/gm)) {
+      count++;
+      // Some options require a value, and others reject one.
+      const tries = [option!, `${option}=1`].map(given => commandLine.run([command!, given, '--help']));
+      if ((await Promise.all(tries)).every(({ code }) => code !== 0)) refused.push(`${command} ${option}`);
     }
-    assert.deepEqual(
-      gone.filter(name => !CORRECTED.has(name)),
-      [],
-    );
-  });
+  }
+  assert.ok(count > 30, `${count} options were found`);
+  assert.deepEqual(refused, []);
+});
 
-  releaseTest(`every command and option of version ${version} still exists`, async t => {
-    const main = mainOf(releaseFolder(release));
-    const help = async (...args: string[]): Promise<string> =>
-      (await run(t, process.execPath, [main, ...args, '--help'])).stdout;
-    const refused: string[] = [];
-    let count = 0;
-    for (const [, command] of (await help()).matchAll(/^ {2}dqlite-node (\w+)/gm)) {
-      for (const [, option] of (await help(command!)).matchAll(/^ {2}(?:-\w, )?(--[a-z0-9-]+)/gm)) {
-        count++;
-        // Some options require a value, and others reject one.
-        const tries = [option!, `${option}=1`].map(given => commandLine.run([command!, given, '--help']));
-        if ((await Promise.all(tries)).every(({ code }) => code !== 0)) refused.push(`${command} ${option}`);
-      }
-    }
-    assert.ok(count > 30, `${count} options were found`);
-    assert.deepEqual(refused, []);
-  });
-
-  if (!releasesSince('0.2.0').includes(release)) continue;
-  const routes = path.join('docs', 'openapi.yaml');
-  releaseTest(`every HTTP route of version ${version} still exists`, () => {
-    const folder = releaseFolder(release);
-    const now = readFileSync(path.join(ROOT, routes), 'utf8');
-    const before = readFileSync(path.join(folder, routes), 'utf8').match(/^ {2}\/.*$/gm) ?? [];
-    assert.ok(before.length > 3);
-    for (const route of before) assert.ok(now.includes(`\n${route}\n`), route);
-  });
-}
+const routes = path.join('docs', 'openapi.yaml');
+test('every HTTP route of the last release still exists', () => {
+  const folder = lastReleaseDirectory();
+  const now = readFileSync(path.join(ROOT, routes), 'utf8');
+  const before = readFileSync(path.join(folder, routes), 'utf8').match(/^ {2}\/.*$/gm) ?? [];
+  assert.ok(before.length > 3);
+  for (const route of before) assert.ok(now.includes(`\n${route}\n`), route);
+});

@@ -1,4 +1,4 @@
-/** Members of this version and of 0.14.1 read each other's disk reports. */
+/** Members of this version and of the last release read each other's disk reports. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';
@@ -7,9 +7,9 @@ import { pathToFileURL } from 'node:url';
 import { MIB } from '../../../src/base/lib/bytes.ts';
 import * as current from '../../../src/core/raft/features.ts';
 import type { DiskReport } from '../../../src/core/raft/index.ts';
-import { releaseFolder, releaseOf } from '../../support/builds/earlier-versions.ts';
+import { lastReleaseDirectory } from '../../support/builds/last-release.ts';
 
-const file = path.join(releaseFolder(releaseOf('0.14.1')), 'dist/src/core/raft/features.js');
+const file = path.join(lastReleaseDirectory(), 'dist/src/core/raft/features.js');
 const old = (await import(pathToFileURL(file).href)) as typeof current;
 
 const SMALL = [0, 1, 4, 12, 100, 1023].map(mib => mib * MIB);
@@ -18,22 +18,20 @@ const LARGE = [1024, 1060, 4000, 200_000].map(mib => mib * MIB);
 const wordOf = (version: typeof current, disk: Partial<DiskReport>, timeoutMs = 3000): bigint =>
   version.withDiskReport(version.encodeFeatures(timeoutMs), { state: 'healthy', latencyMs: 7, ...disk });
 
-test('both versions encode and decode unknown space, and space under 1 GiB, alike', () => {
-  for (const spareBytes of [undefined, ...SMALL]) {
+test('both versions encode and decode spare space alike', () => {
+  for (const spareBytes of [undefined, ...SMALL, ...LARGE]) {
     const word = wordOf(old, { spareBytes });
     assert.equal(wordOf(current, { spareBytes }), word);
-    assert.deepEqual(current.diskReportOf(word), { ...old.diskReportOf(word), isExhausted: false });
+    assert.deepEqual(current.diskReportOf(word), old.diskReportOf(word));
   }
 });
 
-test('space above 1 GiB is rounded down, and stays unknown to 0.14.1', () => {
+test('space above 1 GiB is rounded down', () => {
   for (const spareBytes of LARGE) {
     const word = wordOf(current, { spareBytes });
     const ratio = current.diskReportOf(word).spareBytes! / spareBytes;
     assert.ok(ratio > 0.79 && ratio <= 1, `${spareBytes}: ${ratio}`);
     assert.equal(current.electionTimeoutOf(word), 3000);
-    assert.deepEqual(old.diskReportOf(word), old.diskReportOf(wordOf(old, {})));
-    assert.equal(old.flagsOf(word), old.flagsOf(wordOf(old, {})));
   }
   assert.equal(current.diskReportOf(wordOf(current, { spareBytes: 2 ** 50 })).spareBytes, 2 ** 45);
 });
@@ -45,9 +43,9 @@ test('a very long election timeout is not mistaken for space', () => {
   }
 });
 
-test('0.14.1 reads an exhausted disk as unwritable', () => {
+test('both versions read an exhausted disk', () => {
   const disk = { state: 'unwritable', latencyMs: 7, spareBytes: 2 * MIB } as const;
   const word = wordOf(current, { ...disk, isExhausted: true });
   assert.deepEqual(current.diskReportOf(word), { ...disk, isExhausted: true });
-  assert.deepEqual(old.diskReportOf(word), disk);
+  assert.deepEqual(old.diskReportOf(word), { ...disk, isExhausted: true });
 });

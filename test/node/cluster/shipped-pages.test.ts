@@ -1,10 +1,10 @@
-/** Transactions of the synchronous driver when its node was deposed, and between this version and 0.3.0. */
+/** Transactions of the synchronous driver when its node was deposed, and between this version and the last release. */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { administer, connect } from '../../../src/client/index.ts';
 import { Connection } from '../../support/client/connection.ts';
-import { releaseFolder, releaseOf } from '../../support/builds/earlier-versions.ts';
+import { lastReleaseDirectory } from '../../support/builds/last-release.ts';
 import { JoiningNode } from '../../support/cluster/joining.ts';
 import { ROOT } from '../../support/paths.ts';
 import { freePorts } from '../../support/ports.ts';
@@ -14,7 +14,6 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 import { fullTest } from '../../support/gate.ts';
 
-const VERSIONS = { 'this version': ROOT, '0.3.0': releaseFolder(releaseOf('0.3.0')) };
 /** A deposed leader that receives no messages steps down after 15 times this latency. */
 const LATENCY_MS = 2000;
 const INSERT = 'INSERT INTO t (v) VALUES (?)';
@@ -29,14 +28,14 @@ async function addresses(count: number): Promise<string[]> {
  * Starts an application and two servers of this version. Then the first server takes over, and the application's node does not
  * learn of it. The application was last connected to that server, so it finds the new leader first.
  */
-async function deposed(t: TestContext, folder: string): Promise<{ application: SyncClient; heal: () => void }> {
+async function deposed(t: TestContext): Promise<SyncClient> {
   const [bind, ...join] = (await addresses(4)) as [string, string, string, string];
   const [address, ...servers] = join;
   const proxy = await StoppableProxy.listen(t, address, bind);
   const args = ['--join', join.join(), '--latency-ms', String(LATENCY_MS)];
   await Promise.all(servers.map(server => new JoiningNode(t, server, args).start()));
   const options = { address, bind, join, directory: temporaryDirectory(t), latencyMs: LATENCY_MS };
-  const application = new SyncClient(t, options, folder);
+  const application = new SyncClient(t, options, ROOT);
   await application.run('CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT UNIQUE)');
   const admin = administer({ servers: join });
   await until(async () => (await admin.servers()).filter(({ role }) => role === 'voter').length === 3, 'three voters');
@@ -69,44 +68,27 @@ async function deposed(t: TestContext, folder: string): Promise<{ application: S
   const other = await connect({ servers: [servers[0]], database: 'app.db' });
   await other.exec(INSERT, ['acknowledged']);
   await other.close();
-  return { application, heal: () => proxy.release() };
+  return application;
 }
 
 test('a transaction does not run on the replica of a node that was deposed', async t => {
-  const { application } = await deposed(t, ROOT);
+  const application = await deposed(t);
   await application.transaction([INSERT, 'second']);
   assert.deepEqual(await application.run(ALL), [['first'], ['acknowledged'], ['second']]);
   assert.deepEqual(await application.run('PRAGMA integrity_check'), [['ok']]);
 });
 
-fullTest(
-  'the leader rejects pages that a deposed version 0.3.0 node has shipped, and accepts the retried transaction',
-  async t => {
-    const { application, heal } = await deposed(t, VERSIONS['0.3.0']);
-    const rejected = { code: 'SQLITE_ABORT_ROLLBACK', committed: false, message: /may not have been up to date/ };
-    await assert.rejects(application.transaction([INSERT, 'second']), rejected);
-    heal();
-    const isCommitted = (): Promise<boolean> =>
-      application.transaction([INSERT, 'second']).then(
-        () => true,
-        (error: { code: string }) => (assert.equal(error.code, rejected.code), false),
-      );
-    await until(isCommitted, 'the retry succeeds');
-    assert.deepEqual(await application.run(ALL), [['first'], ['acknowledged'], ['second']]);
-    assert.deepEqual(await application.run('PRAGMA integrity_check'), [['ok']]);
-  },
-);
-
 for (const [leader, other] of [
-  ['this version', '0.3.0'],
-  ['0.3.0', 'this version'],
+  ['this version', 'the last release'],
+  ['the last release', 'this version'],
 ] as const) {
   fullTest(`primary and secondary processes of ${other} ship pages to a leader of ${leader}`, async t => {
+    const packages = { 'this version': ROOT, 'the last release': lastReleaseDirectory() };
     const join = await addresses(2);
     const [first, second] = join.map(address => ({ address, join, directory: temporaryDirectory(t) }));
-    const primaries = [new SyncClient(t, first!, VERSIONS[leader]), new SyncClient(t, second!, VERSIONS[other])];
+    const primaries = [new SyncClient(t, first!, packages[leader]), new SyncClient(t, second!, packages[other])];
     await Promise.all(primaries.map(primary => primary.run('CREATE TABLE IF NOT EXISTS t (v)')));
-    const all = [...primaries, ...[first!, second!].map(options => new SyncClient(t, options, VERSIONS[other]))];
+    const all = [...primaries, ...[first!, second!].map(options => new SyncClient(t, options, packages[other]))];
     // The leader does not know this function, so the transaction must run in the application.
     const add = ['INSERT INTO t SELECT twice(count(*)) FROM t'] as const;
     await Promise.all(

@@ -7,7 +7,7 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { nodejsHost } from '../../../src/base/host/node.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
-import { LAST_RELEASE, mainOf, releaseFolder } from '../../support/builds/earlier-versions.ts';
+import { lastReleaseDirectory, mainOf } from '../../support/builds/last-release.ts';
 import { Child } from '../../support/child.ts';
 import { CuttableNet, TestCluster } from '../../support/cluster/cluster.ts';
 import { TestNode } from '../../support/cluster/node.ts';
@@ -173,7 +173,7 @@ test('/caught-up passes under a leader of the last release', async t => {
   const address = await newAddress();
   const directory = path.join(temporaryDirectory(t), 'data');
   const args = ['serve', '--address', address, '--dir', directory];
-  const leader = new Child(t, process.execPath, [mainOf(releaseFolder(LAST_RELEASE)), ...args]);
+  const leader = new Child(t, process.execPath, [mainOf(lastReleaseDirectory()), ...args]);
   await leader.line(/^ready /, DEADLINE_MS);
   const pod = new Pod(t, await newAddress());
   await pod.start([address], { latencyMs: undefined });

@@ -1,4 +1,4 @@
-/** The states in which an earlier release leaves its data directory. */
+/** The states in which the last release leaves its data directory. */
 
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
@@ -8,7 +8,6 @@ import { listHistory } from '../../../src/recovery/point-in-time/index.ts';
 import { Connection } from '../../support/client/connection.ts';
 import { fill, fork, FORKS } from '../../support/cluster/content.ts';
 import { rootFileWritten } from '../../support/cluster/root-files.ts';
-import { LAST_RELEASE, RELEASES, type Release } from '../../support/builds/earlier-versions.ts';
 
 /** How the old node is stopped. */
 export type End = 'SIGTERM' | 'SIGKILL';
@@ -16,10 +15,7 @@ export type End = 'SIGTERM' | 'SIGKILL';
 export interface State {
   readonly name: string;
   readonly end: End;
-  /** The first version that can do this. */
-  readonly since?: Release['version'];
-  /** The versions with which the gate tests this state. Together, they cover every format. */
-  readonly inGate?: readonly Release['version'][];
+  readonly isInGate?: boolean;
   /** Options of both versions. */
   readonly args?: (folder: string) => readonly string[];
   /** Databases in addition to those of `fill`. */
@@ -47,26 +43,23 @@ const rows = (count: number, columns: string): string =>
 export const large = (mib: number): string => `INSERT INTO big (bytes) ${rows(mib * 256, 'randomblob(4000)')}`;
 export const BIG = 'CREATE TABLE big (id INTEGER PRIMARY KEY, bytes BLOB)';
 
-/** The state with which every release is tested. */
-export const SNAPSHOT_STATE: State = {
-  name: 'snapshots, and a log that continues from the last one',
-  end: 'SIGKILL',
-  inGate: RELEASES.map(({ version }) => version),
-  args: () => ['--snapshot-threshold', '100', '--snapshot-trailing', '20'],
-  write: address => stages(address, 4),
-  last: async (_, directory) => {
-    const names = readdirSync(directory);
-    assert.ok(
-      names.some(name => name.startsWith('snapshot-')),
-      names.join(' '),
-    );
-  },
-};
-
 export const STATES: readonly State[] = [
   { name: 'a clean stop', end: 'SIGTERM', write: address => stages(address, 2) },
   { name: 'kill -9', end: 'SIGKILL', write: address => stages(address, 2) },
-  SNAPSHOT_STATE,
+  {
+    name: 'snapshots, and a log that continues from the last one',
+    end: 'SIGKILL',
+    isInGate: true,
+    args: () => ['--snapshot-threshold', '100', '--snapshot-trailing', '20'],
+    write: address => stages(address, 4),
+    last: async (_, directory) => {
+      const names = readdirSync(directory);
+      assert.ok(
+        names.some(name => name.startsWith('snapshot-')),
+        names.join(' '),
+      );
+    },
+  },
   {
     name: 'open transactions',
     end: 'SIGKILL',
@@ -112,7 +105,7 @@ export const STATES: readonly State[] = [
   {
     name: 'large transactions',
     end: 'SIGKILL',
-    inGate: [LAST_RELEASE.version],
+    isInGate: true,
     databases: ['big.db', 'other.db'],
     write: async address => {
       await run(address, 'big.db', BIG, large(20));
@@ -151,8 +144,7 @@ export const STATES: readonly State[] = [
   {
     name: 'a page file, and a log that continues from its root file',
     end: 'SIGKILL',
-    since: '0.5.0',
-    inGate: ['0.5.0', LAST_RELEASE.version],
+    isInGate: true,
     databases: ['big.db'],
     write: async address => {
       await stages(address, 1);
@@ -170,8 +162,7 @@ export const STATES: readonly State[] = [
   {
     name: 'an encrypted node',
     end: 'SIGKILL',
-    since: '0.2.0',
-    inGate: [LAST_RELEASE.version],
+    isInGate: true,
     // The test itself connects without encryption.
     args: folder => ['--secret-file', path.join(folder, 'cluster.secret'), '--plain-text-until', '2100-01-01T00:00Z'],
     write: address => stages(address, 1),
@@ -179,8 +170,7 @@ export const STATES: readonly State[] = [
   {
     name: 'an archive',
     end: 'SIGKILL',
-    since: '0.3.0',
-    inGate: ['0.3.0', '0.4.0', '0.5.0', LAST_RELEASE.version],
+    isInGate: true,
     args: folder => ['--archive', path.join(folder, 'archive')],
     write: address => stages(address, 2),
     last: verifyArchive,
@@ -189,9 +179,8 @@ export const STATES: readonly State[] = [
   {
     name: 'forks in the log and in an archive',
     end: 'SIGKILL',
-    since: '0.5.0',
     args: folder => ['--archive', path.join(folder, 'archive')],
-    inGate: [LAST_RELEASE.version],
+    isInGate: true,
     databases: FORKS,
     write: address => stages(address, 1).then(() => fork(address)),
     last: verifyArchive,
@@ -200,7 +189,6 @@ export const STATES: readonly State[] = [
   {
     name: 'a large commit in an archive, whose chunk has an index',
     end: 'SIGKILL',
-    since: '0.5.0',
     args: folder => ['--archive', path.join(folder, 'archive')],
     databases: ['big.db'],
     write: address => stages(address, 1).then(() => run(address, 'big.db', BIG, large(2))),
@@ -220,5 +208,5 @@ export const STATES: readonly State[] = [
 ];
 
 async function verifyArchive(address: string): Promise<void> {
-  assert.equal((await administer({ servers: [address] }).proveArchive()).defect, undefined);
+  assert.equal((await administer({ servers: [address] }).verifyArchive()).defect, undefined);
 }

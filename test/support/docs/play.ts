@@ -25,12 +25,10 @@ export interface Guide {
   readonly server: string;
   /** Files that the guide assumes, by their relative paths. */
   readonly files?: Readonly<Record<string, string>>;
-  /** The current output that replaces a text in the guide. */
-  readonly corrections?: Readonly<Record<string, string>>;
 }
 
 export async function play(t: TestContext, guide: Guide): Promise<void> {
-  const { blocks, corrections = {} } = guide;
+  const { blocks } = guide;
   const mapped = await portMap(guide);
   const cwd = temporaryDirectory(t);
   for (const [file, text] of Object.entries(guide.files ?? {})) {
@@ -41,8 +39,6 @@ export async function play(t: TestContext, guide: Guide): Promise<void> {
   const before = process.cwd();
   process.chdir(cwd);
   t.after(() => process.chdir(before)); // or the folder cannot be removed on Windows
-  const corrected = (text: string): string =>
-    Object.entries(corrections).reduce((all, [from, to]) => all.replaceAll(from, to), text);
   let printed = '';
   /** Nodes that are waiting for their cluster. */
   const joining: Child[] = [];
@@ -68,9 +64,9 @@ export async function play(t: TestContext, guide: Guide): Promise<void> {
         }
       }
     } else if (block.language === 'text') {
-      assert.equal(printed, corrected(block.text), where);
+      assert.equal(printed, block.text, where);
     } else if (block.language === 'ts') {
-      const told = [...block.text.matchAll(/console\.log\(.*\); \/\/ (.*)$/gm)].map(([, text]) => corrected(text!));
+      const told = [...block.text.matchAll(/console\.log\(.*\); \/\/ (.*)$/gm)].map(([, text]) => text!);
       const lines: string[] = [];
       const log = t.mock.method(console, 'log', (...values: unknown[]) => lines.push(format(...values)));
       try {

@@ -1,51 +1,23 @@
-/** An online index build changes no stored format, so releases without the feature can replicate it and read its archive. */
+/** Restore, history and undo across an online index build. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';
-import type { TestContext } from 'node:test';
+import { test } from 'node:test';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
 import { nodejsHost } from '../../src/base/host/index.ts';
-import { mainOf, releaseFolder, releaseOf } from '../support/builds/earlier-versions.ts';
-import { Child, run } from '../support/child.ts';
-import {
-  BuildingNode,
-  checkFollowers,
-  COUNT_INDEXES_SQL,
-  DATABASE,
-  FURTHER_WRITES,
-  sqlite3,
-} from '../support/cluster/online-build.ts';
-import { serveArguments } from '../support/cluster/serve.ts';
-import { fullTest, gateTestIf } from '../support/gate.ts';
+import { run } from '../support/child.ts';
+import { BuildingNode, COUNT_INDEXES_SQL, DATABASE, FURTHER_WRITES, sqlite3 } from '../support/cluster/online-build.ts';
 import { MAIN } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
-/** The last release without online builds. */
-const RC_2 = releaseOf('1.0.0-rc.2');
-/** It has no page file. */
-const OLDEST = releaseOf('0.4.0');
-
 const MARKED_SQL = 'SELECT count(*) FROM large WHERE n >= 1000';
 
-for (const release of [OLDEST, releaseOf('1.0.0-rc.1'), RC_2]) {
-  gateTestIf(release === RC_2)(
-    `nodes with version ${release.version} receive an online build, lead afterwards, and reject a build of their own`,
-    t => {
-      const main = mainOf(releaseFolder(release));
-      return checkFollowers(t, (id, address) => {
-        const args = serveArguments({ id, address, directory: temporaryDirectory(t) });
-        return new Child(t, process.execPath, [main, ...args]).line(/^ready /);
-      });
-    },
-  );
-}
-
-async function checkArchive(t: TestContext, main: string): Promise<void> {
+test('restore, history and undo work across an online build', async t => {
   const archive = temporaryDirectory(t);
   const node = await BuildingNode.start(t, { archive });
   const succeed = async (...args: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await run(t, process.execPath, [main, ...args]);
+    const { code, stdout, stderr } = await run(t, process.execPath, [MAIN, ...args]);
     assert.equal(code, 0, `${args.join(' ')}: ${stdout}${stderr}`);
     return stdout;
   };
@@ -101,12 +73,4 @@ async function checkArchive(t: TestContext, main: string): Promise<void> {
     assert.deepEqual([await node.value(COUNT_INDEXES_SQL), await node.value(MARKED_SQL)], [indexes, marked]);
     await node.writeAndCheck();
   }
-}
-
-fullTest('restore, history and undo work across an online build', t => checkArchive(t, MAIN));
-
-for (const release of [releaseOf('1.0.0-rc.1'), RC_2]) {
-  fullTest(`restore, history and undo of version ${release.version} work across an online build`, t =>
-    checkArchive(t, mainOf(releaseFolder(release))),
-  );
-}
+});

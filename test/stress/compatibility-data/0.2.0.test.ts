@@ -1,6 +1,0 @@
-/** Every state that version 0.2.0 can leave. */
-
-import { releaseOf } from '../../support/builds/earlier-versions.ts';
-import { testAllStates } from './cases.ts';
-
-testAllStates(releaseOf('0.2.0'));
