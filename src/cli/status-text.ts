@@ -141,12 +141,11 @@ function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string 
   return parts.join(', ');
 }
 
-function archiveText({ place, entry, lagMs, problem, mergeWaitsFor, gap, proof }: ArchiveReport): string {
+function archiveText({ place, entry, lagMs, problem, gap, proof }: ArchiveReport): string {
   const progress = entry === undefined ? 'not checked yet' : `archived up to entry ${entry}`;
   const parts = [`${place}: ${progress}`];
   if (lagMs >= ARCHIVE_LAG_THRESHOLD_MS) parts.push(`${durationText(lagMs)} behind`);
   if (problem !== undefined) parts.push(`CANNOT BE WRITTEN: ${problem}`);
-  if (mergeWaitsFor !== undefined) parts.push(`merging is paused because ${mergeWaitsFor}`);
   if (gap !== undefined) parts.push(`entries ${gap.first} to ${gap.last} are missing`);
   if (proof?.defect !== undefined) parts.push(`CANNOT BE RESTORED: ${proof.defect}`);
   parts.push(proof === undefined ? 'not verified yet' : `verified at ${proof.at}, entry ${proof.entry}`);

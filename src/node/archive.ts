@@ -101,7 +101,7 @@ async function queryMemberArchives({ encryption }: NodeParts, localReport: NodeR
     const { archive, cluster } = report ?? {};
     return {
       ...{ id, address, clusterId: cluster, restoredFrom: archive?.restoredFrom },
-      format: report === undefined ? (isCNode ? 'other' : 'unknown') : (report.archiveFormat ?? 1),
+      hasResponded: report !== undefined || isCNode,
       canArchive: role !== 'spare' && archive !== undefined && archive.problem === undefined,
       days: archive?.days,
       provisionalId: cluster === undefined ? archive?.cluster : undefined,

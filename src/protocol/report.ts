@@ -83,7 +83,7 @@ export interface NodeReport {
   readonly rights?: { readonly isOn: boolean; readonly hasQuotas?: boolean; readonly hasFrozen?: boolean } | undefined;
   /** Undefined if the node has no archive. */
   readonly archive?: ArchiveReport | undefined;
-  /** The newest archive format that the node can read and write. Undefined means 1 or older. */
+  /** Always 2. Members that run 1.0.0-rc.4 need it to merge the archive and to choose a deputy. */
   readonly archiveFormat?: number | undefined;
   /** Undefined if the node knows of no witness. */
   readonly witness?: WitnessReport | undefined;
@@ -139,8 +139,6 @@ export interface ArchiveReport {
   readonly problem?: string | undefined;
   /** Why base snapshots, merging or retention have been failing for at least 15 minutes. */
   readonly upkeepProblem?: string | undefined;
-  /** The member that supports only archive format 1, and so prevents log chunks from being merged. */
-  readonly mergeWaitsFor?: string | undefined;
   /** The latest range of entries missing from the archive, because the log dropped them before they were archived. */
   readonly gap?: { readonly first: number; readonly last: number } | undefined;
   /** The node's last verification of the archive against its databases. Undefined if it has run none since it started. */

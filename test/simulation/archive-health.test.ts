@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HOUR_MS } from '../../src/recovery/archive/archived-node.ts';
-import { ARCHIVE_FORMAT } from '../../src/recovery/archive/index.ts';
 import { ArchiveWorld, type ModelNode } from './archive-world.ts';
 
 /** The limit that the backup guide states for an idle cluster. */
@@ -116,7 +115,7 @@ test('another follower takes over within a minute when the designated follower s
   // A killed model node stands for a member that runs without an archive.
   for (const node of world.nodes) {
     const ask = node.queryMembers.bind(node);
-    node.queryMembers = async () => (await ask()).map(answer => ({ ...answer, format: ARCHIVE_FORMAT }));
+    node.queryMembers = async () => (await ask()).map(answer => ({ ...answer, hasResponded: true }));
   }
   leader.kill();
   await world.run(async () => {

@@ -1,10 +1,13 @@
-/** What the routine checks cost, and what they notice, while merging is paused and chunks accumulate. */
+/** What the routine checks cost, and what they notice, while nothing is merged and chunks accumulate. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
 import { formatChunkName } from '../../src/recovery/archive/format/names.ts';
+import { Merger } from '../../src/recovery/archive/maintenance/merger.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
+
+mock.method(Merger.prototype, 'run', async () => 'done');
 
 /** Runs `work` on three nodes with a chunk for each of `count` entries. Only the first and the last chunk are readable. */
 async function withUnmergedChunks<Result>(
@@ -13,7 +16,6 @@ async function withUnmergedChunks<Result>(
 ): Promise<Result> {
   const world = new ArchiveWorld({ seed: 1, oddities: 0, hasInlineThreads: true });
   for (const node of world.nodes) {
-    node.format = 1;
     // Verification would read the chunks, and a base snapshot would make the checks skip them.
     node.pinDatabases = () => undefined;
     node.takeSnapshot = () => {};

@@ -144,7 +144,7 @@ for (const seed of seeds(repetitions(3, { gate: 1 }))) {
       return counts;
     });
     assert.ok(removals >= 20, `only ${removals} removals were attacked`);
-    assert.ok(world.paths('log').length <= 3, `chunks remain: ${world.paths('log').join(' ')}`);
+    assert.ok(world.paths('log').length <= 2, `chunks remain: ${world.paths('log').join(' ')}`);
     t.diagnostic(
       `${world.lastIndex} entries, ${world.term} terms, ${removals} removals, ${checker.damaged.size} damaged, ${restores.join('+')} restores, ${objects.stored.size} objects`,
     );
@@ -233,7 +233,7 @@ for (const fault of ['crashes after', 'is deposed and stalls for a day before'] 
       } else world.objects.delayMs = request => (strikes(request) ? DAY_MS : 10);
       await world.run(async () => {
         await world.sleep(15 * MINUTE_MS);
-        assert.ok(world.paths('log').length <= 2, `after request ${number}, chunks remain`);
+        assert.ok(world.paths('log').length <= 1, `after request ${number}, chunks remain`);
         await assert.rejects(world.restore(2), /is not in the archive/);
         await world.assertRestores(checker.promised[0]!);
         if (fault !== 'crashes after') await world.sleep(DAY_MS);
@@ -338,7 +338,7 @@ test('a slow restore continues from merged objects when its chunks are removed',
     const last = (await commitEach(world, 200, 1000)).at(-1)!;
     assert.ok(world.paths('log').length > 190);
     await world.assertRestores(last, undefined, MINUTE_MS);
-    assert.equal(world.paths('log').length, 2, 'the marker and the newest chunk stay');
+    assert.equal(world.paths('log').length, 1, 'the newest chunk stays');
   });
 });
 
@@ -413,8 +413,6 @@ test('one base snapshot follows the erasures of a day on an idle cluster, and th
     await world.sleep(2 * DAY_MS);
     assert.equal(bases().size, 2);
     await world.sleep(days * DAY_MS);
-    // The format marker is named like an endless chunk.
-    const chunks = world.paths('log').filter(path => !path.includes(String(Number.MAX_SAFE_INTEGER)));
-    assert.deepEqual([...bases(), ...chunks, ...world.paths('merged')], [world.lastIndex]);
+    assert.deepEqual([...bases(), ...world.paths('log'), ...world.paths('merged')], [world.lastIndex]);
   });
 });

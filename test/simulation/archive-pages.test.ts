@@ -13,6 +13,7 @@ import { DqliteError } from '../../src/base/lib/errors.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import { encodeFork } from '../../src/core/disk-format/index.ts';
 import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
+import { format1Parts } from '../support/archive/format-1.ts';
 import { framesEntry, headerPage } from '../support/archive/model.ts';
 import { DATABASE, SYNTHETIC_CLUSTER, writeSyntheticArchive } from '../support/archive/synthetic-archive.ts';
 import { FIRST_SEED } from '../support/seeds.ts';
@@ -33,17 +34,39 @@ function write(world: ArchiveWorld, name: string, size: number, numbers: readonl
 
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1);
 
+/** Returns a function that replaces the base snapshots uploaded so far with the same ones in format 1. */
+function format1Converter(world: ArchiveWorld): () => void {
+  const contents = new Map<number, Uint8Array>();
+  for (const node of world.nodes) {
+    const { openSnapshot } = node.log;
+    node.log.openSnapshot = () => {
+      contents.set(node.snapshot!.index, node.snapshot!.content);
+      return openSnapshot();
+    };
+  }
+  return () => {
+    const { stored } = world.objects;
+    for (const indexPath of world.paths('state').filter(path => path.endsWith('.index'))) {
+      const directory = indexPath.slice(0, indexPath.lastIndexOf('/') + 1);
+      for (const path of world.paths('state')) if (path.startsWith(directory)) stored.delete(path);
+      const content = contents.get(Number.parseInt(directory.split('/')[2]!, 10))!;
+      for (const [name, bytes] of format1Parts(content)) stored.set(directory + name, { bytes, listedAtMs: 0 });
+    }
+  };
+}
+
 for (const format of [1, 2]) {
   test(`format ${format}: pages equal a full replay at every entry, in snapshots, merged objects and chunks`, async t => {
     const seed = FIRST_SEED;
     t.diagnostic(`seed ${seed}`);
     const world = new ArchiveWorld({ seed, nodes: 2, oddities: 0.6, hasInlineThreads: true });
-    world.nodes[1]!.format = format;
+    const convertSnapshots = format === 1 ? format1Converter(world) : () => {};
     world.workload.forks = 0.1;
     await world.run(async () => {
       const checkpoints: Checkpoint[] = [];
       const compare = async (): Promise<void> => {
         await world.sleep(2000);
+        convertSnapshots();
         for (const { index, digest } of checkpoints.splice(0, 40)) {
           assert.deepEqual(await world.replay(index), { index, digest });
           assert.deepEqual(await world.restore(index), { index, digest });

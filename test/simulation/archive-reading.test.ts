@@ -291,7 +291,7 @@ for (const [name, newEntries] of [
         [undefined, undefined, undefined],
       );
       await world.sleep(4 * DAY_MS);
-      assert.deepEqual([world.paths('log').length, world.paths('merged')], [1, []], 'only the marker remains');
+      assert.deepEqual([world.paths('log'), world.paths('merged')], [[], []]);
       await world.assertRestores(current, undefined);
     });
   });
@@ -358,66 +358,18 @@ test('a large database that rarely changes gets one base snapshot per retention 
   assert.deepEqual(written, [1, 11, 21]);
 });
 
-test('an archive stays in format 1 while a member is outdated or unresponsive, but C dqlite members are ignored', async () => {
+test('chunks are merged although a member has never responded', async () => {
   const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
-  const [leader, other] = [world.nodes[0]!, world.nodes[1]!];
+  world.nodes[1]!.kill();
   await world.run(async () => {
-    for (const [format, reason] of [
-      [1, 'n2 runs an earlier version'],
-      ['unknown', 'n2 is not responding'],
-    ] as const) {
-      other.format = format;
-      for (let i = 0; i < 6; i++) {
-        world.commit();
-        await world.sleep(6 * HOUR_MS);
-      }
-      assert.equal(leader.archiver!.report.mergeWaitsFor, reason);
+    for (let i = 0; i < 15; i++) {
+      world.commit();
+      await world.sleep(MINUTE_MS);
     }
-    const formatOne = /\/((about|retention)\/.*json|state\/.*\.last|log\/\d{16}-0\d{15}-.*)$/;
-    assert.deepEqual(
-      [...world.objects.stored.keys()].filter(path => !formatOne.test(path)),
-      [],
-    );
-    await assert.rejects(world.restore(2), /is not in the archive/, 'retention works all the same');
-    other.format = 'other';
-    world.commit();
-    await world.sleep(15 * MINUTE_MS);
-    assert.ok(world.paths('merged').length > 0);
-    assert.equal(leader.archiver!.report.mergeWaitsFor, undefined);
+    assert.notDeepEqual(world.paths('merged'), []);
     await world.assertRestores(world.checkpoint(), undefined);
   });
 });
-
-for (const isDowngraded of [false, true]) {
-  const name = isDowngraded
-    ? 'waits for a silent member that was downgraded'
-    : 'does not wait for a silent member that has reported format 2';
-  test(`the first merge of archive objects ${name}`, async () => {
-    const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
-    const [leader, other, third] = [world.nodes[0]!, world.nodes[1]!, world.nodes[2]!];
-    await world.run(async () => {
-      const write = async (count: number): Promise<void> => {
-        for (let i = 0; i < count; i++) {
-          world.commit();
-          await world.sleep(MINUTE_MS);
-        }
-      };
-      const format = third.format;
-      if (isDowngraded) third.format = 1;
-      await write(1);
-      if (isDowngraded) {
-        [other.format, third.format] = [1, format];
-        await write(15);
-      }
-      assert.deepEqual(world.paths('merged'), []);
-      other.format = 'unknown';
-      await write(15);
-      assert.equal(leader.archiver!.report.mergeWaitsFor, isDowngraded ? 'n2 is not responding' : undefined);
-      assert.equal(world.paths('merged').length > 0, !isDowngraded);
-      await world.assertRestores(world.checkpoint(), undefined);
-    });
-  });
-}
 
 test('a new leader merges archive objects even if its predecessor went down before the first merge', async () => {
   const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
@@ -432,7 +384,6 @@ test('a new leader merges archive objects even if its predecessor went down befo
       world.commit();
       await world.sleep(MINUTE_MS);
     }
-    assert.equal(successor.archiver!.report.mergeWaitsFor, undefined);
     assert.notDeepEqual(world.paths('merged'), []);
     await world.assertRestores(world.checkpoint(), undefined);
   });

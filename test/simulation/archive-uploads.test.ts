@@ -14,6 +14,7 @@ import { InvariantViolations } from '../../src/recovery/archive/violations.ts';
 import { silentLogger, type ObjectStore } from '../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader } from '../../src/core/disk-format/index.ts';
+import { format1Parts } from '../support/archive/format-1.ts';
 import { Model, ZEROS } from '../support/archive/model.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
 import { failOnViolation } from './world.ts';
@@ -61,16 +62,15 @@ class Uploader {
   }
 
   /** Takes a new local snapshot first, as a busy node does. Returns the uploaded index, or undefined after a failure. */
-  async attempt(format = 2): Promise<number | undefined> {
+  async attempt(): Promise<number | undefined> {
     this.world.commit();
     this.world.nodes[0]!.takeSnapshot();
-    return this.upload(format);
+    return this.upload();
   }
 
-  async upload(format: number): Promise<number | undefined> {
+  async upload(): Promise<number | undefined> {
     try {
-      return (await this.#writer.upload({ timeline: this.#timeline, format, run: inThreadRunner(), key: this.key }))
-        .index;
+      return (await this.#writer.upload({ timeline: this.#timeline, run: inThreadRunner(), key: this.key })).index;
     } catch (error) {
       assert.match(String(error), /slow down/);
       return undefined;
@@ -97,40 +97,52 @@ class Uploader {
   }
 }
 
-for (const [format, parts] of [
-  [1, ['00001.part', '00002.part', '00003.last']],
-  [2, ['00001.pages', '00002.pages', '00003.pages', '00003.index']],
-] as const) {
-  test(`an upload in format ${format} sends each part once, although every other write fails`, async () => {
+test('an upload sends each part once, although every other write fails', async () => {
+  const parts = ['00001.pages', '00002.pages', '00003.pages', '00003.index'];
+  const uploader = new Uploader(3);
+  const { world } = uploader;
+  let writes = 0;
+  uploader.fails = () => ++writes % 2 === 0;
+  await world.run(async () => {
+    assert.equal(await uploader.attempt(), undefined);
+    const first = world.checkpoint();
+    for (let i = 2; i < parts.length; i++) assert.equal(await uploader.attempt(), undefined);
+    assert.equal(await uploader.attempt(), first.index);
+    assert.deepEqual([uploader.written, uploader.folders.length, uploader.openSnapshots], [parts, 1, 0]);
+    assert.equal(await uploader.archivedDigest(), first.digest);
+  });
+});
+
+for (const isComplete of [true, false]) {
+  test(`a format 1 snapshot of several parts is ${isComplete ? 'read' : 'replaced if it is unfinished'}`, async () => {
     const uploader = new Uploader(3);
     const { world } = uploader;
-    let writes = 0;
-    uploader.fails = () => ++writes % 2 === 0;
+    const node = world.nodes[0]!;
     await world.run(async () => {
-      assert.equal(await uploader.attempt(format), undefined);
-      const first = world.checkpoint();
-      for (let i = 2; i < parts.length; i++) assert.equal(await uploader.attempt(format), undefined);
-      assert.equal(await uploader.attempt(format), first.index);
-      assert.deepEqual([uploader.written, uploader.folders.length, uploader.openSnapshots], [parts, 1, 0]);
-      assert.equal(await uploader.archivedDigest(), first.digest);
+      node.kill();
+      world.commit();
+      node.appliedIndex = world.lastIndex;
+      node.takeSnapshot();
+      const { index, term, content } = node.snapshot!;
+      const directory = `${CLUSTER}/state/${formatBaseSnapshotName({ index, term, timeMs: 0, node: node.id })}`;
+      for (const [name, bytes] of format1Parts(content)) {
+        if (isComplete || name.endsWith('.part')) world.objects.stored.set(directory + name, { bytes, listedAtMs: 0 });
+      }
+      if (!isComplete) assert.equal(await uploader.upload(), index);
+      assert.equal(await uploader.archivedDigest(), world.checkpoint().digest);
     });
   });
 }
 
-for (const [format, change] of [
-  [1, 'nothing'],
-  [2, 'nothing'],
-  [2, 'the order of the databases'],
-  [2, 'the key'],
-] as const) {
-  test(`an upload in format ${format} is restorable after a restart that changes ${change}`, async () => {
+for (const change of ['nothing', 'the order of the databases', 'the key']) {
+  test(`an upload is restorable after a restart that changes ${change}`, async () => {
     const uploader = new Uploader(2);
     const { world } = uploader;
     const node = world.nodes[0]!;
     uploader.key = new Uint8Array(32);
     uploader.fails = name => name.includes('00002.');
     await world.run(async () => {
-      await uploader.attempt(format);
+      await uploader.attempt();
       const { index, digest } = world.checkpoint();
       await uploader.restart();
       await world.sleep(1000);
@@ -147,7 +159,7 @@ for (const [format, change] of [
           content: Buffer.concat([encodeSnapshotHeader(databases.length), ...pieces]),
         };
       }
-      assert.equal(await uploader.upload(format), index);
+      assert.equal(await uploader.upload(), index);
       assert.equal(await uploader.archivedDigest(), digest);
       assert.equal(uploader.folders.length, change === 'nothing' ? 1 : 2);
     });

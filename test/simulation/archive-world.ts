@@ -7,7 +7,6 @@ import assert from 'node:assert/strict';
 import { DAY_MS } from '../../src/recovery/archive/archived-node.ts';
 import {
   Archive,
-  ARCHIVE_FORMAT,
   Archiver,
   ArchivePageCache,
   PageReader,
@@ -74,7 +73,6 @@ export class ModelNode implements ArchivedNode {
   readonly log: ArchivedNode['log'];
   archiver: Archiver | undefined = undefined;
   clock: SimulatedClock;
-  format: MemberArchiveInfo['format'] = ARCHIVE_FORMAT;
   /** A node that is cut off applies nothing and learns nothing, but still reaches the archive. */
   isCutOff = false;
   /** Whether this node has yet to apply the entries of earlier terms if it is the leader. */
@@ -179,7 +177,7 @@ export class ModelNode implements ArchivedNode {
       return {
         ...{ id: node.id, address: node.name, clusterId: CLUSTER, provisionalId: undefined },
         restoredFrom: isReached ? node.restoredFrom : undefined,
-        format: isReached ? node.format : 'unknown',
+        hasResponded: isReached,
         days: isReached ? node.archiver?.report.days : undefined,
         canArchive: isReached && node.archiver?.report.problem === undefined,
       };

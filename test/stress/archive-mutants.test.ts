@@ -158,13 +158,6 @@ const MUTANTS: readonly Mutant[] = [
     'true',
     'neighbors of a page',
   ],
-  [
-    'an archive is merged while a member is old',
-    'member-formats',
-    'format >= ARCHIVE_FORMAT',
-    'true',
-    'stays in format 1',
-  ],
 ];
 
 /** Bugs that an invariant must stop before they lose anything. */

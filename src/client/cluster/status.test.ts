@@ -203,22 +203,6 @@ test('a cluster with a failing archive is unhealthy', () => {
   assert.deepEqual(problemsWith({ ...whole, proof }), ['the databases cannot be restored: page 2 of app.db differs']);
 });
 
-test('status stops reporting that archive merging waits for a member once that member responds again', () => {
-  const mergeWaitsFor = `${address(2)} is not responding`;
-  const archive = {
-    place: '/a',
-    entry: 4,
-    lagMs: 0,
-    problem: undefined,
-    gap: undefined,
-    proof: undefined,
-    mergeWaitsFor,
-  };
-  const leader = ours(1, { state: 'leader', members: members(2), archive });
-  assert.equal(deriveStatus([leader, down(2)]).archive!.mergeWaitsFor, mergeWaitsFor);
-  assert.equal(deriveStatus([leader, ours(2, {})]).archive!.mergeWaitsFor, undefined);
-});
-
 const upToDate = { 2: 'upToDate', 3: 'upToDate' } as const;
 const checking = (id: number, report: Partial<NodeReport> = {}): SurveyReply => ours(id, { findings: [], ...report });
 const checkingLeader = (report: Partial<NodeReport> = {}): SurveyReply =>

@@ -73,18 +73,7 @@ function archiveStatus(
         b.entry - a.entry || Number(b.defect !== undefined) - Number(a.defect !== undefined) || (a.at < b.at ? 1 : -1),
     );
   const { restoredFrom } = known.find(archive => archive.restoredFrom !== undefined) ?? {};
-  // Drop a stale `mergeWaitsFor` if that member responded. The archiver polls only once per maintenance cycle.
-  const isUpAgain = replies.some(
-    ({ report }) => report && writing?.mergeWaitsFor === `${report.address} is not responding`,
-  );
-  return (
-    writing && {
-      ...writing,
-      proof,
-      ...(isUpAgain && { mergeWaitsFor: undefined }),
-      ...(restoredFrom && { restoredFrom }),
-    }
-  );
+  return writing && { ...writing, proof, ...(restoredFrom && { restoredFrom }) };
 }
 
 function permissionsStatus(members: readonly MemberStatus[], replies: readonly SurveyReply[]): PermissionsStatus {

@@ -26,11 +26,10 @@ export const RESTORED_TERM: Term = 1;
 export interface MemberArchiveInfo {
   readonly id: ServerId;
   readonly address: string;
-  /** The newest archive format it reads. `unknown`: no response. `other`: C dqlite, which never uses the archive. */
-  readonly format: number | 'unknown' | 'other';
+  readonly hasResponded: boolean;
   /** Whether the member receives the log, has an archive configured, and can write to it. */
   readonly canArchive: boolean;
-  /** The member's retention period. Undefined if it has no archive, or runs version 0.6.0 or earlier. */
+  /** The member's retention period. Undefined if it has no archive, or has not responded. */
   readonly days?: number | undefined;
   readonly clusterId: string | undefined;
   /** The ID under which the member archives a cluster that has no identity yet. */

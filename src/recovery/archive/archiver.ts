@@ -15,7 +15,7 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { LogIndex, Term } from '../../core/raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions } from './archived-node.ts';
-import { MemberFormats } from './member-formats.ts';
+import { MemberSurvey } from './member-survey.ts';
 import { PackerThread } from './packer.ts';
 import { KeyCheck } from './maintenance/key-check.ts';
 import { Verifier } from './maintenance/verifier.ts';
@@ -66,7 +66,7 @@ export class Archiver {
   readonly #backlog: ArchiveBacklog;
   readonly #packer: PackerThread;
   readonly #timestamps: CommitTimestamps;
-  readonly #memberFormats: MemberFormats;
+  readonly #memberSurvey: MemberSurvey;
   readonly #deputy: ArchiveDeputy;
   readonly #probe: WriteProbe;
   readonly #verifier: Verifier;
@@ -107,8 +107,8 @@ export class Archiver {
     // A shutdown and an erasure wait for the log chunks, and so do writes on a full disk.
     this.#packer = new PackerThread(options.threads, { isBackground: false });
     this.#timestamps = new CommitTimestamps(options.node.log.lastIndex);
-    this.#memberFormats = new MemberFormats(options.node);
-    this.#deputy = new ArchiveDeputy(options, this.#memberFormats, () => this.#wake());
+    this.#memberSurvey = new MemberSurvey(options.node);
+    this.#deputy = new ArchiveDeputy(options, this.#memberSurvey, () => this.#wake());
     this.#verifier = new Verifier(
       { ...options, objects: this.#maintenanceStore },
       {
@@ -463,7 +463,7 @@ export class Archiver {
         writer,
         {
           onSnapshot: () => check.recheck(),
-          formats: this.#memberFormats,
+          survey: this.#memberSurvey,
           violations: this.#violations,
           isResponsible: () => this.#isResponsible,
           wake: () => this.#wake(),

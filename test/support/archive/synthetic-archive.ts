@@ -5,7 +5,6 @@
 
 import { randomFillSync } from 'node:crypto';
 import { DAY_MS } from '../../../src/recovery/archive/archived-node.ts';
-import { writeFormatMarker } from '../../../src/recovery/archive/format/format-marker.ts';
 import { MergedObjectBuilder } from '../../../src/recovery/archive/format/merged-builder.ts';
 import {
   formatMergedName,
@@ -57,7 +56,6 @@ export async function writeSyntheticArchive(
   const { databaseBytes, logBytes, nowMs, random } = options;
   const table = new Table(Math.ceil(databaseBytes / PAGE_SIZE));
   const startMs = nowMs - 2 * DAY_MS;
-  await writeFormatMarker(objects, SYNTHETIC_CLUSTER);
   await writeSnapshot(objects, table, startMs);
   const entryCount = Math.ceil(logBytes / PAGE_SIZE / ENTRY_PAGES);
   const versions = new Uint8Array(table.leafCount);

@@ -42,7 +42,7 @@ export interface BaseSnapshotName {
 /** Format 1 snapshots consist of `part` and `last` objects, and format 2 snapshots of `pages` and `index` objects. */
 export type SnapshotPartKind = 'part' | 'last' | 'pages' | 'index';
 
-/** The newest archive format that this version reads and writes. */
+/** The archive format that a node reports. A 1.0.0-rc.4 member accepts only members that report exactly 2 as deputies. */
 export const ARCHIVE_FORMAT = 2;
 
 const INDEX_DIGITS = 16;
@@ -53,7 +53,7 @@ const MERGED_NAME_PATTERN = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\
 export const sortKey = (index: LogIndex): string => String(index).padStart(INDEX_DIGITS, '0');
 export const padNumber = (number: number): string => String(number).padStart(PART_NUMBER_DIGITS, '0');
 
-/** Version 0.3.0 parses this name as a chunk that contains every entry: see `format-marker.ts`. */
+/** Archives of releases up to 1.0.0-rc.4 contain this object. It is named like a chunk that holds every entry, but is none. */
 export const FORMAT_MARKER_NAME: string = `${sortKey(1)}-${Number.MAX_SAFE_INTEGER}-0-${Number.MAX_SAFE_INTEGER}-0-253402300799000-0.log`;
 
 const suffixOf = ({ isLate }: LogRange): string => (isLate ? 'late' : 'log');

@@ -12,9 +12,7 @@ import type { Finding } from '../../../base/lib/finding.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { updateClusterRecord, type Origin } from '../cluster-record.ts';
-import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
-import { ARCHIVE_FORMAT } from '../format/names.ts';
-import type { MemberFormats } from '../member-formats.ts';
+import type { MemberSurvey } from '../member-survey.ts';
 import { PackerThread } from '../packer.ts';
 import { gapsIn } from '../read/chain.ts';
 import { newestExtent } from '../read/clusters.ts';
@@ -44,7 +42,7 @@ const REPORT_FAILURE_AFTER_MS = 15 * MINUTE_MS;
 
 export interface MaintenanceDependencies {
   readonly isResponsible: () => boolean;
-  readonly formats: MemberFormats;
+  readonly survey: MemberSurvey;
   readonly violations: InvariantViolations;
   /** Requests that `tick` be called soon. */
   readonly wake: () => void;
@@ -83,8 +81,6 @@ export class ArchiveMaintenance {
   #retryUnreadableMs = 0;
   #busyUntilMs = 0;
   #failure: { readonly message: string; readonly sinceMs: number; readonly count: number } | undefined = undefined;
-  /** Why the archive cannot use format 2 yet. */
-  #formatUpgradeBlocker: string | undefined = undefined;
 
   constructor(options: ArchiverOptions, writer: ChunkWriter, dependencies: MaintenanceDependencies) {
     this.#options = options;
@@ -100,10 +96,10 @@ export class ArchiveMaintenance {
     this.#cloneDetector = new CloneDetector(options, writer.cluster);
   }
 
-  get report(): Pick<ArchiveReport, 'upkeepProblem' | 'mergeWaitsFor'> {
+  get report(): Pick<ArchiveReport, 'upkeepProblem'> {
     const { message, sinceMs = Infinity } = this.#failure ?? {};
     const isLasting = this.#options.clock.monotonicMs() - sinceMs >= REPORT_FAILURE_AFTER_MS;
-    return { upkeepProblem: isLasting ? message : undefined, mergeWaitsFor: this.#formatUpgradeBlocker };
+    return { upkeepProblem: isLasting ? message : undefined };
   }
 
   get isSnapshotWanted(): boolean {
@@ -117,7 +113,7 @@ export class ArchiveMaintenance {
 
   get findings(): Finding[] {
     const onDuty = this.#deps.isResponsible() ? [...this.#retention.findings, ...this.#cloneDetector.findings] : [];
-    return [...this.#deps.formats.findings, ...onDuty];
+    return [...this.#deps.survey.findings, ...onDuty];
   }
 
   /** Requests a base snapshot at `index` or later. Any node may call this, even if it is not responsible for archiving. */
@@ -245,8 +241,7 @@ export class ArchiveMaintenance {
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
     await step(this.#hasSnapshotToUpload && isCurrent, () => this.#uploadSnapshot(cycle));
     await step(isResponsible() && isRecordDue, async () => {
-      // `formats` caches these responses, in case a member is down when the first merge or base snapshot is due.
-      const { members } = await this.#deps.formats.queryMembers();
+      const members = await this.#deps.survey.queryMembers();
       await violations.guard(() => this.#retention.run(reader, this.#writer.timelines, members));
       this.#nextRetentionMs = clock.monotonicMs() + HOUR_MS;
     });
@@ -313,8 +308,7 @@ export class ArchiveMaintenance {
   }
 
   async #uploadSnapshot({ timeline, reader: { run }, key }: CycleContext): Promise<void> {
-    const format = (await this.#tryUpgradeFormat()) ? ARCHIVE_FORMAT : 1;
-    const { index } = await this.#snapshots.upload({ timeline, format, run, key });
+    const { index } = await this.#snapshots.upload({ timeline, run, key });
     if (index >= this.#wantedSnapshotIndex! && timeline === this.#writer.timeline)
       this.#wantedSnapshotIndex = undefined;
     this.#deps.onSnapshot();
@@ -326,25 +320,10 @@ export class ArchiveMaintenance {
     const endMs = clock.monotonicMs() + MERGE_BUDGET_MS;
     const isSnapshotReady = (): boolean => this.#hasSnapshotToUpload && this.#failure === undefined;
     return this.#merger.run({
-      ...{ reader, key, mayWrite: () => this.#tryUpgradeFormat() },
+      reader,
+      key,
       shouldYield: () =>
         this.#isStopped || !this.#deps.isResponsible() || isSnapshotReady() || clock.monotonicMs() > endMs,
     });
-  }
-
-  /** Returns whether format 2 may be written. Switches the archive to it, permanently, once every member can read it. */
-  async #tryUpgradeFormat(): Promise<boolean> {
-    const { objects, logger } = this.#options;
-    const { cluster } = this.#writer;
-    const isMarked = await hasFormatMarker(objects, cluster);
-    const behind = isMarked ? undefined : (await this.#deps.formats.queryMembers()).outdatedMember;
-    const reason =
-      behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
-    if (reason !== undefined && reason !== this.#formatUpgradeBlocker) {
-      logger.warn({ reason }, 'archive merging is paused until every member reports support for the new format');
-    }
-    this.#formatUpgradeBlocker = reason;
-    if (!isMarked && reason === undefined) await writeFormatMarker(objects, cluster);
-    return reason === undefined;
   }
 }

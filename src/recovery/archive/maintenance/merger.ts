@@ -31,8 +31,6 @@ const RECENT_MS = 2 * DAY_MS;
 export interface MergePass {
   readonly reader: ArchiveReader;
   readonly key: Uint8Array | undefined;
-  /** Called before the first object is written. Resolves with whether format 2 may be used. */
-  readonly mayWrite: () => Promise<boolean>;
   readonly shouldYield: () => boolean;
 }
 
@@ -67,7 +65,6 @@ export class Merger {
       );
       const last = next === undefined ? Infinity : chunks.reduce((highest, chunk) => Math.max(highest, chunk.last), 0);
       const outcome = await this.#processWindow(pass, chunks, first, last);
-      if (outcome === 'paused') break;
       if (outcome === 'waiting') firstWaiting ??= start;
       if (pass.shouldYield()) {
         this.#resumeAt = firstWaiting ?? next ?? 0;
@@ -88,13 +85,13 @@ export class Merger {
     return recent?.first ?? Infinity;
   }
 
-  /** Processes `chunks` and the merged objects from `first` to `last`. `paused`: no window can be merged yet. */
+  /** Processes `chunks` and the merged objects from `first` to `last`. */
   async #processWindow(
     pass: MergePass,
     chunks: readonly LogObject[],
     first: LogIndex,
     last: LogIndex,
-  ): Promise<'done' | 'waiting' | 'paused'> {
+  ): Promise<'done' | 'waiting'> {
     if (first === Infinity) return 'done';
     const { clock } = this.#options;
     const isWanted = (object: MergedObjectName): boolean => object.first <= last;
@@ -106,7 +103,6 @@ export class Merger {
     const chain = buildChain(objects.filter(isReadable));
     let isWaiting = pastGracePeriod.length < merged.length;
     if (planMerges(chain, [], clock.wallMs()).length === 0) return isWaiting ? 'waiting' : 'done';
-    if (!(await pass.mayWrite())) return isWaiting ? 'waiting' : 'paused';
     const snapshots = await this.timeline.snapshots.listFrom(first, ({ index }) => index <= last);
     for (const slices of planMerges(
       chain,

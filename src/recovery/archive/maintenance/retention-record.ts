@@ -81,8 +81,8 @@ export function retentionDaysByMember(
   recorded: RetentionRecord['days'],
 ): RetentionRecord['days'] {
   return Object.fromEntries(
-    members.flatMap(({ id, days, format }) => {
-      const known = days ?? recorded[String(id)] ?? (format === 'unknown' ? undefined : 0);
+    members.flatMap(({ id, days, hasResponded }) => {
+      const known = days ?? recorded[String(id)] ?? (hasResponded ? 0 : undefined);
       return known === undefined ? [] : [[String(id), known]];
     }),
   );

@@ -10,7 +10,7 @@ import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
 import { HOUR_MS, DAY_MS, type ArchiverOptions } from '../archived-node.ts';
 import { formatPartName, formatBaseSnapshotName } from '../format/names.ts';
-import type { SnapshotPartKind, BaseSnapshotName } from '../format/names.ts';
+import type { BaseSnapshotName } from '../format/names.ts';
 import { encodeSnapshotIndex, SLOTS_PER_PART, type SnapshotDatabase } from '../format/snapshot.ts';
 import { assertPartsPrecede, assertUnfinished } from '../invariants.ts';
 import type { RunJob } from '../jobs.ts';
@@ -30,20 +30,18 @@ const ABANDONED_SCAN_LIMIT = 8;
 
 export interface SnapshotUpload {
   readonly timeline: Timeline;
-  readonly format: number;
   readonly run: RunJob;
   readonly key: Uint8Array | undefined;
 }
 
 interface UploadPart {
   readonly number: number;
-  readonly kind: SnapshotPartKind;
+  readonly kind: 'pages' | 'index';
   readonly content: Uint8Array;
 }
 
 interface UploadProgress {
   readonly timeline: Timeline;
-  readonly format: number;
   readonly name: BaseSnapshotName;
   readonly stream: SnapshotStream;
   readonly parts: AsyncIterator<UploadPart, void>;
@@ -74,7 +72,7 @@ export class SnapshotWriter {
   async upload(upload: SnapshotUpload): Promise<BaseSnapshotName> {
     const { logger } = this.#options;
     const paused = this.#pausedUpload?.progress;
-    if (paused?.timeline !== upload.timeline || paused.format !== upload.format) await this.close();
+    if (paused?.timeline !== upload.timeline) await this.close();
     const progress = this.#takePausedUpload() ?? (await this.#beginUpload(upload));
     const { name, stream } = progress;
     try {
@@ -118,7 +116,7 @@ export class SnapshotWriter {
   }
 
   /** Reuses the parts of an earlier upload of the same snapshot, such as one from before a restart. */
-  async #beginUpload({ timeline, format }: SnapshotUpload): Promise<UploadProgress> {
+  async #beginUpload({ timeline }: SnapshotUpload): Promise<UploadProgress> {
     const { objects, node, clock, logger } = this.#options;
     const { index, term } = node.log.snapshot!;
     const stream = await node.log.openSnapshot();
@@ -140,10 +138,9 @@ export class SnapshotWriter {
         .catch((error: unknown) =>
           logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
         );
-      const parts = splitIntoParts(stream, format);
+      const parts = splitIntoParts(stream);
       return {
         timeline,
-        format,
         name,
         stream,
         parts,
@@ -183,7 +180,7 @@ export class SnapshotWriter {
       }
       progress.storedParts.add(number);
       progress.lastWriteMs = clock.monotonicMs();
-      if (kind === 'index' || kind === 'last') return number;
+      if (kind === 'index') return number;
     }
   }
 
@@ -241,23 +238,19 @@ async function closeUpload({ parts, stream }: UploadProgress): Promise<void> {
   await stream.close().catch(() => {});
 }
 
-/** Splits a local snapshot into parts to upload. The final part has the kind `index` or `last`. */
-async function* splitIntoParts(stream: SnapshotStream, format: number): AsyncGenerator<UploadPart, void> {
+/** Splits a local snapshot into parts to upload. The final part has the kind `index`. */
+async function* splitIntoParts(stream: SnapshotStream): AsyncGenerator<UploadPart, void> {
   const parts = new PartSplitter(stream.size);
-  const slots = format === 1 ? undefined : new SlotWriter(parts);
-  const reader = slots === undefined ? parts : new SnapshotContentReader(slots);
-  const kind = slots === undefined ? 'part' : 'pages';
+  const slots = new SlotWriter(parts);
+  const reader = new SnapshotContentReader(slots);
   let number = 0;
   for await (const chunk of stream.chunks()) {
     reader.push(chunk);
-    for (const content of parts.fullParts.splice(0)) yield { number: ++number, kind, content };
+    for (const content of parts.fullParts.splice(0)) yield { number: ++number, kind: 'pages', content };
   }
   reader.finish();
-  if (slots === undefined) yield { number: number + 1, kind: 'last', content: parts.lastPart };
-  else {
-    if (parts.lastPart.length > 0) yield { number: ++number, kind, content: parts.lastPart };
-    yield { number, kind: 'index', content: encodeSnapshotIndex(slots.databases) };
-  }
+  if (parts.lastPart.length > 0) yield { number: ++number, kind: 'pages', content: parts.lastPart };
+  yield { number, kind: 'index', content: encodeSnapshotIndex(slots.databases) };
 }
 
 /** Splits bytes into parts. A part is emitted only once more bytes follow, so the last part stays in `lastPart`. */
@@ -287,8 +280,6 @@ class PartSplitter {
       offset += taken.length;
     }
   }
-
-  finish(): void {}
 }
 
 class SlotWriter implements SnapshotSink {

@@ -1,5 +1,5 @@
 /**
- * Lists the newest base snapshot and the log after it, for checks that do so regularly. While merging is paused, that log
+ * Lists the newest base snapshot and the log after it, for checks that do so regularly. While merging fails, that log
  * can have tens of thousands of chunks. Their names are then remembered, and each check lists only the new chunks and
  * the next window of the others.
  */

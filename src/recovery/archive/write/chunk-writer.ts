@@ -13,7 +13,6 @@ import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import type { ArchiverOptions } from '../archived-node.ts';
 import { encodeChunkIndex } from '../format/chunk-index.ts';
 import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
-import { writeFormatMarker } from '../format/format-marker.ts';
 import { formatChunkName, type BaseSnapshotName, type ChunkName } from '../format/names.ts';
 import { assertSkipIsReported } from '../invariants.ts';
 import type { RunJob } from '../jobs.ts';
@@ -271,7 +270,6 @@ export class ChunkWriter {
     const firstEntry = firstIndex === 1 ? 0 : snapshot!.index;
     const limit = Math.min(firstEntry, this.#lastIndexAtStart);
     const lastShared = firstEntry === 0 ? 0 : await findLastSharedEntry(node, reader, this.timeline, limit);
-    await writeFormatMarker(objects, this.cluster);
     this.timelines.push(
       await this.timeline.branch({ firstEntry, beganMs: this.#timestamps.firstMs ?? Math.floor(clock.wallMs()) }),
     );

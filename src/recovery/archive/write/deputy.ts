@@ -10,8 +10,7 @@ import { encodeHex } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { ServerId, Term } from '../../../core/raft/index.ts';
 import { MINUTE_MS, randomBytes, type ArchiverOptions, type MemberArchiveInfo } from '../archived-node.ts';
-import { ARCHIVE_FORMAT } from '../format/names.ts';
-import type { MemberFormats } from '../member-formats.ts';
+import type { MemberSurvey } from '../member-survey.ts';
 
 const INTERVAL_MS = 5 * MINUTE_MS;
 /** The query interval while the leader is not known to archive. It is shorter because the leader's deputy may stop at any time. */
@@ -22,7 +21,7 @@ const ID_BYTES = 16;
 
 export class ArchiveDeputy {
   readonly #options: ArchiverOptions;
-  readonly #formats: MemberFormats;
+  readonly #survey: MemberSurvey;
   readonly #onChange: () => void;
   /** The leader under which `#isDeputy` was determined. */
   #leaderId: ServerId | undefined = undefined;
@@ -34,9 +33,9 @@ export class ArchiveDeputy {
   #earliestCreateIdMs = 0;
   #isQuerying = false;
 
-  constructor(options: ArchiverOptions, formats: MemberFormats, changed: () => void) {
+  constructor(options: ArchiverOptions, survey: MemberSurvey, changed: () => void) {
     this.#options = options;
-    this.#formats = formats;
+    this.#survey = survey;
     this.#onChange = changed;
   }
 
@@ -75,11 +74,11 @@ export class ArchiveDeputy {
     const leaderId = this.#leaderId;
     this.#isQuerying = true;
     try {
-      const { members } = await this.#formats.queryMembers();
-      const capable = members.filter(({ format, canArchive }) => canArchive && format === ARCHIVE_FORMAT);
+      const members = await this.#survey.queryMembers();
+      const capable = members.filter(({ canArchive }) => canArchive);
       const isFirst = capable.every(({ id }) => id >= node.id) && capable.some(({ id }) => id === node.id);
       const leader = members.find(({ id }) => id === leaderId);
-      const isReplaced = leader !== undefined && leader.format !== 'unknown' && !leader.canArchive;
+      const isReplaced = leader?.hasResponded === true && !leader.canArchive;
       if (leaderId === this.#leaderId) this.#isDeputy = isFirst && isReplaced;
       if (leader?.canArchive !== true)
         this.#nextQueryMs = Math.min(this.#nextQueryMs, clock.monotonicMs() + DEPUTY_INTERVAL_MS);
