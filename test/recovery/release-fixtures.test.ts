@@ -45,15 +45,37 @@ class Fixture {
   readonly expected: Expected;
   /** Continues the clock of the release, so that nothing expires as the fixture ages. */
   readonly host = shiftedHost();
+  /** The node's address in the cluster's configuration. */
+  address: string;
   readonly #t: TestContext;
   /** Where the running node listens. */
   #bind = '';
 
-  constructor(t: TestContext, name: string) {
+  private constructor(t: TestContext, name: string) {
     this.#t = t;
     this.root = extractFixture(t, name);
     this.expected = JSON.parse(readFileSync(path.join(this.root, 'expected.json'), 'utf8')) as Expected;
+    this.address = this.expected.address;
     this.host.advance(this.expected.endMs + MINUTE_MS - Date.now());
+  }
+
+  /** Encrypted connections bypass the host, so `start` cannot redirect them. A node with a secret moves to a free port instead. */
+  static async extract(t: TestContext, name: string): Promise<Fixture> {
+    const fixture = new Fixture(t, name);
+    if (fixture.find('secret') === undefined) return fixture;
+    fixture.address = `127.0.0.1:${await freePort()}`;
+    const member = `1,${fixture.address},voter`;
+    const { code, stderr } = await commandLine.run([
+      'recover',
+      '--dir',
+      fixture.find('data')!,
+      '--member',
+      member,
+      '--copy',
+      '--yes',
+    ]);
+    assert.equal(code, 0, stderr);
+    return fixture;
   }
 
   /** Returns the path of a file, or undefined if the fixture has none. */
@@ -64,7 +86,8 @@ class Fixture {
 
   /** The stored address may be in use on this machine, so the node listens on a free port, and all its connections go there. */
   async start(directory: string, archive?: string): Promise<Node> {
-    const bind = (this.#bind = `127.0.0.1:${await freePort()}`);
+    const secretFile = this.find('secret');
+    const bind = (this.#bind = secretFile === undefined ? `127.0.0.1:${await freePort()}` : this.address);
     const { net } = this.host;
     const host: Host = {
       ...this.host,
@@ -74,10 +97,9 @@ class Fixture {
         flush: () => net.flush(),
       },
     };
-    const secretFile = this.find('secret');
     // `assertContent` connects without encryption.
     const plainTextUntil = secretFile === undefined ? undefined : new Date(host.clock.wallMs() + DAY_MS);
-    return Node.start({ address: this.expected.address, bind, directory, archive, secretFile, plainTextUntil, host });
+    return Node.start({ address: this.address, bind, directory, archive, secretFile, plainTextUntil, host });
   }
 
   async assertContent(node: Node, databases: Databases): Promise<void> {
@@ -95,7 +117,7 @@ class Fixture {
     const secretFile = this.find('secret');
     const { code, stderr } = await commandLine.run([
       ...['restore', '--from', this.find('archive')!, '--cluster', cluster],
-      ...['--dir', directory, '--address', this.expected.address],
+      ...['--dir', directory, '--address', this.address],
       ...(entry === undefined ? [] : ['--at', String(entry)]),
       ...(secretFile === undefined ? [] : ['--secret-file', secretFile]),
     ]);
@@ -113,7 +135,7 @@ class Fixture {
 
 for (const name of [...WITHOUT_ARCHIVE, ...WITH_ARCHIVE]) {
   test(`a node opens the data directory of ${name}, and continues to write`, async t => {
-    const fixture = new Fixture(t, name);
+    const fixture = await Fixture.extract(t, name);
     const { databases, permissions, frozen = [], quotas = [], hasKey, hasLock } = fixture.expected;
     const directory = fixture.find('data')!;
     {
@@ -139,7 +161,7 @@ for (const name of [...WITHOUT_ARCHIVE, ...WITH_ARCHIVE]) {
 
 for (const name of WITH_ARCHIVE) {
   test(`the archive of ${name} restores every row, at the end and at earlier entries`, async t => {
-    const fixture = new Fixture(t, name);
+    const fixture = await Fixture.extract(t, name);
     const { restorePoints, databases } = fixture.expected;
     await fixture.assertRestorePoints();
     await fixture.assertRestores(restorePoints.at(-1)!.cluster, undefined, databases);
@@ -149,7 +171,7 @@ for (const name of WITH_ARCHIVE) {
 // The archive of 0.5.0 has the format marker.
 for (const name of [...FORMAT_1, '0.5.0']) {
   test(`a node continues the archive of ${name}, and merging keeps its restore points`, async t => {
-    const fixture = new Fixture(t, name);
+    const fixture = await Fixture.extract(t, name);
     const archive = fixture.find('archive')!;
     const points = fixture.expected.restorePoints;
     const { cluster, entry } = points.at(-1)!;
@@ -173,7 +195,7 @@ for (const name of [...FORMAT_1, '0.5.0']) {
 
     const listed = await listClusters(archive);
     const { addresses, origin } = listed.find(found => found.cluster === cluster)!;
-    assert.deepEqual(addresses, [fixture.expected.address]);
+    assert.deepEqual(addresses, [fixture.address]);
     if (name === '0.3.0-restored')
       assert.deepEqual(origin, { kind: 'restored', cluster: points[0]!.cluster, entry: points[0]!.entry });
   });

@@ -7,8 +7,6 @@ import { formatChunkName } from '../../src/recovery/archive/format/names.ts';
 import { Merger } from '../../src/recovery/archive/maintenance/merger.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
 
-mock.method(Merger.prototype, 'run', async () => 'done');
-
 /** Runs `work` on three nodes with a chunk for each of `count` entries. Only the first and the last chunk are readable. */
 async function withUnmergedChunks<Result>(
   count: number,
@@ -20,7 +18,8 @@ async function withUnmergedChunks<Result>(
     node.pinDatabases = () => undefined;
     node.takeSnapshot = () => {};
   }
-  return world.run(async () => {
+  const merging = mock.method(Merger.prototype, 'run', async () => 'done');
+  const result = world.run(async () => {
     await world.sleep(2000);
     for (const node of world.nodes) node.kill();
     const ms = Math.floor(world.clock.wallMs());
@@ -37,6 +36,7 @@ async function withUnmergedChunks<Result>(
     assert.deepEqual(kindsOf(world), []);
     return work(world);
   });
+  return result.finally(() => merging.mock.restore());
 }
 
 const kindsOf = ({ leader }: ArchiveWorld): string[] => leader!.archiver!.findings.map(({ kind }) => kind);
