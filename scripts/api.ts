@@ -1,16 +1,10 @@
 /** Generates the API reference, with one page per entry point. `npm test` compares it, and `npm run rewrite` writes it. */
 
 import path from 'node:path';
-import { type Declaration, exportsOf, MEMBER, renamed, resolve } from './api/declarations.ts';
+import { type Declaration, exportsOf, renamed, resolve } from './api/declarations.ts';
 import { ENTRY_POINTS, type EntryPoint } from './api/entry-points.ts';
 import { fileOf, formatOverview, formatPage, type Page } from './api/markdown.ts';
 import { referencesOf } from './api/references.ts';
-
-interface ReferenceOptions {
-  /** Deprecated names still work, but are listed only on request. */
-  readonly includesDeprecated?: boolean;
-  readonly entryPoints?: readonly EntryPoint[];
-}
 
 function listedIn(dist: string, { index, others = {} }: EntryPoint): Declaration[] {
   const files = index === undefined ? others : { [index]: exportsOf(path.join(dist, index)), ...others };
@@ -22,13 +16,6 @@ function listedIn(dist: string, { index, others = {} }: EntryPoint): Declaration
       return renamed(found, name);
     }),
   );
-}
-
-function withoutDeprecatedMembers(declaration: Declaration): Declaration {
-  const code = declaration.code.replaceAll(MEMBER, (member, comment?: string) =>
-    comment?.includes('@deprecated') ? '' : member,
-  );
-  return { ...declaration, code };
 }
 
 const declarationsOn = (page: Page): Declaration[] => [...page.listed, ...page.supporting];
@@ -53,23 +40,17 @@ function linkExisting(
 }
 
 /** Returns the Markdown of each page, by its path below `docs/reference`. Throws if a signature uses an undefined type. */
-export function apiReference(
-  dist: string,
-  { includesDeprecated, entryPoints = ENTRY_POINTS }: ReferenceOptions = {},
-): Map<string, string> {
+export function apiReference(dist: string, entryPoints: readonly EntryPoint[] = ENTRY_POINTS): Map<string, string> {
   const pages = entryPoints.map((entryPoint): Page => ({
     entryPoint,
     listed: [],
     supporting: [],
     elsewhere: new Map(),
   }));
-  const shown = (declaration: Declaration): Declaration =>
-    includesDeprecated ? declaration : withoutDeprecatedMembers(declaration);
   for (const page of pages) {
     for (const declaration of listedIn(dist, page.entryPoint)) {
-      if (declaration.doc.startsWith('@deprecated') && !includesDeprecated) continue;
       if (!linkExisting(pages, page, declaration, ({ name }) => name === declaration.name))
-        page.listed.push(shown(declaration));
+        page.listed.push(declaration);
     }
   }
   const defineTypesOf = (page: Page, declaration: Declaration): void => {
@@ -78,8 +59,8 @@ export function apiReference(
       else if (!linkExisting(pages, page, type, () => true)) {
         if (declarationsOn(page).some(other => other.name === name))
           throw new Error(`${page.entryPoint.name} has two types named ${name}: rename one`);
-        page.supporting.push(shown(type));
-        defineTypesOf(page, shown(type));
+        page.supporting.push(type);
+        defineTypesOf(page, type);
       }
     }
   };

@@ -91,9 +91,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Returns the command and its arguments. Throws UsageError if there are too few or too many. */
-function commandArguments([given, ...rest]: readonly string[]): string[] {
-  // `rights` is the deprecated name.
-  const command = given === 'rights' ? 'permissions' : given;
+function commandArguments([command, ...rest]: readonly string[]): string[] {
   if (command === undefined) throw new UsageError('a command is required');
   const words = Object.hasOwn(SUBCOMMAND_ARGUMENTS, command) ? SUBCOMMAND_ARGUMENTS[command] : undefined;
   if (words === undefined) {

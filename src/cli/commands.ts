@@ -53,8 +53,6 @@ interface Command {
 const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   serve: () => import('./serve.ts'),
   bootstrap: () => import('./bootstrap.ts'),
-  // The deprecated name of `bootstrap`.
-  found: () => import('./bootstrap.ts'),
   run: () => import('./run.ts'),
   move: () => import('./move.ts'),
   exec: () => import('./exec.ts'),

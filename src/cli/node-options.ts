@@ -98,8 +98,6 @@ const REPLICATION_SECTION = section('Replication', {
   leases: flag`serve reads without contacting the other voters, for up to 0.8 election timeouts. Faster, but reads can
     be stale after the machine is suspended and resumed, and failover takes 3s to 6s. Takes effect only if a majority
     of the nodes use --leases`,
-  // Accepted for compatibility. It has no effect, because leases are off by default.
-  'no-leases': flag``,
   'snapshot-threshold': integer(1)`also take a snapshot every N log entries (default: only after 64MiB of log)`,
   'snapshot-trailing': integer(4)`number of log entries to keep on disk after a snapshot is taken (default: 20000)`,
 });
@@ -172,7 +170,6 @@ export function nodeOptionsOf(given: NodeValues, logger: Logger): NodeOptions {
   const join = values.join && serversOption(values.join, '--join');
   if (values.new && join !== undefined) throw new UsageError('--new cannot be combined with --join');
   checkDependentOptions(values, 'id', ['new']);
-  if (values.leases && values['no-leases']) throw new UsageError('--leases cannot be combined with --no-leases');
   warnOfMissingPort('--address', address, logger);
   for (const server of join ?? []) if (!isSrvName(server)) warnOfMissingPort('--join', server, logger);
   if (values.witness === '') throw new UsageError('--witness requires a shared directory or an s3:// URL');

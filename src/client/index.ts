@@ -54,7 +54,6 @@ export {
 } from './databases/databases.ts';
 export { DatabasesError, type DatabaseFailure, type DatabaseProgress, type EachOptions } from './databases/each.ts';
 export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';
-export type { ArchiveProof, ClusterRights, FoundOptions, Right } from './deprecated.ts';
 export type { QueryTag } from './query/executor.ts';
 export { Fragment, sql, type SqlBuilder, type SqlHelpers, type TemplateValue } from './values/fragment.ts';
 export { Subscription, type ListenOptions, type Notification } from './live/subscription.ts';

@@ -44,4 +44,3 @@ export { Node, type NodeEvent } from './node.ts';
 export type { OwnClientOptions, OwnDatabasesOptions } from './clients.ts';
 export type { NodeOptions, PartialEngineOptions } from './options.ts';
 export { BOOTSTRAP_IDS } from '../core/replica/id-file.ts';
-export { FOUNDER_IDS, type RightsStatus } from './deprecated.ts';

@@ -116,7 +116,7 @@ export class Chaos extends CheckedCluster {
       this.#machines.push(this.#machine(lan, name, runsApplication, isPaged ? paged : unpaged, isPaged));
     }
     await this.#each(machine => machine.start());
-    await this.admin.found();
+    await this.admin.bootstrap();
     await this.#whole();
     if (!hasCMember) return lan;
     const main = await compileCNode(this.scope, folder);

@@ -37,7 +37,7 @@ export async function feedThroughKills(scope: Scope, seed: number, kills: number
   };
   await Promise.all(servers.map(start));
   const admin = administer({ servers, ...PATIENT });
-  await admin.found();
+  await admin.bootstrap();
   await until(async () => (await admin.servers()).filter(({ role }) => role === 'voter').length === 3, 'three voters');
   const [db, ballast, ...listeners] = await Promise.all(
     ['app', 'ballast', 'app', 'app', 'app'].map(database => connect({ servers, database, ...PATIENT })),

@@ -80,7 +80,7 @@ export class LivenessChaos extends CheckedCluster {
     const common = { lan, folder, main: MAIN, args, servers: () => this.servers, died: this.violated };
     this.members.push(...names.map(name => new FaultyMachine({ ...common, name })));
     await Promise.all(this.members.map(machine => machine.start()));
-    await this.admin.found();
+    await this.admin.bootstrap();
     await this.#settle();
   }
 

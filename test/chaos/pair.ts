@@ -82,7 +82,7 @@ export class PairChaos extends CheckedCluster {
     const common = { lan, folder, main: MAIN, args, servers: () => this.servers, died: this.violated };
     this.members.push(...NAMES.map(name => new Machine({ ...common, name })));
     await Promise.all(this.members.map(machine => machine.start()));
-    await this.admin.found();
+    await this.admin.bootstrap();
     await this.#protected();
     const writer = await SteadyWriter.start(await this.client('client.db'));
     const random = new SeededRandom(seed);

@@ -38,7 +38,7 @@ test('bootstrap reports which node it is waiting for', async t => {
   const [address, missing] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const args = ['--join', `${address},${missing}`];
   const node = await serve(t, { directory: temporaryDirectory(t), address, args });
-  const found = new Child(t, process.execPath, [MAIN, 'found', '-s', `${address},${missing}`]);
+  const found = new Child(t, process.execPath, [MAIN, 'bootstrap', '-s', `${address},${missing}`]);
   const line = await found.line(/^waiting/);
   assert.match(
     line,
@@ -49,7 +49,7 @@ test('bootstrap reports which node it is waiting for', async t => {
 
 test('bootstrap reports that a node without --join has already bootstrapped its own cluster', async t => {
   const { address } = await serve(t, { directory: temporaryDirectory(t) });
-  const { code, stdout } = await commandLine.run(['found', '-s', address]);
+  const { code, stdout } = await commandLine.run(['bootstrap', '-s', address]);
   assert.equal(code, 0);
   assert.match(stdout, /nothing was changed\n\S+ is the only member of the cluster so far\. .*\n.*--join/);
 });

@@ -52,7 +52,7 @@ async function start(t: TestContext, archive?: string) {
     return readFileSync(path.join(directory, 'exported'));
   };
   /** Waits for the archive, and returns the entry that it has reached. */
-  const archived = async (): Promise<number> => (await cluster.admin.proveArchive()).entry;
+  const archived = async (): Promise<number> => (await cluster.admin.verifyArchive()).entry;
   const restored = async (database: string, entry: number): Promise<Buffer> => {
     const args = ['restore', '--from', archive!, '--at', `${entry}`, '--database', database, 'restored', '--force'];
     const { code, stderr } = await commands.run(args, { cwd: directory, input: '' });

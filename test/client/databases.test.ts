@@ -182,7 +182,7 @@ test('a subscription reports only readable databases, and resets when its permis
   await using worker = await connectMany({ servers, secret: text, create: false });
   await createAll(admin, namesOf(2));
   await admin.cluster.grant({ client, database: 'tenant-0', right: 'read' });
-  await admin.cluster.enforceRights(true);
+  await admin.cluster.enforcePermissions(true);
   const events = worker.changes({ match: '*' });
   assert.deepEqual(await nextOf(events), { changed: ['tenant-0'], deleted: [], reset: true });
   await admin.cluster.grant({ client: 'shared', database: 'tenant-1', right: 'read' });

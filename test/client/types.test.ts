@@ -2,7 +2,7 @@
 
 import { test } from 'node:test';
 import type { Logger, NodeEvent, NodeMetrics, NodeOptions } from 'dqlite-node';
-import { DqliteError as NodeError, FOUNDER_IDS, Node } from 'dqlite-node';
+import { DqliteError as NodeError, BOOTSTRAP_IDS, Node } from 'dqlite-node';
 import type {
   Client,
   Cluster,
@@ -242,7 +242,7 @@ const compiled = {
 
   async node(options: NodeOptions, logger: Logger): Promise<void> {
     const node = await Node.start({
-      id: FOUNDER_IDS[0]!,
+      id: BOOTSTRAP_IDS[0]!,
       address: 'a:1',
       directory: 'x',
       logger,

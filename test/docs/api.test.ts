@@ -27,7 +27,7 @@ test('the API reference is up to date', () => {
 });
 
 test('every export is in the index of its entry point', () => {
-  const pages = apiReference(DIST, { includesDeprecated: true });
+  const pages = apiReference(DIST);
   for (const [page, module] of Object.entries({ client, node, past, sync })) {
     const [index] = pages.get(`api/${page}.md`)!.split('\n## ');
     for (const name of Object.keys(module).filter(key => key !== 'default' && key !== 'module.exports')) {
@@ -40,7 +40,7 @@ function pageFor(t: TestContext, declarations: string): string {
   const dist = mkdtempSync(path.join(tmpdir(), 'dqlite-api-'));
   t.after(() => rmSync(dist, { recursive: true }));
   writeFileSync(path.join(dist, 'index.d.ts'), declarations);
-  return apiReference(dist, { entryPoints: [{ name: 'a/b', summary: '', index: 'index.d.ts' }] }).get('api/b.md')!;
+  return apiReference(dist, [{ name: 'a/b', summary: '', index: 'index.d.ts' }]).get('api/b.md')!;
 }
 
 const SHOP = 'export declare class Shop {\n    /** Sells it. */\n    sell<T>(item: T): Promise<Receipt>;\n}\n';

@@ -121,7 +121,7 @@ describe('clusters with go-dqlite and dqlite-node members', { concurrency: true 
     await new Child(t, process.execPath, [MAIN, ...own]).line(/^ready/, START_MS);
     await start(t, 'tls', 'go', go, path.join(folder, 'go'), [ours]).line(/^ready/, START_MS);
     const reason = new RegExp(`${go} does not enforce them, because it runs C dqlite`);
-    await assert.rejects(administer({ servers: [ours], tls: CERTIFIED }).enforceRights(true), reason);
+    await assert.rejects(administer({ servers: [ours], tls: CERTIFIED }).enforcePermissions(true), reason);
     const options = ['-s', ours, ...tls.slice(0, 6)];
     const { stdout } = await run(t, process.execPath, [MAIN, 'status', ...options]);
     assert.match(stdout, new RegExp(`^permissions +unavailable: ${reason.source}`, 'm'));

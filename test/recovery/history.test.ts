@@ -67,7 +67,7 @@ test('historical queries, dumps and restored files match the past state of the l
   for (let point = 0; point < 3; point++) {
     for (let i = 0; i < 16; i++) await random.pick(clients).exec(random.pick(statements)());
     const states = await Promise.all(clients.map((db, i) => stateOf(db, names[i]!)));
-    points.push({ at: (await clients[0]!.cluster.proveArchive()).entry, states });
+    points.push({ at: (await clients[0]!.cluster.verifyArchive()).entry, states });
   }
   for (const { at, states } of points) {
     await using past = await openPast({ servers, at });

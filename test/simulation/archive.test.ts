@@ -8,7 +8,7 @@ import { test } from 'node:test';
 import { decodeChunk, encodeChunk } from '../../src/recovery/archive/format/chunk.ts';
 import { parseChunkName } from '../../src/recovery/archive/format/names.ts';
 import { Client } from '../../src/client/client.ts';
-import type { ArchiveProof } from '../../src/client/index.ts';
+import type { ArchiveVerification } from '../../src/client/index.ts';
 import { pack, unpack } from '../../src/base/host/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import { simulatedHost, SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
@@ -167,8 +167,8 @@ test('the archiver detects a wrong page and a flipped bit, rewrites a missing ob
   const { world, objects } = written;
   const { scheduler } = world;
   const prover = world.members.find(({ node }) => node?.isLeader === false)!;
-  const prove = (): Promise<ArchiveProof> =>
-    scheduler.run(Promise.race([world.cluster.proveArchive(prover.address), world.violation]));
+  const prove = (): Promise<ArchiveVerification> =>
+    scheduler.run(Promise.race([world.cluster.verifyArchive(prover.address), world.violation]));
   // A base snapshot of the last entry would make the last chunk unnecessary.
   const db = await scheduler.run(Client.connect({ servers: world.addresses, database: 'x.db' }, world.clientHost));
   await scheduler.run(

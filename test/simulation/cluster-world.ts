@@ -267,7 +267,7 @@ export class ClusterWorld extends World {
   async found(): Promise<void> {
     if (this.#hasRoles) {
       await this.answered(Promise.all(this.members.map(member => member.start())), 'the start of all nodes');
-      await this.answered(this.cluster.found(), 'the cluster is founded');
+      await this.answered(this.cluster.bootstrap(), 'the cluster is founded');
       return;
     }
     const [first, ...others] = this.members;

@@ -196,7 +196,7 @@ class RecoverySimulation {
 
   #found(address: string, acquireTimeoutMs: number): Promise<boolean> {
     const { cluster } = new LeaderAccess(this.#world.clientHost, [address], false, undefined, { acquireTimeoutMs });
-    return cluster.found({ timeoutMs: Math.max(5000, acquireTimeoutMs) });
+    return cluster.bootstrap({ timeoutMs: Math.max(5000, acquireTimeoutMs) });
   }
 
   /** Ends with all nodes running, and without faults. */
@@ -354,7 +354,7 @@ class RecoverySimulation {
   /** The first base snapshot of the new cluster may still be uploading. */
   async #verifyArchive(): Promise<void> {
     const { defect } = await this.#world.answered(
-      this.#withClient(db => db.cluster.proveArchive()),
+      this.#withClient(db => db.cluster.verifyArchive()),
       'the verification',
       RESTORED_MS,
     );

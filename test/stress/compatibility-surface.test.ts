@@ -57,7 +57,7 @@ function has(all: ReadonlyMap<string, Declared>, name: string, member: string): 
   return declared !== undefined && (declared.members.has(member) || declared.parents.some(up => has(all, up, member)));
 }
 
-const currentPages = apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true });
+const currentPages = apiReference(path.join(ROOT, 'dist/src'));
 const current = declarations([...currentPages.values()].join('\n'));
 
 test('every API declaration of the last release still exists', () => {

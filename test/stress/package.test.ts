@@ -62,7 +62,7 @@ async function install(scope: Scope, project: string, tarball: string): Promise<
 
 /** Uses every export of the package, so that every declaration is checked. */
 const PROGRAM = `
-import { Node, FOUNDER_IDS, type NodeOptions } from 'dqlite-node';
+import { Node, BOOTSTRAP_IDS, type NodeOptions } from 'dqlite-node';
 import { connect, administer, sql, DqliteError, type Client } from 'dqlite-node/client';
 import { DqliteDialect } from 'dqlite-node/kysely';
 import { openPast } from 'dqlite-node/past';
@@ -71,7 +71,7 @@ import Database, { DatabaseSync, type Database as Named } from 'dqlite-node/sync
 import { createTestCluster, createTestDatabase } from 'dqlite-node/testing';
 import { Kysely } from 'kysely';
 export async function main(options: NodeOptions): Promise<Client> {
-  await using node = await Node.start({ ...options, id: FOUNDER_IDS[0]! });
+  await using node = await Node.start({ ...options, id: BOOTSTRAP_IDS[0]! });
   await using throwaway = await createTestDatabase({ template: await createTestDatabase({ after() {} }) });
   const servers = [node.address, ...throwaway.servers, ...(await createTestCluster({ size: 3 })).servers];
   const db = await connect({ servers, database: 'app.db' });

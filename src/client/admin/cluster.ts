@@ -370,26 +370,6 @@ export class Cluster {
     return eraseDatabase(transport, database, options);
   }
 
-  /** @deprecated Use `bootstrap`. */
-  found(options?: BootstrapOptions): Promise<boolean> {
-    return this.bootstrap(options);
-  }
-
-  /** @deprecated Use `verifyArchive`. */
-  proveArchive(address?: string, options?: CallOptions): Promise<ArchiveVerification> {
-    return this.verifyArchive(address, options);
-  }
-
-  /** @deprecated Use `permissions`. */
-  rights(options?: CallOptions): Promise<ClusterPermissions> {
-    return this.permissions(options);
-  }
-
-  /** @deprecated Use `enforcePermissions`. */
-  enforceRights(isOn: boolean, options?: CallOptions): Promise<ClusterPermissions> {
-    return this.enforcePermissions(isOn, options);
-  }
-
   async #requestFreezeChange(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
     const unsupportedText = 'cannot freeze databases';
     const send = async (text: string): Promise<string[] | undefined> =>

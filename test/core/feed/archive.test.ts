@@ -17,7 +17,7 @@ test('a change feed resumes from the archive with the same events, even in the m
   try {
     const db = await node.connect('app');
     await db.exec(`${FEED_SCHEMA} ${bulkWrite(1)}`);
-    await db.cluster.proveArchive(address);
+    await db.cluster.verifyArchive(address);
     const live = db.changes();
     const events = [(await live.next()).value!];
     const writes = [
@@ -32,7 +32,7 @@ test('a change feed resumes from the archive with the same events, even in the m
       while (events.at(-1)!.partial);
     }
     // Waits until the archive has every entry.
-    await db.cluster.proveArchive(address);
+    await db.cluster.verifyArchive(address);
     for (const { position } of events) assert.match(position, /_\d+$/, 'a position ends with its term');
     assert.equal(events[3]!.partial, true);
     for (const start of [0, 3]) {
@@ -61,7 +61,7 @@ test('a change feed is reset if its replay from the archive stalls', async t => 
     const { position } = (await live.next()).value!;
     await live.return();
     for (const n of [1, 2]) await db.exec(bulkWrite(n));
-    await db.cluster.proveArchive(address);
+    await db.cluster.verifyArchive(address);
 
     const stop = t.mock.fn();
     const start = Reflect.get(NodejsThreads.prototype, 'start');

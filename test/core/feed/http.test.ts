@@ -104,7 +104,7 @@ test('a listener needs the read permission, and is disconnected when the permiss
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (x)');
   for (const client of [reader!, leaver!]) await cluster.admin.grant({ client, right: 'read', database: 'app' });
-  await cluster.admin.enforceRights(true);
+  await cluster.admin.enforcePermissions(true);
   assert.equal((await ask(node.httpAddress!, '/app/changes', { headers: headers[2]! })).status, 403);
   assert.equal((await ask(node.httpAddress!, '/other/changes', { headers: headers[0]! })).status, 403);
   const feeds = await Promise.all([0, 1].map(i => listen(node.httpAddress!, '/app/changes', headers[i])));

@@ -108,7 +108,7 @@ test('live queries and notifications need permissions, and end when those are re
   const [ann, bob] = ['ann', 'bob'].map(name => issueClientFile(parseSecretFile(secret, 'the test'), name));
   await admin.grant({ client: ann!.client, right: 'read', database: 'app' });
   await admin.grant({ client: bob!.client, right: 'write', database: 'app' });
-  await admin.enforceRights(true);
+  await admin.enforcePermissions(true);
   const reader = await cluster.client('app', { secret: ann!.text });
   const writer = await cluster.client('app', { secret: bob!.text });
   const results = reader.sql`SELECT a FROM t`.live();

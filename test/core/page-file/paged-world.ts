@@ -164,7 +164,7 @@ export class PagedWorld extends World {
     const world = new PagedWorld(count);
     const run = async (): Promise<void> => {
       await Promise.all(world.nodes.map(node => node.start(options)));
-      if (count > 1) await world.answered(world.cluster.found(), 'the bootstrap');
+      if (count > 1) await world.answered(world.cluster.bootstrap(), 'the bootstrap');
       await world.untilAllVote();
       await work(world, world.nodes[0]!);
     };

@@ -226,7 +226,7 @@ test('each member reports the statements that it has run, for the databases that
   for (const name of ['app', 'private']) await (await cluster.client(name)).exec('CREATE TABLE t (a)');
   const client = `token:${createHash('sha256').update(token).digest('hex')}`;
   await cluster.admin.grant({ client, right: 'read', database: 'app' });
-  await cluster.admin.enforceRights(true);
+  await cluster.admin.enforcePermissions(true);
   await cluster.caughtUp();
   const [leader, follower] = [await cluster.leader(), await cluster.follower()];
   const request = (query: string, method = 'GET'): Promise<Answer> =>

@@ -90,7 +90,7 @@ for (const [place, thread] of Object.entries(PLACES)) {
     });
 
     const waiting = clients.map(db => db.exec('CREATE TABLE IF NOT EXISTS t (a)'));
-    assert.equal((await Promise.all(clients.map(db => db.cluster.found()))).filter(Boolean).length, 1);
+    assert.equal((await Promise.all(clients.map(db => db.cluster.bootstrap()))).filter(Boolean).length, 1);
     await Promise.all(waiting);
     await programs.voters();
 

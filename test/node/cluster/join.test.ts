@@ -32,7 +32,7 @@ test('three nodes with the same join list bootstrap once, and each recovers from
   const cluster = await JoiningCluster.start(t, 3, { args: SHORT_ELECTION_ARGS });
   const late = cluster.nodes[2]!;
   await late.stop();
-  const asked = cluster.addresses.slice(0, 2).map(address => dqliteNode(t, 'found', '-s', address));
+  const asked = cluster.addresses.slice(0, 2).map(address => dqliteNode(t, 'bootstrap', '-s', address));
   await late.start();
   const answers = await Promise.all(asked);
   assert.deepEqual(
@@ -188,10 +188,10 @@ test('a voter with damaged data rejoins automatically, but only once the others 
 test('exactly one instance bootstraps the cluster when all of them try at startup', async t => {
   const cluster = await JoiningCluster.start(t, 3, { args: SHORT_ELECTION_ARGS });
   const { admin } = cluster;
-  const founded = await Promise.all([admin.found(), admin.found(), admin.found()]);
+  const founded = await Promise.all([admin.bootstrap(), admin.bootstrap(), admin.bootstrap()]);
   assert.deepEqual(founded.toSorted(), [false, false, true]);
   await cluster.voters(3);
-  assert.equal(await admin.found(), false);
+  assert.equal(await admin.bootstrap(), false);
 });
 
 test('a node at a new address rejoins as a new member with its log, but a copy of a node does not start', async t => {

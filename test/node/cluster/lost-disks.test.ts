@@ -22,7 +22,7 @@ const clientOf = (servers: readonly string[], acquireTimeoutMs: number): Client 
 
 async function archiveRow(db: Client, name: string): Promise<number> {
   await db.exec(`CREATE TABLE IF NOT EXISTS t (name); INSERT INTO t VALUES ('${name}')`);
-  const { entry, defect } = await db.cluster.proveArchive();
+  const { entry, defect } = await db.cluster.verifyArchive();
   assert.equal(defect, undefined);
   return entry;
 }
@@ -97,13 +97,13 @@ test('the archive is restored only when all nodes are empty, and by exactly one 
   const wipe = (i: number): void => rmSync(path.join(folder, `${i}`), { recursive: true });
   const found = async (): Promise<boolean> => {
     await using db = clientOf(servers.slice(0, 1), 1);
-    return await db.cluster.found();
+    return await db.cluster.bootstrap();
   };
 
   const old = await Promise.all([0, 1, 2].map(start));
   {
     await using db = clientOf(servers, DEADLINE_MS);
-    assert.equal(await db.cluster.found(), true);
+    assert.equal(await db.cluster.bootstrap(), true);
     await until(async () => (await db.cluster.servers()).filter(({ role }) => role === 'voter').length === 3, 'voters');
     await archiveRow(db, 'kept');
   }
@@ -120,7 +120,7 @@ test('the archive is restored only when all nodes are empty, and by exactly one 
   wipe(2);
   nodes.push(await start(2));
   await using db = clientOf(servers, DEADLINE_MS);
-  assert.equal(await db.cluster.found(), false);
+  assert.equal(await db.cluster.bootstrap(), false);
   assert.equal(await namesIn(db), 'kept');
   await until(async () => (await db.cluster.servers()).length === 3, 'the others join');
   assert.equal(nodes.filter(({ stderr }) => /restored as a new cluster/.test(stderr)).length, 1);
@@ -136,7 +136,7 @@ test('a restore writes each database to its own file, and overwrites nothing', a
       db = await node.connect(name);
       await db.exec(`CREATE TABLE t (name); INSERT INTO t VALUES ('<${name}>')`);
     }
-    await db!.cluster.proveArchive();
+    await db!.cluster.verifyArchive();
   });
   await using past = await openPast({ archive });
   const all = path.join(output, 'all');
@@ -164,7 +164,7 @@ test('an embedded node reports a failing archive on stderr, unless it has a logg
       const node = await Node.start({ address: '${await freeAddress()}', directory: 'data', archive: 'archive', ${options} });
       const db = await node.connect('app.db');
       await db.exec('CREATE TABLE t (a)');
-      await db.cluster.proveArchive();
+      await db.cluster.verifyArchive();
       rmSync('archive', { recursive: true, maxRetries: 10 });
       writeFileSync('archive', '');
       await db.exec('INSERT INTO t VALUES (1)');
@@ -194,7 +194,7 @@ test('every waiting node reports that an existing archive prevents the bootstrap
     join.map(address => Node.start({ ...options, address, directory: temporaryDirectory(t) })),
   );
   try {
-    await assert.rejects(administer({ servers: join.slice(0, 1) }).found(), /contains data from/);
+    await assert.rejects(administer({ servers: join.slice(0, 1) }).bootstrap(), /contains data from/);
     await until(async () => {
       const { others } = await nodes[0]!.status();
       for (const { reason } of others) assert.doesNotMatch(reason, /asking to become a member/);

@@ -70,12 +70,12 @@ test('nodes and clients discover the cluster through an SRV record', async t => 
     nodes.push(await Node.start({ ...place, join: [SERVICE] }));
   }
   const db = await nodes[1]!.connect('app.db', { acquireTimeoutMs: DEADLINE_MS });
-  await assert.rejects(db.cluster.found(), /DNS may not list all of them yet/);
+  await assert.rejects(db.cluster.bootstrap(), /DNS may not list all of them yet/);
   const byHand = administer({ servers: [addresses[0]!], acquireTimeoutMs: DEADLINE_MS });
-  assert.equal(await byHand.found(), true);
+  assert.equal(await byHand.bootstrap(), true);
   const cluster = administer({ servers: [SERVICE], acquireTimeoutMs: DEADLINE_MS });
   await until(async () => (await cluster.servers()).filter(isVoter).length === 3, 'three voters', DEADLINE_MS);
-  assert.equal(await db.cluster.found(), false);
+  assert.equal(await db.cluster.bootstrap(), false);
   await db.exec('CREATE TABLE t (a)');
   const far = await connect({ servers: [SERVICE], database: 'app.db' });
   assert.deepEqual(await far.sql`SELECT * FROM t`, []);

@@ -42,11 +42,11 @@ test('the CLI issues a client key, grants and revokes permissions, and the key s
 
   assert.equal(await sql('shared.secret', 'CREATE TABLE t (a); INSERT INTO t VALUES (7); SELECT a FROM t'), '7\n');
   assert.match(
-    await run('shared.secret', 'cluster', 'rights'),
+    await run('shared.secret', 'cluster', 'permissions'),
     /^Permissions are not enforced: all clients have full access\./,
   );
   assert.match(
-    await run('reports.secret', 'cluster', 'rights', 'on'),
+    await run('reports.secret', 'cluster', 'permissions', 'on'),
     /you would no longer be able to administer the cluster/,
   );
   assert.match(
@@ -57,7 +57,7 @@ test('the CLI issues a client key, grants and revokes permissions, and the key s
     await run('shared.secret', 'cluster', 'grant', 'http.token', 'write'),
     /^token:[0-9a-f]{64}\|\|\(all\)\|write$/m,
   );
-  assert.match(await run(secretFile, 'cluster', 'rights', 'on'), /^Permissions are enforced\./m);
+  assert.match(await run(secretFile, 'cluster', 'permissions', 'on'), /^Permissions are enforced\./m);
 
   assert.equal(await sql('reports.secret', 'SELECT a FROM t'), '7\n');
   assert.match(
@@ -133,7 +133,7 @@ test('the CLI issues a client key, grants and revokes permissions, and the key s
     /"nobody" is neither a known client nor a file/,
   );
   assert.match(
-    await run(secretFile, 'cluster', 'rights', 'off'),
+    await run(secretFile, 'cluster', 'permissions', 'off'),
     /^Permissions are not enforced: all clients have full access\./m,
   );
   assert.equal(await sql('shared.secret', 'SELECT a FROM t'), '7\n');
@@ -147,7 +147,7 @@ test('permissions apply on every node and after a leader change, and a revocatio
   await owner.exec('CREATE TABLE t (a)');
   const [ann, bob] = [ownFile(secret, 'ann'), ownFile(secret, 'bob')];
   await admin.grant({ client: ann.client, name: 'ann', right: 'write', database: 'app.db' });
-  assert.deepEqual(await admin.enforceRights(true), {
+  assert.deepEqual(await admin.enforcePermissions(true), {
     isOn: true,
     grants: [{ client: ann.client, name: 'ann', right: 'write', database: 'app.db' }],
   });
@@ -168,7 +168,7 @@ test('permissions apply on every node and after a leader change, and a revocatio
   await assert.rejects(writer.exec('DROP TABLE t'), NO_RIGHT);
   const stranger = administer({ servers, secret: bob.text });
   await assert.rejects(stranger.transfer(), NO_RIGHT);
-  await assert.rejects(stranger.rights(), NO_RIGHT);
+  await assert.rejects(stranger.permissions(), NO_RIGHT);
   for (const server of servers) {
     // A follower may not know the newest grants yet.
     await until(async () => (await outcome(stranger.dump('app.db', server))) === 'SQLITE_PERM', `${server} refuses`);
@@ -195,7 +195,7 @@ test("only owners can read the database that stores an application's replicated 
   await (await cluster.client(database)).exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)');
   const { client, text } = ownFile(secret, 'ann');
   await cluster.admin.grant({ client, right: 'write' });
-  await cluster.admin.enforceRights(true);
+  await cluster.admin.enforcePermissions(true);
   await assert.rejects(cluster.client(database, { secret: text }), NO_RIGHT);
   await assert.rejects(administer({ servers: cluster.servers, secret: text }).dump(database), NO_RIGHT);
   await cluster.admin.grant({ client, right: 'owner', database });
@@ -218,7 +218,7 @@ const numbers = async (db: Client): Promise<number[]> =>
 test('enforcing permissions requires encryption that distinguishes members from clients', async t => {
   const plain = await TestCluster.start(t, 1);
   await assert.rejects(
-    plain.admin.enforceRights(true),
+    plain.admin.enforcePermissions(true),
     /does not use encryption, so it accepts any connection as a member/,
   );
   await plain.admin.grant({ client: 'everybody', right: 'read' });

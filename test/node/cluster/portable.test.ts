@@ -109,7 +109,7 @@ test('a killed node keeps every acknowledged write, with snapshots, the page fil
       [],
     );
     assert.deepEqual(await db.sql`PRAGMA integrity_check`, [{ integrity_check: 'ok' }]);
-    assert.equal((await db.cluster.proveArchive()).defect, undefined);
+    assert.equal((await db.cluster.verifyArchive()).defect, undefined);
   } finally {
     await node.close();
   }

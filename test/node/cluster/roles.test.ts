@@ -19,7 +19,7 @@ function isWhole(members: readonly Server[]): boolean {
 test('a standby replaces a killed voter, which returns as a standby', async t => {
   const cluster = await JoiningCluster.start(t, 4, { args: ['--replace-after-seconds', '1', ...SHORT_ELECTION_ARGS] });
   const { nodes, addresses } = cluster;
-  assert.equal((await dqliteNode(t, 'found', '-s', addresses[0]!)).code, 0);
+  assert.equal((await dqliteNode(t, 'bootstrap', '-s', addresses[0]!)).code, 0);
   const members = await cluster.members(isWhole, 'three voters and a standby');
   const db = await connect({ servers: addresses, database: 'x.db', acquireTimeoutMs: WAIT_MS });
   t.after(() => db.close({ timeoutMs: 100 }));
@@ -46,7 +46,7 @@ test('a standby replaces a killed voter, which returns as a standby', async t =>
 test('a stopping leader transfers leadership to another voter and its voter role to the standby', async t => {
   const cluster = await JoiningCluster.start(t, 4);
   const { addresses } = cluster;
-  assert.equal((await dqliteNode(t, 'found', '-s', addresses[0]!)).code, 0);
+  assert.equal((await dqliteNode(t, 'bootstrap', '-s', addresses[0]!)).code, 0);
   await cluster.members(isWhole, 'three voters and a standby');
   const leader = await cluster.leader();
   await leader.stop();

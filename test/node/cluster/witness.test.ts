@@ -28,7 +28,7 @@ const hasTwoMembers = (servers: readonly unknown[]): boolean => servers.length =
 
 test('the witness command sets, shows, moves and disables the witness of a running two-node cluster', async t => {
   const cluster = await JoiningCluster.start(t, 2, { args: SHORT_ELECTION_ARGS });
-  await cluster.admin.found();
+  await cluster.admin.bootstrap();
   await cluster.members(hasTwoMembers, 'two members');
   const witness = async (...args: string[]): Promise<string> => {
     const { code, stdout, stderr } = await dqliteNode(t, 'cluster', '-s', cluster.addresses.join(), 'witness', ...args);
@@ -112,7 +112,7 @@ test('embedded nodes use a credentials callback, and report a bucket that ignore
     join.map(address => Node.start({ ...common, address, directory: temporaryDirectory(t) })),
   );
   try {
-    await administer({ servers: join }).found();
+    await administer({ servers: join }).bootstrap();
     const refused = await statusShowing(join, 'the refusal', ({ problems }) =>
       /overwrites an object/.test(problems.join()),
     );
@@ -143,7 +143,7 @@ test('rejects a witness directory that the two nodes do not share', async t => {
       nodes.push(await Node.start({ address, join, host, directory: temporaryDirectory(t), stderrLevel: 'fatal' }));
     }
     const admin = administer({ servers: join });
-    await admin.found();
+    await admin.bootstrap();
     await statusShowing(join, 'a standby', ({ members }) => members[1]?.role === 'standby');
     await assert.rejects(admin.setWitness('/mnt/share'), { message: new RegExp(`${join[1]}: .*/mnt/share`) });
     assert.equal((await nodes[0]!.status()).witness, undefined);
@@ -155,7 +155,7 @@ test('rejects a witness directory that the two nodes do not share', async t => {
 test('only administrators can configure the witness, and only members can exchange witness messages', async t => {
   const secret = createSecret();
   const cluster = await TestCluster.start(t, 1, { secret });
-  await cluster.admin.enforceRights(true);
+  await cluster.admin.enforcePermissions(true);
   const client = formatClientFile(parseSecretFile(secret, 'the secret'));
   const setWitness = administer({ servers: cluster.servers, secret: client }).setWitness(temporaryDirectory(t));
   await assert.rejects(setWitness, /admin/);

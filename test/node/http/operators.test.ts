@@ -75,7 +75,7 @@ test('with permissions, only administrators can change the cluster and see event
   await (await cluster.client('app')).exec('CREATE TABLE t (a)');
   const client = `token:${createHash('sha256').update(token).digest('hex')}`;
   await cluster.admin.grant({ client, right: 'write', database: 'app' });
-  await cluster.admin.enforceRights(true);
+  await cluster.admin.enforcePermissions(true);
   const address = cluster.members[0]!.node.httpAddress!;
   const headers = { authorization: `Bearer ${token}` };
   const undo = { do: 'undo', at: 1, tables: ['t'] };

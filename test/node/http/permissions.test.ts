@@ -26,7 +26,7 @@ async function limited(t: Parameters<typeof TestCluster.start>[0]): Promise<{
   const { admin } = cluster;
   await admin.grant({ client: clientOf(WRITER!), right: 'write', database: 'app' });
   await admin.grant({ client: clientOf(READER!), right: 'read', database: 'app' });
-  await admin.enforceRights(true);
+  await admin.enforcePermissions(true);
   const leader = await cluster.leader();
   const follower = await cluster.follower();
   return {

@@ -198,7 +198,7 @@ export class Site {
     await Promise.all(this.machines.map(machine => machine.start()));
     if (this.machines.length === 1) return;
     const access = new LeaderAccess(this.#clientHost, this.addresses, false, undefined, { acquireTimeoutMs: 60_000 });
-    await access.cluster.found();
+    await access.cluster.bootstrap();
   }
 
   /** Replaces the secret file on all machines. */

@@ -236,7 +236,7 @@ export class WitnessWorld extends World {
     const live = async (): Promise<void> => {
       await Promise.all(this.members.map(machine => machine.start()));
       const addresses = this.members.map(({ address }) => address);
-      await this.answered(new LeaderAccess(this.clientHost, addresses).cluster.found(), 'the bootstrap');
+      await this.answered(new LeaderAccess(this.clientHost, addresses).cluster.bootstrap(), 'the bootstrap');
       await script();
     };
     const end = (): void => {

@@ -93,7 +93,7 @@ export class JoiningCluster {
   /** Starts this many nodes, and bootstraps their cluster. */
   static async found(scope: Scope, count: number, options: JoiningOptions = {}): Promise<JoiningCluster> {
     const cluster = await JoiningCluster.start(scope, count, options);
-    const { code, stderr } = await dqliteNode(scope, 'found', '-s', cluster.addresses[0]!);
+    const { code, stderr } = await dqliteNode(scope, 'bootstrap', '-s', cluster.addresses[0]!);
     assert.equal(code, 0, stderr);
     await cluster.voters(count);
     return cluster;

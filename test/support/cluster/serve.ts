@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { FOUNDER_IDS } from '../../../src/node/index.ts';
+import { BOOTSTRAP_IDS } from '../../../src/node/index.ts';
 import { Child, run, type ChildOptions, type Exit, type Finished } from '../child.ts';
 import { MAIN, ROOT } from '../paths.ts';
 import type { Scope } from '../temporary.ts';
@@ -55,7 +55,7 @@ export class ServedNode {
 /** Whether this is the first start of a node that is to be added to a cluster by hand. */
 export function isFirstStart(id: bigint, directory: string): boolean {
   const isUsed = ['dqlite-node-id', 'metadata1', 'info.yaml'].some(name => existsSync(path.join(directory, name)));
-  return !isUsed && !FOUNDER_IDS.includes(id);
+  return !isUsed && !BOOTSTRAP_IDS.includes(id);
 }
 
 /** Returns the arguments for `dqlite-node`. */

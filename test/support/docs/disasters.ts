@@ -64,7 +64,7 @@ export async function playDisasters(t: TestContext): Promise<void> {
   };
 
   await startAll();
-  await succeed('found', '-s', nodes);
+  await succeed('bootstrap', '-s', nodes);
   await healthy();
   await archived('first');
   variables['TIME'] = new Date().toISOString();
