@@ -5,7 +5,6 @@ import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { ReplicatedConnection, type OpenSettings } from './replicated/connection.ts';
 import { checkDatabasePath } from './replicated/files.ts';
 import { createDatabase, hasData, reportUnusedFile } from './replicated/first-use.ts';
-import { legacyDatabaseForFile, legacyDatabaseForMemory } from './replicated/literal-uris.ts';
 import { CollectableConnection } from './collectable.ts';
 import { sqliteFailure, type SyncConnection } from './connection.ts';
 import { isUri, parseLocation } from './location.ts';
@@ -22,8 +21,6 @@ export function openRawConnection(name: string, inMemory: MemoryOptions, cluster
   const location = isUri(name) && hasData(name) ? { file: name } : parseLocation(name);
   const { file, sharedName, isReadOnly = false, mustExist = false } = location;
   if (file === undefined) {
-    const database = isUri(name) ? legacyDatabaseForMemory(name, cluster) : undefined;
-    if (database !== undefined) return new ReplicatedConnection(name, { ...cluster, database });
     return new MemoryConnection({
       ...inMemory,
       sharedName,
@@ -33,10 +30,8 @@ export function openRawConnection(name: string, inMemory: MemoryOptions, cluster
   if (existsSync(file) && statSync(file).isDirectory()) {
     throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database file: ${file} is a directory`);
   }
-  const database = cluster.database ?? legacyDatabaseForFile(name, file, cluster);
   return openInCluster(file, {
     ...cluster,
-    ...(database !== undefined && { database }),
     isReadOnly: isReadOnly || cluster.isReadOnly,
     mustExist: mustExist || cluster.mustExist,
   });

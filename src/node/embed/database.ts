@@ -57,7 +57,7 @@ export class DatabaseStartup {
   /** Reads the settings on first use, because a build has none. Throws DqliteError CONFIGURATION or USAGE. */
   get #target(): Target {
     if (this.#resolved !== undefined) return this.#resolved;
-    const settings = resolveEmbedSettings(this.options, applicationEnv(), text => this.#logger.warn({}, text));
+    const settings = resolveEmbedSettings(this.options, applicationEnv());
     return (this.#resolved = { ...settings, host: createLazyClientHost(nodejsHost(), settings.protection) });
   }
 

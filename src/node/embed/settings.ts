@@ -24,14 +24,13 @@ function throwConfigurationError(message: string, hint: string): never {
   throw new DqliteError('CONFIGURATION', message, { hint, committed: false });
 }
 
-/** Throws DqliteError CONFIGURATION or USAGE. `notify` reports a data directory whose name differs from the variable's value. */
+/** Throws DqliteError CONFIGURATION or USAGE. */
 export function resolveEmbedSettings(
   { node = {}, client = {}, development = false }: EmbedOptions,
   env: Environment,
-  notify: (text: string) => void,
 ): EmbedSettings {
   return withConfigErrors(() => {
-    const member = memberIdentityOf(node, env, notify);
+    const member = memberIdentityOf(node, env);
     if (Object.values(member).some(value => value !== undefined)) return memberSettings(node, member, env);
     const servers = client.servers ?? readEnvAddresses(env, 'DQLITE_SERVERS');
     if (servers !== undefined) {

@@ -1,16 +1,12 @@
 /** `file:` URIs, options and environment variables open the database that was meant, and never an empty one next to it. */
 
 import assert from 'node:assert/strict';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { ReplicatedConnection } from '../../../src/drivers/sync/replicated/connection.ts';
-import { checkDatabasePath } from '../../../src/drivers/sync/replicated/files.ts';
 import { withEnvironmentDefaults, readModeOf } from '../../../src/drivers/sync/replicated/options.ts';
 import Database, { DatabaseSync } from '../../../src/drivers/sync/index.ts';
-import { Child } from '../../support/child.ts';
-import { ROOT } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 
@@ -57,55 +53,6 @@ test('an existing file with data cannot be opened until it is imported, even thr
   }
 });
 
-/** Opens a name as version 0.3.0 did. */
-function openLiterally(name: string, sql: string): void {
-  const opening = { ...options, isReadOnly: false, mustExist: false, timeoutMs: 5000 };
-  const connection = new ReplicatedConnection(name, opening);
-  connection.create();
-  checkDatabasePath(name, opening);
-  connection.exec(sql);
-  connection.close();
-}
-
-test('a database whose stored name is a literal URI is opened, unless the name is ambiguous', async t => {
-  const absolute = pathToFileURL('same.db').href;
-  for (const name of [
-    'file:old.db?mode=rwc',
-    'file:../../up.db?mode=rwc',
-    absolute,
-    'file::memory:',
-    'file:two.db',
-    'two.db',
-  ]) {
-    openLiterally(name, 'CREATE TABLE kept (a)');
-  }
-  for (const name of ['file:old.db?mode=ro', 'file:./asset.db']) openLiterally(name, '');
-  writeFileSync('asset.db', 'content');
-  const expected = {
-    'file:old.db?mode=rwc': /^kept$/,
-    'file:old.db?mode=ro': /^kept$/,
-    'old.db': /^kept$/,
-    'file:other/old.db?mode=rwc': /^null$/,
-    'file:../../up.db?mode=rwc': /^kept$/,
-    [absolute]: /^kept$/,
-    'file::memory:': /^kept$/,
-    'file:two.db': /several databases.*"two.db", "file:two.db"/,
-    'two.db': /several databases/,
-    'file:./asset.db': /has data.*dqlite-node import/,
-  };
-  const program = `import Database from '${pathToFileURL(path.join(ROOT, 'dist/lib/drivers/sync/index.js')).href}';
-    for (const name of ${JSON.stringify(Object.keys(expected))}) {
-      try {
-        console.log(new Database(name, ${JSON.stringify(options)}).prepare('SELECT max(name) FROM sqlite_schema').pluck().get());
-      } catch (error) { console.log(error.message); }
-    }`;
-  const child = new Child(t, process.execPath, ['--input-type=module', '-e', program], { cwd: directory });
-  assert.equal((await child.end()).code, 0, child.stderr);
-  const lines = child.stdout.trim().split('\n');
-  for (const [i, [name, pattern]] of Object.entries(expected).entries()) assert.match(lines[i]!, pattern, name);
-  assert.match(child.stderr, /opens file::memory: as the database "file::memory:".*persistent and shared/);
-});
-
 test('unknown options are ignored, and misspelled ones rejected', () => {
   const foreign = { dbName: 'x', pool: { afterCreate: () => {} }, name: 'y', port: 1, logging: true, readOnly: false };
   assert.equal(tablesOf(new DatabaseSync('options.db', { ...options, ...foreign })), null);
@@ -145,19 +92,4 @@ test('environment variables are stripped of quotes and whitespace, and the error
       assert.throws(() => withEnvironmentDefaults({}, { ...env, [name]: value }), new RegExp(name), value);
     }
   }
-});
-
-test('a data directory name with quotes or spaces is used as is, unless the stripped name also has data', t => {
-  const warn = t.mock.method(console, 'error', () => {});
-  const used = (DQLITE_DIRECTORY: string): string =>
-    withEnvironmentDefaults({ address: 'a:1' }, { DQLITE_DIRECTORY }).directory;
-  for (const name of ['"quoted"', 'blank ', 'plain', 'both', '"both"', '~']) {
-    mkdirSync(name);
-    writeFileSync(path.join(name, 'dqlite-node-id'), '');
-  }
-  assert.deepEqual(['"plain"', 'both', '~'].map(used), ['plain', 'both', '~']);
-  assert.equal(warn.mock.callCount(), 0);
-  assert.deepEqual(['"quoted"', 'quoted', 'blank ', 'blank'].map(used), ['"quoted"', '"quoted"', 'blank ', 'blank ']);
-  assert.equal(warn.mock.callCount(), 4);
-  assert.throws(() => used('"both"'), /DQLITE_DIRECTORY.*both.*contain node data/);
 });

@@ -18,7 +18,7 @@ const MEMBER = {
 const SERVERS = { DQLITE_SERVERS: '127.0.0.1:9005' };
 
 const resolve = (env: Variables, options: Partial<EmbedOptions> = {}) =>
-  resolveEmbedSettings({ database: 'app.db', ...options }, env, () => {});
+  resolveEmbedSettings({ database: 'app.db', ...options }, env);
 
 function nodeOf(env: Variables, options: Partial<EmbedOptions> = {}) {
   const settings = resolve(env, options);

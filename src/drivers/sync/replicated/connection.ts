@@ -104,10 +104,6 @@ export class ReplicatedConnection implements SyncConnection {
     return Number(rows[0]?.[0] ?? 0) > 0;
   }
 
-  get hasTables(): boolean {
-    return this.#handle.call('rows', SCHEMA_QUERY, [], 1).rows.length > 0;
-  }
-
   create(): void {
     this.#handle.call('script', CREATE_DATABASE_SCRIPT);
   }

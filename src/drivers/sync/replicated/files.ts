@@ -6,13 +6,11 @@
 import path from 'node:path';
 import { SQLITE_CANTOPEN } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure, type SqlFailure } from '../connection.ts';
-import { isUri, parseLocation } from '../location.ts';
 import type { OpenSettings } from './connection.ts';
 import { runningNodeOptions } from './node.ts';
 import { getDriverMetadata, type DriverMetadata } from './metadata.ts';
 
 const SELECT_PATHS = 'SELECT path FROM file WHERE database = ?';
-const SELECT_URI_PATHS = `SELECT database, path FROM file WHERE path GLOB '*[/\\]file:*'`;
 const DATA_DIRECTORY = '<data directory>';
 /** Records the paths if the database has no paths yet, already has one of these paths, or was named explicitly. */
 const INSERT_PATHS = `INSERT OR IGNORE INTO file SELECT ?1, value FROM json_each(?2) WHERE ?3
@@ -24,18 +22,10 @@ class FilePathRegistry {
   readonly #directory: string;
   /** The pairs of database and file that have passed `check`. Each key joins the two with a NUL character. */
   readonly #checkedPairs = new Set<string>();
-  /** The databases that version 0.3.0 named after a `file:` URI, each with the file that the URI refers to. */
-  readonly #uriDatabases: (readonly [database: string, file: string | undefined])[];
 
   constructor(options: OpenSettings) {
     this.#metadata = getDriverMetadata(options);
     this.#directory = path.resolve(runningNodeOptions().directory);
-    this.#uriDatabases = (this.#metadata.rows(SELECT_URI_PATHS) as [string, string][])
-      .filter(([database, recorded]) => database === path.basename(recorded))
-      .map(([database, recorded]) => [
-        database,
-        fileOfUri(path.resolve(recorded.replace(DATA_DIRECTORY, () => this.#directory))),
-      ]);
   }
 
   /** Throws SqlFailure if the database belongs to another file, unless the application named it explicitly (`isNamed`). */
@@ -52,17 +42,6 @@ class FilePathRegistry {
     this.#checkedPairs.add(key);
   }
 
-  literalUriDatabases(name: string, file: string): string[] {
-    const absolute = path.resolve(file);
-    const names = this.#uriDatabases.filter(([, target]) => target === absolute).map(([database]) => database);
-    if (!isUri(name)) return names;
-    // If the URI contains `..`, resolving it as a path has removed the `file:` scheme.
-    const paths = this.#pathsOf(path.resolve(name));
-    return this.#recordedPaths(path.basename(name)).some(recorded => paths.includes(recorded))
-      ? [...names, path.basename(name)]
-      : names;
-  }
-
   #recordedPaths(database: string): string[] {
     return this.#metadata.rows(SELECT_PATHS, database).map(([recorded]) => recorded as string);
   }
@@ -71,18 +50,6 @@ class FilePathRegistry {
   #pathsOf(absolute: string): string[] {
     const fromNode = path.relative(this.#directory, absolute).split(path.sep).join('/');
     return [absolute, `${DATA_DIRECTORY}/${fromNode}`];
-  }
-}
-
-/** Returns the intended file for a URI that was mistakenly resolved as a relative path. */
-function fileOfUri(resolved: string): string | undefined {
-  const start = resolved.indexOf(`${path.sep}file:`) + 1;
-  try {
-    const { file } = parseLocation(resolved.slice(start));
-    return file && path.resolve(resolved.slice(0, start), file);
-  } catch {
-    // The URI is invalid, so it cannot be an alias of another file.
-    return undefined;
   }
 }
 
@@ -95,14 +62,9 @@ const pathConflictError = (database: string, file: string, other: string): SqlFa
   );
 
 let registry: FilePathRegistry | undefined;
-const getRegistry = (options: OpenSettings): FilePathRegistry => (registry ??= new FilePathRegistry(options));
 
 /** Throws SqlFailure if a file's database belongs to another file. Must be called before the application uses it. */
 export function checkDatabasePath(file: string, options: OpenSettings): void {
-  getRegistry(options).check(options.database ?? path.basename(file), file, options.database !== undefined);
-}
-
-/** Returns the databases that version 0.3.0 created for URIs of `file`. `name` is the name that the application passed. */
-export function findLiteralUriDatabases(name: string, file: string, options: OpenSettings): string[] {
-  return getRegistry(options).literalUriDatabases(name, file);
+  registry ??= new FilePathRegistry(options);
+  registry.check(options.database ?? path.basename(file), file, options.database !== undefined);
 }

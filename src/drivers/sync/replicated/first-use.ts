@@ -31,7 +31,7 @@ const sleepCell = new Int32Array(new SharedArrayBuffer(4));
 export const hasData = (file: string): boolean => existsSync(file) && statSync(file).size > 0;
 
 /** Returns the error for a file that has not been imported into the cluster. */
-export function importRequiredError(database: string, file: string): SqlFailure {
+function importRequiredError(database: string, file: string): SqlFailure {
   const message = `${file} has data, but the cluster has no database ${database} yet`;
   return cannotOpenError(
     `${message}: load it with "npx ${importCommandOf(runningNodeOptions(), database, file)}", or move the file elsewhere`,

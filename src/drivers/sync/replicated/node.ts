@@ -3,7 +3,6 @@
  * `DatabaseHandle` sends its calls through the proxy.
  */
 
-import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { deserialize, serialize } from 'node:v8';
 import {
@@ -23,7 +22,7 @@ import { withClusterChange } from '../../../base/lib/errors.ts';
 import { SqlFailure } from '../connection.ts';
 import { printNotice } from '../print.ts';
 import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
-import { withEnvironmentDefaults, directoryOf, type ThreadNodeOptions } from './options.ts';
+import { withEnvironmentDefaults, type ThreadNodeOptions } from './options.ts';
 import { SiblingProcesses } from './siblings.ts';
 import { TimeZoneCheck } from './time-zone.ts';
 
@@ -124,12 +123,6 @@ const isSameOption = (a: unknown, b: unknown): boolean =>
   a === b || isDeepStrictEqual(deserialize(serialize(a)), deserialize(serialize(b)));
 
 export const runningNodeOptions = (): ThreadNodeOptions => runningNode!.options;
-
-/** Whether a node is running, or these options name an existing data directory. Does not start a node. */
-export const mayHaveData = (explicit: Partial<ThreadNodeOptions>): boolean =>
-  runningNode !== undefined ||
-  (Boolean(explicit.address ?? applicationEnv()['DQLITE_ADDRESS']) &&
-    existsSync(directoryOf(explicit, applicationEnv())));
 
 /**
  * Returns the node's thread, which starts on the first call. Throws SqlFailure if the node does not start, and TypeError if the

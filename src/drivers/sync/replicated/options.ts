@@ -1,10 +1,9 @@
 /** Builds the node's options from the environment and from the options of the first database that is opened. */
 
 import { commandText } from '../../../base/lib/command-text.ts';
-import { readEnvOptional, type Environment } from '../../../base/lib/environment.ts';
-import { dataDirectoryOf, memberIdentityOf, protectionOf } from '../../../node/embed/environment.ts';
+import { readEnvOptional, readEnvStrict, type Environment } from '../../../base/lib/environment.ts';
+import { memberIdentityOf, protectionOf } from '../../../node/embed/environment.ts';
 import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
-import { printNotice } from '../print.ts';
 
 const DEFAULT_DIRECTORY = 'dqlite-data';
 
@@ -87,11 +86,11 @@ export function readModeOf({ reads }: ClusterOptions, env: Environment): 'local'
 
 /** Returns the data directory of the node. Throws TypeError. */
 export const directoryOf = (explicit: Partial<ThreadNodeOptions>, env: Environment): string =>
-  explicit.directory ?? dataDirectoryOf(env, printNotice) ?? DEFAULT_DIRECTORY;
+  explicit.directory ?? readEnvStrict(env, 'DQLITE_DIRECTORY') ?? DEFAULT_DIRECTORY;
 
 /** Fills in omitted options from the environment. Throws TypeError if there is no address. */
 export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
-  const { address, directory = DEFAULT_DIRECTORY, join } = memberIdentityOf(explicit, env, printNotice);
+  const { address, directory = DEFAULT_DIRECTORY, join } = memberIdentityOf(explicit, env);
   if (address === undefined) {
     throw new TypeError(
       'the node needs an address, such as 10.0.0.1:9001: set DQLITE_ADDRESS or the "address" option (see ' +

@@ -13,7 +13,7 @@ import { lastTransactionEndOf, splitScript } from '../replicated/script.ts';
 import { sqliteFailure } from '../connection.ts';
 import { isUri, parseLocation } from '../location.ts';
 import { openRawConnection } from '../open.ts';
-import { MemoryConnection } from '../memory/connection.ts';
+import type { MemoryConnection } from '../memory/connection.ts';
 import { Backup } from './backup.ts';
 import { runUserCallback, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
@@ -267,11 +267,10 @@ function setUpDatabase(name: string, mode: number, options: ClusterOptions): Mem
 }
 
 async function openAsyncConnection(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
-  // Only the setup can tell whether an earlier version has stored an in-memory URI in the cluster.
-  const known = parseLocation(name).file === undefined ? setUpDatabase(name, mode, options) : undefined;
-  if (known instanceof MemoryConnection) return new AsyncMemoryConnection(known);
+  if (parseLocation(name).file === undefined)
+    return new AsyncMemoryConnection(setUpDatabase(name, mode, options) as MemoryConnection);
   return AsyncReplicatedConnection.open(settingsOf(mode), () => {
-    const { database } = known ?? (setUpDatabase(name, mode, options) as OpenRequest);
+    const { database } = setUpDatabase(name, mode, options) as OpenRequest;
     return { database, thread: ensureNodeThread(nodeOptionsOf(options)) };
   });
 }
