@@ -8,7 +8,7 @@ import { statisticsFilterError } from '../../base/lib/statement-statistics.ts';
 import type { StatisticsFilter, StatisticsReport } from '../../base/lib/statement-statistics.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
 import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
-import { clientRole, type WireRequest, hasReason } from '../../protocol/wire/index.ts';
+import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
 import { resolvePromptly, resolveServers, type ClientHost } from '../host.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { expectKind, WireConnection, type WireReply, type ReplyOf } from '../transport/connection.ts';
@@ -231,11 +231,7 @@ export class Cluster {
     const filter = { database, match, id, sort, limit, explain };
     const error = statisticsFilterError(filter);
     if (error !== undefined) throw new DqliteError('USAGE', error);
-    const report = JSON.parse(await this.#requestStatistics(filter, options)) as StatisticsReport;
-    if (report.match === match) return report;
-    throw new DqliteError('UNSUPPORTED', `${report.node} cannot sum statements over databases`, {
-      hint: 'upgrade it to dqlite-node 0.11.0 or later',
-    });
+    return JSON.parse(await this.#requestStatistics(filter, options)) as StatisticsReport;
   }
 
   /** Sets a node's statement statistics to zero, for all databases. Requires `admin`. */
@@ -371,55 +367,41 @@ export class Cluster {
   }
 
   async #requestFreezeChange(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
-    const unsupportedText = 'cannot freeze databases';
-    const send = async (text: string): Promise<string[] | undefined> =>
-      parseFrozenDatabases(await this.#requestJson({ kind: 'rights', change: text }, unsupportedText, options));
-    // Check for support first, because an older leader would reject the change with a misleading permissions error.
-    const current = await send('');
-    const frozen = current === undefined || change === undefined ? current : await send(JSON.stringify(change));
-    if (frozen !== undefined) return frozen;
-    throw new DqliteError('UNSUPPORTED', `the leader ${unsupportedText}: it runs an older version`, {
-      hint: 'upgrade all members',
-    });
+    return parseFrozenDatabases(await this.#requestSettings(change, 'cannot freeze databases', options));
   }
 
   async #requestQuotas(change: object | undefined, options: CallOptions | undefined): Promise<Quota[]> {
-    // Check for support first, as for a freeze.
-    if (change !== undefined) await this.quotas(options);
-    const text = change === undefined ? '' : JSON.stringify(change);
-    return parseQuotas(await this.#requestJson({ kind: 'rights', change: text }, 'does not support quotas', options));
+    return parseQuotas(await this.#requestSettings(change, 'does not support quotas', options));
   }
 
   async #requestPermissions(change: object | undefined, options: CallOptions | undefined): Promise<ClusterPermissions> {
+    return parsePermissions(await this.#requestSettings(change, 'does not support permissions', options));
+  }
+
+  /** Sends RIGHTS, which applies `change`, if any, and returns the permissions, frozen databases and quotas. */
+  #requestSettings(
+    change: object | undefined,
+    unsupportedText: string,
+    options: CallOptions | undefined,
+  ): Promise<string> {
     const text = change === undefined ? '' : JSON.stringify(change);
-    return parsePermissions(
-      await this.#requestJson({ kind: 'rights', change: text }, 'does not support permissions', options),
-    );
+    return this.#requestJson({ kind: 'rights', change: text }, unsupportedText, options);
   }
 
   /** Sends a request that only dqlite-node supports. `unsupportedText` completes the error message for other servers. */
-  async #requestJson(
+  #requestJson(
     request: WireRequest,
     unsupportedText: string,
     options: CallOptions | undefined,
     address?: string,
   ): Promise<string> {
-    const unsupported = (cause?: DqliteError): DqliteError =>
-      new DqliteError(
-        'UNSUPPORTED',
-        `${address ?? 'the leader'} ${unsupportedText}: it runs C dqlite or an older version`,
-        { hint: 'upgrade all members', cause },
-      );
     const send = async (connection: WireConnection): Promise<string> => {
-      if (!(await supportsReports(connection))) throw unsupported();
-      return expectKind('report', await connection.call(request)).json;
+      if (await supportsReports(connection)) return expectKind('report', await connection.call(request)).json;
+      throw new DqliteError('UNSUPPORTED', `${address ?? 'the leader'} ${unsupportedText}: it runs C dqlite`, {
+        hint: 'upgrade all members to dqlite-node',
+      });
     };
-    try {
-      return await this.#withConnection(address, send, options);
-    } catch (error) {
-      if (!(error instanceof DqliteError) || !hasReason(error, 'unknownRequest')) throw error;
-      throw unsupported(error);
-    }
+    return this.#withConnection(address, send, options);
   }
 
   /** Sends one request and checks the kind of its response. */

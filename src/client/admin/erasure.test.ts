@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { realClock } from '../../base/host/index.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
 import { eraseDatabase, waitReasonOf } from './erasure.ts';
 
 test('names the problem of a member that has not begun an erasure', () => {
@@ -28,20 +27,4 @@ test('gives no date for the archive that the cluster was restored from', async (
     { location: '/archive', expires: '1970-01-10' },
     { location: '/archive/old', expires: undefined },
   ]);
-});
-
-test('explains a rejected request only if an older leader has taken over', async () => {
-  const rejection = new DqliteError('SQLITE', 'invalid permission change: invalid database name');
-  const eraseWith = (...listings: string[]): Promise<unknown> => {
-    const transport = {
-      clock: realClock,
-      requestChange: async (change: string) => (change === '' ? listings.shift()! : Promise.reject(rejection)),
-      requestReport: async () => undefined,
-      databases: async () => [],
-      servers: async () => [],
-    };
-    return eraseDatabase(transport, 'tenant', { timeoutMs: 5000 });
-  };
-  await assert.rejects(eraseWith('{"entry":5}', '{}'), { code: 'UNSUPPORTED', hint: /may have begun/ });
-  await assert.rejects(eraseWith('{"entry":5}', '{"entry":6}'), rejection);
 });

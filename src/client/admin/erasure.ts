@@ -4,7 +4,6 @@ import { sleep } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { parseNodeReport, type MemberReport, type NodeReport } from '../../protocol/report.ts';
-import { hasReason } from '../../protocol/wire/index.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import type { CallOptions } from '../types.ts';
 import { parseJsonReply } from './permissions.ts';
@@ -19,7 +18,7 @@ export interface UnreachedMember {
   readonly address: string;
   /**
    * A member that is `down` erases the data when it returns, and a `spare` when it is promoted. An `unsupported` member runs C
-   * dqlite or a version before 0.11.0, and erases the data when it is upgraded.
+   * dqlite, and erases the data when it is upgraded.
    */
   readonly reason: 'down' | 'spare' | 'unsupported';
 }
@@ -64,11 +63,9 @@ const REPORT_TIMEOUT_MS = 3000;
 const MAX_ATTEMPTS = 10;
 /** A base snapshot follows within a day, and hourly checks both start and end its retention period. */
 const EXTRA_RETENTION_DAYS = 2;
-/** Assumed for members before 0.7.0, which do not report their retention period. */
+/** Assumed if a report has no retention period. */
 const DEFAULT_RETENTION_DAYS = 30;
 const DAY_MS = 86_400_000;
-const INTERRUPTED_HINT =
-  'upgrade all members, then erase the name again. The erasure may have begun: if so, the name stays frozen until an upgraded leader resumes it';
 
 export async function eraseDatabase(
   transport: ErasureTransport,
@@ -110,7 +107,7 @@ class ErasureCall {
     // Ask beforehand: after a failover, the leader that responds to the erasure may not be the one that deleted the database.
     const listed = await this.#acrossFailovers(() => this.#transport.databases(this.#options));
     const existed = listed.some(({ name }) => name === database);
-    const entry = (this.#entry = await this.#requestDeletion(database, notBefore));
+    const entry = (this.#entry = await this.#requestEntry(JSON.stringify({ kind: 'erase', database, notBefore })));
     for (let wasSettled = false; ; await sleep(clock, POLL_MS, true)) {
       const members = await this.#queryMembers(entry);
       const has = (wanted: MemberState['state']): boolean => members.some(({ state }) => state === wanted);
@@ -136,22 +133,9 @@ class ErasureCall {
     );
   }
 
-  async #requestDeletion(database: string, notBefore: number): Promise<number> {
-    try {
-      return await this.#requestEntry(JSON.stringify({ kind: 'erase', database, notBefore }));
-    } catch (error) {
-      // An older leader may have taken over since the first request checked the version.
-      if (error instanceof DqliteError && hasReason(error, 'invalidPermissionChange'))
-        await this.#requestEntry('', INTERRUPTED_HINT);
-      throw error;
-    }
-  }
-
-  async #requestEntry(change: string, hint = 'upgrade all members'): Promise<number> {
+  async #requestEntry(change: string): Promise<number> {
     const json = await this.#acrossFailovers(() => this.#transport.requestChange(change, this.#options));
-    const entry = parseJsonReply(json, 'permissions', (reply: { entry?: number }) => reply.entry);
-    if (entry !== undefined) return entry;
-    throw new DqliteError('UNSUPPORTED', 'the leader cannot erase databases: it runs an older version', { hint });
+    return parseJsonReply(json, 'permissions', (reply: { entry: number }) => reply.entry);
   }
 
   async #acrossFailovers<T>(request: () => Promise<T>): Promise<T> {

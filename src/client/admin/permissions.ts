@@ -43,9 +43,9 @@ export function parsePermissions(json: string): ClusterPermissions {
   }));
 }
 
-/** Parses the frozen databases in the response to RIGHTS. Undefined for an older server. Throws DqliteError PROTOCOL. */
-export function parseFrozenDatabases(json: string): string[] | undefined {
-  return parseJsonReply(json, 'frozen databases', ({ frozen }: { frozen?: string[] }) => frozen);
+/** Parses the frozen databases in the response to RIGHTS. Throws DqliteError PROTOCOL. */
+export function parseFrozenDatabases(json: string): string[] {
+  return parseJsonReply(json, 'frozen databases', ({ frozen }: { frozen: string[] }) => frozen);
 }
 
 /** Parses `json` and converts the result. Throws DqliteError PROTOCOL, which names `what`, if either step fails. */

@@ -1,6 +1,5 @@
 /** Quotas, as `Cluster` reports and changes them. */
 
-import { DqliteError } from '../../base/lib/errors.ts';
 import { parseJsonReply } from './permissions.ts';
 
 /** The size limit for each database whose name matches a pattern. */
@@ -10,11 +9,7 @@ export interface Quota {
   readonly bytes: number;
 }
 
-/** Parses the quotas in the response to RIGHTS. Throws DqliteError PROTOCOL, or UNSUPPORTED for an older server. */
+/** Parses the quotas in the response to RIGHTS. Throws DqliteError PROTOCOL. */
 export function parseQuotas(json: string): Quota[] {
-  const listed = parseJsonReply(json, 'quotas', ({ quotas }: { quotas?: Quota[] }) => quotas);
-  if (listed !== undefined) return listed;
-  throw new DqliteError('UNSUPPORTED', 'the leader does not support quotas: it runs an older version', {
-    hint: 'upgrade all members',
-  });
+  return parseJsonReply(json, 'quotas', ({ quotas }: { quotas: Quota[] }) => quotas);
 }

@@ -63,8 +63,7 @@ export class ProvisionalRowids {
   settle(assigned: readonly bigint[] | 'unknown'): void {
     this.#state = assigned === 'unknown' ? 'unknown' : 'final';
     if (assigned === 'unknown' || assigned.length === 0) return;
-    // A leader before 0.12.0 ignores the masks, and reports only the last of these positions.
-    const positions = [...this.#ids.keys()].filter(position => !this.#isPinned(position)).slice(-assigned.length);
+    const positions = [...this.#ids.keys()].filter(position => !this.#isPinned(position));
     for (const [i, position] of positions.entries()) this.#ids[position] = assigned[i]!;
   }
 

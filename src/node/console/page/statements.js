@@ -108,9 +108,6 @@ function listView(report, page) {
       'section.work',
       { 'aria-label': 'Statement list' },
       h('div.toolbar', {}, picker({ databases, chosen: database, choose, hasAll: true }), patternField(page)),
-      match !== undefined &&
-        report.match === undefined &&
-        h('p.problem', {}, 'The leader ignores the pattern: upgrade it to 0.11.0 or later.'),
       h(
         'div.rows.grid.list.statements',
         {},
