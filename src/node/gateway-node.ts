@@ -73,7 +73,6 @@ export function asGatewayNode(
     appliedIndex: () => replica.appliedIndex,
     whenApplied: listener => replica.whenApplied(listener),
     receivesLog: id => receivesLog(raft, id),
-    hasAckedThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => replica.identity.id,
     isDiskFull: () => replica.disk.fault?.kind === 'disk-full',
     report: user =>

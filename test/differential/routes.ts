@@ -235,14 +235,11 @@ function syncRoute(
   return { start, patches: process === 'secondary without mirror' ? [NO_MIRROR] : [] };
 }
 
-/**
- * The node rejects every mirror, as versions before 0.5.0 do for a large database, so the leader runs all statements of a
- * secondary process.
- */
+/** The node rejects every mirror for its invalid name, so the leader runs all statements of a secondary process. */
 const NO_MIRROR: Patch = {
   file: 'drivers/sync/thread/mirror',
-  find: 'maxBytes: this.#source.maxBytes, acceptsPartial: true',
-  replace: 'maxBytes: 0',
+  find: 'const request = { database,',
+  replace: "const request = { database: 'invalid-wal',",
 };
 
 /** The API of libsql reads a mirror in this thread, while another thread of the machine writes. */

@@ -57,8 +57,8 @@ class Copy {
   }
 }
 
-const follow = (copy: Copy, maxBytes = 2 ** 30, database = 'app'): Promise<MirrorStream> =>
-  MirrorStream.open(nodejsHost().net, node.address, { database, maxBytes }, copy);
+const follow = (copy: Copy, database = 'app'): Promise<MirrorStream> =>
+  MirrorStream.open(nodejsHost().net, node.address, { database, maxBytes: 2 ** 30 }, copy);
 
 test('a mirror tracks every kind of change to its database and reports its position', async () => {
   const copy = new Copy();
@@ -77,17 +77,12 @@ test('a mirror tracks every kind of change to its database and reports its posit
   assert.ok(!copy.isRefused);
 });
 
-test('a mirror is rejected if the database is too large or its name is invalid', async () => {
-  for (const [maxBytes, database] of [
-    [4096, 'app'],
-    [2 ** 30, 'app-wal'],
-  ] as const) {
-    const copy = new Copy();
-    await follow(copy, maxBytes, database);
-    await until(() => copy.hasEnded, database);
-    assert.ok(copy.isRefused);
-    assert.equal(copy.states, 0);
-  }
+test('a mirror is rejected if the database name is invalid', async () => {
+  const copy = new Copy();
+  await follow(copy, 'app-wal');
+  await until(() => copy.hasEnded, 'the end');
+  assert.ok(copy.isRefused);
+  assert.equal(copy.states, 0);
 });
 
 test('a partial mirror receives the page numbers of all changes, but the content of only the pages that it requests', async () => {
@@ -99,7 +94,7 @@ test('a partial mirror receives the page numbers of all changes, but the content
     updates.push(update);
     copy.onUpdate(update);
   };
-  const wanted = { database: 'big', maxBytes: 4096, acceptsPartial: true };
+  const wanted = { database: 'big', maxBytes: 4096 };
   const stream = await MirrorStream.open(nodejsHost().net, node.address, wanted, {
     onUpdate: copied,
     onRejected: copy.onRejected,

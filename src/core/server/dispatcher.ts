@@ -225,9 +225,6 @@ export class Dispatcher implements ResponseSink {
     if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
     if (!node.receivesLog(member)) return false;
     const index = node.commitIndex();
-    // A 0.3.0 client does not wait for this index if its own node still claims to be the leader. So assume that the client
-    // will catch up to it only if that node has acknowledged this leader.
-    if (node.hasAckedThisLeader(member)) session.client.transaction.defaultBaseIndex = index;
     this.#respond({ kind: 'readIndex', index, term: undefined });
     return true;
   }

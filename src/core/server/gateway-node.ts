@@ -65,8 +65,6 @@ export interface GatewayNode {
   whenApplied(listener: () => void): () => void;
   /** Whether the leader replicates its log to a member, which is true for voters and standbys. */
   receivesLog(id: ServerId): boolean;
-  /** Whether a member is this leader or has acknowledged it, and so cannot believe that it still leads an earlier term. */
-  hasAckedThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
   /** Missing on a node without a log. */

@@ -9,9 +9,9 @@ import { bytesToKey, DatabaseImage, nameError, SqlError } from '../engine/index.
 import type { ReplicatedDatabase, Engine, Session } from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
-import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
 import { packPages, PAGE_SIZE, type PageBatch } from '../pages/index.ts';
-import { mirrorOption, FETCH_FLAG, FOLLOW_PARTIAL, type WireRequest } from '../../protocol/wire/index.ts';
+import { mirrorOption, FETCH_FLAG, type WireRequest } from '../../protocol/wire/index.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';
 import { OutboundStream } from './outbound.ts';
@@ -44,7 +44,7 @@ export class MirrorSender implements ProtocolHandler {
   readonly #database: ReplicatedDatabase;
   /** The pages that have changed since they were sent. */
   readonly #changedPages = new Set<number>();
-  /** The database size in pages above which the mirror becomes partial. Infinity if the client cannot do that. */
+  /** The database size in pages above which the mirror becomes partial. */
   readonly #maxPages: number;
   #isPartial = false;
   /** Whether the partial mirror must treat every page as changed. */
@@ -76,14 +76,7 @@ export class MirrorSender implements ProtocolHandler {
     const key = bytesToKey(name);
     const { engine } = node;
     const session = engine.open(key, HANDSHAKE_OPTIONS, user, peer);
-    const { committedBytes } = databaseOf(engine, key);
-    const acceptsPartial = maxBytes % 2 === FOLLOW_PARTIAL;
-    const maxPages = acceptsPartial ? Math.floor(maxBytes / PAGE_SIZE) : Infinity;
-    if (acceptsPartial || committedBytes <= maxBytes) {
-      return connection => new MirrorSender(connection, node, key, session, maxPages);
-    }
-    session.terminate(new SqlError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
-    throw new SqlError(SQLITE_TOOBIG, `the database is too large to mirror (${committedBytes} bytes)`);
+    return connection => new MirrorSender(connection, node, key, session, Math.floor(maxBytes / PAGE_SIZE));
   }
 
   private constructor(connection: Connection, node: GatewayNode, key: string, session: Session, maxPages: number) {

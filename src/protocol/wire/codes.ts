@@ -179,7 +179,7 @@ export const mirrorOption = {
   partial: 4,
 } as const;
 
-/** Added to `maxBytes` in FOLLOW, which is otherwise even, if the client accepts a partial mirror. */
+/** Added to `maxBytes` in FOLLOW, which is otherwise even. Without it, 1.0.0-rc.4 rejects a larger database. */
 export const FOLLOW_PARTIAL = 1;
 /** Marks a word from a partial mirror as a page request. High 32 bits: flag plus page count. Low: first page. */
 export const FETCH_FLAG: number = 2 ** 31;

@@ -162,7 +162,6 @@ function readOnlyNode(engine: Engine, clock: Clock, index: number, message: stri
     appliedIndex: () => index,
     whenApplied: () => () => {},
     receivesLog: () => true,
-    hasAckedThisLeader: () => true,
     clusterId: () => undefined,
     report: () => '{}',
     changeMembership: (_change, finished) => finished('cannotChange'),

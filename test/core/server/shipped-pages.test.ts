@@ -155,19 +155,13 @@ test('shipped pages are rejected while an earlier write is uncommitted', async (
   await client.exec('ROLLBACK');
 });
 
-test('shipped pages without a base version require a READINDEX in the same transaction', async () => {
+test('shipped pages without a base version are rejected, but counters alone need none', async () => {
   const client = await open('unstated');
-  const request = { ...changes(pagesOf(file)), base: undefined };
-  const askIndex = (): Promise<unknown> => client.call({ kind: 'readIndex', id: NODE_ID });
-  await askIndex();
   await client.exec('BEGIN IMMEDIATE');
-  await fails(client.call(request), 516, /may not have been up to date/);
-  await askIndex();
+  await client.call({ kind: 'readIndex', id: NODE_ID });
+  await fails(client.call({ ...changes(pagesOf(file)), base: undefined }), 516, /may not have been up to date/);
   await client.exec('ROLLBACK; BEGIN IMMEDIATE');
-  await fails(client.call(request), 516, /may not have been up to date/);
-  await client.exec('ROLLBACK; BEGIN IMMEDIATE');
-  await askIndex();
-  await client.call(request);
-  await client.exec('COMMIT');
-  assert.deepEqual(await client.query('SELECT v FROM t'), [['brought']]);
+  await client.call({ ...changes([], 0), base: undefined });
+  await client.exec('ROLLBACK');
+  assert.deepEqual(await client.query('SELECT v, last_insert_rowid() FROM t'), [['old', 7]]);
 });

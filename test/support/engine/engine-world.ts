@@ -263,7 +263,6 @@ export class EngineWorld implements Replicator {
       appliedIndex: () => this.#lastIndex,
       whenApplied: () => () => {},
       receivesLog: () => true,
-      hasAckedThisLeader: () => true,
       clusterId: () => undefined,
       changeMembership() {},
       transfer() {},

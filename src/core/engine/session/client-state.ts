@@ -53,8 +53,6 @@ class TransactionState {
   wantsForeignKeysOff = false;
   /** Whether the open transaction has ever moved to a runner. */
   hasMoved = false;
-  /** The log index on which shipped pages are based by default: the index that READINDEX returned in this transaction. */
-  defaultBaseIndex: number | undefined = undefined;
   /**
    * Whether SQLite must discard its parsed schema when the transaction ends, as after shipped pages that change the schema. Some
    * statements, such as ALTER TABLE, do not check whether the schema is current.

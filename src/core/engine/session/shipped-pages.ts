@@ -42,8 +42,7 @@ export function shipPages(
       'pages can be shipped only in a transaction that began with BEGIN IMMEDIATE and has made no other writes';
     throw new SqlError(SQLITE_MISUSE, message);
   }
-  if (request.size > 0 || request.pages.length > 0)
-    checkBaseVersion(client, request.base ?? client.transaction.defaultBaseIndex, commitIndex);
+  if (request.size > 0 || request.pages.length > 0) checkBaseVersion(client, request.base, commitIndex);
   client.acceptShippedPages();
   const { store } = file;
   writePages(file, file.writeSet, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);

@@ -5,7 +5,7 @@ import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../../base/lib/sq
 import { SqlFailure, sqliteFailure } from '../connection.ts';
 
 const NO_REPLICA_REASON =
-  'this process has no mirror of the database: the node on this machine is unreachable, or runs a version before 0.5.0, which mirrors at most 128 MiB';
+  'this process has no mirror of the database: the node on this machine is unreachable, or has rejected the mirror';
 const LEADER_TRANSACTION_REASON =
   'this transaction is readonly or CONCURRENT, or it began in a user-defined function, or the temporary tables are on the leader';
 

@@ -25,10 +25,8 @@ export type MirrorUpdate = Omit<Extract<WireResponse, { kind: 'copy' }>, 'kind' 
 
 export interface MirrorRequest {
   readonly database: string;
-  /** The largest database that the node may send whole. A multiple of the page size. */
+  /** The largest database that the node sends whole, as a multiple of the page size. A larger one is mirrored partially. */
   readonly maxBytes: number;
-  /** Whether a larger database may be mirrored partially. Nodes before 0.5.0 ignore this flag and reject larger databases. */
-  readonly acceptsPartial?: boolean;
 }
 
 /** Splits the body of a partial update into the list of changed pages and the pages that follow it. */
@@ -55,14 +53,14 @@ export class MirrorStream {
   static async open(
     net: Net,
     address: string,
-    { database, maxBytes, acceptsPartial = false }: MirrorRequest,
+    { database, maxBytes }: MirrorRequest,
     receiver: MirrorReceiver,
   ): Promise<MirrorStream> {
     const connection = await WireConnection.open(net, address, CONNECT_TIMEOUT_MS);
     encodeRequest(connection.writer, {
       kind: 'follow',
       name: encodeUtf8(database),
-      maxBytes: maxBytes + (acceptsPartial ? FOLLOW_PARTIAL : 0),
+      maxBytes: maxBytes + FOLLOW_PARTIAL,
     });
     connection.submit({
       message: ({ type, schema, body }) => {

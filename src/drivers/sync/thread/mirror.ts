@@ -44,7 +44,7 @@ export class Mirror implements DriverReplica {
   isCatchingUp = false;
   /** The log index that a timed-out wait needed. The mirror counts as stalled until it has applied this index. */
   #timedOutIndex = 0;
-  /** Whether the node rejected the mirror: no read permission, or the database is too large for an old node. */
+  /** Whether the node rejected the mirror, for example because the client has no read permission. */
   isRejected = false;
   readonly #onEnded: () => void;
   #pinCount = 0;
@@ -65,7 +65,7 @@ export class Mirror implements DriverReplica {
   }
 
   async subscribe(database: string): Promise<void> {
-    const request = { database, maxBytes: this.#source.maxBytes, acceptsPartial: true };
+    const request = { database, maxBytes: this.#source.maxBytes };
     const receiver = {
       onUpdate: (pages: MirrorUpdate) => this.#applyUpdate(pages),
       onRejected: () => (this.isRejected = true),
