@@ -280,17 +280,13 @@ export class LocalNode implements RunningNode {
   #scheduleNoLeasesNote(electionTimeoutMs: number): void {
     if (this.#parts.idFile.note(LEASES_KEY) === NO_LEASES) return;
     const { clock } = this.#services.replica;
-    this.#leaseExpiryTimer = clock.setTimer(electionTimeoutMs, () => void this.#writeLeasesNote(NO_LEASES));
+    this.#leaseExpiryTimer = clock.setTimer(electionTimeoutMs, () => void this.#writeNoLeasesNote());
   }
 
-  /**
-   * Sets or removes the "leases" line in `dqlite-node-id`. A stopping node removes it, because an older version may use the
-   * directory next and grant leases without updating the line.
-   */
-  async #writeLeasesNote(value: string | undefined): Promise<void> {
+  async #writeNoLeasesNote(): Promise<void> {
     try {
       await this.#parts.log.checkDirectory();
-      await this.#parts.idFile.write(this.self, { [LEASES_KEY]: value });
+      await this.#parts.idFile.write(this.self, { [LEASES_KEY]: NO_LEASES });
     } catch (error) {
       // The disk is full, or the directory was replaced. A missing line only delays the node's first vote after a restart.
       this.#parts.logger.debug({ error: messageOf(error) }, 'the node could not update its id file');
@@ -318,7 +314,6 @@ export class LocalNode implements RunningNode {
     this.#parts.engine.close();
     await this.#services.acceptor.close();
     this.#leaseExpiryTimer?.cancel();
-    await this.#writeLeasesNote(undefined);
     await this.#parts.engine.writeRunners?.close();
     await this.#parts.engine.indexBuilds?.whenStopped();
     await this.#parts.log.close();

@@ -15,22 +15,17 @@ const REDIAL_MS = 5000;
 /** A member accepts a snapshot only if this multiple of its size is free. */
 const SNAPSHOT_SPACE_RATIO = 1.05;
 
-/** The restrictions that only a leader of version `since` or later enforces. */
+/** The restrictions that a C dqlite leader does not enforce. */
 const LEADER_RESTRICTIONS = [
-  { kind: 'freeze-not-enforced', flag: 'hasFrozen', since: '0.8.0', failure: 'accepts writes to frozen databases' },
-  { kind: 'quota-not-enforced', flag: 'hasQuotas', since: '0.11.0', failure: 'ignores quotas' },
+  { kind: 'freeze-not-enforced', flag: 'hasFrozen', failure: 'accepts writes to frozen databases' },
+  { kind: 'quota-not-enforced', flag: 'hasQuotas', failure: 'ignores quotas' },
 ] as const;
-
-export interface NonMember extends ServerStatus {
-  /** `reason` in the words of the text report, if they differ. */
-  readonly text?: string;
-}
 
 interface HealthInputs extends Pick<
   ClusterStatus,
   'members' | 'writes' | 'rights' | 'archive' | 'witness' | 'applications'
 > {
-  readonly others: readonly NonMember[];
+  readonly others: readonly ServerStatus[];
   readonly replies: readonly SurveyReply[];
   /** The leader's reply, if there is a leader. */
   readonly leaderReply: SurveyReply | undefined;
@@ -70,7 +65,7 @@ export function assessHealth(inputs: HealthInputs): Health {
         ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
         : [],
     ),
-    ...olderLeaderIssues(inputs),
+    ...cLeaderIssues(inputs),
     ...archiveIssues(archive),
     ...members.flatMap(member => successorIssues(member, inputs)),
     ...members.flatMap(member => timingIssues(member, inputs)),
@@ -83,9 +78,9 @@ export function assessHealth(inputs: HealthInputs): Health {
     ...issuesOf('application-mismatch', 'problem', applications.flatMap(databaseMismatchProblems)),
     ...issuesOf('application-mismatch', 'problem', applications.flatMap(unverifiedStandbyProblems)),
     ...issuesOf('application-mismatch', 'warning', applications.flatMap(versionMismatchWarnings)),
-    ...others.map(({ address, reason, text = reason }) => {
+    ...others.map(({ address, reason }) => {
       const subject = hasAnyMember ? `${address} is not a member` : address;
-      return restartBlocker('not-a-member', address, `${subject}: ${text}`, `${subject}: ${reason}`);
+      return restartBlocker('not-a-member', address, `${subject}: ${reason}`);
     }),
   ];
   const sentences = (...severities: Finding['severity'][]): string[] =>
@@ -100,7 +95,7 @@ export function assessHealth(inputs: HealthInputs): Health {
   };
 }
 
-/** Returns the problems that a member reports about itself, or a warning if its version runs no self-checks. */
+/** Returns the problems that a member reports about itself, or a warning for C dqlite, which runs no self-checks. */
 function memberIssues({ id, address, state, hasAnswered }: MemberStatus, inputs: HealthInputs): HealthIssue[] {
   const report = reportOf(inputs.replies, { id });
   const { pageDamage, findings } = report ?? {};
@@ -114,9 +109,8 @@ function memberIssues({ id, address, state, hasAnswered }: MemberStatus, inputs:
     if (peer === undefined || shouldBeReachable(peer, inputs))
       issues.push({ kind, severity, message: `${address}: ${message}`, address });
   }
-  if (hasAnswered && findings === undefined) {
-    const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
-    const message = `${address} runs ${software}, which does not check that it could restart`;
+  if (hasAnswered && report === undefined) {
+    const message = `${address} runs C dqlite, which does not check that it could restart`;
     issues.push({ kind: 'member-unchecked', severity: 'warning', message, address });
   }
   return issues;
@@ -186,7 +180,7 @@ function snapshotSpaceIssues(member: MemberStatus, inputs: HealthInputs): Health
       `add that much space, or replace the member by restarting it with --join on an empty directory${disk}`;
     return [{ kind: 'member-out-of-space', severity: 'problem', message, address }];
   }
-  // A node that cannot measure its free space reports 0, and early versions report nothing.
+  // A node that cannot measure its free space reports 0.
   if (!sender.diskBytes || !receiver.diskFreeBytes || freeBytes >= neededBytes) return [];
   const message =
     `${address}: it has ${formatBytes(freeBytes)} free, and a snapshot needs about ${formatBytes(neededBytes)}, ` +
@@ -207,17 +201,16 @@ function isOutOfSpace(member: MemberStatus, { members, replies }: HealthInputs, 
   return isStuck && countVoters(others).surplus >= 0;
 }
 
-/** Reports restrictions that the followers store, but that the leader is too old to enforce or to report. */
-function olderLeaderIssues({ members, replies, leaderReply }: HealthInputs): HealthIssue[] {
-  if (leaderReply === undefined) return [];
+/** Reports restrictions that the followers store, but that a C dqlite leader neither enforces nor reports. */
+function cLeaderIssues({ members, replies, leaderReply }: HealthInputs): HealthIssue[] {
+  if (leaderReply === undefined || leaderReply.report !== undefined) return [];
   const address = leaderReply.leader!;
-  const version = leaderReply.report?.version ?? '0';
   // A spare does not receive the log, so its copy can be out of date.
   const reports = members.filter(({ role }) => role !== 'spare').map(member => reportOf(replies, member));
-  return LEADER_RESTRICTIONS.flatMap(({ kind, flag, since, failure }): HealthIssue[] => {
+  return LEADER_RESTRICTIONS.flatMap(({ kind, flag, failure }): HealthIssue[] => {
     const isSet = reports.some(report => report?.rights?.[flag] === true);
-    if (!isSet || version.localeCompare(since, 'en', { numeric: true }) >= 0) return [];
-    const message = `the leader ${address} ${failure}, because it runs C dqlite or a version before ${since}: upgrade or remove it`;
+    if (!isSet) return [];
+    const message = `the leader ${address} ${failure}, because it runs C dqlite: upgrade or remove it`;
     return [{ kind, severity: 'problem', message, address }];
   });
 }
@@ -227,7 +220,7 @@ function noLeaderIssues({ replies, members, writes }: HealthInputs): HealthIssue
   if (members.length === 0) return issuesOf('no-cluster', 'unsafe-restart', [noClusterProblem(replies)]);
   const message = `there is no leader; writes are ${countVoters(members).surplus < 0 ? writes : 'stopped'}`;
   return [
-    { kind: 'no-leader', severity: 'unsafe-restart', message, problem: `no server leads; writes are ${writes}` },
+    { kind: 'no-leader', severity: 'unsafe-restart', message },
     ...members.map(member => answerIssue('member-response', `${member.address}:`, member, replies)),
   ];
 }
@@ -247,7 +240,7 @@ function answerIssue(kind: string, start: string, member: MemberStatus, replies:
   const claim = replies.find(({ isLeader, leader }) => isLeader === true && leader === address);
   const term = claim?.report === undefined ? '' : ` in term ${claim.report.metrics.term}`;
   const text = hasAnswered && claim !== undefined ? `claims to be the leader${term}` : answer;
-  return restartBlocker(kind, address, `${start} ${text}`, `${start} ${answer}`);
+  return restartBlocker(kind, address, `${start} ${text}`);
 }
 
 function replicationIssues(member: MemberStatus, replies: readonly SurveyReply[]): HealthIssue[] {

@@ -124,7 +124,7 @@ test('without a leader, status reports the response of each member', () => {
   const { problems, canWrite, leader } = deriveStatus([candidate, down(2), down(3)]);
   assert.deepEqual([canWrite, leader], [false, undefined]);
   assert.deepEqual(problems, [
-    'no server leads; writes are stopped: 1 of 3 voters is up, and 2 are needed',
+    'there is no leader; writes are stopped: 1 of 3 voters is up, and 2 are needed',
     'n1:1: reports no leader in term 4',
     'n2:1: refused',
     'n3:1: refused',
@@ -224,9 +224,10 @@ test('the severity of a finding determines health and whether a restart is safe'
   );
 });
 
-test('status warns about a member whose version cannot verify that a restart would succeed', () => {
-  const { isHealthy, warnings } = deriveStatus([checkingLeader(), checking(2), ours(3, {})]);
-  assert.deepEqual([isHealthy, warnings], [true, ['n3:1 runs version 1, which does not check that it could restart']]);
+test('status warns about a C dqlite member, which cannot verify that a restart would succeed', () => {
+  const cMember = { address: address(3), leader: address(1), members: members(3) };
+  const { isHealthy, warnings } = deriveStatus([checkingLeader(), checking(2), cMember]);
+  assert.deepEqual([isHealthy, warnings], [true, ['n3:1 runs C dqlite, which does not check that it could restart']]);
 });
 
 test("an archive verification with a future timestamp does not hide another member's failed verification", () => {
@@ -296,7 +297,7 @@ test('a two-voter cluster is protected only if both voters report that they coul
   assert.equal(summary({ members: members(3) }, follower)[0], 'majority');
 });
 
-test('findings have a kind and the printed wording, while problems keep theirs', () => {
+test('each problem is also a finding with a kind', () => {
   const leader = { ...leading(3, { 2: 'upToDate', 3: 'gone' }).report!, cluster: 'a', findings: [] };
   const deposed = ours(2, { state: 'leader', leader: { ...led, id: 2n, address: address(2) }, findings: [] });
   const { findings, problems } = deriveStatus([ours(1, leader), deposed, down(3), ours(4, {})]);
@@ -309,13 +310,13 @@ test('findings have a kind and the printed wording, while problems keep theirs',
     ],
   );
   assert.deepEqual(problems, [
-    'n2:1 is not following the leader: it leads in term 1',
+    'n2:1 is not following the leader: it claims to be the leader in term 1',
     'n3:1 is gone: refused',
-    'n4:1 is not a member: it belongs to cluster without identity',
+    'n4:1 is not a member: it belongs to a cluster that has no ID',
   ]);
   const electing = deriveStatus([ours(1, { leader: undefined, members: members(1) })]);
   assert.equal(electing.findings[0]!.message, 'there is no leader; writes are stopped');
-  assert.equal(electing.problems[0], 'no server leads; writes are stopped: no server leads');
+  assert.equal(electing.problems[0], 'there is no leader; writes are stopped');
 });
 
 test('reports a leader that ignores the quotas or frozen databases that its followers store', () => {
@@ -325,11 +326,10 @@ test('reports a leader that ignores the quotas or frozen databases that its foll
       severity === 'problem' ? kind : [],
     );
   const both = ['freeze-not-enforced', 'quota-not-enforced'];
-  assert.deepEqual(kindsUnder(checkingLeader({ version: '0.11.0' })), []);
-  assert.deepEqual(kindsUnder(checkingLeader({ version: '0.8.0' })), ['quota-not-enforced']);
-  assert.deepEqual(kindsUnder(checkingLeader({ version: '0.7.0' })), both);
-  assert.deepEqual(kindsUnder({ address: address(1), leader: address(1), isLeader: true, members: members(3) }), both);
-  assert.deepEqual(kindsUnder(checkingLeader({ version: '0.7.0' }), {}), []);
+  assert.deepEqual(kindsUnder(checkingLeader()), []);
+  const cLeader = { address: address(1), leader: address(1), isLeader: true, members: members(3) };
+  assert.deepEqual(kindsUnder(cLeader), both);
+  assert.deepEqual(kindsUnder(cLeader, {}), []);
 });
 
 /** Returns the status of two voters whose reports have these fields. */
@@ -343,8 +343,6 @@ function pairStatus(leader: Partial<NodeReport>, follower: Partial<NodeReport>) 
 test("timing options that differ from the leader's are warnings", () => {
   const leader = { timing: { electionTimeoutMs: 3000, leases: false }, roles: {} };
   assert.deepEqual(pairStatus(leader, { ...leader, roles: { replaceAfterMs: 60_000 } }).warnings, []);
-  assert.deepEqual(pairStatus(leader, {}).warnings, [], 'an older follower');
-  assert.deepEqual(pairStatus({}, leader).warnings, [], 'an older leader');
   const follower = { timing: { electionTimeoutMs: 75_000, leases: true }, roles: { removeAfterMs: 1000 } };
   const { isHealthy, warnings } = pairStatus(leader, follower);
   assert.equal(isHealthy, true);

@@ -2,8 +2,8 @@
 
 import type { ArchiveReport, NodeReport, StorageMetrics } from '../../protocol/report.ts';
 import type { ClientHost } from '../host.ts';
-import { assessHealth, type NonMember } from './health.ts';
-import type { ClusterStatus, MemberStatus, PermissionsStatus, WitnessStatus } from './status-report.ts';
+import { assessHealth } from './health.ts';
+import type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
 import { surveyCluster, reportOf, type SurveyReply } from './survey.ts';
 import { writeAvailability } from './write-availability.ts';
 
@@ -52,7 +52,7 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
     ...(witness && { witness }),
     ...(applications && { applications }),
     members,
-    others: others.map(({ address, reason }) => ({ address, reason })),
+    others,
   };
 }
 
@@ -152,19 +152,17 @@ function describeReply(reply: SurveyReply | undefined): string {
 }
 
 /** Returns why the server is not a member, or nothing if it is. A member may also respond at a second address. */
-function nonMemberStatus(reply: SurveyReply, source: SurveyReply | undefined): NonMember[] {
+function nonMemberStatus(reply: SurveyReply, source: SurveyReply | undefined): ServerStatus[] {
   const { address, isDiscovered = false, error, report, members = [] } = reply;
   const known = source?.members ?? [];
-  const other = (reason: string): NonMember[] => [{ address, reason }];
+  const other = (reason: string): ServerStatus[] => [{ address, reason }];
   if (report !== undefined) {
     if (known.some(member => member.id === report.id && member.address === report.address)) return [];
     if (report.waits !== undefined) return other(report.waits);
     if (isDiscovered) return [];
     if (report.cluster === source?.report?.cluster) return other('it was removed from the cluster');
     if (report.cluster !== undefined) return other(`it belongs to cluster ${report.cluster}`);
-    return [
-      { address, reason: 'it belongs to cluster without identity', text: 'it belongs to a cluster that has no ID' },
-    ];
+    return other('it belongs to a cluster that has no ID');
   }
   if (isDiscovered || known.some(member => member.address === address)) return [];
   if (error !== undefined) return other(error);

@@ -179,7 +179,10 @@ test('a restarted node waits an election timeout before it records on disk that 
   assert.equal(noted(), false, 'a leader may still have a lease from the last run');
   await until(noted, 'the node notes that it is in no lease');
   await node.close();
-  assert.equal(noted(), false, 'version 0.1.0 may run here next');
+  assert.equal(noted(), true, 'the next run may vote at once');
+  const leased = await Node.start({ address: node.address, directory, leases: true, thread: false });
+  t.after(() => leased.close());
+  assert.equal(noted(), false, 'a leader may get a lease from this run');
 });
 
 test('a node keeps its id and its stored address when the address is spelled differently', async t => {
