@@ -6,7 +6,7 @@ import { ByteWriter } from '../base/lib/bytes.ts';
 import { messageOf, type DqliteError } from '../base/lib/errors.ts';
 import { toJson } from '../base/lib/json.ts';
 import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
-import { findServer, type MemberFlag, type Raft } from '../core/raft/index.ts';
+import { findServer, type Raft } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
 import { rejectConnection } from './connection-set.ts';
@@ -20,25 +20,26 @@ import type { Reporter } from './report/reporter.ts';
 export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
-/** Returns the address of another voter or standby that has reported this support. Undefined support means no response yet. */
-function memberWith(raft: Raft, feature: MemberFlag, support: false | undefined): string | undefined {
+/** Returns the address of another voter or standby that runs C dqlite (false), or that has not responded yet (undefined). */
+function memberWith(raft: Raft, isDqliteNode: false | undefined): string | undefined {
   return raft.configuration.servers.find(
-    ({ id, role }) => id !== raft.id && role !== 'spare' && raft.progress?.get(id)?.reports(feature) === support,
+    ({ id, role }) => id !== raft.id && role !== 'spare' && raft.progress?.get(id)?.isDqliteNode === isDqliteNode,
   )?.address;
 }
 
 /** A leader that ignores a freeze loses the writes of a moved tenant, so every possible leader must be known to enforce it. */
 function freezeObstacle(raft: Raft): string | undefined {
-  const old = memberWith(raft, 'supportsFreezing', false);
-  if (old !== undefined) return `${old} runs a version that would accept writes to it: upgrade all members`;
-  const silent = memberWith(raft, 'supportsFreezing', undefined);
+  const cMember = memberWith(raft, false);
+  if (cMember !== undefined)
+    return `${cMember} runs C dqlite, which would accept writes to it: upgrade all members to dqlite-node`;
+  const silent = memberWith(raft, undefined);
   return silent && `${silent} has not responded to this leader: start it or remove it`;
 }
 
-/** An ignored quota loses no data, so a silent member is no obstacle. If it returns too old, `quota-not-enforced` reports it. */
+/** An ignored quota loses no data, so a silent member is no obstacle. If it returns as C dqlite, `quota-not-enforced` reports it. */
 function quotaObstacle(raft: Raft): string | undefined {
-  const old = memberWith(raft, 'supportsQuotas', false);
-  return old && `${old} runs a version that would ignore it: upgrade all members`;
+  const cMember = memberWith(raft, false);
+  return cMember && `${cMember} runs C dqlite, which would ignore it: upgrade all members to dqlite-node`;
 }
 
 const ADMIN_DENIED_MESSAGE = 'a client without the right to administer the cluster tried to change it';

@@ -307,7 +307,7 @@ function createLeases(
     diskStateOf,
     voterWithoutFencing: () =>
       raft.configuration.servers.find(
-        ({ id, role }) => role === 'voter' && raft.progress?.get(id)?.reports('supportsFencing') === false,
+        ({ id, role }) => role === 'voter' && raft.progress?.get(id)?.isDqliteNode === false,
       )?.address,
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
     transferTo(address) {

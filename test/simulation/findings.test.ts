@@ -6,7 +6,7 @@ import { FileError } from '../../src/base/host/index.ts';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
 import { surveyCluster } from '../../src/client/cluster/survey.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
-import type { MemberFlag, PeerProgress } from '../../src/core/raft/index.ts';
+import type { PeerProgress } from '../../src/core/raft/index.ts';
 import { clientOf, feedWorld } from './feed-simulation.ts';
 import { WitnessWorld, type Machine } from './witness/world.ts';
 
@@ -27,9 +27,9 @@ async function findingsOf(world: WitnessWorld, { address }: Machine): Promise<st
   return findings!.map(({ severity, kind, message }) => `${severity} ${kind}: ${message}`).join('\n');
 }
 
-function hideFlag(progress: PeerProgress, hidden: MemberFlag): void {
-  const reports = progress.reports.bind(progress);
-  progress.reports = flag => flag !== hidden && reports(flag);
+/** Makes the leader see C dqlite, whatever the member replies. */
+function disguiseAsC(progress: PeerProgress): void {
+  Object.defineProperty(progress, 'isDqliteNode', { get: () => false, set: () => {} });
 }
 
 test('reports a member that does not enforce freezing only while a database is frozen', () =>
@@ -38,9 +38,9 @@ test('reports a member that does not enforce freezing only while a database is f
     await (await world.connect('tenant')).exec('CREATE TABLE t (a)');
     await cluster.freeze('tenant');
     assert.equal(await findingsOf(world, leader), '');
-    // The follower is downgraded.
+    // The follower restarts as C dqlite.
     const [progress] = leader.replica!.raft.progress!.values();
-    hideFlag(progress!, 'supportsFreezing');
+    disguiseAsC(progress!);
     assert.match(
       await findingsOf(world, leader),
       new RegExp(`^problem freeze-not-enforced: .* remove ${progress!.peer.address}$`),
@@ -55,9 +55,9 @@ test('a member that ignores quotas is reported, and prevents setting a quota but
     await cluster.setQuota('a', 1e6);
     assert.equal(await findingsOf(world, leader), '');
     const [progress] = leader.replica!.raft.progress!.values();
-    hideFlag(progress!, 'supportsQuotas');
+    disguiseAsC(progress!);
     assert.match(await findingsOf(world, leader), /^warning quota-not-enforced: /);
-    await assert.rejects(cluster.setQuota('b', 1e6), /runs a version that would ignore it/);
+    await assert.rejects(cluster.setQuota('b', 1e6), /runs C dqlite, which would ignore it/);
     await cluster.removeQuota('a');
     assert.equal(await findingsOf(world, leader), '');
   }));

@@ -42,12 +42,7 @@ import type {
 import { LiveQueries } from './live/live-queries.ts';
 import { IndexBuilds } from './online-index/index-builds.ts';
 import { EngineMaintenance } from './memory/maintenance.ts';
-import {
-  largeBufferBytes,
-  MAX_RECORD_MEMORY_BYTES,
-  RESIDENT_TRANSACTION_BYTES,
-  type EngineOptions,
-} from './options.ts';
+import { largeBufferBytes, MAX_RECORD_MEMORY_BYTES, type EngineOptions } from './options.ts';
 import { DedicatedConnections } from './dedicated-connections.ts';
 import type { RetainedDiskSpace } from './memory/old-reads.ts';
 import { PageFetcher, type BackgroundReader } from './database/page-fetcher.ts';
@@ -117,7 +112,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   writeRunners: WriteRunners | undefined = undefined;
   indexBuilds: IndexBuilds | undefined = undefined;
   #mayShrink = true;
-  #membersHavePageFiles = true;
+  #acceptsExtensions = true;
   /** The log index of the last applied command, or of the last entry in the restored snapshot. */
   #appliedIndex = 0;
   /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
@@ -292,20 +287,14 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return this.#mayShrink;
   }
 
-  /** Whether all members that receive the log can apply parts of transactions (design rules, "Large transactions"). */
-  set acceptsParts(acceptsParts: boolean) {
-    this.pool.limits.maxUnsplitPages = acceptsParts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);
+  /** Whether no member that receives the log runs C dqlite (design rules, "Large transactions" and "Forks"). */
+  set acceptsExtensions(accepts: boolean) {
+    this.#acceptsExtensions = this.forks.areSupported = accepts;
+    this.pool.limits.maxUnsplitPages = accepts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);
   }
 
-  /** Whether all members that receive the log have a page file. If not, default size limits protect their memory. */
-  set membersHavePageFiles(isPaged: boolean) {
-    const isLimited = !isPaged && this.options.sqlite.maxTransactionBytes === Infinity;
-    this.pool.limits.maxResidentPages = isLimited ? RESIDENT_TRANSACTION_BYTES / PAGE_SIZE : Infinity;
-    this.#membersHavePageFiles = isPaged;
-  }
-
-  get membersHavePageFiles(): boolean {
-    return this.#membersHavePageFiles;
+  get acceptsExtensions(): boolean {
+    return this.#acceptsExtensions;
   }
 
   handoverEnded(): void {
@@ -417,7 +406,6 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */
   beginUpload(key: string, user: string, replacesContent: boolean, epoch?: Epoch): Upload {
     this.permissions.check(user, key, 'owner');
-    const { maxUnsplitPages, maxResidentPages } = this.pool.limits;
     const { erasures } = this.permissions;
     const { lastIndex } = erasures;
     return new Upload({
@@ -432,10 +420,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       warn: problem =>
         this.#logger.warn({ database: decodeUtf8(keyToBytes(key)), problem }, 'an uploaded file has a damaged index'),
       uploads: this.uploads,
-      maxBytes: Math.min(
-        this.options.sqlite.maxTransactionBytes,
-        Math.min(maxUnsplitPages, maxResidentPages) * PAGE_SIZE,
-      ),
+      maxBytes: Math.min(this.options.sqlite.maxTransactionBytes, this.pool.limits.maxUnsplitPages * PAGE_SIZE),
     });
   }
 

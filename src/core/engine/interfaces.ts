@@ -36,7 +36,7 @@ export interface ProposedCommand {
 }
 
 /**
- * A feature that older members may not support: a command that shrinks a database (design rules, "Shrinking databases"), a
+ * A feature that C dqlite may not support: a command that shrinks a database (design rules, "Shrinking databases"), a
  * part of a transaction ("Large transactions"), or a fork ("Forks").
  */
 export type IncompatibilityKind = 'shrink' | 'part' | 'fork';
@@ -229,8 +229,8 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   readonly statistics: StatisticsStore;
   readonly unread: UnreadResponses;
   readonly spoolLimits: SpoolLimits;
-  /** Whether all members have a page file. */
-  readonly membersHavePageFiles: boolean;
+  /** Whether no member runs C dqlite, which has no page file. */
+  readonly acceptsExtensions: boolean;
   /** The total size of all prepared SQL, in bytes. */
   preparedSqlBytes: number;
   /** The memory used by optimistic transactions, in bytes. */

@@ -72,8 +72,8 @@ export interface EngineOptions {
   /** How long those versions are retained, and how long retention continues after the last listener has left. */
   readonly changeHistoryMs: number;
   /**
-   * VACUUM is rejected for databases larger than this. By default there is no limit, except 64 MiB while a member runs a
-   * version before 0.5.0.
+   * VACUUM is rejected for databases larger than this. By default there is no limit, except 64 MiB while a member runs
+   * C dqlite.
    */
   readonly maxVacuumBytes: number;
   /** A sort or journal larger than this spills to the data directory. Same default as `spillBytes`. */
@@ -127,8 +127,7 @@ export function largeBufferBytes({ maxMemoryBytes }: Pick<EngineOptions, 'maxMem
   return Math.min(16, Math.max(8, Math.round((maxMemoryBytes || Infinity) / 64 / MIB))) * MIB;
 }
 
-/** The default size limits of a transaction and of VACUUM while any member predates 0.5.0, and so keeps all pages in memory. */
-export const RESIDENT_TRANSACTION_BYTES: number = 1024 * MIB;
+/** The default size limit of VACUUM while any member runs C dqlite, which keeps all pages in memory. */
 export const RESIDENT_VACUUM_BYTES: number = 64 * MIB;
 /** A batch is sealed at this many bytes of pages. Later transactions go into the next one. */
 export const BATCH_BYTES: number = 4 * MIB;

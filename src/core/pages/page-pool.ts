@@ -26,8 +26,6 @@ export interface PageLimits {
   maxDatabasePages: number;
   /** The maximum size of a transaction while some member cannot apply transactions split across log entries. */
   maxUnsplitPages: number;
-  /** The maximum size of a transaction while any member keeps its databases in memory. */
-  maxResidentPages: number;
   /** A transaction with more pages in memory spills them to the page file. */
   spillPages: number;
 }
@@ -44,7 +42,6 @@ export class PagePool {
   limits: PageLimits = {
     maxDatabasePages: Infinity,
     maxUnsplitPages: Infinity,
-    maxResidentPages: Infinity,
     spillPages: Infinity,
   };
   /** The size of the newest versions of all databases together, in pages. */

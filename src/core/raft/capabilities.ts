@@ -5,27 +5,22 @@ import type { PeerProgress } from './progress.ts';
 export interface Capabilities {
   /** Whether some member is not known to be able to shrink databases (design rules, "Shrinking databases"). */
   readonly hasLegacyMembers: boolean;
-  /** Whether all members can apply transaction parts. One that has not replied counts as able; if it is not, it gets a snapshot. */
-  readonly acceptsParts: boolean;
-  /** Whether all members can apply fork commands, with the same assumption as `acceptsParts`. */
-  readonly acceptsForks: boolean;
-  /** Whether all members that have replied can keep their databases on disk. */
-  readonly membersHavePageFiles: boolean;
+  /**
+   * Whether no member runs C dqlite, which cannot apply transaction parts or forks, and keeps its databases in memory. A member
+   * that has not replied counts as dqlite-node; if it is not, it gets a snapshot.
+   */
+  readonly acceptsExtensions: boolean;
 }
 
 /** The value reported on a node that is not the leader: all flags are false. */
 export const NO_CAPABILITIES: Capabilities = {
   hasLegacyMembers: false,
-  acceptsParts: false,
-  acceptsForks: false,
-  membersHavePageFiles: false,
+  acceptsExtensions: false,
 };
 
 export function capabilitiesOf(members: readonly PeerProgress[]): Capabilities {
   return {
     hasLegacyMembers: members.some(({ shrinkSupport }) => shrinkSupport.canShrink !== true),
-    acceptsParts: members.every(member => member.reports('acceptsParts') !== false),
-    acceptsForks: members.every(member => member.reports('acceptsForks') !== false),
-    membersHavePageFiles: members.every(member => member.reports('hasPageFile') !== false),
+    acceptsExtensions: members.every(member => member.isDqliteNode !== false),
   };
 }

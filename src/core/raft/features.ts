@@ -5,7 +5,7 @@
  * ("Shrinking databases").
  * - Bits 32-55: the election timeout, or 0 without leases. The member refuses to vote for this long after it hears from its
  * leader, and after it starts ("Leases").
- * - Bits 0-5, 9, 12-13 and 15: the flags in `FLAGS`.
+ * - Bits 1, 4 and 5: the flags in `FLAGS`. Bits 0, 2-3, 9, 12-13 and 15: always set (`CONSTANT_BITS`).
  * - Bits 6-8 and 10-11: the low and high bits of the member's level of spare disk space ("Full disks").
  * - Bit 14: the spare space is at least 1 GiB, and bits 51-55 hold its level instead of the top of the election timeout.
  * - Bits 16-17: the state of the member's disk. Bits 18-31: its latency in milliseconds, or 0 if unknown ("Slow disks").
@@ -16,29 +16,18 @@ import type { DiskReport, DiskState } from './types.ts';
 
 /** The position of each flag in the word. */
 const FLAGS = {
-  /** The member can apply transaction parts ("Large transactions"). */
-  acceptsParts: 0,
   /** Clients read the member's local replica, so it asks the leader to announce each commit ("Local reads"). */
   wantsCommitAnnouncements: 1,
-  /** The member applies transactions of any size without extra memory ("The page file"). */
-  hasPageFile: 2,
-  /** The member can apply forks ("Forks"). */
-  acceptsForks: 3,
   /** The member's databases are damaged, so it asks the leader for a snapshot ("Repair"). */
   isDamaged: 4,
   /** The member accepts page deltas. `peers` sets this bit; the core never does ("Page deltas"). */
   acceptsDeltas: 5,
-  /** The member accepts snapshots that store shared pages once ("Forks"). */
-  acceptsSharedPages: 9,
-  /** As a leader, the member rejects clients of old epochs ("Fencing"). */
-  supportsFencing: 12,
-  /** As a leader, the member enforces quotas ("Quotas"). */
-  supportsQuotas: 13,
-  /** As a leader, the member rejects writes to frozen databases ("Frozen databases"). */
-  supportsFreezing: 15,
 } as const;
 
-export type MemberFlag = keyof typeof FLAGS;
+/** 1.0.0-rc.4 restricts a member like C dqlite unless these bits are set. Do not reuse them. */
+const CONSTANT_BITS = 0xb20dn;
+
+type MemberFlag = keyof typeof FLAGS;
 
 const bitOf = (flag: MemberFlag): bigint => 1n << BigInt(FLAGS[flag]);
 
@@ -55,7 +44,7 @@ const DISK_LATENCY_SHIFT = 18n;
 const DISK_LATENCY_MASK = 0x3fffn;
 /** The states by their code, from best to worst. */
 const DISK_STATES: readonly DiskState[] = ['healthy', 'impaired', 'unwritable'];
-/** The code of an unwritable disk that is exhausted. Versions before 1.0.0-rc.1 read it as unwritable. */
+/** The code of an unwritable disk that is exhausted. */
 const EXHAUSTED_CODE = 3n;
 
 /** The spare space that each level guarantees, in steps of about 26%. Level 0 stands for an unknown or larger amount. */
@@ -66,10 +55,7 @@ const SPARE_LEVELS: readonly number[] = [
 ];
 const SPARE_LEVEL_BITS = [6n, 7n, 8n, 10n, 11n];
 const SPARE_LEVEL_MASK = SPARE_LEVEL_BITS.reduce((mask, bit) => mask | (1n << bit), 0n);
-/**
- * The larger scale continues those steps to 256 GiB, and then doubles. It leaves the small scale at level 0, or versions before
- * 1.0.0-rc.1 would reject transactions that fit. They see another election timeout instead, which only costs them a lease.
- */
+/** The larger scale continues those steps to 256 GiB, and then doubles. It leaves the small scale at level 0. */
 const LARGE_SPARE_LEVELS: readonly number[] = Array.from(
   { length: 32 },
   (_, step) => 1024 * MIB * 2 ** Math.max(step / 3, step - 16),
@@ -81,12 +67,12 @@ const LARGE_LEVEL_MASK = 0x1fn << LARGE_LEVEL_SHIFT;
 /** What is assumed of a member that reports nothing. */
 export const UNMEASURED_DISK: DiskReport = { state: 'healthy', latencyMs: undefined };
 
-/** Returns the word of this version, in which every flag is set unless it depends on the state of the node. */
+/** Returns the word of this node, without the disk report and `acceptsDeltas`. */
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
-  let bits = ALL_FLAGS & ~ACCEPTS_DELTAS;
-  if (!wantsCommits) bits &= ~bitOf('wantsCommitAnnouncements');
-  if (!isDamaged) bits &= ~bitOf('isDamaged');
+  let bits = CONSTANT_BITS;
+  if (wantsCommits) bits |= bitOf('wantsCommitAnnouncements');
+  if (isDamaged) bits |= bitOf('isDamaged');
   return (DQLITE_NODE_SIGNATURE << SIGNATURE_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 

@@ -8,6 +8,8 @@ import type { RaftOutput } from './types.ts';
 import { append, command, ELECTION_TIMEOUT_MS, kinds, offerSnapshot, peer, sent, Single } from './raft.test.helpers.ts';
 
 const OURS = encodeFeatures(ELECTION_TIMEOUT_MS);
+/** C dqlite 1.11.1 sends no feature word. */
+const C_WORD = undefined;
 
 test('a follower checks its log again against each new leader', () => {
   const single = new Single({ term: 2, terms: [2, 2, 2] });
@@ -244,25 +246,24 @@ test('an offline server does not block other membership changes for long', () =>
 
 test('a member that cannot apply multi-part transactions receives the preceding entries, then a snapshot', () => {
   const isPart = (data: Uint8Array): boolean => data[0] === 9;
-  const old = OURS & ~1n;
   const single = new Single({ settings: { isPart } });
   single.lead();
-  assert.ok(single.raft.capabilities.acceptsParts, 'members that have not replied do not count');
+  assert.ok(single.raft.capabilities.acceptsExtensions, 'members that have not replied do not count');
   single.step({ kind: 'stored', index: 2 });
   single.acknowledge(2, 2, OURS);
-  assert.ok(single.raft.capabilities.acceptsParts);
+  assert.ok(single.raft.capabilities.acceptsExtensions);
   const entries = [1, 9, 1].map(value => ({ type: 'command', data: command(0, value).data }) as const);
   const sentTo = (outputs: readonly RaftOutput[], to: number): number[] =>
     sent(outputs).flatMap(({ to: receiver, message }) =>
       receiver === to && message.kind === 'appendEntries' ? [message.entries.length] : [],
     );
   assert.deepEqual(sentTo(single.step({ kind: 'propose', entries }), 2), [3]);
-  // Member 3 responds for the first time, as a node of the previous version.
-  assert.deepEqual(sentTo(single.acknowledge(3, 2, old), 3), [1], 'the entry before the part');
-  assert.ok(!single.raft.capabilities.acceptsParts);
+  // Member 3 responds for the first time, as C dqlite.
+  assert.deepEqual(sentTo(single.acknowledge(3, 2, C_WORD), 3), [1], 'the entry before the part');
+  assert.ok(!single.raft.capabilities.acceptsExtensions);
   single.step({ kind: 'stored', index: 5 });
   single.acknowledge(2, 5, OURS);
-  const outputs = single.acknowledge(3, 3, old);
+  const outputs = single.acknowledge(3, 3, C_WORD);
   assert.deepEqual(
     outputs.find(({ kind }) => kind === 'takeSnapshot'),
     { kind: 'takeSnapshot', index: 4 },
@@ -275,19 +276,18 @@ test('a member that cannot apply multi-part transactions receives the preceding 
 
 test('a member that cannot apply a fork receives the entries before the fork, then a snapshot', () => {
   const single = new Single({ settings: { isPart: data => data[0] === 9, isFork: data => data[0] === 8 } });
-  const earlier = OURS & ~8n;
   single.lead();
   single.step({ kind: 'stored', index: 2 });
-  single.acknowledge(2, 2, OURS | 8n);
-  assert.ok(single.raft.capabilities.acceptsForks);
+  single.acknowledge(2, 2, OURS);
+  assert.ok(single.raft.capabilities.acceptsExtensions);
   single.step({
     kind: 'propose',
-    entries: [9, 8, 1].map(value => ({ type: 'command', data: command(0, value).data })),
+    entries: [1, 8, 1].map(value => ({ type: 'command', data: command(0, value).data })),
   });
-  const [first] = sent(single.acknowledge(3, 2, earlier));
+  const [first] = sent(single.acknowledge(3, 2, C_WORD));
   assert.equal(first!.message.kind === 'appendEntries' && first!.message.entries.length, 1);
-  assert.ok(!single.raft.capabilities.acceptsForks);
-  const wanted = single.acknowledge(3, 3, earlier).find(({ kind }) => kind === 'takeSnapshot');
+  assert.ok(!single.raft.capabilities.acceptsExtensions);
+  const wanted = single.acknowledge(3, 3, C_WORD).find(({ kind }) => kind === 'takeSnapshot');
   assert.deepEqual(wanted, { kind: 'takeSnapshot', index: 4 });
 });
 

@@ -50,7 +50,7 @@ class Leading extends Single {
   }
 }
 
-test('does not probe dqlite-node members of any release, or C members without a feature word', () => {
+test('does not probe dqlite-node members, or C members without a feature word', () => {
   const signatureOnly = 0xd7n << 56n;
   for (const features of [OURS, signatureOnly, undefined]) {
     const leader = new Leading();
@@ -143,27 +143,12 @@ test('sends a commit index beyond the matched entries only to a connected dqlite
   assert.deepEqual(commitsIn(ours.tick()), [2]);
 });
 
-test('each flag keeps its released bit, is unknown before the first reply, and is false for a C member', () => {
-  assert.equal(encodeFeatures(1000), 0xd70003e8_0000b20dn);
-  assert.equal(encodeFeatures(0, true, true), 0xd7000000_0000b21fn);
-  for (const [flag, bit] of [
-    ['acceptsParts', 0x1n],
-    ['wantsCommitAnnouncements', 0x2n],
-    ['hasPageFile', 0x4n],
-    ['acceptsForks', 0x8n],
-    ['isDamaged', 0x10n],
-    ['acceptsDeltas', 0x20n],
-    ['acceptsSharedPages', 0x200n],
-    ['supportsFencing', 0x1000n],
-    ['supportsQuotas', 0x2000n],
-    ['supportsFreezing', 0x8000n],
-  ] as const) {
-    const progress = new PeerProgress({ id: 2n, address: 'n2' }, 1);
-    assert.equal(progress.reports(flag), undefined);
-    const reported = [undefined, (0xd7n << 56n) | bit, OURS & ~bit, bit].map(word => {
-      progress.recordFeatures(word);
-      return progress.reports(flag);
-    });
-    assert.deepEqual(reported, [false, true, false, false], flag);
-  }
+test('the software of a member is unknown before its first reply, and then follows the signature of its last reply', () => {
+  const progress = new PeerProgress({ id: 2n, address: 'n2' }, 1);
+  assert.equal(progress.isDqliteNode, undefined);
+  const reported = [undefined, OURS, 0xb20dn, 0xd7n << 56n].map(word => {
+    progress.recordFeatures(word);
+    return progress.isDqliteNode;
+  });
+  assert.deepEqual(reported, [false, true, false, true]);
 });

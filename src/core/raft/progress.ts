@@ -13,7 +13,7 @@
  */
 
 import { Queue } from '../../base/lib/queue.ts';
-import { diskReportOf, electionTimeoutOf, flagsOf, hasFlag, UNMEASURED_DISK, type MemberFlag } from './features.ts';
+import { diskReportOf, electionTimeoutOf, flagsOf, hasFlag, isDqliteNode, UNMEASURED_DISK } from './features.ts';
 import { ShrinkSupport } from './shrink-support.ts';
 import type { DiskReport, LogIndex, RaftPeer } from './types.ts';
 
@@ -82,15 +82,18 @@ export class PeerProgress {
    * version, so it gets only entries that every version can apply.
    */
   isVersionKnown = false;
+  /**
+   * Whether the last reply came from dqlite-node, or undefined before the first reply. It is kept while the member is down, so
+   * check `isVersionKnown` before sending entries that depend on it.
+   */
+  isDqliteNode: boolean | undefined = undefined;
   readonly shrinkSupport: ShrinkSupport = new ShrinkSupport();
   /** Entries up to this index may shrink a database: earlier leaders appended them before this member received the log. */
   maybeShrunkIndex: LogIndex = 0;
   /** The commit index in the last message to the member. */
   announcedCommit: LogIndex = 0;
-  /** The index of the last transaction part that was withheld because the member may be unable to apply it. */
-  withheldPart: LogIndex = 0;
-  /** The index of the last fork that was withheld because the member may be unable to apply it. */
-  withheldFork: LogIndex = 0;
+  /** The index of the last transaction part or fork that was withheld because the member may run C dqlite. */
+  withheldIndex: LogIndex = 0;
   disk: DiskReport = UNMEASURED_DISK;
   /** To repair the member, the leader sends a snapshot instead of the entries up to this index (see `repair.ts`). */
   repairIndex: LogIndex = 0;
@@ -102,8 +105,8 @@ export class PeerProgress {
   rejectionsOfAckedEntry = 0;
   /** The feature word of the last reply, cached because decoding it for each reply would allocate a dozen BigInts. */
   #features: bigint | undefined = undefined;
-  /** The flags of that word; undefined before the first reply. */
-  #flags: number | undefined = undefined;
+  /** The flags of that word. */
+  #flags = 0;
   readonly #inflight = new Queue<InflightMessage>();
   #inflightBytes = 0;
   #unacked: UnackedMessage[] = [];
@@ -113,22 +116,14 @@ export class PeerProgress {
     this.next = next;
   }
 
-  /**
-   * Returns whether the member's last reply had a flag, or undefined before its first reply. The result is kept while the
-   * member is down, so check `isVersionKnown` before sending entries that depend on it.
-   */
-  reports(flag: MemberFlag): boolean | undefined {
-    return this.#flags === undefined ? undefined : hasFlag(this.#flags, flag);
-  }
-
   get isDamaged(): boolean {
-    return this.reports('isDamaged') === true;
+    return hasFlag(this.#flags, 'isDamaged');
   }
 
   /** Returns whether the member wants commit announcements and has not been sent this commit index yet. */
   needsCommitAnnounced(index: LogIndex): boolean {
     return (
-      this.reports('wantsCommitAnnouncements') === true && this.state === 'pipeline' && this.announcedCommit < index
+      hasFlag(this.#flags, 'wantsCommitAnnouncements') && this.state === 'pipeline' && this.announcedCommit < index
     );
   }
 
@@ -172,6 +167,7 @@ export class PeerProgress {
     this.#features = features;
     this.#flags = flagsOf(features);
     this.isVersionKnown = true;
+    this.isDqliteNode = isDqliteNode(features);
     this.shrinkSupport.recordFeatures(features);
     this.electionTimeoutMs = electionTimeoutOf(features);
     if (!this.isDamaged) this.failedRepairs = 0;

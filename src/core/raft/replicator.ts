@@ -195,12 +195,11 @@ export class LogReplicator {
 
   /** Returns the last index withheld from the member, as possibly unsupported or to force a repair; 0 if none. */
   #lastWithheldIndex(progress: PeerProgress): LogIndex {
-    const { isVersionKnown, shrinkSupport, maybeShrunkIndex, withheldPart, withheldFork } = progress;
+    const { isVersionKnown, shrinkSupport, maybeShrunkIndex, isDqliteNode, withheldIndex } = progress;
     const shrunk =
       isVersionKnown && shrinkSupport.canShrink === true ? 0 : Math.max(this.#core.lastShrinkIndex, maybeShrunkIndex);
-    const part = isVersionKnown && progress.reports('acceptsParts') === true ? 0 : withheldPart;
-    const fork = isVersionKnown && progress.reports('acceptsForks') === true ? 0 : withheldFork;
-    return Math.max(shrunk, part, fork, progress.repairIndex);
+    const extension = isVersionKnown && isDqliteNode === true ? 0 : withheldIndex;
+    return Math.max(shrunk, extension, progress.repairIndex);
   }
 
   /** Returns the entries up to, but not including, the first transaction part or fork that the member cannot apply. */
@@ -209,15 +208,11 @@ export class LogReplicator {
     firstIndex: LogIndex,
     entries: readonly RaftEntry[],
   ): readonly RaftEntry[] {
-    const acceptsParts = progress.isVersionKnown && progress.reports('acceptsParts') === true;
-    if (acceptsParts && progress.reports('acceptsForks') === true) return entries;
+    if (progress.isVersionKnown && progress.isDqliteNode === true) return entries;
     const { isPart, isFork } = this.#core.settings;
-    const position = entries.findIndex(
-      ({ type, data }) => type === 'command' && (isFork(data) || (!acceptsParts && isPart(data))),
-    );
+    const position = entries.findIndex(({ type, data }) => type === 'command' && (isFork(data) || isPart(data)));
     if (position === -1) return entries;
-    const withheld = isFork(entries[position]!.data) ? 'withheldFork' : 'withheldPart';
-    progress[withheld] = Math.max(progress[withheld], firstIndex + position);
+    progress.withheldIndex = Math.max(progress.withheldIndex, firstIndex + position);
     return entries.slice(0, position);
   }
 

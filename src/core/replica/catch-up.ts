@@ -34,7 +34,7 @@ export async function sendSnapshot(
   const { log, logger, raft } = loop;
   try {
     if (log.snapshot?.index !== message.lastIndex) throw new Error('a newer snapshot has replaced it');
-    const stream = await log.openSnapshot(raft.progress?.get(to.id)?.reports('acceptsSharedPages'));
+    const stream = await log.openSnapshot(raft.progress?.get(to.id)?.isDqliteNode);
     try {
       logger.info({ to: to.address, index: message.lastIndex, bytes: stream.size }, 'a snapshot is being sent');
       await peers.sendSnapshot(to, message, stream.size, stream.chunks());

@@ -530,9 +530,7 @@ export class Replica implements Replicator, RaftLoop {
     const { capabilities } = this.raft;
     this.#capabilities = capabilities;
     engine.mayShrink = !capabilities.hasLegacyMembers;
-    engine.acceptsParts = capabilities.acceptsParts;
-    engine.forks.areSupported = capabilities.acceptsForks;
-    engine.membersHavePageFiles = capabilities.membersHavePageFiles;
+    engine.acceptsExtensions = capabilities.acceptsExtensions;
   }
 
   /** Returns entry buffers to the pool. Drops them instead if unsent messages may still refer to them. */

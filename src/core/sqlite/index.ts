@@ -11,7 +11,6 @@ export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
 export { CANNOT_SHRINK_MESSAGE, type MainFile, type VersionSelector } from './main-file.ts';
 export {
   databasesFullMessage,
-  LEGACY_MEMBER_TEXT,
   pageFileError,
   diskSpaceError,
   quotaError,

@@ -21,8 +21,6 @@ const UNSPILLED_RATIO = 4;
 /** A large transaction checks the free disk space each time it has grown by this many pages. */
 const PAGES_PER_SPACE_CHECK = 1024;
 
-export const LEGACY_MEMBER_TEXT = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
-
 /** Returns the error message for a transaction that would exceed the total size limit (`PageStore.allowsSize`). */
 export function databasesFullMessage({ limits }: { readonly limits: Readonly<PageLimits> }): string {
   return (
@@ -50,16 +48,15 @@ export function transactionSizeError(
   maxPages: number,
 ): string | undefined {
   const { pageCount, spillFailure } = set;
-  const { maxUnsplitPages, maxResidentPages, spillPages } = limits;
-  if (pageCount < Math.min(maxPages, maxUnsplitPages, maxResidentPages, UNSPILLED_RATIO * spillPages)) return undefined;
+  const { maxUnsplitPages, spillPages } = limits;
+  if (pageCount < Math.min(maxPages, maxUnsplitPages, UNSPILLED_RATIO * spillPages)) return undefined;
   const bytes = pageCount * PAGE_SIZE;
   const tooLarge = (reason: string): string => `the transaction changes more than ${bytes} bytes of pages${reason}`;
   if (pageCount >= maxPages) return tooLarge(' (maxTransactionBytes)');
   if (pageCount >= maxUnsplitPages) {
-    const cause = 'a member of the cluster runs a dqlite version that cannot receive larger transactions in parts';
+    const cause = 'a member of the cluster runs C dqlite, which cannot receive larger transactions in parts';
     return tooLarge(` (maxEntryBytes), and ${cause}`);
   }
-  if (pageCount >= maxResidentPages) return tooLarge(` (maxTransactionBytes), and ${LEGACY_MEMBER_TEXT}`);
   if (spillFailure !== undefined && set.residentCount >= UNSPILLED_RATIO * spillPages) {
     return tooLarge(`, and they cannot be written to disk: ${spillFailure.message}`);
   }

@@ -6,7 +6,7 @@ import { clusterStatus, deriveStatus, surveyCluster, type SurveyReply } from '..
 import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
 import { VERSION } from '../../base/lib/version.ts';
-import type { MemberFlag, RaftServer } from '../../core/raft/index.ts';
+import type { RaftServer } from '../../core/raft/index.ts';
 import { readRecovery, type FollowerMonitor, type ReplicaEvent, type Replica } from '../../core/replica/index.ts';
 import type { Leases } from '../../core/server/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
@@ -214,16 +214,16 @@ function witnessFindings(
   return [{ kind: 'witness-option-ignored', severity: 'warning', message }];
 }
 
-/** Lists the members without a feature. Enabling it checks the versions, but older members can join or be promoted later. */
-function addressesWithout(raft: NodeParts['raft'], feature: MemberFlag): string {
-  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.reports(feature) === false);
-  return older.map(({ address }) => address).join(', ');
+/** Lists the C dqlite members. They prevent quotas and freezes, but can join or be promoted after one is set. */
+function cMemberAddresses(raft: NodeParts['raft']): string {
+  const members = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.isDqliteNode === false);
+  return members.map(({ address }) => address).join(', ');
 }
 
 function quotaFindings({ raft, engine }: NodeParts): Finding[] {
-  const addresses = addressesWithout(raft, 'supportsQuotas');
+  const addresses = cMemberAddresses(raft);
   if (addresses === '' || engine.permissions.quotas.rules.length === 0) return [];
-  const message = `a member of an older version would ignore quotas as leader: upgrade or remove ${addresses}`;
+  const message = `a C dqlite member would ignore quotas as leader: upgrade or remove ${addresses}`;
   return [{ kind: 'quota-not-enforced', severity: 'warning', message }];
 }
 
@@ -237,9 +237,9 @@ function quotaReachedFindings({ raft, storage: { databasesAtQuota } }: ReportedN
 }
 
 function freezeFindings({ raft, engine }: NodeParts): Finding[] {
-  const addresses = addressesWithout(raft, 'supportsFreezing');
+  const addresses = cMemberAddresses(raft);
   if (addresses === '' || engine.permissions.frozen.length === 0) return [];
-  const message = `a member of an older version would accept writes to frozen databases as leader: upgrade or remove ${addresses}`;
+  const message = `a C dqlite member would accept writes to frozen databases as leader: upgrade or remove ${addresses}`;
   return [{ kind: 'freeze-not-enforced', severity: 'problem', message }];
 }
 

@@ -178,7 +178,7 @@ test('a transaction part whose predecessors are missing is rejected', async () =
 
 test('while a member does not support multi-part transactions, a transaction is size-limited and sent whole', async () => {
   const world = await EngineWorld.create({ ...SMALL_PARTS, maxEntryBytes: 30 * PAGE });
-  world.engine.acceptsParts = false;
+  world.engine.acceptsExtensions = false;
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (id INTEGER PRIMARY KEY, b)');
   client.exec(LARGE);
@@ -193,7 +193,7 @@ test('while a member does not support multi-part transactions, a transaction is 
     /changes more than 122880 bytes of pages \(maxEntryBytes\), and a member of the cluster/,
   );
   world.exec(client, 'ROLLBACK');
-  world.engine.acceptsParts = true;
+  world.engine.acceptsExtensions = true;
   assert.equal(world.exec(client, `BEGIN; ${LARGE}; ${LARGE}; COMMIT`).kind, 'result');
   world.close();
 });

@@ -3,7 +3,7 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { freePageCount, PAGE_SIZE } from '../../pages/index.ts';
-import { STMT_DEFINES_SCHEMA, STMT_MAY_WRITE, LEGACY_MEMBER_TEXT, SqlError } from '../../sqlite/index.ts';
+import { STMT_DEFINES_SCHEMA, STMT_MAY_WRITE, SqlError } from '../../sqlite/index.ts';
 import type { SqlStatement } from '../../sqlite/index.ts';
 import { cannotShrinkError } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
@@ -55,7 +55,7 @@ function vacuumRejection(client: ClientState): SqlError | undefined {
 
 /** Returns why a VACUUM cannot spill to disk and so would need memory in proportion to the database, or undefined. */
 function whyCannotSpill({ engine, isThreadBound }: ClientState): string | undefined {
-  if (!engine.membersHavePageFiles) return LEGACY_MEMBER_TEXT;
+  if (!engine.acceptsExtensions) return 'a member of the cluster runs C dqlite, which keeps its databases in memory';
   if (engine.writeRunners?.isAvailable !== true) return 'worker threads are not available';
   return isThreadBound
     ? 'this connection has temporary objects or settings that a worker thread cannot use'
