@@ -1,7 +1,8 @@
 /** Internal exports for the layers above the client. Users import `index.ts`. */
 
 export { DumpReader } from './admin/dump.ts';
-export { supportsUpload, requestReport, requestFork, uploadChunk } from './admin/requests.ts';
+export { isDqliteNode } from './transport/connection.ts';
+export { requestReport, requestFork, uploadChunk } from './admin/requests.ts';
 export { checkDatabaseExists } from './admin/cluster.ts';
 export { abortableGenerator } from './changes/feed.ts';
 export { eachDatabase, listMatching } from './databases/each.ts';

@@ -535,7 +535,7 @@ const LOST_ANSWERS = ['changes', 'execSql'] as const;
 for (const kind of LOST_ANSWERS) {
   test(`only a lost COMMIT response makes the outcome unknown (${kind} gets no response)`, async t => {
     const [server] = (await servers(t, 1)) as [FakeServer];
-    server.features = feature.changes;
+    server.features = feature.session;
     const db = await client(t, [server]);
     const connection = await db.reserve();
     server.react = ({ kind: asked }, sql) =>
@@ -546,7 +546,7 @@ for (const kind of LOST_ANSWERS) {
 }
 
 test('a script is not resent without the signal that it never started', async t => {
-  for (const features of [0, feature.keptRows, feature.keptRows | feature.scripts]) {
+  for (const features of [0, feature.session]) {
     const [a] = (await servers(t, 1)) as [FakeServer];
     a.features = features;
     const db = await client(t, [a]);

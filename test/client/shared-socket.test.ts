@@ -16,7 +16,7 @@ const LARGE_REQUEST = { kind: 'prepare', schema: 0, database: 0, sql: UPLOAD } a
 
 async function start() {
   const servers = await SimulatedServers.start(2);
-  for (const server of servers.list) server.features = feature.multiplex;
+  for (const server of servers.list) server.features = feature.extensions;
   const db = Client.create({ servers: servers.addresses, database: 'x' }, servers.clientHost);
   const read = (): Promise<unknown> => Promise.all(Array.from({ length: CALLERS }, () => db.query('SELECT 1')));
   /** Returns how long the work took. */

@@ -13,7 +13,7 @@ const noDatabase: Reaction = { kind: 'failure', code: 12, message: 'no database 
 const isRead = ({ kind }: WireRequest): boolean => kind === 'querySql';
 
 /** Starts servers that read ahead, and a client that has classified `SELECT 1` to `SELECT 10` as quick. */
-async function start(count: number, features: number = feature.readsAhead, maxConnections = 16) {
+async function start(count: number, features: number = feature.session, maxConnections = 16) {
   const servers = await SimulatedServers.start(count);
   for (const server of servers.list) {
     server.features = features;
@@ -30,7 +30,7 @@ async function start(count: number, features: number = feature.readsAhead, maxCo
 
 test('reads that were fast before are pipelined on one connection if the server supports read-ahead', async () => {
   for (const [features, busy] of [
-    [feature.readsAhead, 1],
+    [feature.session, 1],
     [0, CALLERS],
   ] as const) {
     const { servers, db, all } = await start(1, features);
@@ -44,7 +44,7 @@ test('reads that were fast before are pipelined on one connection if the server 
 });
 
 test('with a single connection, other calls are not starved by pipelined reads', async () => {
-  const { servers, db, read } = await start(1, feature.readsAhead, 1);
+  const { servers, db, read } = await start(1, feature.session, 1);
   let isOver = false;
   const reading = Array.from({ length: CALLERS }, async (_, i) => {
     while (!isOver) await read(i + 1);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { administer, connect } from '../../src/client/index.ts';
-import { supportsUpload, LeaderAccess, uploadChunk } from '../../src/client/internal.ts';
+import { isDqliteNode, LeaderAccess, uploadChunk } from '../../src/client/internal.ts';
 import { buildIndexes } from '../../src/client/migrations/online.ts';
 import { TRANSACTION_MOVE_FACTOR } from '../../src/core/engine/options.ts';
 import { nodejsHost } from '../../src/base/host/index.ts';
@@ -122,7 +122,7 @@ async function stageOf(address: string, database: string, subject: Subject, opti
 
 async function upload(address: string, database: string, content: Uint8Array): Promise<void> {
   const connection = await new LeaderAccess(nodejsHost(), [address]).connect();
-  await supportsUpload(connection);
+  await isDqliteNode(connection);
   await uploadChunk(connection, { database, content, isLast: true, replacesDatabase: true });
   connection.close();
 }

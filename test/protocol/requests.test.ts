@@ -35,8 +35,8 @@ test('CLIENT returns the cluster identity to a dqlite-node client that requests 
 
 test("REPORT returns the node's state to a client that has negotiated the feature", async () => {
   const connection = await server.raw();
-  const welcome = await connection.call(requests.client(EXTENSION_ID, feature.report));
-  assert.deepEqual(welcome, { ...WELCOME, features: feature.report });
+  const welcome = await connection.call(requests.client(EXTENSION_ID, feature.extensions));
+  assert.deepEqual(welcome, { ...WELCOME, features: feature.extensions });
   const answer = await connection.call({ kind: 'report' });
   assert.ok(answer.kind === 'report');
   const { id, address, state, members } = JSON.parse(answer.json) as Record<string, unknown>;

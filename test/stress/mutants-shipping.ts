@@ -31,7 +31,7 @@ const ACCEPTS_ANY_BASE = {
 /** Otherwise that path would expose a missing check too. */
 const NEVER_SHIPS_AGAIN = {
   file: 'drivers/sync/thread/shipped-transactions',
-  find: 'if (!session.supports(feature.changesBase))',
+  find: 'if (!session.isDqliteNode)',
   replace: 'if (true)',
 };
 

@@ -11,12 +11,12 @@ import type { ArchiveVerification, Server, ServerRole } from '../../protocol/rep
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
 import { resolvePromptly, resolveServers, type ClientHost } from '../host.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
-import { expectKind, WireConnection, type WireReply, type ReplyOf } from '../transport/connection.ts';
+import { expectKind, isDqliteNode, WireConnection, type WireReply, type ReplyOf } from '../transport/connection.ts';
 import { ROLES, type LeaderFinder, type LeaderWaitOptions } from '../transport/leader.ts';
 import type { CallOptions } from '../types.ts';
 import { DumpReader } from './dump.ts';
 import { eraseDatabase, type EraseOptions, type Erasure, type ErasureTransport } from './erasure.ts';
-import { supportsReports, requestReport } from './requests.ts';
+import { requestReport } from './requests.ts';
 import { parseFrozenDatabases, parsePermissions, parseJsonReply } from './permissions.ts';
 import type { ClusterPermissions, Grant } from './permissions.ts';
 import { parseQuotas, type Quota } from './quotas.ts';
@@ -396,7 +396,7 @@ export class Cluster {
     address?: string,
   ): Promise<string> {
     const send = async (connection: WireConnection): Promise<string> => {
-      if (await supportsReports(connection)) return expectKind('report', await connection.call(request)).json;
+      if (await isDqliteNode(connection)) return expectKind('report', await connection.call(request)).json;
       throw new DqliteError('UNSUPPORTED', `${address ?? 'the leader'} ${unsupportedText}: it runs C dqlite`, {
         hint: 'upgrade all members to dqlite-node',
       });

@@ -1,15 +1,12 @@
 /** Administrative requests that only dqlite-node servers support: status reports, forks and file uploads. */
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
-import { feature, uploadOption } from '../../protocol/wire/index.ts';
-import { hasFeature, type WireConnection } from '../transport/connection.ts';
-
-/** Returns whether the server is dqlite-node. Version 0.1.0 is treated as C dqlite (docs/reference/compatibility.md). */
-export const supportsReports = (connection: WireConnection): Promise<boolean> => hasFeature(connection, feature.report);
+import { uploadOption } from '../../protocol/wire/index.ts';
+import { isDqliteNode, type WireConnection } from '../transport/connection.ts';
 
 /** Returns the status report as JSON (wire spec section 3.18), or undefined if the server has none. */
 export async function requestReport(connection: WireConnection): Promise<string | undefined> {
-  if (!(await supportsReports(connection))) return undefined;
+  if (!(await isDqliteNode(connection))) return undefined;
   const reply = await connection.call({ kind: 'report' });
   return reply.kind === 'report' ? reply.json : undefined;
 }
@@ -23,13 +20,10 @@ export async function requestFork(
   source: string,
   target: string,
 ): Promise<number | undefined> {
-  if (!(await hasFeature(connection, feature.forks))) return undefined;
+  if (!(await isDqliteNode(connection))) return undefined;
   const reply = await connection.call({ kind: 'fork', name: encodeUtf8(target), source: encodeUtf8(source) });
   return reply.kind === 'readIndex' && reply.index > 0 ? reply.index : undefined;
 }
-
-/** Returns whether the server accepts files. C dqlite and versions up to 0.2.0 do not. */
-export const supportsUpload = (connection: WireConnection): Promise<boolean> => hasFeature(connection, feature.uploads);
 
 export interface UploadChunk {
   readonly database: string;

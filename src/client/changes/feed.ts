@@ -4,7 +4,7 @@ import { encodeUtf8, uint32At, WORD_SIZE } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { feedOptionsError } from '../../protocol/feed-position.ts';
 import { parseToken } from '../../protocol/read-token.ts';
-import { feature, responseType, STORED_ROWS_SCHEMA } from '../../protocol/wire/index.ts';
+import { responseType, STORED_ROWS_SCHEMA } from '../../protocol/wire/index.ts';
 import type { WireRequest, EventHeader } from '../../protocol/wire/index.ts';
 import { OPTION_CHOICES } from '../options.ts';
 import { expectKind, type ReplyOf } from '../transport/connection.ts';
@@ -82,7 +82,6 @@ async function* streamEvents(
     json: JSON.stringify({ tables, after, initial }),
   });
   const stream = new NodeStream(source.context, {
-    feature: feature.watch,
     featureName: 'change feeds',
     request,
     signal,

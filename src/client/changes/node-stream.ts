@@ -7,7 +7,7 @@ import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { decodeResponse, encodeRequest, type Frame, type WireRequest } from '../../protocol/wire/index.ts';
 import { resolvePromptly, sleep, type ClientHost } from '../host.ts';
-import { negotiateFeature, WireConnection, type WireReply } from '../transport/connection.ts';
+import { negotiateExtensions, WireConnection, type WireReply } from '../transport/connection.ts';
 import { errorFromFailure } from '../transport/failure.ts';
 import type { LeaderFinder } from '../transport/leader.ts';
 
@@ -29,14 +29,10 @@ export interface StreamContext {
 }
 
 export interface NodeStreamOptions {
-  /** The feature bit that a server must grant. */
-  readonly feature: number;
-  /** Additional feature bits to request, which the server need not grant. */
+  /** The feature bits to request. */
   readonly optionalFeatures?: number;
   /** The name of the feature in error messages, such as "change feeds". */
   readonly featureName: string;
-  /** The first version that has the feature. Default 0.5.0. */
-  readonly sinceVersion?: string;
   /** Builds the request. It is called again for each new connection. */
   readonly request: () => WireRequest;
   readonly signal?: AbortSignal | undefined;
@@ -215,9 +211,9 @@ export class NodeStream {
   }
 
   #noNodeError(isUnsupported: boolean): DqliteError {
-    const { featureName, sinceVersion = '0.5.0' } = this.#options;
+    const { featureName } = this.#options;
     const reasons = Array.from(this.#errors, ([address, { message }]) => `${address}: ${message}`).join('; ');
-    const hint = `upgrade at least one voter or standby to dqlite-node ${sinceVersion} or later`;
+    const hint = 'upgrade at least one voter or standby to dqlite-node';
     if (isUnsupported)
       return new DqliteError('UNSUPPORTED', `no server supports ${featureName} (${reasons})`, { hint });
     return new DqliteError('NO_LEADER', `no node can serve ${featureName} now (${reasons})`, {
@@ -227,7 +223,6 @@ export class NodeStream {
 
   async #open(address: string): Promise<void> {
     const { host, settings, finder, sockets } = this.#context;
-    const { sinceVersion = '0.5.0' } = this.#options;
     let connection: WireConnection | undefined;
     try {
       connection = await (sockets?.openStream(address) ??
@@ -235,13 +230,11 @@ export class NodeStream {
       if (this.closeSignal.aborted) return connection.close();
       this.#connection = connection;
       const timer = connection.closeAfter(host.clock, settings.connectTimeoutMs);
-      const isSupported = await negotiateFeature(
-        connection,
-        this.#options.feature,
-        this.#options.optionalFeatures,
-      ).finally(() => timer.cancel());
+      const isSupported = await negotiateExtensions(connection, this.#options.optionalFeatures).finally(() =>
+        timer.cancel(),
+      );
       finder.checkCluster(connection);
-      if (!isSupported) throw new DqliteError('UNSUPPORTED', `it runs C dqlite or a version before ${sinceVersion}`);
+      if (!isSupported) throw new DqliteError('UNSUPPORTED', 'it runs C dqlite');
       if (connection.error !== undefined) throw connection.error;
       this.#startStreaming(connection);
     } catch (error) {

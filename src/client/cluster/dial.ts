@@ -1,11 +1,10 @@
 /** Requests to a specific server, which need not be the leader. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { feature, hasReason } from '../../protocol/wire/index.ts';
-import { supportsReports } from '../admin/requests.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 import { resolveServers, type ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
-import { WireConnection, negotiateFeature } from '../transport/connection.ts';
+import { WireConnection, isDqliteNode, negotiateExtensions } from '../transport/connection.ts';
 import { requestLeaderAddress, requestMembers } from '../transport/leader.ts';
 import type { RoleMember } from './roles.ts';
 
@@ -69,7 +68,7 @@ export function fetchCommitIndex(
 ): Promise<number | 'unsupported' | undefined> {
   return tryWithConnection(host, address, async connection => {
     // C dqlite never responds to READINDEX, so send it only to servers with change feeds, which are known to respond.
-    if (!(await negotiateFeature(connection, feature.watch))) return 'unsupported';
+    if (!(await negotiateExtensions(connection))) return 'unsupported';
     const reply = await connection.call({ kind: 'readIndex', id });
     return reply.kind === 'readIndex' ? reply.index : undefined;
   });
@@ -78,7 +77,7 @@ export function fetchCommitIndex(
 /** Sends WITNESSSYNC to a member. Resolves with its JSON, with `unsupported`, or with undefined if it does not respond. */
 export function sendWitnessSync(host: ClientHost, address: string, json: string): Promise<string | undefined> {
   return tryWithConnection(host, address, async connection => {
-    if (!(await supportsReports(connection))) return 'unsupported';
+    if (!(await isDqliteNode(connection))) return 'unsupported';
     try {
       const reply = await connection.call({ kind: 'witnessSync', json });
       return reply.kind === 'report' ? reply.json : undefined;

@@ -1,9 +1,8 @@
 /** Asks the other members to retain the versions of databases that have listeners here (wire spec section 3.31). */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { feature } from '../../protocol/wire/index.ts';
 import { waitAtMost, type ClientHost } from '../host.ts';
-import { WireConnection, negotiateFeature } from '../transport/connection.ts';
+import { WireConnection, negotiateExtensions } from '../transport/connection.ts';
 
 const RESPONSE_TIMEOUT_MS = 3000;
 /** How long a new change feed waits for the other members to acknowledge the RETAIN request. */
@@ -53,7 +52,7 @@ export class FeedRetentionNotifier {
     const opened = WireConnection.open(net, address, RESPONSE_TIMEOUT_MS);
     const ready = opened.then(async connection => {
       const timer = connection.closeAfter(clock, RESPONSE_TIMEOUT_MS);
-      return (await negotiateFeature(connection, feature.watch).finally(() => timer.cancel())) ? connection : undefined;
+      return (await negotiateExtensions(connection).finally(() => timer.cancel())) ? connection : undefined;
     });
     const link = { opened, ready };
     this.#connections.set(address, link);

@@ -3,7 +3,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { databaseWatchError, type DatabaseChanges } from '../../protocol/feed-position.ts';
-import { feature, type WireRequest } from '../../protocol/wire/index.ts';
+import { type WireRequest } from '../../protocol/wire/index.ts';
 import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
 import type { EraseOptions, Erasure } from '../admin/erasure.ts';
 import { abortableGenerator } from '../changes/feed.ts';
@@ -222,12 +222,6 @@ export interface DatabaseChangesOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-const CHANGES_STREAM_OPTIONS = {
-  feature: feature.manyDatabases,
-  featureName: 'subscriptions to many databases',
-  sinceVersion: '0.8.0',
-};
-
 /** Streams the names of changed databases, and resumes after a reconnect. Throws DqliteError USAGE for invalid options. */
 function databaseChanges(
   context: StreamContext,
@@ -236,7 +230,11 @@ function databaseChanges(
 ): AsyncGenerator<DatabaseChanges, void> {
   const problem = databaseWatchError(options);
   if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
-  const streamOptions = { ...CHANGES_STREAM_OPTIONS, signal, resume: parseResume('changes()', resume) };
+  const streamOptions = {
+    featureName: 'subscriptions to many databases',
+    signal,
+    resume: parseResume('changes()', resume),
+  };
   const watchOptions = { ...options };
   const request = (): WireRequest => ({
     kind: 'watch',

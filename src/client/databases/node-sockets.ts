@@ -50,7 +50,6 @@ export class PerNodeSockets implements Connector {
   /** Returns a connection to any node, for a change feed or live queries. Rejects with DqliteError. */
   openStream(address: string): Promise<WireConnection> {
     const dial = (): Promise<WireConnection> => WireConnection.open(this.#host.net, address, this.#timeoutMs);
-    if (this.#sockets.get(address)?.canStreamOnChannels === false && this.#hasOpenSocket(address)) return dial();
     const reuse = async (): Promise<WireConnection | undefined> => (await this.#openVerifiedChannel(address))?.channel;
     return this.#reuseOrDial(address, reuse, async () => this.#handshake(await dial()));
   }
@@ -70,7 +69,6 @@ export class PerNodeSockets implements Connector {
       connection.clusterId = await fetchClusterId(connection);
       // Verify the cluster id, because pools may use this socket too.
       this.#finder.checkCluster(connection);
-      connection.canMultiplex &&= connection.canStreamOnChannels;
       return connection;
     } catch (error) {
       connection.close();

@@ -190,7 +190,6 @@ export class ClientLiveQueries {
     };
     const optionalFeatures = (doubleQuotedStrings ? 0 : feature.strictNames) | (create ? 0 : feature.mustExist);
     const stream = new NodeStream(context, {
-      feature: feature.live,
       optionalFeatures,
       featureName: 'live queries',
       request,

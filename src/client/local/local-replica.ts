@@ -260,7 +260,7 @@ export class LocalReplica {
   async #supportsReadIndex(leader: WireConnection): Promise<boolean> {
     if (this.#readIndexConnection === leader) return true;
     const { clock } = this.#host;
-    const hello = { kind: 'client', id: EXTENSION_ID, features: feature.report } as const;
+    const hello = { kind: 'client', id: EXTENSION_ID, features: feature.extensions } as const;
     const welcome = await leader.callWithTimeout(clock, RESPONSE_TIMEOUT_MS, hello);
     if (welcome.kind === 'welcome' && (welcome.features ?? 0) !== 0) this.#readIndexConnection = leader;
     else {

@@ -4,7 +4,6 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
 import { isLargeTableSql, parseCreateIndex } from '../../base/sql/indexes.ts';
 import { foldCase } from '../../base/sql/quote.ts';
-import { feature } from '../../protocol/wire/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import { Cancellation } from '../transport/cancellation.ts';
@@ -71,8 +70,7 @@ export async function planIndexes(
     kind: 'rejected',
     reason: `cannot index ${tables} online: ${obstacle}`,
   });
-  if (!connection.session.supports(feature.indexBuilds))
-    return reject('the leader runs C dqlite, or dqlite-node before 1.0.0-rc.3');
+  if (!connection.session.isDqliteNode) return reject('the leader runs C dqlite, or dqlite-node before 1.0.0-rc.3');
   if (Number(await first('SELECT auto_vacuum FROM pragma_auto_vacuum')) !== 0)
     return reject('the database uses auto_vacuum');
   for (const [table, stored] of large)
@@ -99,9 +97,9 @@ export async function buildIndexes(
   { signal, timeoutMs = 0 }: CallOptions,
   onProgress: (activity: IndexBuildActivity) => void,
 ): Promise<void> {
-  if (!session.supports(feature.indexBuilds)) {
+  if (!session.isDqliteNode) {
     throw new DqliteError('UNSUPPORTED', `the new leader ${session.address} cannot build indexes online`, {
-      hint: 'upgrade it to dqlite-node 1.0.0-rc.3 or later, or transfer leadership',
+      hint: 'upgrade it to dqlite-node, or transfer leadership',
     });
   }
   const cancellation = Cancellation.of(clock, signal, timeoutMs);

@@ -194,7 +194,7 @@ export class Pool implements LimitedPool {
   takeShared(): PooledSession | undefined {
     if (this.#admission.nextBesideReads !== undefined) return undefined;
     const shared = this.#readSharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
-    if (shared !== undefined || this.#idleSessions.at(-1)?.canShareReads !== true) return shared;
+    if (shared !== undefined || this.#idleSessions.at(-1)?.isDqliteNode !== true) return shared;
     const session = this.takeIdle('read');
     if (session !== undefined) this.#readSharing.startSharing(session);
     return session;
@@ -380,7 +380,7 @@ export class Pool implements LimitedPool {
   #lendToNext(session: PooledSession): void {
     const admission = this.#admission;
     let waiter = admission.next;
-    const isShared = waiter!.canShare && session.canShareReads;
+    const isShared = waiter!.canShare && session.isDqliteNode;
     if (isShared) this.#readSharing.startSharing(session);
     this.#lend(session, waiter!.use);
     do {

@@ -184,15 +184,13 @@ export class StatementDispatcher {
   }
 }
 
-/** Requests a read token from the leader. Rejects with DqliteError UNSUPPORTED for C dqlite and old versions. */
-export async function requestReadToken({ connection, canShareReads }: LeaderSession): Promise<string> {
-  // `canShareReads` serves as a version check here, because older servers may never respond to an unknown request.
-  if (!canShareReads) {
-    throw new DqliteError(
-      'UNSUPPORTED',
-      'the leader does not support read tokens: it runs C dqlite or an older version',
-      { hint: 'upgrade all members, or read from the leader' },
-    );
+/** Requests a read token from the leader. Rejects with DqliteError UNSUPPORTED for C dqlite. */
+export async function requestReadToken({ connection, isDqliteNode }: LeaderSession): Promise<string> {
+  // Check first, because C dqlite may never respond to an unknown request.
+  if (!isDqliteNode) {
+    throw new DqliteError('UNSUPPORTED', 'the leader does not support read tokens: it runs C dqlite', {
+      hint: 'upgrade all members to dqlite-node, or read from the leader',
+    });
   }
   const leader = await connection.call({ kind: 'leader' });
   if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');

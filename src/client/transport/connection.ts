@@ -57,12 +57,10 @@ export class WireConnection implements ConnectionHandlers {
   memberAddress: string;
   /** The server's cluster id, if it reports one. */
   clusterId: string | undefined = undefined;
-  /** Whether the server has granted the feature `multiplex`. */
+  /** Whether the server supports MULTIPLEX, which C dqlite does not. */
   canMultiplex = false;
   /** Whether the server's disk was full when the client asked for its cluster id. */
   isDiskFull = false;
-  /** Whether the server accepts change feeds and live queries on multiplexed channels. */
-  canStreamOnChannels = false;
   /** The connection that owns the socket: this one, unless it is a channel. */
   readonly socket: WireConnection;
   #multiplexer: Multiplexer | undefined = undefined;
@@ -298,7 +296,7 @@ export class WireConnection implements ConnectionHandlers {
     return true;
   }
 
-  /** Closes the connection when a message arrives that answers no request, such as an older server's shutdown notice. */
+  /** Closes the connection when a message arrives that answers no request, such as a shutdown notice. */
   #handleUnsolicited({ type, schema, body }: Frame): void {
     const response = decodeResponse(type, schema, body);
     if (response.kind !== 'failure') throw new DecodeError('unsolicited message', 0);
@@ -328,21 +326,18 @@ export class WireConnection implements ConnectionHandlers {
   }
 }
 
-/** Whether the server grants a feature. Check before using one: C dqlite 1.11.1 hangs on unknown requests (wire spec section 1.5). */
-export async function hasFeature(connection: WireConnection, required: number): Promise<boolean> {
-  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: required });
-  return welcome.kind === 'welcome' && ((welcome.features ?? 0) & required) !== 0;
+/** Check this before sending an extension request: C dqlite 1.11.1 hangs on unknown requests (wire spec section 1.5). */
+export async function isDqliteNode(connection: WireConnection): Promise<boolean> {
+  return grantsExtensions(await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.extensions }));
 }
 
-/** Like `hasFeature`, but also requests optional features and records the server's cluster id. */
-export async function negotiateFeature(
-  connection: WireConnection,
-  required: number,
-  optionalFeatures = 0,
-): Promise<boolean> {
-  const features = required | optionalFeatures | feature.clusterId;
+/** Like `isDqliteNode`, but also requests optional features and records the server's cluster id. */
+export async function negotiateExtensions(connection: WireConnection, optionalFeatures = 0): Promise<boolean> {
+  const features = feature.extensions | feature.clusterId | optionalFeatures;
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features });
-  if (welcome.kind !== 'welcome') return false;
-  connection.clusterId = welcome.cluster;
-  return ((welcome.features ?? 0) & required) !== 0;
+  if (welcome.kind === 'welcome') connection.clusterId = welcome.cluster;
+  return grantsExtensions(welcome);
 }
+
+const grantsExtensions = (reply: WireReply): boolean =>
+  reply.kind === 'welcome' && ((reply.features ?? 0) & feature.extensions) !== 0;

@@ -40,8 +40,6 @@ export interface SentStatement {
   readonly inTransaction: boolean;
   /** Whether this server's FAILURE responses indicate when a failed statement's changes were kept. */
   readonly reportsKeptRows: boolean;
-  /** Whether they indicate when the first statement never started. */
-  readonly reportsNotStarted: boolean;
 }
 
 function errorCode(failure: WireFailure): ErrorCode {
@@ -136,8 +134,8 @@ export function committedAfterFailure(
   if (sent.inTransaction || (failure !== undefined && isShutdownNotice(failure))) return false;
   if (failure === undefined) return 'unknown';
   const code = errorCode(failure);
-  // The code alone proves nothing for a script: older servers also send it after the script's first commit.
-  if (code === 'NOT_LEADER' && sent.reportsNotStarted && failure.notStarted === true) return false;
+  // The code alone proves nothing for a script: C dqlite also sends it after the script's first commit.
+  if (code === 'NOT_LEADER' && failure.notStarted === true) return false;
   if (!sent.isAtomic) return 'unknown';
   if (code === 'NOT_LEADER') return false;
   if (failure.code === SQLITE_ABORT_ROLLBACK && hasReason(failure, 'transactionAborted')) return false;

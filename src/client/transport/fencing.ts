@@ -4,9 +4,8 @@ import { terminate } from '../../base/host/index.ts';
 import { readEnvOptional, type Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
-import { feature } from '../../protocol/wire/index.ts';
 import type { ConnectOptions } from '../types.ts';
-import { hasFeature, type WireConnection } from './connection.ts';
+import { isDqliteNode, type WireConnection } from './connection.ts';
 
 export type FencingOptions = Pick<ConnectOptions, 'epoch' | 'onFenced'>;
 
@@ -19,11 +18,11 @@ export function fencingOptions(env: Environment): FencingOptions {
 
 /** Rejects with DqliteError UNSUPPORTED unless the server answers EPOCH and LEASE. */
 export async function requireFencing(connection: WireConnection): Promise<void> {
-  if (await hasFeature(connection, feature.fencing)) return;
+  if (await isDqliteNode(connection)) return;
   throw new DqliteError(
     'UNSUPPORTED',
-    `the leader ${connection.address} cannot fence applications, because it runs C dqlite or an older version`,
-    { hint: 'upgrade all voters' },
+    `the leader ${connection.address} cannot fence applications, because it runs C dqlite`,
+    { hint: 'upgrade all voters to dqlite-node' },
   );
 }
 

@@ -510,11 +510,10 @@ export async function fetchClusterId(connection: WireConnection): Promise<string
   const reply = await connection.call({
     kind: 'client',
     id: EXTENSION_ID,
-    features: feature.clusterId | feature.multiplex | feature.manyDatabases | feature.diskFull,
+    features: feature.clusterId | feature.extensions | feature.diskFull,
   });
   if (reply.kind !== 'welcome') return undefined;
-  connection.canMultiplex = ((reply.features ?? 0) & feature.multiplex) !== 0;
-  connection.canStreamOnChannels = ((reply.features ?? 0) & feature.manyDatabases) !== 0;
+  connection.canMultiplex = ((reply.features ?? 0) & feature.extensions) !== 0;
   connection.isDiskFull = ((reply.features ?? 0) & feature.diskFull) !== 0;
   return reply.cluster;
 }

@@ -123,17 +123,7 @@ export class LeaderSession {
       if (options.epoch !== undefined && options.readsLocally !== true) await sendEpoch(connection, options.epoch);
       const features =
         feature.storedValues |
-        feature.keptRows |
-        feature.scripts |
-        feature.readsAhead |
-        feature.changes |
-        feature.changesBase |
-        feature.receipts |
-        feature.provisionalIds |
-        feature.transactionStatus |
-        feature.lazyBegin |
-        feature.coldStatements |
-        feature.indexBuilds |
+        feature.session |
         (options.optimistic === true ? feature.optimistic : 0) |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
@@ -146,7 +136,7 @@ export class LeaderSession {
       if (welcome.kind === 'welcome') granted = welcome.features ?? 0;
       if (options.create === false && (granted & feature.mustExist) === 0) {
         throw new DqliteError('UNSUPPORTED', `${connection.address} cannot check whether a database exists`, {
-          hint: 'upgrade all members to dqlite-node 0.8.0 or later, or remove create: false (--no-create)',
+          hint: 'upgrade all members to dqlite-node, or remove create: false (--no-create)',
         });
       }
     } catch (error) {
@@ -174,9 +164,9 @@ export class LeaderSession {
     return (this.#features & flag) !== 0;
   }
 
-  /** Whether several reads may be in flight at once. */
-  get canShareReads(): boolean {
-    return this.supports(feature.readsAhead);
+  /** False for C dqlite. */
+  get isDqliteNode(): boolean {
+    return this.supports(feature.session);
   }
 
   /** Whether `execute` sends this statement of a transaction at once, and others may be sent before its response. */
@@ -272,8 +262,7 @@ export class LeaderSession {
       isAtomic: plan.isAtomic,
       // A COMMIT does not count as inside the transaction, because it may have taken effect even if its response was lost.
       inTransaction: onlyBegins || (this.inTransaction && plan.firstStatement.kind !== 'commit'),
-      reportsKeptRows: this.supports(feature.keptRows),
-      reportsNotStarted: this.supports(feature.scripts),
+      reportsKeptRows: this.isDqliteNode,
     };
     const cause = cancellation?.error;
     const { sql } = plan;
@@ -295,7 +284,7 @@ export class LeaderSession {
   isModernServer(): Promise<boolean> {
     // Skip the probe if the answer is known. A read-only session would reject the probe, and an optimistic transaction
     // would count it as one of its results.
-    const isKnown = this.#options.readsLocally === true || this.supports(feature.provisionalIds);
+    const isKnown = this.#options.readsLocally === true || this.isDqliteNode;
     this.#isModernServer ??= isKnown ? Promise.resolve(true) : this.#probeModernServer();
     return this.#isModernServer;
   }
@@ -389,10 +378,9 @@ export class LeaderSession {
 
   readonly #onCallEnd = (call: StatementCall, end: CallOutcome): void => {
     const { counters, plan } = call;
-    const isReported = this.supports(feature.transactionStatus);
-    const reported = isReported ? this.connection.transactionStatus : undefined;
+    const reported = this.isDqliteNode ? this.connection.transactionStatus : undefined;
     this.#transactionStatus = reported ?? impliedTransactionStatus(plan, this.#transactionStatus, end.kind === 'done');
-    plan.isCold = this.connection.isCold && this.supports(feature.coldStatements);
+    plan.isCold = this.connection.isCold && this.isDqliteNode;
     if (counters !== undefined) this.counters = counters;
     const ids = this.provisionalIds;
     if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
@@ -418,7 +406,7 @@ export class LeaderSession {
   }
 
   /**
-   * Prepares the statement if necessary, and checks that the server supports it. If an old server needs a transaction
+   * Prepares the statement if necessary, and checks that the server supports it. If an old C dqlite server needs a transaction
    * for a write with RETURNING, runs it here and returns its result; otherwise returns undefined.
    */
   async #sendExtraRequests(
@@ -461,7 +449,7 @@ export class LeaderSession {
     return this.#runReturningInTransaction(bound, format, cancellation);
   }
 
-  /** Wraps a write with RETURNING in a transaction, or else old servers lose the write and then crash (wire spec section 3.6). */
+  /** Wraps a write with RETURNING in a transaction, or else old C dqlite servers lose the write and then crash (wire spec section 3.6). */
   async #runReturningInTransaction(
     bound: BoundSql,
     format: RowFormat,
@@ -521,11 +509,10 @@ export class LeaderSession {
 
   /**
    * Begins a transaction. In `concurrent` mode, BEGIN CONCURRENT is pipelined with the first statement. If it fails, the
-   * server rejects all statements until ROLLBACK. That mode takes the write lock instead on C dqlite, and on version 0.3.0,
-   * whose optimistic transactions could produce different results.
+   * server rejects all statements until ROLLBACK. That mode takes the write lock instead on C dqlite.
    */
   async begin(mode: BeginMode, cancellation: Cancellation | undefined): Promise<void> {
-    if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
+    if (mode === 'concurrent' && this.isDqliteNode) {
       this.#beginResponse = this.execute(BEGIN_CONCURRENT, STORED_FORMAT, cancellation);
       this.#beginResponse.catch(() => {});
       this.provisionalIds = new ProvisionalRowids(this.supports(feature.optimistic));
@@ -541,7 +528,7 @@ export class LeaderSession {
     format: RowFormat,
     cancellation: Cancellation | undefined,
   ): Promise<CollectingCall> {
-    const beginsTransaction = this.supports(feature.lazyBegin);
+    const beginsTransaction = this.isDqliteNode;
     if (beginsTransaction) this.inTransaction = true;
     else await this.begin('immediate', cancellation);
     return this.execute({ ...bound, beginsTransaction }, format, cancellation);
@@ -642,7 +629,7 @@ function outcomeAfterInterrupt(sent: SentStatement, tookEffect: boolean): boolea
 
 const NO_TIMER = { cancel(): void {} };
 
-/** Returns whether an old server has rejected a statement that was sent as a query, because it has no columns. */
+/** Returns whether an old C dqlite server has rejected a statement that was sent as a query, because it has no columns. */
 function isRejectedAsQuery(end: CallOutcome): boolean {
   return end.kind === 'failed' && end.failure.code === SQLITE_ERROR && end.failure.message === 'not an error';
 }

@@ -15,6 +15,7 @@ import {
   SQLITE_MISUSE,
 } from '../../base/lib/sqlite-codes.ts';
 import {
+  ALWAYS_GRANTED_FEATURES,
   encodeResponse,
   EXTENSION_ID,
   feature,
@@ -106,15 +107,7 @@ export class Dispatcher implements ResponseSink {
     this.#requester = requester;
     this.#fileReceiver = new FileReceiver(node.engine, requester.user);
     const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
-    this.#negotiated = {
-      dialect,
-      reportsKeptRows: false,
-      hasScripts: false,
-      hasLockTimeout: false,
-      reportsTransaction: false,
-      reportsCold: false,
-      hasLazyBegin: false,
-    };
+    this.#negotiated = { dialect, hasSessionExtensions: false, hasLockTimeout: false };
   }
 
   close(): void {
@@ -127,9 +120,9 @@ export class Dispatcher implements ResponseSink {
   /** Adds the transaction status and the cold flag to the response in the output buffer, if the client has asked for them. */
   reportTransaction(): void {
     const { session } = this;
-    if (!this.#negotiated.reportsTransaction || session === undefined || session.isClosed) return;
+    if (!this.#negotiated.hasSessionExtensions || session === undefined || session.isClosed) return;
     setTransactionStatus(this.#node.writer, session.transactionStatus);
-    if (session.client.isColdStatement && this.#negotiated.reportsCold) setColdFlag(this.#node.writer);
+    if (session.client.isColdStatement) setColdFlag(this.#node.writer);
   }
 
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
@@ -161,7 +154,7 @@ export class Dispatcher implements ResponseSink {
       case 'querySql':
       case 'exec':
       case 'query': {
-        const begins = this.#negotiated.hasLazyBegin && this.#inbound.transactionStatus === 'open';
+        const begins = this.#negotiated.hasSessionExtensions && this.#inbound.transactionStatus === 'open';
         return this.#whenServing(() => (begins ? this.#beginAndExecute(request) : this.#execute(request)));
       }
       case 'finalize':
@@ -310,7 +303,7 @@ export class Dispatcher implements ResponseSink {
       peer,
     );
     const waitMs = Math.min(Number(flags), MAX_TIMER_MS);
-    const extendsWait = this.#negotiated.hasScripts && waitMs > this.#node.engine.options.busyTimeoutMs;
+    const extendsWait = this.#negotiated.hasSessionExtensions && waitMs > this.#node.engine.options.busyTimeoutMs;
     if (this.#negotiated.hasLockTimeout || extendsWait) this.session.client.lockTimeoutMs = waitMs;
     return this.#respond({ kind: 'db', database: 0 });
   }
@@ -458,8 +451,8 @@ export class Dispatcher implements ResponseSink {
 
   failed({ code, message, keptRows }: SqlError, notStarted = false): void {
     const { writer } = this.#node;
-    if (notStarted && this.#negotiated.hasScripts) writeNotStarted(writer, code, message);
-    else writeFailure(writer, code, message, keptRows && this.#negotiated.reportsKeptRows);
+    if (notStarted && this.#negotiated.hasSessionExtensions) writeNotStarted(writer, code, message);
+    else writeFailure(writer, code, message, keptRows && this.#negotiated.hasSessionExtensions);
     this.#responder.sendResponse();
   }
 
@@ -502,26 +495,14 @@ function prepareRejection({ options, preparedSqlBytes }: Engine, session: Sessio
 /** The fields of WELCOME that only dqlite-node clients receive. */
 type GrantedFeatures = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
 
-/** The features granted to any client that asks: all except those that depend on the node's state. */
-const ALWAYS_GRANTED_FEATURES =
-  Object.values(feature).reduce<number>((all, flag) => all | flag, 0) & ~(feature.clusterId | feature.diskFull);
-
 interface NegotiatedFeatures {
   readonly granted: GrantedFeatures;
   /** The SQL dialect of the databases that the client opens from now on. */
   readonly dialect: HandshakeOptions;
-  /** Whether a FAILURE response reports that the failed statement has kept changed rows. */
-  readonly reportsKeptRows: boolean;
-  /** Whether the client has asked for `feature.scripts`. */
-  readonly hasScripts: boolean;
+  /** Whether the client has asked for `feature.session`. */
+  readonly hasSessionExtensions: boolean;
   /** Whether the client's OPEN request specifies how long writes wait for the lock. */
   readonly hasLockTimeout: boolean;
-  /** Whether responses report the transaction status. */
-  readonly reportsTransaction: boolean;
-  /** Whether responses with a transaction status also have the cold flag. */
-  readonly reportsCold: boolean;
-  /** Whether a statement can carry an implicit BEGIN IMMEDIATE (design rules, "Lazy BEGIN"). */
-  readonly hasLazyBegin: boolean;
 }
 
 /**
@@ -544,11 +525,7 @@ function negotiate(id: bigint, wanted: number | undefined, node: GatewayNode): N
       prefersOptimistic: has(feature.optimistic),
       wantsSeparateEntries: has(feature.separateEntries),
     },
-    reportsKeptRows: has(feature.keptRows),
-    hasScripts: has(feature.scripts),
+    hasSessionExtensions: has(feature.session),
     hasLockTimeout: has(feature.lockTimeout),
-    reportsTransaction: has(feature.transactionStatus),
-    reportsCold: has(feature.coldStatements),
-    hasLazyBegin: has(feature.lazyBegin),
   };
 }

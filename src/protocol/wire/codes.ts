@@ -34,7 +34,7 @@ export const requestType = {
   transfer: 17,
   describe: 18,
   weight: 19,
-  /** A dqlite-node extension that requires the feature `indexBuilds`. */
+  /** A dqlite-node extension. */
   buildIndexes: 227,
   /** dqlite-node extensions that configure the witness and exchange its state. */
   witness: 228,
@@ -42,7 +42,7 @@ export const requestType = {
   /** dqlite-node extensions that require the feature `fencing`. */
   epoch: 230,
   lease: 231,
-  /** A dqlite-node extension that requires the feature `multiplex`. */
+  /** A dqlite-node extension. */
   multiplex: 232,
   /** A dqlite-node extension that reads a database's committed log commands. */
   log: 235,
@@ -50,7 +50,7 @@ export const requestType = {
   statistics: 237,
   /** A dqlite-node extension that bootstraps a cluster. C dqlite rejects it as an unknown request type. */
   found: 240,
-  /** A dqlite-node extension that requires the feature `report`. */
+  /** A dqlite-node extension. */
   report: 241,
   /** A dqlite-node extension with which a member forwards HTTP requests to the leader. */
   http: 242,
@@ -60,11 +60,11 @@ export const requestType = {
   rights: 244,
   /** A dqlite-node extension that lists the databases. */
   databases: 245,
-  /** A dqlite-node extension that requires the feature `uploads`. */
+  /** A dqlite-node extension. */
   upload: 246,
   /** A dqlite-node extension that verifies the archive against the databases. */
   prove: 247,
-  /** A dqlite-node extension that requires the feature `changes`. */
+  /** A dqlite-node extension. */
   changes: 248,
   /** A dqlite-node extension that subscribes a mirror to a database. */
   follow: 249,
@@ -75,9 +75,9 @@ export const requestType = {
   /** Two dqlite-node extensions that require the feature `watch`. */
   watch: 253,
   retain: 254,
-  /** A dqlite-node extension that requires the feature `forks`. */
+  /** A dqlite-node extension. */
   fork: 239,
-  /** A dqlite-node extension that requires the feature `live`. */
+  /** A dqlite-node extension. */
   live: 238,
 } as const;
 
@@ -97,60 +97,34 @@ export const feature = {
   strictNames: 2,
   /** WELCOME contains the identity of the server's cluster. */
   clusterId: 4,
-  /** The server supports REPORT. */
-  report: 8,
-  /** A FAILURE response reports whether the changes that the statement made before its error were kept. */
-  keptRows: 16,
+  /** Changes nothing. A server that grants it is dqlite-node, and supports every extension request. */
+  extensions: 8,
+  /**
+   * The extensions of a SQL session, which C dqlite's clients must not get:
+   * - A FAILURE response reports whether the statement's changes were kept, and whether a script never started.
+   * - The header of a response has the transaction status and the cold flag.
+   * - If a request's header has the transaction status `open`, the server runs BEGIN IMMEDIATE before its statement.
+   * - Without `lockTimeout`, the `flags` field of OPEN holds the minimum time in milliseconds that writes wait for the lock.
+   *
+   * It has several bits, because 1.0.0-rc.4 tests each one.
+   */
+  session: 0x2826_1e90,
   /** The server reads from its local replica for this client, even as a follower, and rejects everything except reads. */
   localReads: 32,
-  /** The server supports UPLOAD. */
-  uploads: 64,
-  /** The server runs pipelined queries while earlier responses are still waiting for a quorum. */
-  readsAhead: 128,
   /** The `flags` field of OPEN holds the time in milliseconds that writes wait for the lock. */
   lockTimeout: 256,
-  /** The server supports CHANGES. */
-  changes: 512,
-  /** CHANGES may name its base log index, and the server rejects pages that were built on an outdated version. */
-  changesBase: 1024,
-  /** Optimistic transactions assign rowids in commit order. Their COMMIT may state which rowids the server can reassign. */
-  provisionalIds: 2048,
-  /** The server supports SESSION, TAG and OUTCOME. */
-  receipts: 4096,
-  /** The server supports WATCH and RETAIN. */
-  watch: 8192,
-  /** The server supports FORK. */
-  forks: 16_384,
-  /** The server supports LIVE. */
-  live: 32_768,
-  /** The server supports MULTIPLEX. */
-  multiplex: 65_536,
-  /** The header of each response reports the connection's transaction status. */
-  transactionStatus: 131_072,
-  /** If a request's header has the transaction status `open`, the server runs BEGIN IMMEDIATE before its statement. */
-  lazyBegin: 262_144,
   /** No transaction of this client shares a log entry with another transaction. */
   separateEntries: 524_288,
-  /** The server supports EPOCH and LEASE. */
-  fencing: 1_048_576,
-  /**
-   * Support for scripts, which are unsafe to resend. A FAILURE response reports if the first statement never started. Without
-   * `lockTimeout`, the `flags` field of OPEN holds the minimum time in milliseconds that writes wait for the lock.
-   */
-  scripts: 2_097_152,
   /** OPEN fails if the database does not exist, and deleting the database ends the session. */
   mustExist: 16_777_216,
-  /** WATCH accepts a pattern of database names, and multiplexed channels accept WATCH and LIVE. */
-  manyDatabases: 33_554_432,
   /** INSERTs take their rowids from a sequence, and every error that ends a transaction requires a ROLLBACK. */
   optimistic: 67_108_864,
-  /** The header of a response reports whether the statement has recently waited for the disk. */
-  coldStatements: 134_217_728,
   /** Granted only while the server's disk is full, which can explain why there is no leader. */
   diskFull: 268_435_456,
-  /** The server supports BUILD_INDEXES. */
-  indexBuilds: 536_870_912,
 } as const;
+
+/** The bits that a server grants to any client that requests them. 1.0.0-rc.4 also tests those that `feature` does not name. */
+export const ALWAYS_GRANTED_FEATURES: number = 0x3f3f_ffff & ~(feature.clusterId | feature.diskFull);
 
 /** What a LIVE request does. */
 export const liveAction = { open: 0, subscribe: 1, next: 2, end: 3 } as const;
@@ -166,7 +140,7 @@ export const uploadOption = {
   replace: 2,
 } as const;
 
-/** The bits of the optional word after the pages of CHANGES. Older servers ignore that word. */
+/** The bits of the optional word after the pages of CHANGES. */
 export const changesOption = { onlyDeletes: 1 } as const;
 
 /** The options of a COPY response, as bits. */

@@ -1,13 +1,12 @@
 /** A session with the leader, for imports and undo. */
 
-import { supportsUpload, LeaderAccess, ParsedSql, ParsedSqlCache, STORED_FORMAT } from '../../client/internal.ts';
+import { isDqliteNode, LeaderAccess, ParsedSql, ParsedSqlCache, STORED_FORMAT } from '../../client/internal.ts';
 import type { LeaderSession } from '../../client/internal.ts';
 import type { Value, Parameter } from '../../client/index.ts';
 import type { Host } from '../../base/host/index.ts';
 import { encodeUtf8, ByteReader } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { decodeCommand, type FramesCommand } from '../../core/disk-format/index.ts';
-import { feature } from '../../protocol/wire/index.ts';
 import { buildInserts } from './insert.ts';
 import type { SourceValue } from './source-database.ts';
 
@@ -72,7 +71,7 @@ export class TransferConnection {
 
   /** Whether `readLog` may be called. C dqlite 1.11.1 never responds to a request that it does not know. */
   get canReadLog(): boolean {
-    return this.#session.supports(feature.receipts);
+    return this.#session.isDqliteNode;
   }
 
   /** Reads the next committed commands of a database. Returns undefined if the server cannot or may not send them. */
@@ -92,7 +91,7 @@ export class TransferConnection {
 
   /** Runs VACUUM to release free pages to other databases. Skipped on C dqlite, where it can break old versions. */
   async shrink(): Promise<void> {
-    if (await supportsUpload(this.#session.connection)) await this.exec('VACUUM');
+    if (await isDqliteNode(this.#session.connection)) await this.exec('VACUUM');
   }
 
   close(): void {

@@ -2,7 +2,7 @@
 
 import { FileError, type Host } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { supportsUpload, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
+import { isDqliteNode, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
 import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';
 import { headerError, PAGE_SIZE } from '../../core/pages/index.ts';
 import type { DatabaseAddress } from './server-connection.ts';
@@ -33,7 +33,7 @@ export function isUploadable(source: SourceDatabase): boolean {
 export async function acceptsUploads({ host, servers }: DatabaseAddress): Promise<boolean> {
   const connection = await new LeaderAccess(host, servers).connect();
   try {
-    return await supportsUpload(connection);
+    return await isDqliteNode(connection);
   } finally {
     connection.close();
   }
@@ -49,7 +49,7 @@ export async function upload(
     const connection = await access.connect();
     try {
       if (epoch !== undefined) await sendEpoch(connection, epoch);
-      if (!(await supportsUpload(connection))) return false;
+      if (!(await isDqliteNode(connection))) return false;
       await sendChunks(connection, database, options);
       return true;
     } catch (error) {

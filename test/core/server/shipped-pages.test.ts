@@ -117,8 +117,8 @@ test('a transaction with shipped pages is subject to the usual limits', async ()
   await fails(client.call(changes(many, 300)), 13, /maxTransactionBytes/);
   await client.exec('ROLLBACK');
   const connection = await node.raw();
-  const welcome = await connection.call(requests.client(EXTENSION_ID, feature.changes));
-  assert.ok(welcome.kind === 'welcome' && welcome.features === feature.changes);
+  const welcome = await connection.call(requests.client(EXTENSION_ID, feature.extensions));
+  assert.ok(welcome.kind === 'welcome' && welcome.features === feature.extensions);
   await fails(connection.call(changes([])), 12, /no database opened/);
 });
 

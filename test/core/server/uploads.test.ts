@@ -126,8 +126,8 @@ test("replacing a database's content is atomic, even for clients that have the d
 
 test('UPLOAD must be negotiated first, and an upload whose client disconnects changes nothing', async () => {
   const connection = await node.raw();
-  const welcome = await connection.call(requests.client(EXTENSION_ID, feature.uploads));
-  assert.ok(welcome.kind === 'welcome' && welcome.features === feature.uploads);
+  const welcome = await connection.call(requests.client(EXTENSION_ID, feature.extensions));
+  assert.ok(welcome.kind === 'welcome' && welcome.features === feature.extensions);
   const { slabs } = node.engine.pool;
   const before = slabs.usedImages;
   for (const [name, options] of [

@@ -17,7 +17,7 @@ const tagOf = (marker: string): { writer: bigint; sequence: number } => ({
   writer: BigInt(marker.length),
   sequence: 1,
 });
-const OPEN = [requests.client(EXTENSION_ID, feature.receipts), requests.open('shop')];
+const OPEN = [requests.client(EXTENSION_ID, feature.extensions), requests.open('shop')];
 const ALL_ROUTES = ['read', 'compare', 'changes', 'history', 'rows', 'revert', 'feed', 'log', 'receipt'];
 
 /** One database named `shop`. `entry` inserted its row, and `position` precedes that entry. */

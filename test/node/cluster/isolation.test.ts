@@ -18,16 +18,6 @@ const MARKER = /marked/;
 /** The tenant knows these two names, because errors repeat them. Only the first one exists, and its content is marked. */
 const [PRESENT, MISSING] = ['present', 'missing'];
 const NAMES = ['app', PRESENT, MISSING, 'dqlite-node-rights'];
-const FEATURES =
-  feature.report |
-  feature.uploads |
-  feature.changes |
-  feature.receipts |
-  feature.watch |
-  feature.forks |
-  feature.live |
-  feature.fencing |
-  feature.manyDatabases;
 
 const STATEMENTS = [
   'SELECT * FROM t',
@@ -129,7 +119,7 @@ async function wireResponses({ tenant }: Scene, database: string): Promise<strin
   const all = Object.entries(wireRequests(database, cluster, term)).flatMap(([kind, list]) =>
     list.map(fields => ({ ...fields, kind }) as WireRequest),
   );
-  const hello = requests.client(EXTENSION_ID, FEATURES);
+  const hello = requests.client(EXTENSION_ID, feature.extensions);
   const responses: string[] = [];
   for (const request of all) {
     const needsDatabase =

@@ -339,14 +339,14 @@ export class ReplicatedConnection implements SyncConnection {
    */
   #checkFirstTemporaryObject(sql: string, info: StatementInfo): void {
     const isTemporarilyBehind =
-      this.#beganWithStaleReplica && !this.#handle.leaderRunsOldVersion && this.#placement.hasUserDefinitions;
+      this.#beganWithStaleReplica && !this.#handle.leaderRunsC && this.#placement.hasUserDefinitions;
     if (isTemporarilyBehind && createsTempObject(sql) && this.#placement.locationOf(sql, info) === 'prefer local')
       throw replicaBehindError(false);
   }
 
   #cannotRunLocallyError(): SqlFailure {
     return this.#beganWithStaleReplica
-      ? replicaBehindError(this.#handle.leaderRunsOldVersion)
+      ? replicaBehindError(this.#handle.leaderRunsC)
       : localStateRequiredError(this.#localConnection.hasReplica);
   }
 
@@ -455,7 +455,7 @@ export class ReplicatedConnection implements SyncConnection {
         if (result !== INVALIDATED) return result;
       }
       throw this.#handle.isReplicaBehind
-        ? replicaBehindError(this.#handle.leaderRunsOldVersion)
+        ? replicaBehindError(this.#handle.leaderRunsC)
         : busyError('this read was repeatedly invalidated by concurrent writes: try again');
     } finally {
       this.#handle.call('unblockWriters');

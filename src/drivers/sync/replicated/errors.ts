@@ -34,8 +34,8 @@ const OLD_LEADER_MESSAGE =
   'dqlite-node before 0.3.0. Transfer leadership to a node of this version: dqlite-node cluster transfer';
 
 /** The error for a statement that needs local state, such as temporary tables, while the replica is behind. */
-export const replicaBehindError = (leaderRunsOldVersion: boolean): SqlFailure =>
-  leaderRunsOldVersion
+export const replicaBehindError = (leaderRunsC: boolean): SqlFailure =>
+  leaderRunsC
     ? sqliteFailure(SQLITE_ERROR, OLD_LEADER_MESSAGE)
     : busyError('the local replica is behind, possibly because the process that runs the node is stalled: try again');
 

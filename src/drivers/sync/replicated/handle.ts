@@ -8,7 +8,7 @@ export class DatabaseHandle {
   /** Whether the last reply reported an open transaction on the leader. A local transaction opens one to hold the write lock. */
   inTransaction = false;
   /** Whether the leader that served the last call runs C dqlite or a version before 0.3.0. */
-  leaderRunsOldVersion = false;
+  leaderRunsC = false;
   isClosed = false;
   readonly #thread: NodeThreadProxy;
   readonly #id: number;
@@ -51,7 +51,7 @@ export class DatabaseHandle {
 
   #applyReply(reply: CallReply): unknown {
     this.inTransaction = reply.inTransaction;
-    this.leaderRunsOldVersion = reply.leaderRunsOldVersion;
+    this.leaderRunsC = reply.leaderRunsC;
     this.#thread.isBehindByDatabase.set(this.#database, reply.isReplicaBehind);
     if (reply.mayHaveCommitted === true) this.#thread.siblings?.recordCommit(this.#database);
     return unwrapReply(reply);

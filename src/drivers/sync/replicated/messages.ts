@@ -120,7 +120,7 @@ export interface CallReply {
   /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
   readonly isReplicaBehind: boolean;
   /** Whether the leader runs C dqlite or a version before 0.3.0. If so, statements cannot run on the local replica. */
-  readonly leaderRunsOldVersion: boolean;
+  readonly leaderRunsC: boolean;
   readonly mayHaveCommitted?: boolean;
 }
 

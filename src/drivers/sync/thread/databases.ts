@@ -154,9 +154,8 @@ export class OpenDatabases {
     } finally {
       stop?.();
     }
-    if (opened === undefined)
-      return { value, failed, inTransaction: false, isReplicaBehind: true, leaderRunsOldVersion: false };
-    const { inTransaction, leaderRunsOldVersion } = opened.session;
+    if (opened === undefined) return { value, failed, inTransaction: false, isReplicaBehind: true, leaderRunsC: false };
+    const { inTransaction, leaderRunsC } = opened.session;
     effects ??= opened.session.takeEffects();
     const mayHaveCommitted = effects.needsCatchUp === true && !inTransaction;
     if (!inTransaction) this.#unpin(opened);
@@ -167,7 +166,7 @@ export class OpenDatabases {
       failed,
       inTransaction,
       isReplicaBehind: replica?.isBehind ?? true,
-      leaderRunsOldVersion,
+      leaderRunsC,
       mayHaveCommitted,
     };
   }

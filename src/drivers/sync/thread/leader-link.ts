@@ -9,7 +9,7 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Client, Reserved } from '../../../client/index.ts';
 import { withOutcome, expectKind, isBusy, CollectingCall, ParsedSql, STORED_FORMAT } from '../../../client/internal.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import { feature, FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
+import { FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
 /** Renew a tag older than this before a write. Recovery needs all receipts since the tag's index, and snapshots drop old ones. */
 const MAX_TAG_AGE_MS = 1000;
@@ -125,7 +125,7 @@ export class LeaderLink {
       const connection = (this.connection = await this.client.reserve());
       await this.call(async () => {
         await this.#owner.prepare(connection);
-        if (connection.session.supports(feature.receipts)) await this.#renewTag(connection);
+        if (connection.session.isDqliteNode) await this.#renewTag(connection);
       });
       return connection;
     } catch (error) {
@@ -243,7 +243,7 @@ export class LeaderLink {
     // Wait twice as long as usual, because replacing a hung leader takes longer than the normal timeout.
     const endMs = clock.monotonicMs() + 2 * this.#owner.maxWaitMs();
     const ask = async (connection: Reserved): ReturnType<typeof requestOutcome> =>
-      connection.session.supports(feature.receipts) ? requestOutcome(connection, tag, sql) : 'forgotten';
+      connection.session.isDqliteNode ? requestOutcome(connection, tag, sql) : 'forgotten';
     let outcome: Awaited<ReturnType<typeof ask>> | undefined;
     this.lostResponseCount++;
     do {

@@ -9,10 +9,9 @@ import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { DriverSession } from './session.ts';
 
-/** A client that records its statements. Its connection breaks at a statement that contains the word `lost`. */
-/** A leader without optional features. */
-const leader = { supports: () => false };
+const leader = { isDqliteNode: false };
 
+/** A client that records its statements. Its connection breaks at a statement that contains the word `lost`. */
 function fakeClient(ran: string[]): Client {
   const exec = async (sql: string): Promise<object> => {
     if (sql.includes('lost')) throw new DqliteError('CONNECTION', 'the connection broke', { committed: 'unknown' });

@@ -17,7 +17,7 @@ import { real, type Client, type Parameter, type Value, type Reserved } from '..
 import { holdLock, STORED_ROW_OPTIONS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import { sessionOption, feature } from '../../../protocol/wire/index.ts';
+import { sessionOption } from '../../../protocol/wire/index.ts';
 import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
 import { createsTempObject } from '../replicated/placement.ts';
 import { toScriptPart, type ScriptPart } from '../replicated/script.ts';
@@ -100,7 +100,7 @@ export class DriverSession {
   #hasTemporaryTables = false;
   #effects: CallEffects = {};
   /** Whether the last known leader is too old to accept shipped pages. */
-  leaderRunsOldVersion = false;
+  leaderRunsC = false;
 
   constructor(client: Client, host: SessionHost, timeoutMs: number, keepsBeginDeferred: boolean) {
     this.#host = host;
@@ -518,15 +518,15 @@ export class DriverSession {
   async #restoreConnectionState(connection: Reserved): Promise<void> {
     const { session } = connection;
     this.#isNewConnection = true;
-    this.leaderRunsOldVersion = !session.supports(feature.changes);
+    this.leaderRunsC = !session.isDqliteNode;
     for (const pragma of this.#settings) await connection.exec(pragma);
     session.replacesLostConnection = true;
-    if (session.supports(feature.receipts)) {
+    if (session.isDqliteNode) {
       // Restore the counters. `keepsIdleLock` lets an idle transaction keep the write lock until another writer needs it.
       const counters = { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges };
       await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, ...counters });
     }
-    this.#isNewConnection = !session.supports(feature.receipts);
+    this.#isNewConnection = !session.isDqliteNode;
   }
 
   /** Switches to a client with a different lock timeout, unless that would lose state of the current connection. */

@@ -18,7 +18,7 @@ import {
 } from '../../../client/internal.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import { changesOption, feature } from '../../../protocol/wire/index.ts';
+import { changesOption } from '../../../protocol/wire/index.ts';
 
 /** The state from which a local transaction starts. */
 export interface ShippedTransactionStart {
@@ -71,13 +71,13 @@ async function awaitAll<T extends readonly unknown[]>(calls: { readonly [I in ke
 
 /**
  * Acquires the write lock. `member` is the node whose replica the application reads, if any. Resolves with undefined if
- * the transaction must run on the leader instead: the leader is C dqlite or an older version, or does not replicate to `member`.
+ * the transaction must run on the leader instead: the leader is C dqlite, or does not replicate to `member`.
  */
 export async function beginShipped(
   session: LeaderSession,
   member: bigint | undefined,
 ): Promise<ShippedTransactionStart | undefined> {
-  if (!session.supports(feature.changes) || member === undefined) {
+  if (!session.isDqliteNode || member === undefined) {
     await session.execute(BEGIN_IMMEDIATE, STORED_FORMAT);
     return undefined;
   }
@@ -107,10 +107,9 @@ export async function endWithoutPages(session: LeaderSession, counters: ClientCo
 /** Commits pages based on the state at log index `baseIndex`. On failure, the error's `committed` field reports the outcome. */
 export async function commitShipped(session: LeaderSession, shipped: ShippedPages, baseIndex: number): Promise<void> {
   const { pages, totalChanges } = shipped;
-  const base = session.supports(feature.changesBase) ? baseIndex : undefined;
   const step = PAGES_PER_REQUEST * (8 + PAGE_SIZE);
   const send = (from: number, changeCount: number): Promise<unknown> =>
-    sendPages(session, { ...shipped, totalChanges: changeCount, pages: pages.subarray(from, from + step) }, base);
+    sendPages(session, { ...shipped, totalChanges: changeCount, pages: pages.subarray(from, from + step) }, baseIndex);
   let from = 0;
   try {
     for (; from + step < pages.length; from += step) await send(from, 0);
@@ -134,8 +133,7 @@ export async function commitShipped(session: LeaderSession, shipped: ShippedPage
  */
 export async function recommitShipped(session: LeaderSession, shipped: ShippedPages, baseIndex: number): Promise<void> {
   try {
-    if (!session.supports(feature.changesBase))
-      throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
+    if (!session.isDqliteNode) throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
     await awaitAll([
       session.execute(BEGIN_IMMEDIATE, STORED_FORMAT),
       session.execute(ALL_COUNTERS_QUERY, STORED_FORMAT),
