@@ -39,7 +39,7 @@ Recover data:
   dqlite-node verify     check that the archive can be restored
   dqlite-node inspect    examine a data directory, or extract a database from it
   dqlite-node recover    replace the membership of a cluster that has lost its quorum
-  dqlite-node convert    convert a data directory for C dqlite or a version before 0.5.0
+  dqlite-node convert    convert a data directory for C dqlite
 
 Run "dqlite-node <command> --help" for the options of a command, or "dqlite-node --version" for the version.`;
 

@@ -1,4 +1,4 @@
-/** `dqlite-node convert`: makes a data directory usable by C dqlite and by versions before 0.5.0. */
+/** `dqlite-node convert`: makes a data directory usable by C dqlite. */
 
 import { nodejsHost, silentLogger } from '../base/host/index.ts';
 import { convertToFullSnapshot, surveyDirectory } from '../recovery/index.ts';
@@ -10,8 +10,8 @@ import { positionalArguments } from './usage.ts';
 
 export const USAGE = `dqlite-node convert <dir>
 
-Converts the data directory of a stopped node to the format of C dqlite and of dqlite-node before 0.5.0. These cannot
-read the page file, which a node uses once its databases exceed 64MiB in total. They also keep all databases in memory.
+Converts the data directory of a stopped node to the format of C dqlite, which cannot read the page file and keeps
+all databases in memory. A node uses the page file once its databases exceed 64MiB in total.
 
 The conversion needs free disk space for one copy of the databases. It works after a crash, and it is safe to interrupt
 or repeat. If you start this version on the directory again, it returns to the page file.`;

@@ -9,7 +9,7 @@ const PROGRESS_INTERVAL_MS = 10_000;
 const UNREACHED_TEXTS: Readonly<Record<UnreachedMember['reason'], string>> = {
   down: 'is down or unreachable, and erases the data when it returns',
   spare: 'is a spare, and erases any data that it has when it is promoted',
-  unsupported: 'runs C dqlite or an older version: upgrade it, or replace it with an empty node',
+  unsupported: 'runs C dqlite: upgrade it to dqlite-node, or replace it with an empty node',
 };
 
 export async function erase(cluster: Cluster, database: string): Promise<void> {

@@ -24,7 +24,7 @@ const OPTIONS = {
 export const USAGE: string = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <time>]
 
 Copies a database to a new name in the same cluster, for experiments or to examine an earlier state. A copy of the
-current state is instant. With --at, --from or --cluster, or while a member runs C dqlite or an earlier version, the
+current state is instant. With --at, --from or --cluster, or while a member runs C dqlite, the
 copy is made from the archive (serve --archive).
 
 ${optionsHelp(OPTIONS)}`;

@@ -33,8 +33,8 @@ Works with dqlite-node and C dqlite servers.
 ${optionsHelp(OPTIONS)}
 
 Normally the file is uploaded as is, and the database becomes visible once the leader has checked it. This requires the
-"owner" permission and SQLite's default page size of 4096 bytes. While a member runs a version before 0.5.0,
---replace is limited to 1GiB.
+"owner" permission and SQLite's default page size of 4096 bytes. While a member runs C dqlite, --replace is
+limited to 64MiB.
 
 Other page sizes, auto_vacuum, C dqlite servers and --add use SQL statements instead, which is much slower. A file of up
 to ${MAX_SINGLE_TRANSACTION_BYTES / 1024 / 1024}MiB is then loaded in one transaction. A larger file is loaded in transactions of about 4MiB, so other clients can

@@ -94,7 +94,7 @@ function stateText(state: DirectoryState, report: DirectorySurvey): string {
 }
 
 const CONVERT_HINT_LINES = [
-  'This directory uses the page file. Run "dqlite-node convert" before you start C dqlite or a version before 0.5.0 on it.',
+  'This directory uses the page file. Run "dqlite-node convert" before you start C dqlite on it.',
 ];
 
 /** Returns whether the newest snapshot has damaged pages that a node would not detect at startup. */
@@ -142,7 +142,7 @@ function shrinkEntryLines({ index, database }: NonNullable<DirectorySurvey['shri
 
 function forkEntryLines({ index, database }: NonNullable<DirectorySurvey['fork']>): string[] {
   return [
-    `Do not start C dqlite or a version before 0.5.0 on this directory: entry ${index} creates ${JSON.stringify(database)}`,
+    `Do not start C dqlite on this directory: entry ${index} creates ${JSON.stringify(database)}`,
     'as a fork. To remove the entry, start this version on the directory and stop it cleanly.',
   ];
 }

@@ -132,7 +132,7 @@ export interface ConnectOptions extends PoolOptions, Protection {
   readonly database: string;
   /**
    * If false, calls fail with SQLITE_CANTOPEN while the database does not exist, instead of creating it. The leader must
-   * run dqlite-node 0.8.0 or later. Default true.
+   * run dqlite-node. Default true.
    */
   readonly create?: boolean | undefined;
   /** Opens connections, for example to nodes that share an HTTPS port. Cannot be combined with `secret` or `tls`. */

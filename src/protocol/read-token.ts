@@ -9,7 +9,7 @@ export interface ReadToken {
   readonly index: number;
 }
 
-/** Only change feeds need the `_term` suffix (`feed-position.ts`). Tokens of versions before 0.10.0, and those in HTTP headers, have none. */
+/** Only change feeds need the `_term` suffix (`feed-position.ts`). Tokens in HTTP headers have none, and positions that applications have stored may have none. */
 const TOKEN_PATTERN = /^([0-9a-f]{32})?-([0-9]{1,15})(?:_[0-9]{1,16})?$/;
 
 /** Returns undefined for an invalid token. */

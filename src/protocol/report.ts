@@ -79,7 +79,7 @@ export interface NodeReport {
   /** The node's role management settings, or undefined if it does not manage roles. */
   readonly roles?: RoleOptions | undefined;
   readonly encryption: EncryptionReport;
-  /** Whether permissions are enforced, and whether quotas or frozen databases exist. Undefined for versions without permissions. */
+  /** Whether permissions are enforced, and whether quotas or frozen databases exist. */
   readonly rights?: { readonly isOn: boolean; readonly hasQuotas?: boolean; readonly hasFrozen?: boolean } | undefined;
   /** Undefined if the node has no archive. */
   readonly archive?: ArchiveReport | undefined;
@@ -93,17 +93,16 @@ export interface NodeReport {
   readonly applications?: readonly ApplicationStatus[] | undefined;
   /** The name of the supervised application, if `dqlite-node run` started this node. */
   readonly supervises?: string | undefined;
-  /** True if `dqlite-node serve` runs this node. Undefined for versions before 0.8.0. */
+  /** True if `dqlite-node serve` runs this node. */
   readonly isStandalone?: boolean | undefined;
-  /** The time since the node started. Undefined for versions before 0.10.0, like `limits`. */
+  /** The time since the node started. */
   readonly uptimeMs?: number | undefined;
   /** The limits on stored data that the node enforces while it leads, by option name. Unlimited ones are omitted. */
   readonly limits?: Readonly<Record<string, number>> | undefined;
-  /** The timing settings that all members must share. Undefined for versions before 0.14.0. */
+  /** The timing settings that all members must share. */
   readonly timing?: { readonly electionTimeoutMs: number; readonly leases: boolean } | undefined;
-  /** The warnings and problems that the node has detected. Undefined for versions before 0.7.0, which do not check. */
+  /** The warnings and problems that the node has detected. */
   readonly findings?: readonly Finding[] | undefined;
-  /** Undefined for versions before 0.11.0, which do not erase. */
   readonly erasure?: ErasureReport | undefined;
   readonly metrics: NodeMetrics;
 }

@@ -38,9 +38,9 @@ let hasReadVersion = false;
 
 export const runningRelease = (): RunningRelease => ({ version: VERSION, modules });
 
-/** Makes a new thread check against the release of its parent. Releases before 0.14.0 pass none. Throws DqliteError CONFIGURATION. */
-export function adoptRelease(parent: RunningRelease | undefined): void {
-  if (parent?.version !== VERSION) throw replacedError(VERSION, parent?.version ?? 'older release');
+/** Makes a new thread check against the release of its parent. Throws DqliteError CONFIGURATION. */
+export function adoptRelease(parent: RunningRelease): void {
+  if (parent.version !== VERSION) throw replacedError(VERSION, parent.version);
   modules = parent.modules;
 }
 

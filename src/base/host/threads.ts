@@ -21,7 +21,6 @@ import type { ObjectStore, Thread, ThreadHandlers, ThreadPoolState, ThreadProgra
 
 export interface ThreadStartData {
   readonly release: RunningRelease;
-  /** Releases before 0.14.0 do not check `release`. They expect this as `module`, and so fail before they run anything. */
   readonly programUrl: string;
   /** Carries the program's messages. Node.js and other tools post their own on a worker's default port. */
   readonly port: MessagePort;

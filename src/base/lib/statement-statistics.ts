@@ -7,7 +7,7 @@ export interface StatementTotals {
   /** Executions, including those that failed. */
   readonly calls: number;
   readonly errors: number;
-  /** Optimistic transactions that were rolled back because this statement's result had changed. Nodes before 0.10.0 omit it. */
+  /** Optimistic transactions that were rolled back because this statement's result had changed. */
   readonly conflicts?: number;
   /** The time that SQLite spent on compiling and running. It excludes all waiting. */
   readonly executionMs: number;

@@ -217,7 +217,6 @@ export class Supervisor {
   /** Sends one lease renewal. Resolves with whether a leader answered. */
   async #renew(): Promise<boolean> {
     const { application, address, listen, files, isEverywhere, times } = this.#options;
-    // Also report an obstacle as the failure, because a leader of version 0.6.0 does not show concerns.
     const failure = this.#blockingReason === undefined ? this.#lastFailure : `is ${this.#blockingReason}`;
     const version = this.#options.version?.(this.#running !== undefined);
     const renewal: LeaseRenewal = {
@@ -243,7 +242,8 @@ export class Supervisor {
     // Ignore an older epoch, which comes from a deposed leader.
     if (this.#isClosed || lease.epoch < (this.lease?.epoch ?? 0)) return false;
     if (lease.obstacle === undefined) this.#lastWarning = '';
-    else this.#onRejected(new DqliteError('UNSUPPORTED', lease.obstacle, { hint: 'upgrade all voters' }));
+    else
+      this.#onRejected(new DqliteError('UNSUPPORTED', lease.obstacle, { hint: 'upgrade all voters to dqlite-node' }));
     this.lease = lease;
     this.#applyLease(lease, sentMs + times.giveUpMs);
     this.#options.onChange();

@@ -83,7 +83,7 @@ export class Bootstrap {
       this.#checkIdle();
       if (question === 0) return await this.#attemptBootstrap(true);
       if (question !== CONSENT_REQUEST || archive === undefined) return;
-      // Check the archive for the requester: it has no archive, runs version 0.3.0, or wants this node to see the error too.
+      // Check the archive for the requester: it has no archive, or wants this node to see the error too.
       const resolved = await resolveServers(host, servers, { mustBeCurrent: true });
       if ((await this.#checkArchiveForPeer(archive, resolved)) === undefined) return;
       throw rejectionError('it will restore the cluster from the archive');

@@ -92,7 +92,7 @@ export interface MemberStatus {
   /** The version of dqlite-node; undefined for C dqlite. */
   readonly version: string | undefined;
   readonly encryption: EncryptionReport | undefined;
-  /** Undefined for C dqlite and versions before 0.5.0. */
+  /** Undefined for C dqlite. */
   readonly storage?: StorageMetrics | undefined;
 }
 

@@ -81,7 +81,7 @@ function permissionsStatus(members: readonly MemberStatus[], replies: readonly S
   const obstacles = members.flatMap(({ address, hasAnswered, encryption }, position) => {
     if (!hasAnswered) return [];
     if (reports[position]?.rights === undefined) {
-      return [`${address} does not enforce them, because it runs C dqlite or an older version`];
+      return [`${address} does not enforce them, because it runs C dqlite`];
     }
     const { isOn, isOpenToMembers, plainTextUntil } = encryption!;
     if (!isOn) return [`${address} does not use encryption, so it accepts any connection as a member`];

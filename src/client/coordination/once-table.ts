@@ -1,7 +1,7 @@
 /**
  * The table of idempotency keys, for the client's `once` and for HTTP requests with an `Idempotency-Key`.
  *
- * Version 0.3.0 uses the same table, and a client with only the "write" permission cannot add a column. Additional data
+ * Existing databases store this table, and a client with only the "write" permission cannot add a column. Additional data
  * about a key is therefore stored in separate rows. These rows have BLOB keys, which cannot collide with application
  * keys, and every version deletes them when they expire.
  */

@@ -167,7 +167,7 @@ export function isPartCommand(command: Uint8Array): boolean {
   return command[0] === COMMAND_FORMAT && command[1] === commandType.part;
 }
 
-/** Returns whether a command is a fork. C dqlite and earlier versions cannot apply it. */
+/** Returns whether a command is a fork. C dqlite cannot apply it. */
 export function isForkCommand(command: Uint8Array): boolean {
   return command[0] === COMMAND_FORMAT && command[1] === commandType.fork;
 }

@@ -1,6 +1,6 @@
 /**
  * Receipts, which follow the pages of a FRAMES command (raft and disk spec section 4.6). A receipt identifies a tagged
- * request whose writes are in this entry, and stores its response. C dqlite and earlier versions ignore bytes after the
+ * request whose writes are in this entry, and stores its response. C dqlite ignores bytes after the
  * pages.
  */
 

@@ -3,7 +3,7 @@
 import { DecodeError, encodeUtf8, ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 
-/** Written where a snapshot has its format number, so that C dqlite and earlier versions reject the file. */
+/** Written where a snapshot has its format number, so that C dqlite rejects the file. */
 const MAGIC = encodeUtf8('dqroot1\n');
 const CHECKSUM_SIZE = 8;
 /** The number of pages that one page table maps. */

@@ -43,7 +43,7 @@ export class AwaitedEntries {
     if (committed === 'unsupported') {
       throw new SqlError(
         SQLITE_ERROR,
-        `this node has not received log entry ${index}, and the leader (C dqlite or a version before 0.5.0) cannot confirm that it exists: ` +
+        `this node has not received log entry ${index}, and the leader (C dqlite) cannot confirm that it exists: ` +
           'try again, or start without a position if the cluster was recovered',
       );
     }

@@ -24,7 +24,7 @@ export interface FeedNode {
   leaderCommit(): number | undefined;
   /**
    * Asks the leader for its commit index, which a quorum confirms. Resolves with `unsupported` if the leader runs C
-   * dqlite or a version before 0.5.0, and with undefined if it does not respond.
+   * dqlite, and with undefined if it does not respond.
    */
   fetchCommitIndex(): Promise<number | 'unsupported' | undefined>;
   /** Whether this node receives the log: it is a voter or a standby. */

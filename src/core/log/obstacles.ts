@@ -4,7 +4,7 @@
  * - shrink: makes a database smaller or deletes it. C dqlite before 1.18.3 and cowsql keep the larger file, and then
  *   crash or stop taking snapshots (raft and disk spec section 4.4).
  * - part: a part of a large transaction. C dqlite cannot apply it (section 4.5).
- * - fork: C dqlite and earlier versions of dqlite-node cannot apply it (section 4.7).
+ * - fork: C dqlite cannot apply it (section 4.7).
  */
 
 import { decodeUtf8 } from '../../base/lib/bytes.ts';

@@ -42,8 +42,8 @@ const MAINTENANCE_TASK: MonitoredTask = {
 const RECHECK_MS = 10_000;
 
 const REPAIR_HINT =
-  'the leader replaces the data of this node as soon as the other voters have a quorum. If the leader runs C dqlite or ' +
-  'an earlier version, create an empty file "pages-suspect" in the data directory, and restart this node with --join';
+  'the leader replaces the data of this node as soon as the other voters have a quorum. If the leader runs C dqlite, ' +
+  'create an empty file "pages-suspect" in the data directory, and restart this node with --join';
 const DEMOTE_HINT =
   'the cluster needs this node for its quorum. Use "dqlite-node cluster assign" to make another member a voter, and ' +
   'then this node a standby. The leader then replaces its data';

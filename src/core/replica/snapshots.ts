@@ -40,8 +40,7 @@ const UNFINISHED_WARNING =
   'directory with another dqlite version';
 
 const CONVERTED_MESSAGE =
-  'the databases are now in the page file: run "dqlite-node convert" before using this directory with C dqlite or a ' +
-  'version before 0.5.0';
+  'the databases are now in the page file: run "dqlite-node convert" before using this directory with C dqlite';
 
 export interface SnapshotOptions {
   /** Take a snapshot after this many entries. With 0, only the size of the log matters. */

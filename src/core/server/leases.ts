@@ -180,7 +180,7 @@ export class Leases {
     if (status === undefined || voter === undefined) return status;
     return {
       ...status,
-      obstacle: `the voter ${voter} cannot fence applications, because it runs C dqlite or an older version`,
+      obstacle: `the voter ${voter} cannot fence applications, because it runs C dqlite`,
     };
   }
 

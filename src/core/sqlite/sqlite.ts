@@ -52,7 +52,7 @@ export interface SqliteLimits {
   readonly maxValueBytes: number;
   /**
    * The maximum total size of the pages that one transaction changes, in bytes. By default there is no limit, except
-   * 1 GiB while a member runs a version before 0.5.0.
+   * `maxEntryBytes` while a member runs C dqlite.
    */
   readonly maxTransactionBytes: number;
   /** The maximum memory that SQLite may allocate across all connections, in bytes. */

@@ -29,7 +29,7 @@ const userOfTokenHash = (hash: Buffer): string => `token:${hash.toString('hex')}
 /** A forwarding member identifies the client in this header. The header is ignored in direct client requests. */
 export const CLIENT_HEADER = 'dqlite-node-client';
 
-/** Returns the client's identity in a forwarded request. Older members send none, so it defaults to `everybody`. */
+/** Returns the client's identity in a forwarded request. It defaults to `everybody`. */
 export function forwardedUser({ headers }: IncomingMessage): string {
   const user = headers[CLIENT_HEADER];
   return typeof user === 'string' && /^(?:key|token):[0-9a-f]{64}$/.test(user) ? user : EVERYBODY;
@@ -38,7 +38,7 @@ export function forwardedUser({ headers }: IncomingMessage): string {
 /** A forwarding member passes the client's address in this header. */
 export const PEER_HEADER = 'dqlite-node-peer';
 
-/** Returns the client's address, for operators. Older members do not forward it. */
+/** Returns the client's address, for operators. */
 export function peerOf({ headers, socket }: IncomingMessage, isForwarded: boolean): string | undefined {
   const { remoteAddress, remotePort } = socket;
   if (isForwarded) return headers[PEER_HEADER] as string | undefined;

@@ -23,7 +23,7 @@ export interface MachineStatus {
   readonly version?: string | undefined;
   /** A digest of the machine's `--replicate-files`. Missing without that option. */
   readonly files?: string | undefined;
-  /** How the machine runs the application. Missing if the supervisor is older than version 0.8.0. */
+  /** How the machine runs the application. */
   readonly setup?: MachineSetup | undefined;
   /** Issues that endanger the application's data or prevent it from running on this machine. Missing if there are none. */
   readonly concerns?: readonly Concern[] | undefined;
@@ -39,9 +39,9 @@ export interface MachineSetup {
   readonly command: readonly string[];
   /** Whether the application has run with these paths and this command, and has opened no unlisted database. */
   readonly isVerified: boolean;
-  /** The environment variables that point to replicated data, as `NAME=target`. Missing before version 0.9.0. */
+  /** The environment variables that point to replicated data, as `NAME=target`. */
   readonly variables?: readonly string[] | undefined;
-  /** The port of `--to`. Missing before version 0.10.0. */
+  /** The port of `--to`. */
   readonly port?: number | undefined;
 }
 

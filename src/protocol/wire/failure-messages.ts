@@ -3,7 +3,7 @@
 // oxlint-disable typescript/no-unnecessary-type-assertion -- isolatedDeclarations cannot infer the type of a RegExp
 
 /**
- * `text` is what a server sends. `pattern` is what a client accepts, also from older releases and C dqlite. Without a pattern,
+ * `text` is what a server sends. `pattern` is what a client accepts, also from the last release and C dqlite. Without a pattern,
  * the text may appear anywhere in the message, because other errors quote it.
  */
 export const FAILURES = {

@@ -120,7 +120,7 @@ export interface DirectorySurvey {
   readonly shrink?: IncompatibleEntry;
   /** The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory. */
   readonly part?: IncompatibleEntry;
-  /** The last fork in the log. While it is in the log, C dqlite and versions before 0.5.0 cannot use the directory. */
+  /** The last fork in the log. While it is in the log, C dqlite cannot use the directory. */
   readonly fork?: IncompatibleEntry;
   readonly otherFiles: readonly { readonly file: string; readonly what: string }[];
 }

@@ -37,7 +37,7 @@ export interface DatabaseImportOptions {
   readonly replace: boolean;
   /** Whether the file is a copy of a cluster's database. As with `replace`, a damaged index then only causes a note. */
   readonly isBackup?: boolean;
-  /** Keeps the file's `auto_vacuum` setting. By default it is dropped, because older members cannot shrink a database. */
+  /** Keeps the file's `auto_vacuum` setting. By default it is dropped, because old C dqlite members cannot shrink a database. */
   readonly keepsAutoVacuum?: boolean;
   /** Where to write a converted copy of the file. Without it, the file is not converted. */
   readonly temporaryDirectory?: string;
@@ -156,7 +156,7 @@ class ImportRun {
 
   /**
    * Whether the file may be uploaded with its `auto_vacuum` setting. By default, an import never enables `auto_vacuum`,
-   * because members that run old versions cannot shrink a database.
+   * because members that run old versions of C dqlite cannot shrink a database.
    */
   async #mayKeepAutoVacuum(): Promise<boolean> {
     const { source, replace, keepsAutoVacuum } = this.#options;

@@ -39,7 +39,7 @@ export async function acceptsUploads({ host, servers }: DatabaseAddress): Promis
   }
 }
 
-/** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite or an older version. */
+/** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite. */
 export async function upload(
   { host, servers, database, epoch }: DatabaseAddress,
   options: PageUploadOptions,

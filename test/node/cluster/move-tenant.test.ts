@@ -146,7 +146,7 @@ test('moving a tenant loses no write, while the old leader is killed and writers
   await assert.rejects(old.exec(TABLE), { sqliteName: 'SQLITE_READONLY_FROZEN', committed: false, hint: /unfreeze/ });
 });
 
-test('freezing a database requires a response from every voter, because a silent voter may run an older version', async t => {
+test('freezing a database requires a response from every voter, because a silent voter may run C dqlite', async t => {
   const cluster = await TestCluster.start(t, 3);
   await (await cluster.client(TENANT)).exec(TABLE);
   const former = await cluster.leader();

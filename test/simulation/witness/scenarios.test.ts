@@ -38,7 +38,7 @@ scenario('each voter sends one request per minute to the witness store, and four
 });
 
 scenario(
-  'setup rejects a store that ignores conditional writes, mismatched stores, and a member of an older version',
+  'setup rejects a store that ignores conditional writes, mismatched stores, and a C dqlite member',
   async ({ world, leader, follower }) => {
     const { witness } = leader.replica!;
     world.store.at('/bad').faults = { failureRate: 0, listLagMs: 0, overwrites: true };

@@ -90,7 +90,7 @@ export class ErasureRequests {
   }
 }
 
-/** Older leaders run the trigger too. Without it, an erasure that they cancel would resume at the next owner's freeze. */
+/** Without the trigger, an erasure that `unfreeze` cancels would resume at the next owner's freeze. */
 function beginningSql(name: string): string {
   return `${createTablesSql(PERMISSIONS_DATABASE, 'frozen', 'erasing', 'erased', 'grant_indexes')}
     CREATE TRIGGER IF NOT EXISTS cancel_erasure AFTER DELETE ON frozen

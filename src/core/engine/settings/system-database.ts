@@ -6,7 +6,7 @@ import { catchSqlError, SqlConnection, type SqlError } from '../../sqlite/index.
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { EngineBase } from '../interfaces.ts';
 
-/** Earlier versions write all columns by position, so new data needs a new table. SQLite stores this text verbatim. */
+/** Released versions write all columns by position, so new data needs a new table. SQLite stores this text verbatim. */
 const TABLES = {
   grants: `(
     client TEXT NOT NULL, database TEXT NOT NULL, level TEXT NOT NULL, name TEXT NOT NULL, PRIMARY KEY (client, database)

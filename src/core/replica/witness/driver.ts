@@ -222,7 +222,7 @@ export class WitnessDriver {
     if (leader === undefined || this.#context.setting === undefined) return;
     this.#exchange.syncWith([leader]);
     const { key } = this.#arming;
-    // A leader on an older version changes the membership without closing the key. Close it now, so that this node cannot claim.
+    // A C dqlite leader changes the membership without closing the key. Close it now, so that this node cannot claim.
     const isDowngraded = this.#exchange.latestResponse(leader.id) === 'unsupported';
     if (isDowngraded && key !== undefined && witness.decision === undefined)
       this.#demoteOrCloseTask.run(() => key.decide('closed'));

@@ -68,7 +68,7 @@ const SYNC_BACKOFF = { firstMs: 200, maxMs: 10_000 };
 
 export const unsupportedError = ({ address }: RaftPeer): DqliteError =>
   new DqliteError('UNSUPPORTED', `${address} does not support a witness`, {
-    hint: 'upgrade it to dqlite-node 0.8.0 or later',
+    hint: 'upgrade it to dqlite-node',
   });
 
 export class WitnessExchange {

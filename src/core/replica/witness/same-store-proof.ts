@@ -79,7 +79,6 @@ export class SameStoreProof {
       probe: this.#probe,
       index: this.#binding.index,
     });
-    // Versions before 0.10.0 ignore the probe.
     if (hasProbe === false) this.isRefuted = true;
   }
 

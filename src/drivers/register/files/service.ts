@@ -278,7 +278,7 @@ export async function invalidateFileImport(
       await unmarkOtherGlobs(client, undefined).finally(() => client.close({ timeoutMs: 0 }));
       break;
     } catch (error) {
-      // A leader that cannot list its databases predates `--replicate-files`, so there are no globs to unmark.
+      // A C dqlite leader cannot list its databases, and does not support `--replicate-files`, so there are no globs to unmark.
       if (error instanceof DqliteError && error.code === 'UNSUPPORTED') break;
       if (!isTransient(error)) throw error;
     }

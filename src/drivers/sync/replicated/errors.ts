@@ -29,14 +29,14 @@ export const localStateRequiredError = (hasReplica: boolean): SqlFailure =>
 
 export const busyError = (message: string): SqlFailure => sqliteFailure(SQLITE_BUSY, message);
 
-const OLD_LEADER_MESSAGE =
-  'user-defined functions, serialize() and backup() are not supported while the leader runs C dqlite or ' +
-  'dqlite-node before 0.3.0. Transfer leadership to a node of this version: dqlite-node cluster transfer';
+const C_LEADER_MESSAGE =
+  'user-defined functions, serialize() and backup() are not supported while the leader runs C dqlite. ' +
+  'Transfer leadership to a dqlite-node member: dqlite-node cluster transfer';
 
 /** The error for a statement that needs local state, such as temporary tables, while the replica is behind. */
 export const replicaBehindError = (leaderRunsC: boolean): SqlFailure =>
   leaderRunsC
-    ? sqliteFailure(SQLITE_ERROR, OLD_LEADER_MESSAGE)
+    ? sqliteFailure(SQLITE_ERROR, C_LEADER_MESSAGE)
     : busyError('the local replica is behind, possibly because the process that runs the node is stalled: try again');
 
 /** Changes `committed: false` to `'unknown'`, for an error in a script whose earlier statements have committed. */

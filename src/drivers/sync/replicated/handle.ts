@@ -7,7 +7,7 @@ import { unwrapReply, type NodeThreadProxy } from './node.ts';
 export class DatabaseHandle {
   /** Whether the last reply reported an open transaction on the leader. A local transaction opens one to hold the write lock. */
   inTransaction = false;
-  /** Whether the leader that served the last call runs C dqlite or a version before 0.3.0. */
+  /** Whether the leader that served the last call runs C dqlite. */
   leaderRunsC = false;
   isClosed = false;
   readonly #thread: NodeThreadProxy;

@@ -119,7 +119,7 @@ export interface CallReply {
   readonly inTransaction: boolean;
   /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
   readonly isReplicaBehind: boolean;
-  /** Whether the leader runs C dqlite or a version before 0.3.0. If so, statements cannot run on the local replica. */
+  /** Whether the leader runs C dqlite. If so, statements cannot run on the local replica. */
   readonly leaderRunsC: boolean;
   readonly mayHaveCommitted?: boolean;
 }

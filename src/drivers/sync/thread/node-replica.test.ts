@@ -22,7 +22,7 @@ async function catchUp(code: ErrorCode): Promise<{ asked: number; ms: number }> 
   return { asked, ms: clock.monotonicMs() - startMs };
 }
 
-test('catching up asks a leader of an older version only once, but retries a few times if there is no leader', async () => {
+test('catching up asks a C dqlite leader only once, but retries a few times if there is no leader', async () => {
   assert.equal((await catchUp('UNSUPPORTED')).asked, 1);
   const { asked, ms } = await catchUp('NO_LEADER');
   assert.ok(asked > 1 && asked < 10, `${asked}`);

@@ -67,7 +67,7 @@ export class NodeReplica implements DriverReplica {
       try {
         return parseToken(await (await this.#client).token({ timeoutMs }))!.index;
       } catch (error) {
-        // C dqlite and version 0.1.0 do not support the READINDEX request.
+        // C dqlite does not support the READINDEX request.
         if (error instanceof DqliteError && error.code === 'UNSUPPORTED') return undefined;
         await sleep(this.#clock, RETRY_DELAY_MS, true);
       }

@@ -46,7 +46,7 @@ function leave() {
 }
 
 async function load() {
-  // Ignore an error response to the statistics request, which an older leader does not support.
+  // Ignore an error response to the statistics request, which a C dqlite leader does not support.
   const ignoreResponseError = error => (error instanceof ResponseError ? undefined : Promise.reject(error));
   const [listed, report] = await Promise.all([
     fetchJson('databases'),

@@ -16,7 +16,7 @@ const IDLE_TIMEOUT_MS = 10_000;
 const MAX_STREAMS = 10_000;
 /** How many expired batons are remembered, so that their clients get an accurate error. */
 const MAX_EXPIRED_BATONS = 10_000;
-/** Precedes the state in a baton, where older versions ignore it. */
+/** Precedes the state in a baton. */
 const FAILED_COMMIT_FLAG = '-commitfailed';
 /** These batons follow a stream that ended after a failed COMMIT. They name no node, so any node opens a new stream. */
 const ENDED_BATON = `0.0${FAILED_COMMIT_FLAG}-none.0`;
@@ -167,7 +167,7 @@ export const remoteStreamLoss = (baton: string, message: string, status?: number
   wasBatonUsed: false,
 });
 
-/** Returns the stream's state when the baton was issued. Batons from older versions do not record it. */
+/** Returns the stream's state when the baton was issued. */
 function batonState(baton: string): StreamState {
   const state = /^[^.]*\.[^.]*-([a-z]+)\./.exec(baton)?.[1];
   return state === 'none' || state === 'transaction' ? state : 'settings';
