@@ -39,8 +39,8 @@ let hasReadVersion = false;
 export const runningRelease = (): RunningRelease => ({ version: VERSION, modules });
 
 /** Makes a new thread check against the release of its parent. Throws DqliteError CONFIGURATION. */
-export function adoptRelease(parent: RunningRelease): void {
-  if (parent.version !== VERSION) throw replacedError(VERSION, parent.version);
+export function adoptRelease(parent: RunningRelease | undefined): void {
+  if (parent?.version !== VERSION) throw replacedError(VERSION, parent?.version ?? 'older release');
   modules = parent.modules;
 }
 
