@@ -17,9 +17,10 @@ const OPTIONS = {
   'dry-run': flag`print what would be applied (or marked, with --baseline) and change nothing`,
   baseline: flag`mark the migrations as applied without running them`,
   to: text('NAME')`with --baseline, stop after this name or version`,
-  strict: flag`roll back a migration that loses a trigger without DROP TRIGGER`,
-  'strict-except': repeated('NAME')`like --strict, but only warn about this migration; can be repeated`,
-  online: flag`build the indexes of a file with only CREATE INDEX statements without blocking writers`,
+  strict: flag`roll back a migration that loses a trigger without DROP TRIGGER (the default)`,
+  'strict-except': repeated('NAME')`only warn if this migration loses a trigger; can be repeated`,
+  online: flag`fail instead of blocking writers if an online index build is not possible; with --match, build online`,
+  'no-online': flag`build all indexes under the write lock, which is faster and needs less memory`,
   'ignore-history': repeated('TABLE')`ignore another tool's history table (or user_version); can be repeated`,
   'double-quoted-strings': flag`treat a double-quoted name that is not a column as a string`,
   ...MATCH_OPTIONS,
@@ -45,6 +46,7 @@ export async function run(args: string[]): Promise<number> {
   const { status = false, baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
   if (to !== undefined && !baseline) throw new UsageError('--to requires --baseline');
   if (status && (baseline || dryRun)) throw new UsageError('--status cannot be combined with --baseline or --dry-run');
+  if (values.online && values['no-online']) throw new UsageError('--online cannot be combined with --no-online');
   const access = (): Omit<ConnectOptions, 'database'> => ({
     servers: serversOf(values),
     doubleQuotedStrings: values['double-quoted-strings'],
@@ -65,7 +67,7 @@ export async function run(args: string[]): Promise<number> {
       dryRun,
       ignoreHistory,
       strict: strictOf(values),
-      online: values.online,
+      online: onlineOf(values),
       ...progress,
       warning: message => printAboveProgress(printNotice, `dqlite-node: warning: ${message}`),
     }),
@@ -116,6 +118,9 @@ async function withBuildProgress<T>(
 const strictOf = ({ strict, 'strict-except': except }: OptionValues<typeof OPTIONS>): MigrateOptions['strict'] =>
   except === undefined ? strict : { except };
 
+const onlineOf = ({ online, 'no-online': isOff }: OptionValues<typeof OPTIONS>): MigrateOptions['online'] =>
+  isOff === true ? false : online;
+
 /** Throws if `name` looks like a pattern without --match. The command would otherwise create a database with that name. */
 async function checkNotPattern(name: string, options: Omit<ConnectOptions, 'database'>): Promise<void> {
   await using databases = await connectMany(options);
@@ -156,7 +161,7 @@ function migrateMatching(
         dryRun,
         ignoreHistory,
         strict: strictOf(values),
-        online: values.online,
+        online: onlineOf(values),
         warning,
       }),
     formatResult: names => names,

@@ -200,7 +200,7 @@ function detailLines(statement: StatementStatistics, rank: number, showsPlan: bo
   if (advice.length > 0) {
     lines.push('Proposed:', ...advice.map(index => `  ${onOneLine(index.sql)};`));
     lines.push('The plan would be:', ...planLines(advice[0]!.plan));
-    lines.push('"dqlite-node migrate --online" keeps writers running, except on WITHOUT ROWID tables.');
+    lines.push('"dqlite-node migrate" keeps writers running, except on WITHOUT ROWID tables.');
   }
   return ['', `#${rank} in ${onOneLine(database)}:`, ...lines.map(line => `  ${line}`)];
 }

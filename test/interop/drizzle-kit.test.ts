@@ -7,7 +7,6 @@ import path from 'node:path';
 import { CLIENTS, projectFrom, writeExamples } from '../support/builds/packages.ts';
 import { run } from '../support/child.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
-import { blocksOf } from '../support/docs/readme.ts';
 import type { Scope } from '../support/temporary.ts';
 
 const SCHEMA = `import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core';
@@ -22,12 +21,11 @@ const TRIGGERS = `CREATE TRIGGER added AFTER INSERT ON ticket BEGIN ${ADD} END;
   CREATE TRIGGER changed AFTER UPDATE ON ticket BEGIN ${REMOVE} ${ADD} END;`;
 const FILL = `INSERT INTO ticket (title, priority, owner) VALUES ('one', '1', 'Ada'), (NULL, '2', NULL), ('three', '3', NULL);
   DELETE FROM ticket WHERE id = 3; INSERT INTO reply VALUES (1), (1), (2)`;
-const KEEP_COUNTER = blocksOf('docs/guides/migrations.md').find(({ language }) => language === 'sql')!.text;
 const SECOND_CHOICE = '\u001b[B\r';
 
 const edit = (file: string, change: (text: string) => string): void =>
   writeFileSync(file, change(readFileSync(file, 'utf8')));
-const completeRebuild = (sql: string): string => sql.replace('DROP TABLE', `${KEEP_COUNTER} DROP TABLE`) + TRIGGERS;
+const completeRebuild = (sql: string): string => sql + TRIGGERS;
 
 async function setUp(t: Scope) {
   const cluster = await TestCluster.start(t, 1, { http: { address: '127.0.0.1:0' } });
@@ -96,7 +94,7 @@ test('generate and migrate keep rows, children, search and ids through the life 
   ]);
   await assert.rejects(db.exec('UPDATE ticket SET title = NULL'), /NOT NULL/);
   edit(schema, text => text.replace("'new'", "'unedited'"));
-  assert.match((await migrate()).join(), /trigger added.*trigger removed.*trigger changed.*counter from 7 to 2/);
+  await assert.rejects(migrate(), /loses triggers \(added on ticket, removed on ticket, changed on ticket\)/);
   assert.deepEqual(await rows('SELECT * FROM reply'), [[1], [1], [2]]);
   assert.equal(await db.once('key', async () => 'second'), 'first');
 });

@@ -152,6 +152,8 @@ export class Databases implements AsyncDisposable {
       db.migrateFrom(directory, {
         ...options,
         signal,
+        // The leader runs one online build at a time.
+        online: options.online ?? false,
         applying: name => applying?.(name, database),
         warning: message => {
           if (!warned.has(message)) warning(message, database);

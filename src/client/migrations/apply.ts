@@ -1,7 +1,7 @@
 /** Runs and records a migration in a single transaction (design rules, "Migrations"). */
 
 import { sleep } from '../../base/host/index.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../base/lib/sqlite-codes.ts';
 import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
 import { quoteText } from '../../base/sql/quote.ts';
@@ -15,12 +15,21 @@ import { isHandoverAbort } from '../transport/failure.ts';
 import type { CallOptions } from '../types.ts';
 import { RECORDS_TABLE } from './history.ts';
 import type { ToolFormat, Migration } from './migration.ts';
-import { buildIndexes, planIndexes, type IndexPlan, type MigrationConnection } from './online.ts';
+import { KeptCounters } from './kept-counters.ts';
+import { LostTriggerCheck, type TriggerAtRisk } from './lost-triggers.ts';
+import {
+  buildIndexes,
+  hasOnlyIndexes,
+  mayBuildUnderLock,
+  planIndexes,
+  type IndexPlan,
+  type MigrationConnection,
+} from './online.ts';
 import { orphanCheckOf } from './orphan-check.ts';
 import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
 import { parseScript, type MigrationScript, type MigrationStatement } from './script.ts';
-import { describeLosses, LostTriggerCheck, mayRebuild, readSchemaState, type SchemaState } from './rebuild-losses.ts';
+import { readSchemaState, TableRebuilds } from './rebuilds.ts';
 
 export interface MigrationTarget extends StatementExecutor {
   reserve(options?: CallOptions): Promise<MigrationConnection>;
@@ -35,10 +44,23 @@ export interface ApplyContext {
   readonly warn: (message: string) => void;
   /** Whether a migration must keep the triggers that it does not drop deliberately. */
   readonly isStrict: (migration: Migration) => boolean;
-  /** See `MigrateOptions`. */
-  readonly online: boolean;
+  /** See `MigrateOptions`. Undefined builds online where that works, and otherwise under the write lock. */
+  readonly online: boolean | undefined;
   readonly building: ((name: string, activity: IndexBuildActivity) => void) | undefined;
   readonly built: ((name: string) => void) | undefined;
+}
+
+export type MigrationOutcome =
+  | { readonly kind: 'applied'; readonly lostTriggers: readonly TriggerAtRisk[] }
+  /** Another instance has applied the migration first. */
+  | { readonly kind: 'overtaken' }
+  /** An online build has failed, and one under the write lock may succeed. */
+  | { readonly kind: 'needs lock'; readonly error: DqliteError };
+
+/** What the transaction of a migration that rebuilds tables does in addition. */
+interface RebuildAdditions {
+  readonly triggers?: LostTriggerCheck | undefined;
+  readonly counters?: KeptCounters;
 }
 
 type ForeignKeysSetting = 'on' | 'off';
@@ -54,43 +76,76 @@ const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a 
 /** The formats in which a double-quoted string stays an error. The others fall back to accepting it, like their tools. */
 const STRICT_QUOTING_FORMATS: ReadonlySet<ToolFormat> = new Set(['plain', 'Drizzle']);
 
-/** Applies and records a migration. Returns false if another instance applied it first. */
+/** Applies and records a migration. `later` are the migrations that will run after it. */
 export async function applyMigration(
   context: ApplyContext,
   recorder: MigrationRecorder,
   migration: Migration,
-): Promise<boolean> {
-  const { db, call, warn } = context;
-  const { name } = migration;
+  later: readonly Migration[],
+): Promise<MigrationOutcome> {
   const script = parseScript(migration.sql);
-  const plan = context.online ? await planOnline(context, script) : undefined;
-  if (plan?.kind === 'blocking')
-    warn(`the migration ${name} ${plan.reason}: leave it unchanged, and give later indexes their own migration`);
-  if (plan?.kind === 'rejected') {
-    const hint =
-      'migrate at a quiet time, without --online or the "online" option. All pending files then block writers';
-    throw new DqliteError('UNSUPPORTED', `the migration ${name} ${plan.reason}`, { hint, committed: false });
-  }
-  let before: SchemaState | undefined;
-  let triggerCheck: LostTriggerCheck | undefined;
+  const isOnline = await buildsOnline(context, migration, script);
+  const isStrict = context.isStrict(migration);
+  let triggers: LostTriggerCheck | undefined;
   try {
-    if (mayRebuild(script.statements)) before = await readSchemaState(db, call);
-    if (before !== undefined && context.isStrict(migration))
-      triggerCheck = new LostTriggerCheck(before, script.statements);
-    const isApplied = await (plan?.kind === 'online'
+    let additions: RebuildAdditions = {};
+    if (new TableRebuilds(script.statements).mayRebuild) {
+      const before = await readOnLeader(context, connection => readSchemaState(connection, context.call));
+      triggers = new LostTriggerCheck(before, script.statements, later);
+      additions = { triggers: isStrict ? triggers : undefined, counters: new KeptCounters(before, script.statements) };
+    }
+    const isApplied = await (isOnline
       ? runOnline(context, recorder, migration, script)
-      : runWithForeignKeys(context, recorder, migration, script, triggerCheck));
-    if (!isApplied) return false;
+      : runWithForeignKeys(context, recorder, migration, script, additions));
+    if (!isApplied) return { kind: 'overtaken' };
   } catch (error) {
-    throw error instanceof DqliteError ? migrationError(triggerCheck?.explain(error) ?? error, migration) : error;
+    if (!(error instanceof DqliteError)) throw error;
+    const mayTakeLock = isOnline && context.online === undefined && context.call.signal?.aborted !== true;
+    if (mayTakeLock && mayBuildUnderLock(error)) return { kind: 'needs lock', error };
+    throw migrationError(triggers?.explain(error) ?? error, migration);
   }
-  if (before !== undefined) {
-    const losses = await readSchemaState(db, call).then(
-      after => describeLosses(before, after, script.statements),
-      (error: Error) => [`was applied, but the check for lost triggers and counters failed: ${error.message}`],
-    );
-    for (const loss of losses) warn(`the migration ${name} ${loss}`);
+  const mayHaveLost = triggers?.atRisk.some(({ repair }) => !isStrict || repair !== undefined) === true;
+  const lostTriggers = mayHaveLost ? await findLostTriggers(context, migration, triggers!) : [];
+  await finishMigration(context, migration, script);
+  return { kind: 'applied', lostTriggers };
+}
+
+/** Decides whether the leader builds the migration's indexes online. With `online: true`, rejects if it should but cannot. */
+async function buildsOnline(context: ApplyContext, { name }: Migration, script: MigrationScript): Promise<boolean> {
+  const { online, call, warn } = context;
+  if (online === false) return false;
+  if (online === undefined) {
+    // An online build takes several times as long, so it could exceed a time limit that suffices under the lock.
+    const hasTimeLimit = (call.timeoutMs ?? 0) > 0;
+    return !hasTimeLimit && hasOnlyIndexes(script) && (await planOnline(context, script)).kind === 'online';
   }
+  const plan = await planOnline(context, script);
+  if (plan.kind === 'blocking')
+    warn(`the migration ${name} ${plan.reason}: leave it unchanged, and give later indexes their own migration`);
+  if (plan.kind !== 'rejected') return plan.kind === 'online';
+  const hint = 'migrate at a quiet time, without --online or the "online" option. This file then blocks writers';
+  throw new DqliteError('UNSUPPORTED', `the migration ${name} ${plan.reason}`, { hint, committed: false });
+}
+
+async function findLostTriggers(
+  context: ApplyContext,
+  { name }: Migration,
+  triggers: LostTriggerCheck,
+): Promise<TriggerAtRisk[]> {
+  try {
+    return triggers.lostIn(await readOnLeader(context, connection => readSchemaState(connection, context.call)));
+  } catch (error) {
+    context.warn(`the migration ${name} was applied, but the check for lost triggers failed: ${messageOf(error)}`);
+    return [];
+  }
+}
+
+/** Reports the statements of a committed migration that did not run as written, and runs its VACUUM. */
+async function finishMigration(
+  { db, call, warn }: ApplyContext,
+  { name }: Migration,
+  script: MigrationScript,
+): Promise<void> {
   for (const warning of script.statements.flatMap(({ text }) => searchNameWarnings(text)))
     warn(`in the migration ${name}, ${warning}`);
   for (const pragma of script.omittedPragmas)
@@ -102,20 +157,27 @@ export async function applyMigration(
         warn(`the migration ${name} was applied, but its VACUUM failed: ${error.message}`),
       );
   }
-  return true;
 }
 
-/** Returns how a migration would run with the `online` option, after the `pending` statements. */
-export async function planOnline(
+/** Returns how a migration would run with `online: true`, after the `pending` statements. */
+export function planOnline(
   context: ApplyContext,
   script: MigrationScript,
   pending: readonly MigrationStatement[] = [],
 ): Promise<IndexPlan> {
-  let plan: IndexPlan = { kind: 'ordinary' };
+  return readOnLeader(context, connection => planIndexes(connection, script, pending, context.call));
+}
+
+/** Reads on the leader, because a local replica may be missing the changes of earlier migrations. */
+async function readOnLeader<T>(
+  context: ApplyContext,
+  read: (connection: MigrationConnection) => Promise<T>,
+): Promise<T> {
+  let result!: T;
   await retryOnLeader(context, async connection => {
-    plan = await planIndexes(connection, script, pending, context.call);
+    result = await read(connection);
   });
-  return plan;
+  return result;
 }
 
 /** Lets the leader build the migration's indexes, and commit them with its record. */
@@ -131,15 +193,16 @@ async function runOnline(
     record: `${recorder.prologueSql(migration)}\n${recorder.epilogueSql(migration)}`,
     indexes: statements.map(({ text }) => text).join('\n'),
   };
+  const build: Attempt = ({ session }) =>
+    buildIndexes(session, script, host.clock, call, activity => building?.(name, activity));
   try {
-    const isApplied = await runWithQuoteFallback(context, migration, ({ session }) =>
-      buildIndexes(session, script, host.clock, call, activity => building?.(name, activity)),
-    );
+    // By default, a build is not repeated if its leader is lost: its memory use may be what stopped that leader.
+    const isApplied = await runWithQuoteFallback(context, migration, build, context.online === true);
     if (isApplied) built?.(name);
     return isApplied;
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
-    // An instance without the option ends the build by applying the migration itself.
+    // An instance that applies the migration under the lock ends the build.
     const sql = `SELECT 1 FROM ${RECORDS_TABLE} WHERE name = ? AND checksum = ?`;
     if ((await db.query(sql, [name, migration.checksum], { ...call, rows: 'array' })).length > 0) return false;
     throw error;
@@ -152,14 +215,14 @@ async function runWithForeignKeys(
   recorder: MigrationRecorder,
   migration: Migration,
   script: MigrationScript,
-  triggerCheck: LostTriggerCheck | undefined,
+  additions: RebuildAdditions,
 ): Promise<boolean> {
   const [first, second] = await chooseForeignKeySettings(context, migration, script);
   const mayReuseKeys = first === 'off' && script.foreignKeys === undefined && (script.mayInsert || script.mayUpdate);
   const check = mayReuseKeys ? await ReusedKeyCheck.of(context.db, script.statements, context.call) : undefined;
   const run = async (keys: ForeignKeysSetting, warning?: string): Promise<boolean> => {
     const checked = keys === 'off' && warning === undefined ? check : undefined;
-    const sql = buildTransaction(recorder, migration, script, keys, checked, triggerCheck);
+    const sql = buildTransaction(recorder, migration, script, keys, checked, additions);
     const isApplied = await runWithQuoteFallback(context, migration, transactionOf(context, keys, sql));
     if (isApplied && warning !== undefined) context.warn(`the migration ${migration.name} ${warning}`);
     return isApplied;
@@ -228,7 +291,7 @@ function buildTransaction(
   { statements }: MigrationScript,
   keys: ForeignKeysSetting,
   check: ReusedKeyCheck | undefined,
-  triggerCheck: LostTriggerCheck | undefined,
+  { triggers, counters }: RebuildAdditions,
 ): string {
   const recordCondition = `name = ${quoteText(migration.name)}`;
   const orphanCheck = keys === 'off' ? orphanCheckOf(migration, statements) : undefined;
@@ -237,19 +300,25 @@ function buildTransaction(
   const body = statements.flatMap(statement =>
     keys === 'on' && statement.head.startsWith('DROP TABLE')
       ? `PRAGMA foreign_keys=OFF; ${statement.text} PRAGMA foreign_keys=ON;`
-      : [withoutResultRows(statement.text, recordCondition), ...(check?.statementsAfter(statement) ?? [])],
+      : [
+          withoutResultRows(statement.text, recordCondition),
+          ...(check?.statementsAfter(statement) ?? []),
+          ...(counters?.statementsAfter(statement) ?? []),
+        ],
   );
   return [
     'BEGIN IMMEDIATE;',
     recorder.prologueSql(migration),
     orphanCheck?.beforeSql ?? '',
     check?.setupSql ?? '',
+    counters?.saveSql ?? '',
     ...body,
+    counters?.cleanUpSql ?? '',
     // If the migration turned CHECK constraints off, turn them on again: one of them detects orphaned rows.
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     orphanCheck?.afterSql ?? '',
     check?.verifySql ?? '',
-    triggerCheck?.verifySql(recordCondition) ?? '',
+    triggers?.verifySql(recordCondition) ?? '',
     recorder.epilogueSql(migration),
     'COMMIT',
   ].join('\n');
@@ -274,14 +343,15 @@ async function runWithQuoteFallback(
   context: ApplyContext,
   { name, format }: Migration,
   attempt: Attempt,
+  repeatsAfterCrash = true,
 ): Promise<boolean> {
   try {
-    return await retryOnLeader(context, attempt);
+    return await retryOnLeader(context, attempt, repeatsAfterCrash);
   } catch (error) {
     const quoted = error instanceof DqliteError ? DOUBLE_QUOTED_STRING_ERROR.exec(error.message)?.[1] : undefined;
     if (quoted === undefined || STRICT_QUOTING_FORMATS.has(format)) throw error;
     await using db = context.openLenientClient();
-    const isApplied = await retryOnLeader({ ...context, db }, attempt);
+    const isApplied = await retryOnLeader({ ...context, db }, attempt, repeatsAfterCrash);
     if (isApplied)
       context.warn(
         `the migration ${name} uses the double-quoted name ${quoted}, which is not a column, so it was treated as a string`,
@@ -303,7 +373,11 @@ function transactionOf({ call }: ApplyContext, keys: ForeignKeysSetting, sql: st
 }
 
 /** Repeats an attempt after a leader change or a lock timeout. Returns false if it finds the migration recorded. */
-async function retryOnLeader({ db, host, call }: ApplyContext, attempt: Attempt): Promise<boolean> {
+async function retryOnLeader(
+  { db, host, call }: ApplyContext,
+  attempt: Attempt,
+  repeatsAfterCrash = true,
+): Promise<boolean> {
   for (;;) {
     await using connection = await db.reserve(call);
     try {
@@ -313,6 +387,8 @@ async function retryOnLeader({ db, host, call }: ApplyContext, attempt: Attempt)
       if (!(error instanceof DqliteError)) throw error;
       if (error.message.includes(`constraint failed: ${RECORDS_TABLE}.`)) return false;
       const isTransient = TRANSIENT_CODES.has(error.code) || error.sqliteCode === SQLITE_BUSY || isHandoverAbort(error);
+      const mayHaveCrashed = error.code === 'CONNECTION' || error.code === 'LEADERSHIP_LOST';
+      if (mayHaveCrashed && !repeatsAfterCrash) throw error;
       if (!isTransient || call.signal?.aborted === true) throw error;
     }
     await sleep(host.clock, RETRY_DELAY_MS, true);

@@ -13,6 +13,8 @@ export interface IgnoredEntry {
   readonly reason: string;
   /** Whether the user may have meant it to run as a migration. */
   readonly mayBeIntended: boolean;
+  /** If set, the entry stops all migrations until the user has done this. */
+  readonly remedy?: string;
 }
 
 export interface MigrationDirectory {
@@ -44,7 +46,7 @@ export async function readMigrationDirectory(root: string): Promise<MigrationDir
   );
   const isNumbered = entries.some(({ name }) => /^\d.*\.sql$/i.test(name));
   const isFlyway = !isNumbered && entries.some(({ name }) => FLYWAY_FILE.test(name));
-  const found = await (hasJournal ? readDrizzleMigrations : isFlyway ? readFlywayMigrations : readNumberedMigrations)(
+  const found = await (hasJournal ? readDrizzleMigrations : isFlyway ? readFlywayDirectory : readNumberedMigrations)(
     root,
     entries,
   );
@@ -72,7 +74,8 @@ function noMigrationsError(
     {
       hint:
         foreign === undefined
-          ? 'specify a directory of numbered SQL files, such as 0001_users.sql, or see docs/guides/migrations.md for other layouts'
+          ? (suspect?.remedy ??
+            'specify a directory of numbered SQL files, such as 0001_users.sql, or see docs/guides/migrations.md for other layouts')
           : "only SQL files are supported: run other migrations with their own tool, inside db.lock('migrations', ...)",
     },
   );
@@ -152,6 +155,29 @@ function compareFlyway(a: string, b: string): number {
   if (first === undefined || second === undefined)
     return first === second ? compare(a, b) : first === undefined ? 1 : -1;
   return compareVersions(first, second) || compare(b, a);
+}
+
+/** A `U` file is a down migration in Flyway, but an ordinary one in refinery and TrailBase. Only a matching `V` file shows which it is. */
+async function readFlywayDirectory(root: string, entries: readonly DirEntry[]): Promise<ClassifiedEntry[]> {
+  const found = await readFlywayMigrations(root, entries);
+  const isUndoneBy = (version: string, item: ClassifiedEntry): boolean => {
+    const other = 'sql' in item ? flywayVersion(item.name) : undefined;
+    if (other === undefined) return false;
+    // A baseline may have replaced the `V` file.
+    return item.name.startsWith('B') ? compareVersions(version, other) <= 0 : compareVersions(version, other) === 0;
+  };
+  return found.map(item => {
+    const name = path.posix.basename(item.name);
+    if ('sql' in item || !name.startsWith('U') || !FLYWAY_FILE.test(name)) return item;
+    const renamed = `V${name.slice(1)}`;
+    if (found.some(other => isUndoneBy(flywayVersion(renamed)!, other))) return item;
+    return {
+      name: item.name,
+      reason: 'may be a migration or a down migration, because no V file has its version',
+      mayBeIntended: true,
+      remedy: `if it is a migration, rename it to ${renamed}, and use --baseline --to if it has already run. Otherwise remove it`,
+    };
+  });
 }
 
 /** Reads a Flyway directory, including its subdirectories, as Flyway does. */

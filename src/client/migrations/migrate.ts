@@ -14,6 +14,7 @@ import { compareVersions, flywayVersion, type Migration } from './migration.ts';
 import { blockingFileAdvice } from './online.ts';
 import { isProblem, buildPlan, type MigrationStatus, type MigrationStep } from './plan.ts';
 import { CREATE_RECORDS_SQL, MigrationRecorder } from './records.ts';
+import type { TableTrigger } from './rebuilds.ts';
 import { RunTime } from './run-time.ts';
 import { parseScript, type MigrationStatement } from './script.ts';
 
@@ -34,13 +35,14 @@ export interface MigrateOptions extends MigrationStatusOptions {
   /** Returns the names of the migrations that would be applied, without running them. */
   readonly dryRun?: boolean | undefined;
   /**
-   * Rolls back a migration that loses a trigger without `DROP TRIGGER`, and rejects with CONFIGURATION. `except` lists the names of
-   * migrations that only cause a warning, as all do by default.
+   * Whether to roll back a migration that loses a trigger, and reject with CONFIGURATION. A loss is accepted if this or a later pending
+   * file drops the trigger or creates it again. `except` lists the names of migrations that only cause a warning. Default: true.
    */
   readonly strict?: StrictMigrations | undefined;
   /**
-   * Builds the indexes of a file that has only `CREATE INDEX` statements without blocking writers, if one of its tables has more
-   * than 50,000 rows. With `dryRun`, warns about each file whose indexes would block writers or be rejected.
+   * Whether a file that has only `CREATE INDEX` statements runs without blocking writers, if one of its tables has more than 50,000
+   * rows. By default it does, and takes the write lock if an online build is unsupported or fails, or if the call has a `timeoutMs`.
+   * With `true`, such a failure rejects the call. With `false`, which is the default for many databases, every file takes the lock.
    */
   readonly online?: boolean | undefined;
   /** Called several times a second during an online build. @internal */
@@ -77,14 +79,40 @@ export async function migrate(
   directory: MigrationDirectory,
   options: MigrateOptions = {},
 ): Promise<string[]> {
-  const { applying, baseline = false, dryRun = false, ignoreHistory = [], signal, timeoutMs } = options;
-  const { warning: warn = emitMigrationWarning, online = false, building, built } = options;
-  const { db } = clients;
+  const { warning: warn = emitMigrationWarning, online, building, built, signal, timeoutMs } = options;
   const call = { signal, timeoutMs };
   const context = { ...clients, host, call, warn, online, building, built, isStrict: strictnessOf(options.strict) };
-  const applied: string[] = [];
-  /** The migrations that this call has attempted. They are not retried, even if a stale replica is missing their records. */
-  const done = new Set<Migration>();
+  const progress: Progress = { applied: [], done: new Set(), needLock: new Set(), lostTriggers: [] };
+  try {
+    return await migrateUntilCurrent(context, directory, options, progress);
+  } catch (error) {
+    for (const { migration, name, table, repair } of progress.lostTriggers.filter(
+      ({ repair }) => !progress.done.has(repair),
+    ))
+      warn(`${table} has no trigger ${name} until ${repair.name} is applied, because ${migration.name} has rebuilt it`);
+    throw error;
+  }
+}
+
+/** What one call has done so far. */
+interface Progress {
+  readonly applied: string[];
+  /** The migrations that it has committed or found committed. They are not retried, even if a stale replica is missing their records. */
+  readonly done: Set<Migration>;
+  /** The migrations whose online build has failed. */
+  readonly needLock: Set<Migration>;
+  /** The triggers that a migration has lost, and that a later one is expected to repair. */
+  readonly lostTriggers: (TableTrigger & { readonly migration: Migration; readonly repair: Migration })[];
+}
+
+async function migrateUntilCurrent(
+  context: ApplyContext,
+  directory: MigrationDirectory,
+  { applying, baseline = false, dryRun = false, ignoreHistory = [] }: MigrateOptions,
+  progress: Progress,
+): Promise<string[]> {
+  const { db, call, warn, online } = context;
+  const { applied, done } = progress;
   let time: RunTime | undefined;
   // Plan again whenever another instance has applied a migration first.
   for (let isFirst = true; ; isFirst = false) {
@@ -101,7 +129,7 @@ export async function migrate(
       for (const warning of [reason, migration!.warning])
         if (warning !== undefined) warn(`the migration ${name} ${warning}`);
     const names = steps.map(({ name }) => name);
-    if (dryRun && online && baseline === false) await warnOfBlockingFiles(context, steps);
+    if (dryRun && online !== false && baseline === false) await warnOfBlockingFiles(context, steps);
     if (dryRun || steps.length === 0) return [...applied, ...names];
     await withHelperTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, CREATE_RECORDS_SQL, async () =>
       db.query(`SELECT 1 FROM ${RECORDS_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
@@ -113,17 +141,45 @@ export async function migrate(
         return names;
       continue;
     }
-    let isCurrent = true;
-    for (const { name, migration } of steps) {
-      applying?.(name);
-      const isApplied = await applyMigration(context, recorder, migration!);
-      if (isApplied) applied.push(name);
-      done.add(migration!);
-      isCurrent = recorder.onCommitted(migration!) && isApplied;
-      if (!isCurrent) break;
-    }
-    if (isCurrent) return applied;
+    const migrations = steps.map(({ migration }) => migration!);
+    if (await applyInOrder(context, recorder, migrations, progress, applying)) return applied;
   }
+}
+
+/** Returns false if the plan may be outdated before the last migration has been applied. */
+async function applyInOrder(
+  context: ApplyContext,
+  recorder: MigrationRecorder,
+  migrations: readonly Migration[],
+  { applied, done, needLock, lostTriggers }: Progress,
+  applying: MigrateOptions['applying'],
+): Promise<boolean> {
+  for (const [position, migration] of migrations.entries()) {
+    const isRetry = needLock.has(migration);
+    if (!isRetry) applying?.(migration.name);
+    const online = isRetry ? false : context.online;
+    const outcome = await applyMigration({ ...context, online }, recorder, migration, migrations.slice(position + 1));
+    if (outcome.kind === 'needs lock') {
+      context.warn(
+        `the migration ${migration.name} takes the write lock, because its online build failed: ${outcome.error.message}`,
+      );
+      needLock.add(migration);
+      // The build may have committed, or failed because the database was replaced.
+      return false;
+    }
+    done.add(migration);
+    if (outcome.kind === 'overtaken') return false;
+    applied.push(migration.name);
+    for (const { name, table, repair } of outcome.lostTriggers) {
+      if (repair !== undefined) lostTriggers.push({ name, table, repair, migration });
+      else
+        context.warn(
+          `the migration ${migration.name} rebuilt ${table} and lost its trigger ${name}: create the trigger again`,
+        );
+    }
+    if (!recorder.onCommitted(migration)) return false;
+  }
+  return true;
 }
 
 async function warnOfBlockingFiles(context: ApplyContext, steps: readonly MigrationStep[]): Promise<void> {
@@ -133,12 +189,13 @@ async function warnOfBlockingFiles(context: ApplyContext, steps: readonly Migrat
     const plan = await planOnline(context, script, pending);
     pending = pending.concat(script.statements);
     if (plan.kind === 'blocking') context.warn(`the migration ${name} ${plan.reason}: ${blockingFileAdvice(script)}`);
-    if (plan.kind === 'rejected') context.warn(`the migration ${name} ${plan.reason}. The run would stop there`);
+    const consequence = context.online === true ? 'The run would stop there' : 'It would block writers';
+    if (plan.kind === 'rejected') context.warn(`the migration ${name} ${plan.reason}. ${consequence}`);
   }
 }
 
 /** Returns whether each migration is strict. Throws DqliteError USAGE. */
-function strictnessOf(strict: StrictMigrations = false): (migration: Migration) => boolean {
+function strictnessOf(strict: StrictMigrations = true): (migration: Migration) => boolean {
   if (typeof strict === 'boolean') return () => strict;
   if (Array.isArray(strict?.except))
     return ({ name, file }) => !strict.except.includes(name) && !strict.except.includes(file);

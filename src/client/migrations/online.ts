@@ -1,9 +1,17 @@
 /** Decides whether a migration needs an online index build, and asks the leader for one (design rules, "Online indexes"). */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import {
+  SQLITE_CONSTRAINT,
+  SQLITE_CORRUPT,
+  SQLITE_ERROR,
+  SQLITE_MISMATCH,
+  SQLITE_TOOBIG,
+} from '../../base/lib/sqlite-codes.ts';
 import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
 import { isLargeTableSql, parseCreateIndex } from '../../base/sql/indexes.ts';
 import { foldCase } from '../../base/sql/quote.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import { Cancellation } from '../transport/cancellation.ts';
@@ -19,7 +27,7 @@ export interface MigrationConnection extends StatementExecutor, AsyncDisposable 
   readonly session: LeaderSession;
 }
 
-/** How a migration runs with the `online` option. `reason` is worded to follow "the migration NAME". */
+/** How a migration runs with `online: true`. `reason` is worded to follow "the migration NAME". */
 export type IndexPlan =
   | { readonly kind: 'ordinary' | 'online' }
   | { readonly kind: 'blocking' | 'rejected'; readonly reason: string };
@@ -30,21 +38,38 @@ const FIND_INDEX_SQL = "SELECT 1 FROM main.sqlite_master WHERE type = 'index' AN
 const IS_WITHOUT_ROWID_SQL = "SELECT 1 FROM pragma_table_list(?) WHERE schema = 'main' AND wr";
 const LIST_TABLES_SQL = "SELECT name FROM main.sqlite_master WHERE type = 'table' AND rootpage > 0";
 
-/**
- * Asks the leader, because a local replica may be missing the tables of earlier migrations. `pending` has the statements of
- * earlier migrations that a dry run has not applied.
- */
+/** The errors that the same SQL would cause under the lock. */
+const SQL_ERRORS: ReadonlySet<number> = new Set([
+  SQLITE_ERROR,
+  SQLITE_CONSTRAINT,
+  SQLITE_MISMATCH,
+  SQLITE_TOOBIG,
+  SQLITE_CORRUPT,
+]);
+
+export const hasOnlyIndexes = ({ statements, hasVacuum }: MigrationScript): boolean =>
+  statements.length > 0 && !hasVacuum && statements.every(({ text }) => parseCreateIndex(text) !== undefined);
+
+/** Whether an online build has failed for another reason than its SQL. */
+export function mayBuildUnderLock(error: DqliteError): boolean {
+  if (error.code !== 'SQLITE') return error.code !== 'CLOSED';
+  const isBuildError = hasReason(error, 'cannotBuildOnline') || hasReason(error, 'runnerExited');
+  return isBuildError || !SQL_ERRORS.has(error.sqliteCode! & 0xff);
+}
+
+/** `pending` has the statements of earlier migrations that a dry run has not applied. */
 export async function planIndexes(
   connection: MigrationConnection,
-  { statements, hasVacuum }: MigrationScript,
+  script: MigrationScript,
   pending: readonly MigrationStatement[],
   call: CallOptions,
 ): Promise<IndexPlan> {
+  const { statements } = script;
   const first = async (sql: string, ...values: string[]): Promise<unknown> =>
     ((await connection.query(sql, values, { ...call, rows: 'array' }))[0] as unknown[] | undefined)?.[0];
   const indexes = statements.map(({ text }) => parseCreateIndex(text));
   if (indexes.every(index => index === undefined)) return { kind: 'ordinary' };
-  const hasOnlyIndexes = !indexes.includes(undefined) && !hasVacuum;
+  const isEligible = hasOnlyIndexes(script);
   const rows = (await connection.query(LIST_TABLES_SQL, [], { ...call, rows: 'array' })) as [string][];
   const existing = new Map(rows.map(([name]) => [foldCase(name), name]));
   const origins = new TableOrigins(pending);
@@ -53,7 +78,7 @@ export async function planIndexes(
   for (const [i, index] of indexes.entries()) {
     origins.add(statements[i]!);
     // Other statements may drop an existing index first.
-    if (index === undefined || (hasOnlyIndexes && (await first(FIND_INDEX_SQL, index.name)) !== undefined)) continue;
+    if (index === undefined || (isEligible && (await first(FIND_INDEX_SQL, index.name)) !== undefined)) continue;
     const { stored, sources } = origins.of(index.table);
     for (const source of sources) {
       if (existing.has(source) && (await first(isLargeTableSql(source))) !== undefined)
@@ -62,7 +87,7 @@ export async function planIndexes(
   }
   if (large.size === 0) return { kind: 'ordinary' };
   const tables = [...large.keys()].join(', ');
-  if (!hasOnlyIndexes) {
+  if (!isEligible) {
     const reason = `blocks writers while it indexes ${tables}, because it contains other statements`;
     return { kind: 'blocking', reason };
   }
@@ -70,7 +95,7 @@ export async function planIndexes(
     kind: 'rejected',
     reason: `cannot index ${tables} online: ${obstacle}`,
   });
-  if (!connection.session.isDqliteNode) return reject('the leader runs C dqlite, or dqlite-node before 1.0.0-rc.3');
+  if (!connection.session.isDqliteNode) return reject('the leader runs C dqlite');
   if (Number(await first('SELECT auto_vacuum FROM pragma_auto_vacuum')) !== 0)
     return reject('the database uses auto_vacuum');
   for (const [table, stored] of large)

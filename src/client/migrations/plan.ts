@@ -96,7 +96,8 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
           hint: FAILED_HINT,
         })),
       ),
-      ...ignored.map(({ name, reason, mayBeIntended }): MigrationStep => {
+      ...ignored.map(({ name, reason, mayBeIntended, remedy }): MigrationStep => {
+        if (remedy !== undefined) return { name, reason, state: 'blocked', hint: remedy };
         if (!history.records.has(name)) return { name, reason, state: mayBeIntended ? 'skipped' : 'ignored' };
         return {
           name,

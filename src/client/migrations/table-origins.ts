@@ -14,7 +14,7 @@ export interface TableOrigin {
 
 const DROPPED: TableOrigin = { stored: undefined, sources: [] };
 
-/** SQLite cannot compile a statement until the earlier ones have run, so this reads their text. It only affects warnings. */
+/** SQLite cannot compile a statement until the earlier ones have run, so this reads their text. */
 export class TableOrigins {
   readonly #tables = new Map<string, TableOrigin>();
 

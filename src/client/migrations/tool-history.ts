@@ -5,9 +5,9 @@ import { compareVersions, hexDigest, isRepeatable, leadingNumber } from './migra
 import type { Migration, MigrationRejection } from './migration.ts';
 import { drizzle } from './tools.ts';
 
-/** A migration's state according to a history table. `skipped` means that the tool has not run it and never will. */
+/** A migration's state according to a history table. */
 export interface ToolMatch extends MigrationRejection {
-  readonly state: 'applied' | 'skipped' | 'changed' | 'failed' | 'blocked';
+  readonly state: 'applied' | 'changed' | 'failed' | 'blocked';
 }
 
 export interface ToolMatches {
@@ -39,13 +39,14 @@ export function matchHistory(
   const foreign = rows.filter(({ key, name }) => !ownKeys.has(key) && !names.has(name ?? key));
   const matchedKeys = new Set([...matched].map(({ key }) => key));
   const withoutFile = foreign.filter(row => !matchedKeys.has(row.key));
+  const lastMatched = keyed.findLast(migration => matches.has(migration));
   const byMigration = new Map<Migration, ToolMatch>();
   const source = `${table.name} (${tool.name})`;
   for (const migration of keyed) {
     const row = matches.get(migration);
     const finding =
       row === undefined
-        ? stateWithoutRow(history, migration, keyed, foreign, withoutFile)
+        ? stateWithoutRow(history, migration, keyed, { foreign, withoutFile, lastMatched })
         : stateFromRow(history, migration, row);
     if (finding !== undefined)
       byMigration.set(migration, { ...finding, reason: finding.reason.replace('TABLE', source) });
@@ -139,12 +140,21 @@ function stateFromRow({ tool }: ToolHistory, migration: Migration, row: ToolHist
   };
 }
 
+/** What a history table holds apart from the row of one migration. */
+interface OtherRows {
+  /** The rows that `dqlite_migration` does not list. */
+  readonly foreign: readonly ToolHistoryRow[];
+  /** Those of them that match no file. */
+  readonly withoutFile: readonly ToolHistoryRow[];
+  /** The last migration that has a row. */
+  readonly lastMatched: Migration | undefined;
+}
+
 function stateWithoutRow(
   { tool }: ToolHistory,
   migration: Migration,
   all: readonly Migration[],
-  foreign: readonly ToolHistoryRow[],
-  withoutFile: readonly ToolHistoryRow[],
+  { foreign, withoutFile, lastMatched }: OtherRows,
 ): ToolMatch | undefined {
   const key = tool.keyOf(migration)!;
   if (isRepeatable(migration)) return undefined;
@@ -169,9 +179,15 @@ function stateWithoutRow(
     };
   }
   if (tool.skipsOlder?.(migration) && foreign.some(isNotOlder)) {
+    // After a baseline, the tool's rows are in `dqlite_migration` too, so their times stop mattering.
+    const isLater = lastMatched !== undefined && all.indexOf(migration) > all.indexOf(lastMatched);
+    const remedy = isLater
+      ? `run --baseline --to ${lastMatched.name} and migrate again`
+      : 'copy its SQL into a new migration, and run that baseline too';
     return {
-      state: 'skipped',
-      reason: 'is older than the newest migration in TABLE, so the tool that owns that table would never run it',
+      state: 'blocked',
+      reason: 'is older than the newest migration in TABLE, so the tool that owns that table has skipped it',
+      hint: `if it has been run by hand or must never run, use --baseline --to ${migration.name}. If it must run, ${remedy}`,
     };
   }
   const later = withoutFile.find(isNotOlder);

@@ -181,7 +181,7 @@ async function fork(source: string, target: string): Promise<void> {
 /** Returns the name of a database to which the migrations were applied. */
 function migratedTemplate(
   directory: string,
-  { doubleQuotedStrings = false, strict = false }: TestDatabaseOptions,
+  { doubleQuotedStrings = false, strict = true }: TestDatabaseOptions,
 ): Promise<string> {
   const key = `${doubleQuotedStrings} ${JSON.stringify(strict)} ${directoryFingerprint(path.resolve(directory))}`;
   let template = templates.get(key);

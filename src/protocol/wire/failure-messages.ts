@@ -71,6 +71,16 @@ export const FAILURES = {
     text: 'this statement would change rows in other tables through foreign key actions, because PRAGMA foreign_keys=OFF has no effect inside a transaction. Run the pragma before BEGIN on the same connection (reserve() in the client), and turn foreign keys back on after COMMIT',
     pattern: 'foreign_keys=OFF',
   },
+  /** An online index build has failed for a reason that a build under the write lock does not have. */
+  cannotBuildOnline: {
+    text: (cause: string): string => `the index cannot be built online: ${cause}`,
+    pattern: 'the index cannot be built online: ',
+  },
+  unknownTimeZone: { text: 'unknown time zone' },
+  runnerExited: {
+    text: (cause: string): string => `the worker thread running the statement exited: ${cause}`,
+    pattern: 'the worker thread running the statement exited: ',
+  },
   /** The server appends advice, which differs between releases. */
   cannotShrink: {
     text: 'a member of the cluster runs a dqlite version that cannot shrink databases (VACUUM, auto_vacuum, delete_database), or a member has not responded since this node became leader',

@@ -1,9 +1,16 @@
-/** `migrate` with the `online` option, on a real node. */
+/** The online index builds of `migrate`, on a real node. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { connect, type Client, type MigrateOptions } from '../../../src/client/index.ts';
+import {
+  connect,
+  connectMany,
+  DqliteError,
+  type Client,
+  type MigrateOptions,
+  type Reserved,
+} from '../../../src/client/index.ts';
 import { Child, run } from '../../support/child.ts';
 import { journal, workspace, type Files } from '../../support/client/migrations.ts';
 import { MAIN } from '../../support/paths.ts';
@@ -53,11 +60,13 @@ async function lockedDatabase() {
   return { db, holder, folder: directory({ ...folder, '2.sql': INDEX }) };
 }
 
-test('only a table with more than 50,000 rows is indexed online, and only with the option', async () => {
+test('only a table with more than 50,000 rows is indexed online, unless that is turned off', async () => {
   const cases = [
     [50_000, true, false],
     [50_001, true, true],
-    [50_001, undefined, false],
+    [50_000, undefined, false],
+    [50_001, undefined, true],
+    [50_001, false, false],
   ] as const;
   for (const [rows, online, isOnline] of cases) {
     const db = await database(table(rows));
@@ -93,7 +102,9 @@ for (const [tool, [files, history]] of Object.entries(LAYOUTS)) {
 test('a duplicate in the last index leaves no index and no record', async () => {
   const db = await database(LARGE);
   const files = { '1.sql': `${INDEX} CREATE UNIQUE INDEX u ON t (v / 2)` };
-  await assert.rejects(migrate(db, files), { message: /1\.sql failed: UNIQUE constraint failed/, committed: false });
+  const error = { message: /1\.sql failed: UNIQUE constraint failed/, committed: false };
+  for (const online of [true, undefined])
+    await assert.rejects(migrate(db, files, { online, warning: assert.fail }), error);
   assert.deepEqual([await indexesOf(db), await db.query('SELECT * FROM dqlite_migration')], [[], []]);
 });
 
@@ -193,7 +204,7 @@ for (const [reason, setup] of [
   ['WITHOUT ROWID', table(50_001, 'WITHOUT ROWID')],
   ['auto_vacuum', `${LARGE} PRAGMA auto_vacuum = FULL; VACUUM`],
 ] as const) {
-  test(`a large table with ${reason} is rejected, and a dry run warns of that`, async () => {
+  test(`a large table with ${reason} is rejected with the option, and takes the lock by default`, async () => {
     const db = await database(setup);
     assert.match(
       (await migrate(db, { '1.sql': INDEX }, { dryRun: true })).warnings.join(),
@@ -201,6 +212,10 @@ for (const [reason, setup] of [
     );
     await assert.rejects(migrate(db, { '1.sql': INDEX }), { code: 'UNSUPPORTED', message: new RegExp(reason) });
     assert.deepEqual(await indexesOf(db), []);
+    const byDefault = (dryRun: boolean) => migrate(db, { '1.sql': INDEX }, { online: undefined, dryRun });
+    assert.match((await byDefault(true)).warnings.join(), /would block writers/);
+    assert.deepEqual(await byDefault(false), { applied: ['1.sql'], warnings: [], isOnline: false });
+    assert.deepEqual(await indexesOf(db), ['i']);
   });
 }
 
@@ -208,14 +223,14 @@ test('instances that start together build an index once', async () => {
   const db = await database(LARGE);
   const folder = directory({ '1.sql': INDEX, '2.sql': 'CREATE INDEX j ON t (id, v)' });
   const clients = await Promise.all([1, 2, 3].map(another));
-  const applied = await Promise.all(clients.map(client => client.migrate(folder, { online: true })));
+  const applied = await Promise.all(clients.map(client => client.migrate(folder, { warning: assert.fail })));
   assert.deepEqual(applied.flat().sort(), ['1.sql', '2.sql']);
   assert.deepEqual(await indexesOf(db), ['i', 'j']);
 });
 
-test('a build succeeds if an instance without the option overtakes it', async () => {
+test('a build succeeds if an instance that takes the lock overtakes it', async () => {
   const { db, holder, folder } = await lockedDatabase();
-  const blocking = (await another()).migrate(folder);
+  const blocking = (await another()).migrate(folder, { online: false });
   let isBuilding = false;
   const online = db.migrate(folder, { online: true, building: () => (isBuilding = true) });
   await until(() => isBuilding, 'the build has begun');
@@ -223,10 +238,47 @@ test('a build succeeds if an instance without the option overtakes it', async ()
   assert.deepEqual(await Promise.all([blocking, online]), [['2.sql'], []]);
 });
 
+/** Events that end a build, which cannot finish before `holder` is released. */
+const INTERRUPTIONS: Readonly<Record<string, (holder: Reserved, building: Reserved) => unknown>> = {
+  'a schema change': holder => holder.exec('CREATE TABLE other (v); COMMIT'),
+  'a lost connection': (_holder, building) => building.session.connection.close(new DqliteError('CONNECTION', 'lost')),
+};
+
+for (const [name, interrupt] of Object.entries(INTERRUPTIONS)) {
+  test(`by default, a build takes the lock after ${name}`, async () => {
+    const { db, holder, folder } = await lockedDatabase();
+    const reserve = db.reserve.bind(db);
+    let latest: Reserved;
+    db.reserve = async call => (latest = await reserve(call));
+    const warnings: string[] = [];
+    let isBuilding = false;
+    const migrating = db.migrate(folder, { warning: text => warnings.push(text), building: () => (isBuilding = true) });
+    await until(() => isBuilding, 'the build has begun');
+    await interrupt(holder, latest!);
+    await holder.release();
+    assert.deepEqual(await migrating, ['2.sql']);
+    assert.match(
+      warnings.join('\n'),
+      /^the migration 2\.sql takes the write lock, because its online build failed: .*$/,
+    );
+    assert.deepEqual(await indexesOf(db), ['i']);
+  });
+}
+
+test('by default, a call with a time limit and a migration of many databases take the lock', async () => {
+  const db = await database(LARGE);
+  assert.equal((await migrate(db, { '1.sql': INDEX }, { online: undefined, timeoutMs: 600_000 })).isOnline, false);
+  await using many = await connectMany({ servers: [address()] });
+  const tenant = many.get('0-tenant.db');
+  await tenant.exec(LARGE);
+  const applied = await many.migrate(directory({ '1.sql': INDEX }), { match: '0-tenant*', built: assert.fail });
+  assert.deepEqual([...applied], [['0-tenant.db', ['1.sql']]]);
+});
+
 test('an abort signal ends a build', async () => {
   const { db, holder, folder } = await lockedDatabase();
   const controller = new AbortController();
-  const options = { online: true, signal: controller.signal, building: () => controller.abort() };
+  const options = { warning: assert.fail, signal: controller.signal, building: () => controller.abort() };
   await assert.rejects(db.migrate(folder, options), { code: 'ABORTED' });
   await until(async () => (await db.cluster.statementStatistics()).indexBuilds === undefined, 'the build has ended');
   await holder.release();

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
+import type { DqliteError } from '../../../src/client/index.ts';
 import { journal, log, logOf, overtaken, statesOf, workspace, type Files } from '../../support/client/migrations.ts';
 
 const { database, another, directory } = workspace();
@@ -201,14 +202,65 @@ test('rejects a file changed since a checksumming tool applied it, unless only i
   assert.deepEqual(await db.migrate(directory({ ...sqlx!.files, '1_add_it.sql': `${log(1)}\r\n` })), ['3_add_it.sql']);
 });
 
-test('migrate warns about a file that the original tool would never run, and skips it on every run', async () => {
+test('migrate rejects a file that the original tool has skipped, until a baseline marks it', async () => {
   for (const tool of [drizzle!, TOOLS['Postgrator']!]) {
     const db = await database(history(tool, 2));
-    const warnings: string[] = [];
     const folder = directory(tool.files);
-    for (const _ of [1, 2]) await db.migrate(folder, { warning: text => warnings.push(text) });
+    const error = await db.migrate(folder).then(
+      () => assert.fail(),
+      (reason: DqliteError) => reason,
+    );
+    assert.match(error.message, /is older than the newest migration in/);
+    assert.match(error.hint!, /copy its SQL into a new migration/);
+    assert.deepEqual(await logOf(db), []);
+    await db.migrate(folder, { baseline: /--to (\S+)\. /.exec(error.hint!)![1]! });
+    await db.migrate(folder, { warning: assert.fail });
     assert.deepEqual(await logOf(db), [3]);
-    assert.match(warnings[0]!, /is older than the newest migration in/);
+  }
+});
+
+test("new Drizzle files run after a baseline if Drizzle's history has a time in the future", async () => {
+  const future = 4_000_000_000_000;
+  const hash = createHash('sha256').update(log(1)).digest('hex');
+  const db =
+    await database(`CREATE TABLE __drizzle_migrations (id SERIAL PRIMARY KEY, hash text NOT NULL, created_at numeric);
+    INSERT INTO __drizzle_migrations VALUES (NULL, '${hash}', ${future})`);
+  const folder = directory({
+    ...journal({ a: future, b: 2, c: 3 }),
+    'a.sql': log(1),
+    'b.sql': log(2),
+    'c.sql': log(3),
+  });
+  await assert.rejects(db.migrate(folder), {
+    message: /^the migration b is older/,
+    hint: /If it must run, run --baseline --to a and/,
+  });
+  await db.migrate(folder, { baseline: 'a' });
+  assert.deepEqual(await db.migrate(folder), ['b', 'c']);
+  assert.deepEqual(await logOf(db), [2, 3]);
+});
+
+test('migrate rejects a U file unless a V file or a baseline shows that it is a down migration', async () => {
+  const first = { 'V1__a.sql': log(1) };
+  for (const files of [
+    { ...first, 'U2__b.sql': log(2) },
+    { ...first, 'sub/U2__b.sql': log(2) },
+    { 'U2__b.sql': log(2) },
+  ]) {
+    const db = await database();
+    await assert.rejects(db.migrate(directory(files)), {
+      message: /U2__b.sql may be a migration/,
+      hint: /rename it to V2__b.sql/,
+    });
+    assert.deepEqual(await logOf(db), []);
+  }
+  for (const files of [
+    { ...first, 'undo/U1.0__a.sql': log(9) },
+    { 'B3__all.sql': log(1), 'U2__b.sql': log(9) },
+  ]) {
+    const db = await database();
+    await db.migrate(directory(files));
+    assert.deepEqual(await logOf(db), [1]);
   }
 });
 

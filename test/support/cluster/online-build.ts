@@ -195,7 +195,7 @@ export async function checkFollowers(t: TestContext, startFollower: StartFollowe
   assert.equal(await node.value("SELECT count(*) FROM sqlite_schema WHERE name = 'small_v'"), 1);
   await assert.rejects(node.migrate('CREATE INDEX large_rejected ON large (n, v);'), {
     code: 'UNSUPPORTED',
-    message: /cannot index large online: the leader runs C dqlite, or dqlite-node before/,
+    message: /cannot index large online: the leader runs C dqlite$/,
     committed: false,
   });
   for (const address of [node.address, ...followers])

@@ -6,6 +6,7 @@
 import type { Clock, Thread, ThreadProgram, Threads, Timer } from '../../../base/host/types.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
+import { FAILURES } from '../../../protocol/wire/index.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import { CONTROL_SLOT, type SqliteCrashMessage } from './read-messages.ts';
 
@@ -75,9 +76,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   /** Returns the error for the statement that was running when the thread ended. */
   exitError(error: Error | undefined): SqlError {
     const reason = error === undefined ? 'it was stopped' : messageOf(error);
-    return (
-      this.#terminationError ?? new SqlError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`)
-    );
+    return this.#terminationError ?? new SqlError(SQLITE_ERROR, FAILURES.runnerExited.text(reason));
   }
 
   /** Asks the runner to stop a job, and terminates the thread if the job keeps running. */
