@@ -192,7 +192,9 @@ paths:
                 merge: { type: boolean, default: false }
                 trustKeys: { type: boolean, default: false }
                 force: { type: boolean, default: false }
-                allOrNothing: { type: boolean, default: false }
+                allOrNothing:
+                  type: boolean
+                  description: Change nothing if a row would be skipped. The default is true with "entry" and without "force"
       responses:
         '200': { description: OK, content: { application/x-ndjson: { schema: { type: string } } } }
         default: { $ref: '#/components/responses/Error' }

@@ -15,7 +15,7 @@ import {
 import { showChanges } from './changes.ts';
 import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
-import { printLine } from './print.ts';
+import { printErrorText, printLine } from './print.ts';
 import { restorePointOption, parsedTargetText } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -29,23 +29,25 @@ const OPTIONS = {
   missing: flag`restore only missing rows, and leave existing rows unchanged`,
   'trust-keys': flag`assume that a row with the same key is the same row, even if its values have changed`,
   force: flag`commit even if this breaks foreign keys, views or triggers of other tables; with --entry: leave out the
-    tables that cannot be reverted`,
-  'all-or-nothing': flag`with --entry or --missing: change nothing, and exit with 1, if any row would be skipped`,
+    tables that cannot be reverted, and skip conflicts`,
+  'skip-conflicts': flag`with --entry: leave conflicting rows as they are, and revert the others`,
+  'all-or-nothing': flag`change nothing, and exit with 1, if any row would be skipped (the default with --entry)`,
   find: flag`list the most recent changes to the database, or to --table, and change nothing`,
   yes: flag`do not ask for confirmation`,
   ...CONNECTION_OPTIONS,
   ...ARCHIVE_READER_OPTIONS,
 };
 
-export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge] [--all-or-nothing]
+export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge] [--skip-conflicts]
 dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing [--all-or-nothing]]]
 dqlite-node undo -s <host:port,...> <database> --find [--to <time>]
 
-With --entry, reverts the rows of one commit and keeps all later writes. Rows that were changed since are conflicts: they are
-reported and left as they are, while the other rows are reverted. Use "dqlite-node history" to find the commit.
+With --entry, reverts the rows of one commit and keeps all later writes. A row that was changed since is a conflict, and
+makes the command change nothing and exit with 1. Use "dqlite-node history" to find the commit.
 
 With --to, rolls back tables to a restore point, including their indexes, triggers and search indexes. Without --table, it
-rolls back the whole database. Rows written after the restore point are deleted, unless you use --missing.
+rolls back the whole database. Rows written after the restore point are deleted, unless you use --missing. With
+--missing, the exit code is 1 if a deleted row cannot be restored, even though the others were.
 
 The command shows a preview and asks for confirmation. The undo runs as one transaction and can itself be undone. It
 requires an archive (serve --archive). See docs/operations/undo.md for runbooks.
@@ -56,20 +58,14 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = positionalArguments(positionals, ['database']);
   const to = restorePointOption(values.to, Date.now(), 'to');
-  const {
-    table: tables,
-    missing,
-    'trust-keys': trustKeys,
-    'all-or-nothing': allOrNothing,
-    force,
-    merge,
-    entry,
-  } = values;
+  const { table: tables, missing, 'trust-keys': trustKeys, force, merge, entry } = values;
+  const allOrNothing = values['skip-conflicts'] === true ? false : values['all-or-nothing'];
   if (entry !== undefined && (to ?? missing ?? values.find) !== undefined) {
     throw new UsageError('--entry cannot be combined with --to, --missing or --find');
   }
-  if (allOrNothing === true && force === true) throw new UsageError('--all-or-nothing cannot be combined with --force');
-  checkDependentOptions(values, 'entry', ['merge']);
+  if (values['all-or-nothing'] === true && (force ?? values['skip-conflicts']) === true)
+    throw new UsageError('--all-or-nothing cannot be combined with --force or --skip-conflicts');
+  checkDependentOptions(values, 'entry', ['merge', 'skip-conflicts']);
   if (values.find !== true) {
     if ((to ?? entry) === undefined)
       throw new UsageError('--to or --entry is required: "dqlite-node history" lists the commits');
@@ -112,10 +108,13 @@ const withFlagNames = (text: string): string =>
       /the "(missing|merge|force|trustKeys|allOrNothing)" option/gi,
       (_all, name: string) => `--${name.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`,
     )
+    .replaceAll('set "allOrNothing" to false', 'use --skip-conflicts')
     .replaceAll(/--at\b/g, '--to');
 
 /** Previews and runs an undo. If `command` (the command line with `--yes`) is set, asks for confirmation first. */
-async function undo(past: Past, database: string, options: UndoOptions, command: string | undefined): Promise<number> {
+async function undo(past: Past, database: string, given: UndoOptions, command: string | undefined): Promise<number> {
+  let stillMissing = 0;
+  const options = { ...given, onStillMissing: (rows: number) => (stillMissing = rows) };
   const { tables, missing = false } = options;
   const preview = await past.preview(database, options);
   const { differences, notes } = preview;
@@ -132,7 +131,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
   showNotes(notes, shown);
   if (missing && differences.every(({ state, removed }) => state === 'same' && removed === 0)) {
     printLine(`${name}: no rows can be restored; nothing was changed.`);
-    return 0;
+    return reportStillMissing(stillMissing, 'Nothing was committed');
   }
   if (tables === undefined) {
     const changes = countWithNoun(await past.changesSince(database), 'later change');
@@ -148,7 +147,16 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
   const except = shown.size > 0 ? ', except as noted' : '';
   if (missing) printLine(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
   else printLine(`Restored ${name} to entry ${past.entry}${except}.`);
-  return 0;
+  return reportStillMissing(stillMissing, 'The other changes were committed');
+}
+
+/** Returns the exit code. */
+function reportStillMissing(rows: number, outcome: string): number {
+  if (rows === 0) return 0;
+  printErrorText(
+    `${countWithNoun(rows, 'deleted row is', 'deleted rows are')} still missing: see the notes. ${outcome}.`,
+  );
+  return 1;
 }
 
 /** Previews and reverts one commit. If `command` (the command line with `--yes`) is set, asks for confirmation first. */

@@ -100,6 +100,9 @@ test('the history shows row diffs, and reverts an entry without losing later wri
   await choose(page, 'Next');
   await page.shows(/Rows 51–100[^]*before\s+51\s+555\s/);
   await choose(page, 'Revert …');
+  await page.shows(/would be incomplete[^]*select "Skip conflicts"/);
+  assert.equal(await page.evaluate('document.querySelector("#confirm").disabled'), true);
+  await page.evaluate('document.querySelector("[name=skip]").click()');
   await page.shows(/item 118 changed rows will be reverted\s+2 conflicts/);
   await fits(page, 'revert');
   await page.evaluate('document.querySelector("[name=merge]").click()');

@@ -141,7 +141,17 @@ export async function undoUpdate({ deployment, application }: Site): Promise<voi
   await application.untilProgress();
   const filter = ['--table', 'ticket', '--min-rows', String(INITIAL_TICKETS), '--limit', '1'];
   const { entry } = JSON.parse(await deployment.succeed('history', DATABASE, ...filter, '--json')) as { entry: number };
-  await deployment.succeed('undo', DATABASE, '--entry', String(entry), '--table', 'ticket', '--merge', '--yes');
+  await deployment.succeed(
+    'undo',
+    DATABASE,
+    '--entry',
+    String(entry),
+    '--table',
+    'ticket',
+    '--merge',
+    '--skip-conflicts',
+    '--yes',
+  );
 }
 
 /** Checks that a copy has every write that was acknowledged before it began, and deletes it. */

@@ -64,11 +64,11 @@ test('an operator finds an UPDATE without WHERE 1,000 commits back, and reverts 
     )!;
     assert.match(await run('history', '--entry', entry!), /^update ticket \(id 1\): status 'open 1' -> 'closed'\n/);
     assert.match(
-      await run('undo', '--entry', entry!, '--yes'),
+      await run('undo', '--entry', entry!, '--skip-conflicts', '--yes'),
       /conflicts will be skipped\n[^]*use --merge[^]*except as noted/,
     );
     assert.match(
-      await run('undo', '--entry', entry!, '--merge', '--yes'),
+      await run('undo', '--entry', entry!, '--merge', '--skip-conflicts', '--yes'),
       /not reverted because later writes changed them/,
     );
   } finally {
@@ -116,7 +116,7 @@ const ACCOUNTS = 'CREATE TABLE account (id INTEGER PRIMARY KEY, cents); INSERT I
 const TRANSFER = 'UPDATE account SET cents = cents + iif(id = 1, -30, 30)';
 const DEPOSIT = 'UPDATE account SET cents = cents + 5 WHERE id = 2';
 
-test('with --all-or-nothing, the command and HTTP never revert half of a transfer', async t => {
+test('the command, the API and HTTP never revert half of a transfer', async t => {
   const { dqliteNode } = new CommandLine(t);
   const db = await cluster.client('bank');
   const balances = async (): Promise<unknown> =>
@@ -126,25 +126,17 @@ test('with --all-or-nothing, the command and HTTP never revert half of a transfe
   const entry = entryOf(await db.token());
   await db.exec(DEPOSIT);
   const undo = (...args: string[]) =>
-    dqliteNode(
-      'undo',
-      '-s',
-      cluster.servers[0]!,
-      'bank',
-      '--entry',
-      String(entry),
-      '--all-or-nothing',
-      '--yes',
-      ...args,
-    );
+    dqliteNode('undo', '-s', cluster.servers[0]!, 'bank', '--entry', String(entry), '--yes', ...args);
 
   const refused = await undo();
   assert.equal(refused.code, 1);
-  assert.match(refused.stderr, /later writes changed them: id 2\); nothing was changed[^]*omit --all-or-nothing/);
+  assert.match(refused.stderr, /later writes changed them: id 2\); nothing was changed[^]*use --skip-conflicts/);
   assert.match(refused.stdout, /changed rows? would be reverted, 1 conflict would be skipped/);
   assert.doesNotMatch(refused.stdout, / will /);
-  assert.match((await undo('--force')).stderr, /--all-or-nothing cannot be combined with --force/);
-  const body = JSON.stringify({ do: 'undo', entry, allOrNothing: true });
+  assert.match((await undo('--force', '--all-or-nothing')).stderr, /--all-or-nothing cannot be combined with --force/);
+  await using opened = await openEntry({ servers: cluster.servers }, 'bank', entry);
+  await assert.rejects(opened.revert(), { code: 'CONFIGURATION', hint: /set "allOrNothing" to false/ });
+  const body = JSON.stringify({ do: 'undo', entry });
   const request = { method: 'POST', body, headers: { 'content-type': 'application/json' } };
   assert.match(
     (await ask(cluster.members[0]!.node.httpAddress!, '/bank/past', request)).text,
@@ -157,7 +149,49 @@ test('with --all-or-nothing, the command and HTTP never revert half of a transfe
     assert.equal((await undo()).code, 0, run);
     assert.deepEqual(await balances(), [100, 100]);
   }
+
+  for (const override of ['--skip-conflicts', '--force']) {
+    await db.exec('UPDATE account SET cents = iif(id = 1, 70, 135)');
+    assert.equal((await undo(override)).code, 0, override);
+    assert.deepEqual(await balances(), [100, 135]);
+  }
 });
+
+const PARENTS = 'CREATE TABLE p (id INTEGER PRIMARY KEY); INSERT INTO p VALUES (1), (2);';
+
+for (const [name, columns, accidents, stillMissing] of [
+  ['edited rows', 'id INTEGER PRIMARY KEY, v', ['DELETE FROM t WHERE id = 1', 'UPDATE t SET v = 7'], 0],
+  [
+    'a replaced row with a text key',
+    'id TEXT PRIMARY KEY, v',
+    ["DELETE FROM t WHERE id = '1'", "REPLACE INTO t VALUES ('2', 7)"],
+    0,
+  ],
+  ['a taken UNIQUE value', 'id INTEGER PRIMARY KEY, v UNIQUE', ['DELETE FROM t', 'INSERT INTO t VALUES (3, 2)'], 1],
+  [
+    'a taken UNIQUE value beside a text key',
+    'id TEXT PRIMARY KEY, v UNIQUE',
+    ['DELETE FROM t', 'INSERT INTO t VALUES (3, 2)'],
+    1,
+  ],
+  ['a reused id', 'id INTEGER PRIMARY KEY, v', ['DELETE FROM t', 'INSERT INTO t (v) VALUES (7)'], 1],
+  ['missing parents', 'id INTEGER PRIMARY KEY, v REFERENCES p', ['DELETE FROM t', 'DELETE FROM p'], 2],
+] as const) {
+  test(`undo --missing exits with ${Math.min(stillMissing, 1)} after ${name}`, async t => {
+    const db = await cluster.client(name);
+    await db.exec(`${PARENTS} CREATE TABLE t (${columns}); INSERT INTO t VALUES (1, 1), (2, 2)`);
+    const args = ['undo', '-s', cluster.servers[0]!, name, '--to', String(entryOf(await db.token())), '--table', 't'];
+    for (const accident of accidents) await db.exec(accident);
+    const { code, stderr } = await new CommandLine(t).dqliteNode(...args, '--missing', '--yes');
+    const reports = [
+      '',
+      '1 deleted row is still missing: see the notes. The other changes were committed.\n',
+      '2 deleted rows are still missing: see the notes. Nothing was committed.\n',
+    ];
+    assert.deepEqual([code, stderr], [Math.min(stillMissing, 1), reports[stillMissing]]);
+    assert.equal((await db.query('SELECT * FROM t')).length, stillMissing === 2 ? 0 : 2);
+  });
+}
 
 test('allOrNothing rejects a conflict that arises just before the revert takes the lock', async t => {
   const scene = await play(ACCOUNTS, TRANSFER);

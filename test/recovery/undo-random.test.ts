@@ -229,11 +229,11 @@ async function runRevert(cluster: TestCluster, seed: number): Promise<'refused' 
       assert.deepEqual(await stateOf(scene, schema), live, 'a refusal changes nothing');
       return 'refused';
     }
-    const allOrNothing = (await scene.previewRevert({ allOrNothing: true })).refusal === undefined;
+    const allOrNothing = (await scene.previewRevert({ allOrNothing: undefined })).refusal === undefined;
     assert.ok(!allOrNothing || differences.every(({ conflicts = 0 }) => conflicts === 0));
     if (!allOrNothing) {
-      await assert.rejects(scene.revert({ allOrNothing: true }), { code: 'CONFIGURATION', committed: false });
-      assert.deepEqual(await stateOf(scene, schema), live, 'with allOrNothing, a conflict changes nothing');
+      await assert.rejects(scene.revert({ allOrNothing: undefined }), { code: 'CONFIGURATION', committed: false });
+      assert.deepEqual(await stateOf(scene, schema), live, 'by default, a conflict changes nothing');
     }
     notes = await scene.revert({ allOrNothing });
     const after = await stateOf(scene, schema);

@@ -99,9 +99,9 @@ export class PastEntry implements AsyncDisposable {
   }
 
   /**
-   * Reverts the rows of this commit in the running cluster, in one transaction (docs/operations/undo.md). A row that was
-   * changed since, or whose reversal would violate a constraint, stays as it is. Resolves with notes that name such rows.
-   * With `allOrNothing`, such a row makes it change nothing and reject with DqliteError CONFIGURATION.
+   * Reverts the rows of this commit in the running cluster, in one transaction (docs/operations/undo.md). If a row was
+   * changed since, or its reversal would violate a constraint, it changes nothing and rejects with DqliteError CONFIGURATION.
+   * With `allOrNothing: false`, such rows stay as they are, and the notes with which it resolves name them.
    */
   async revert(options: RevertOptions = {}): Promise<readonly string[]> {
     return revert(this.#opened.step, this.#target(), options);

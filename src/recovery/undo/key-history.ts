@@ -35,10 +35,12 @@ export class KeyHistory {
   readonly #differ = new CommitDiffer();
   readonly #tables = new Map<string, RowidHistory>();
   readonly #loweredCounters = new Set<string>();
+  readonly #otherTables: ReadonlySet<string>;
   #restorePointCounters: ReadonlyMap<string, bigint> | undefined = undefined;
 
-  /** `revertedEntry` is the commit to revert, if any. */
-  constructor(pages: LivePages, revertedEntry: VersionPair | undefined) {
+  /** `revertedEntry` is the commit to revert, if any. `otherTables` are tracked although they are not parents. */
+  constructor(pages: LivePages, revertedEntry: VersionPair | undefined, otherTables: ReadonlySet<string> = new Set()) {
+    this.#otherTables = otherTables;
     this.#pages = pages;
     this.#revertedEntry = revertedEntry;
   }
@@ -49,7 +51,7 @@ export class KeyHistory {
       this.#restorePointCounters = (await readCounters(historical.reader)).sequences;
       const parents = [historical, live].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
       for (const { owner } of historical.schema.tables.filter(hasRowid)) {
-        if (parents.some(({ parent }) => parent === owner))
+        if (this.#otherTables.has(owner) || parents.some(({ parent }) => parent === owner))
           this.#tables.set(owner, { vacatedRowids: new RowIds(), reused: new RowIds() });
       }
       if (this.#revertedEntry !== undefined) await this.#addRevertedEntry(this.#revertedEntry);

@@ -1,11 +1,12 @@
 /** Selects the rows that the `missing` option restores: deleted rows whose keys are unused and whose parents exist. */
 
 import type { DatabaseComparison } from './comparison.ts';
+import { hasRowid, type KeyReuseEvidence } from './key-history.ts';
 import { ReferenceChecker, unverifiedParentsText } from './references.ts';
 import { KEY_IN_USE_REASON } from './reversal.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
 import { toRowId, lookUpByKey, describeRows, readRows } from './rows.ts';
-import type { UndoTable } from './schema.ts';
+import type { KeyColumn, UndoTable } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
 interface MissingTableRows {
@@ -55,6 +56,42 @@ export class MissingRows {
     return [...this.#tables.get(owner)!.skipped.values()].reduce((sum, ids) => sum + ids.length, 0);
   }
 
+  /**
+   * Counts the skipped rows that were deleted, as opposed to edited. A row counts as edited if a live row has its key, unless the
+   * log shows that its rowid was reused.
+   */
+  async countStillMissing(
+    readKeyReuse: (tables: ReadonlySet<string>) => Promise<KeyReuseEvidence | undefined>,
+  ): Promise<number> {
+    let count = 0;
+    const mayBeReused = new Map<string, RowIds>();
+    for (const { table, skipped } of this.#tables.values()) {
+      const ids = RowIds.of(...skipped.values());
+      const edited = await this.#withLiveKey(table, ids);
+      count += ids.length - edited.length;
+      if (edited.length > 0 && hasRowid(table) && !table.hasImplicitRowid) mayBeReused.set(table.owner, edited);
+    }
+    const evidence = mayBeReused.size > 0 ? await readKeyReuse(new Set(mayBeReused.keys())) : undefined;
+    for (const [name, ids] of mayBeReused) {
+      for (const id of ids) if (evidence?.tables.get(name)?.reused.has(id) === true) count++;
+    }
+    return count;
+  }
+
+  /** Returns the rows whose primary key a live row has. Without a primary key, any unique key identifies a row. */
+  async #withLiveKey(table: UndoTable, ids: RowIds): Promise<RowIds> {
+    const now = this.#comparison.live.schema.table(table.name);
+    if (now === undefined || ids.length === 0) return new RowIds();
+    if (!table.hasImplicitRowid) {
+      const { updated } = await this.#comparison.changes(table.owner);
+      return RowIds.of([...ids].filter(id => updated.has(id)));
+    }
+    const keys = now.primaryKey.length > 0 ? [now.primaryKey] : now.uniqueKeys;
+    const found = new RowIds();
+    for (const key of keys) for (const id of await this.#withKeyInUse(table, key, ids)) found.add(id);
+    return found;
+  }
+
   /** Skips a row that a unique index rejected, and all rows that refer to it. */
   skipDuplicate({ owner }: UndoTable, id: RowId): void {
     skipWithDependents(this.#tables.get(owner)!, id, KEY_IN_USE_REASON);
@@ -92,7 +129,7 @@ export class MissingRows {
   }
 
   async #addTable(table: UndoTable): Promise<void> {
-    const { historical, live } = this.#comparison;
+    const { live } = this.#comparison;
     const candidates = await this.#candidates(table);
     const rows: MissingTableRows = {
       table,
@@ -109,14 +146,22 @@ export class MissingRows {
     // Conflicts in partial and expression indexes are detected only when the rows are written.
     const hasKeyIndex = now.hasImplicitRowid || now.key[0]?.collation !== undefined;
     for (const key of hasKeyIndex ? now.uniqueKeys : [now.key, ...now.uniqueKeys]) {
-      const columns = key.map(({ name }) => name);
-      for await (const batch of readRows(historical.reader, table, columns, RowIds.of(rows.restorable))) {
-        const tuples = batch.map(({ values }) => values);
-        const holders = await lookUpByKey(live.reader, now, key, tuples, []);
-        for (const [position, { id }] of batch.entries())
-          if (holders[position]!.length > 0) skipWithDependents(rows, id, KEY_IN_USE_REASON);
-      }
+      for (const id of await this.#withKeyInUse(table, key, RowIds.of(rows.restorable)))
+        skipWithDependents(rows, id, KEY_IN_USE_REASON);
     }
+  }
+
+  /** Returns the rows of the restore point whose values of `key` a live row has. */
+  async #withKeyInUse(table: UndoTable, key: readonly KeyColumn[], ids: RowIds): Promise<RowIds> {
+    const { historical, live } = this.#comparison;
+    const columns = key.map(({ name }) => name);
+    const found = new RowIds();
+    for await (const batch of readRows(historical.reader, table, columns, ids)) {
+      const tuples = batch.map(({ values }) => values);
+      const holders = await lookUpByKey(live.reader, live.schema.table(table.name)!, key, tuples, []);
+      for (const [position, { id }] of batch.entries()) if (holders[position]!.length > 0) found.add(id);
+    }
+    return found;
   }
 
   /** Returns the rows at the restore point that have no identical row in the live database. */

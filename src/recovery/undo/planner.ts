@@ -4,7 +4,7 @@ import type { VersionPair } from '../archive/index.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { DatabaseComparison } from './comparison.ts';
-import { KeyHistory } from './key-history.ts';
+import { KeyHistory, type KeyReuseEvidence } from './key-history.ts';
 import { LivePages, type UndoTarget } from './live-pages.ts';
 import type { UndoPlan } from './plan.ts';
 import { serverReader, sourceReader } from './reader.ts';
@@ -18,6 +18,7 @@ const CATCH_UP_ROUNDS = 3;
 export class UndoPlanner {
   readonly server: TransferConnection;
   readonly #source: SourceDatabase;
+  readonly #target: UndoTarget;
   readonly #livePages: LivePages;
   readonly #history: KeyHistory;
   readonly #makePlan: MakePlan;
@@ -36,6 +37,7 @@ export class UndoPlanner {
   ) {
     this.#source = source;
     this.server = server;
+    this.#target = target;
     this.#livePages = new LivePages(source, server, target);
     this.#history = new KeyHistory(new LivePages(source, server, target), entry);
     this.#makePlan = makePlan;
@@ -84,6 +86,19 @@ export class UndoPlanner {
       if (!this.#livePages.tryFallBackToDump(error)) throw error;
       this.discardPlan();
       return work();
+    }
+  }
+
+  /** Reads from the log which rowids of `tables` were reused. This can be slow, so do not hold the write lock. */
+  async reusedRowids(
+    { historical, live }: DatabaseComparison,
+    tables: ReadonlySet<string>,
+  ): Promise<KeyReuseEvidence | undefined> {
+    const history = new KeyHistory(new LivePages(this.#source, this.server, this.#target), undefined, tables);
+    try {
+      return await history.read(historical, live);
+    } finally {
+      history.close();
     }
   }
 

@@ -31,9 +31,9 @@ export interface RevertOptions {
   readonly merge?: boolean | undefined;
   /** Assume that a row with the same key or rowid is the same row, even if its other values have changed. */
   readonly trustKeys?: boolean | undefined;
-  /** Leave out the tables and search indexes that cannot be reverted. */
+  /** Leave out the tables and search indexes that cannot be reverted, and skip conflicting rows. */
   readonly force?: boolean | undefined;
-  /** Fail and change nothing if any row conflicts. By default, the other rows are reverted. Cannot be combined with `force`. */
+  /** Whether any conflict makes the revert fail and change nothing. With `false`, the other rows are reverted. Default: true, unless `force` is set. */
   readonly allOrNothing?: boolean | undefined;
 }
 
@@ -55,7 +55,9 @@ export interface RevertedEntry {
 
 /** Tables that are not reverted by default: a delivered message cannot be recalled, and a lock's holder would not notice losing it. */
 const UNREVERTED_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
-const ONLY_ROWS_HINT = 'omit the "allOrNothing" option to revert only the rows';
+/** The command and the console replace this advice with their own wording. */
+export const SKIP_CONFLICTS = 'set "allOrNothing" to false';
+const ONLY_ROWS_HINT = `${SKIP_CONFLICTS} to revert only the rows`;
 
 export async function readRevertedEntry(
   index: number,
@@ -226,7 +228,7 @@ function selectTables(
     throw new DqliteError('CONFIGURATION', `entry ${entry.index} did not change the table "${unknown}"`, { hint });
   }
   const addBlocker = (message: string, remedy: string): void => {
-    const hint = allOrNothing === true ? remedy : `${remedy}. The "force" option reverts the rest of the entry`;
+    const hint = remedy === ONLY_ROWS_HINT ? remedy : `${remedy}. The "force" option reverts the rest of the entry`;
     findings.blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
   };
   const restoreRemedy = `restore the table to the state before the entry, which is entry ${entry.index - 1}`;

@@ -21,6 +21,8 @@ export interface UndoOptions {
   readonly force?: boolean | undefined;
   /** Fail and change nothing if a row or an index would be skipped. Requires `missing`, and cannot be combined with `force`. */
   readonly allOrNothing?: boolean | undefined;
+  /** Receives the number of deleted rows that `missing` does not restore. @internal */
+  readonly onStillMissing?: ((rows: number) => void) | undefined;
 }
 
 export interface UndoScope {

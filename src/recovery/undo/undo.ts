@@ -16,7 +16,13 @@ import type { UndoTarget } from './live-pages.ts';
 import { planUndo, type UndoPlan } from './plan.ts';
 import { UndoPlanner, type MakePlan } from './planner.ts';
 import { sourceReader } from './reader.ts';
-import { planRevert, readRevertedEntry, sharedEntryWarnings, type RevertOptions } from './revert-plan.ts';
+import {
+  planRevert,
+  readRevertedEntry,
+  sharedEntryWarnings,
+  SKIP_CONFLICTS,
+  type RevertOptions,
+} from './revert-plan.ts';
 import { readSchema, type UndoSchemaObject } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
@@ -48,7 +54,11 @@ export async function previewUndo(
     target,
     options,
     comparison => planUndo(comparison, options),
-    async planner => previewOf(await planner.plan(), options),
+    async planner => {
+      const plan = await planner.plan();
+      options.onStillMissing?.(await countStillMissing(planner, plan));
+      return previewOf(plan, options);
+    },
   );
   // No warnings apply to a whole database: it is replaced page by page, which restores even the indexes that SQL cannot.
   return options.tables === undefined ? { ...found, notes: [], refusal: undefined } : found;
@@ -67,9 +77,9 @@ export function previewRevert(
   target: UndoTarget,
   options: RevertOptions,
 ): Promise<RevertPreview> {
-  return withRevertPlanner(step, target, options, async planner => {
+  return withRevertPlanner(step, target, options, async (planner, resolved) => {
     const plan = await planner.plan();
-    return { ...(await previewOf(plan, options)), warnings: await sharedEntryWarnings(plan) };
+    return { ...(await previewOf(plan, resolved)), warnings: await sharedEntryWarnings(plan) };
   });
 }
 
@@ -104,8 +114,8 @@ async function withRevertPlanner<Result>(
   options: RevertOptions,
   work: UndoOperation<Result>,
 ): Promise<Result> {
-  const { tables, force, allOrNothing } = options;
   checkRevertOptions(options);
+  const { tables, force, allOrNothing = force !== true } = options;
   if (step.before.size === 0 || step.after.size === 0) {
     throw new DqliteError(
       'CONFIGURATION',
@@ -120,7 +130,7 @@ async function withRevertPlanner<Result>(
   try {
     const reader = sourceReader((after = await openVersion(step.after)));
     const entry = await readRevertedEntry(step.entry, step, { reader, schema: await readSchema(reader) });
-    const make: MakePlan = comparison => planRevert(comparison, entry, options);
+    const make: MakePlan = comparison => planRevert(comparison, entry, { ...options, allOrNothing });
     return await withPlanner(before, target, { tables, force, allOrNothing }, make, work, step);
   } finally {
     before.close();
@@ -146,6 +156,17 @@ async function withPlanner<Result>(
   }
 }
 
+/** Counts the deleted rows that a plan does not restore. If that fails, every skipped row counts, because the undo may have committed. */
+async function countStillMissing(planner: UndoPlanner, plan: UndoPlan): Promise<number> {
+  const { missingRows, missingRowTables } = plan;
+  try {
+    return await missingRows.countStillMissing(tables => planner.reusedRowids(plan.comparison, tables));
+  } catch (error) {
+    if (!(error instanceof DqliteError)) throw error;
+    return missingRowTables.reduce((sum, table) => sum + missingRows.skippedCount(table), 0);
+  }
+}
+
 async function previewOf(plan: UndoPlan, options: UndoOptions): Promise<UndoPreview> {
   const rejection = await rejectionOf(plan, options);
   return {
@@ -163,7 +184,13 @@ async function commitUndo(planner: UndoPlanner, options: UndoOptions): Promise<s
   for (; ; planner.discardPlan()) {
     let building: UndoSchemaObject | undefined;
     try {
-      const notes = await runUndoTransaction(planner, options, new Set(deferred.keys()), index => (building = index));
+      const { plan, notes } = await runUndoTransaction(
+        planner,
+        options,
+        new Set(deferred.keys()),
+        index => (building = index),
+      );
+      options.onStillMissing?.(await countStillMissing(planner, plan));
       return [...notes, ...(await createDeferredIndexes(server, deferred))];
     } catch (error) {
       if (options.allOrNothing === true) throw error;
@@ -191,8 +218,9 @@ async function conflictError({ allReversals, reverted, missingRows }: UndoPlan):
   // A later write can equal one half of a revert. If all rows have their earlier state, the revert has probably run before.
   for (const reversal of reverted.length > 0 ? reversals : []) notes.push(...(await reversal.alreadyRevertedNotes()));
   if (notes.length === 0) return undefined;
+  const override = allReversals.length > 0 ? SKIP_CONFLICTS : 'omit the "allOrNothing" option';
   return new DqliteError('CONFIGURATION', `the undo would be incomplete (${notes.join('; ')})`, {
-    hint: 'correct the data with SQL, or omit the "allOrNothing" option to change only the other rows',
+    hint: `correct the data with SQL, or ${override} to change only the other rows`,
   });
 }
 
@@ -207,7 +235,7 @@ async function runUndoTransaction(
   options: UndoOptions,
   deferredIndexes: ReadonlySet<string>,
   onCreateIndex: (index: UndoSchemaObject | undefined) => void,
-): Promise<string[]> {
+): Promise<{ readonly plan: UndoPlan; readonly notes: readonly string[] }> {
   const { server } = planner;
   let plan: UndoPlan | undefined;
   let notes: string[];
@@ -236,7 +264,7 @@ async function runUndoTransaction(
   await server.exec('COMMIT').catch((error: unknown) => {
     throw withOutcome(error, error instanceof DqliteError && error.committed === false ? false : 'unknown');
   });
-  return notes;
+  return { plan, notes };
 }
 
 /** Returns a hint for a UNIQUE violation. The rows were valid at the restore point, so a newer index is the likely cause. */

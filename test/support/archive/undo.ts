@@ -71,12 +71,14 @@ export class UndoScene {
     after.close();
   }
 
+  /** Unlike the product, skips conflicts unless `options` has the key `allOrNothing`, because most tests check which rows conflict. */
   previewRevert(options: RevertOptions = {}): Promise<RevertPreview> {
-    return previewRevert(this.#step!, this.target, options);
+    return previewRevert(this.#step!, this.target, { allOrNothing: false, ...options });
   }
 
+  /** Has the default of `previewRevert`. */
   revert(options: RevertOptions = {}): Promise<string[]> {
-    return revert(this.#step!, this.target, options);
+    return revert(this.#step!, this.target, { allOrNothing: false, ...options });
   }
 
   preview(options: UndoOptions = {}): Promise<UndoPreview> {

@@ -42,7 +42,7 @@ export async function play(t: TestContext, guide: Guide): Promise<void> {
   let printed = '';
   /** Nodes that are waiting for their cluster. */
   const joining: Child[] = [];
-  for (const block of blocks) {
+  for (const [position, block] of blocks.entries()) {
     const { where } = block;
     if (block.language === 'sh') {
       printed = '';
@@ -58,9 +58,11 @@ export async function play(t: TestContext, guide: Guide): Promise<void> {
             await node.line(/this node belongs to the cluster/);
           }
           const { code, stdout, stderr } = await run(t, process.execPath, args, { cwd });
-          assert.equal(code, 0, `${where}: ${given.join(' ')}\n${stderr}`);
+          // A command may fail if the guide shows its error.
+          const isErrorShown = code === 1 && blocks[position + 1]?.text === stdout + stderr;
+          assert.ok(code === 0 || isErrorShown, `${where}: ${given.join(' ')} exited with ${code}\n${stderr}`);
           if (target !== undefined) writeFileSync(path.join(cwd, target), stdout);
-          printed = stdout;
+          printed = isErrorShown ? stdout + stderr : stdout;
         }
       }
     } else if (block.language === 'text') {

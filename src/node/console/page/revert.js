@@ -12,11 +12,12 @@ export function confirmRevert(database, { entry, at, tables }, only, done) {
   const names = only === undefined ? tables.map(({ table }) => table) : [only];
   const buildRequest = values => {
     const chosen = names.length > 1 ? values.getAll('table') : names;
-    const flags = { merge: values.has('merge'), trustKeys: values.has('trust') };
+    const flags = { merge: values.has('merge'), trustKeys: values.has('trust'), allOrNothing: !values.has('skip') };
     return { entry, tables: only !== undefined || chosen.length < names.length ? chosen : undefined, ...flags };
   };
   const preview = h('div.effects.preview', { role: 'status' });
   const merge = hiddenOption('merge', 'Merge: also revert rows in which later writes changed only other columns');
+  const skip = hiddenOption('skip', 'Skip conflicts: revert only the other rows');
   const trust = trustOption();
   let latest;
   const update = async () => {
@@ -32,10 +33,12 @@ export function confirmRevert(database, { entry, at, tables }, only, done) {
     const affected = all.filter(({ added, removed, changed }) => added + removed + changed > 0);
     const conflicts = all.reduce((sum, table) => sum + table.conflicts, 0);
     if (conflicts > 0) merge.hidden = false;
+    if (answer.refusal?.hint?.includes('allOrNothing')) skip.hidden = false;
     if (JSON.stringify(answer).includes('trustKeys')) trust.hidden = false;
     const [effects, ...notes] = previewContent({ ...answer, tables: affected }, false, 'inserted row');
     const warnings = (answer.warnings ?? []).map(text => h('p', {}, h('strong', {}, 'Warning: '), `${text}.`));
-    render(preview, effects, conflicts > 0 ? conflictBox(conflicts, notes) : notes, warnings);
+    const skipsConflicts = conflicts > 0 && answer.refusal === undefined;
+    render(preview, effects, skipsConflicts ? conflictBox(conflicts, notes) : notes, warnings);
     button.disabled = answer.refusal !== undefined || affected.length === 0;
   };
   confirm({
@@ -54,7 +57,7 @@ export function confirmRevert(database, { entry, at, tables }, only, done) {
           ...names.map(name => checkbox('table', name, name, true)),
         ),
       preview,
-      h('div.effects', { onchange: update }, merge, trust),
+      h('div.effects', { onchange: update }, merge, skip, trust),
       h('p.quiet', {}, 'The revert is a new entry, which you can also revert.'),
     ],
     action: 'Revert',

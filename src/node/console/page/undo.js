@@ -122,6 +122,7 @@ export function toConsoleWording(text) {
   const words = text
     .replaceAll(/\. The "force" option [^.]*/g, '')
     .replaceAll('use the "trustKeys" option', 'select "Trust keys"')
+    .replaceAll('set "allOrNothing" to false', 'select "Skip conflicts"')
     .replaceAll('use the "merge" option', 'select "Merge"')
     .replaceAll('the "missing" option', '"Missing rows only"');
   // Do not capitalize a leading "name:", which is a table name.

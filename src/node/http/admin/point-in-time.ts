@@ -92,7 +92,8 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
   if (kind !== 'compare' && kind !== 'undo')
     throw invalidRequest('"do" must be "history", "rows", "compare", "changes" or "undo"');
   const flag = (name: string): boolean => fields[name] !== undefined && booleanFieldOrTrue(fields, name);
-  const shared = { tables, trustKeys: flag('trustKeys'), force: flag('force'), allOrNothing: flag('allOrNothing') };
+  const allOrNothing = (fields['allOrNothing'] ?? undefined) === undefined ? undefined : flag('allOrNothing');
+  const shared = { tables, trustKeys: flag('trustKeys'), force: flag('force'), allOrNothing };
   if (shared.allOrNothing && shared.force) throw invalidRequest('"allOrNothing" cannot be combined with "force"');
   if (fields['entry'] !== undefined) {
     if (fields['at'] !== undefined || flag('missing')) {
