@@ -180,3 +180,46 @@ test(
     assert.deepEqual(others, ['', '', '']);
   },
 );
+
+for (const [marker, other] of [
+  [String.raw`\N`, 'NULL'],
+  ['NULL', String.raw`\N`],
+] as const) {
+  test(`.import rejects an unquoted ${marker} unless an option says what it means`, async () => {
+    const content = `id,name,paid\n1,"${marker}",${marker}\n2,${other},\n`;
+    const { stderr } = await load(content);
+    assert.ok(stderr.includes(`line 2: ${marker} in column paid may mean NULL or text; nothing was imported`), stderr);
+    assert.ok(stderr.includes(`use --null '${marker}'`), stderr);
+    const valuesWith = async (options: string): Promise<unknown> =>
+      ((await load(content, options)).rows as object[]).map(row => Object.values(row).slice(1));
+    assert.deepEqual(await valuesWith(`--null '${marker}'`), [
+      [marker, null],
+      [other, ''],
+    ]);
+    assert.deepEqual(await valuesWith(`--null ''`), [
+      [marker, marker],
+      [other, null],
+    ]);
+    assert.deepEqual(await valuesWith('--postgresql'), [
+      [marker, marker],
+      [other, null],
+    ]);
+  });
+}
+
+test('CSV output imports again with the texts NULL and \\N, also beside a marker for NULL', async () => {
+  const { address } = await node;
+  const select = String.raw`SELECT 'NULL' AS a, '\N' AS b, '-' AS c, NULL AS d;`;
+  for (const [setting, option, missing] of [
+    ['', '', ''],
+    ['.nullvalue -', '--null -', null],
+  ] as const) {
+    const { stdout } = await commandLine.run(['sql', '-s', address, 'output.db', '--csv'], {
+      input: `${setting}\n${select}\n`,
+    });
+    assert.deepEqual(await load(stdout, option), {
+      stderr: '',
+      rows: [{ a: 'NULL', b: String.raw`\N`, c: '-', d: missing }],
+    });
+  }
+});

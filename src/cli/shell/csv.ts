@@ -21,9 +21,12 @@ export interface CsvRecord {
   readonly isBlank: boolean;
   /** With `postgresql`, whether each field is NULL. */
   readonly areNull?: readonly boolean[];
-  /** With `postgresql`, whether each field is in quotes. */
+  /** Whether each field is in quotes. */
   readonly areQuoted?: readonly boolean[];
 }
+
+/** Other programs write NULL as one of these texts, without quotes. */
+export const NULL_MARKERS: ReadonlySet<string> = new Set([String.raw`\N`, 'NULL']);
 
 const SEPARATOR_LINE = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
 /** The maximum length of a `sep=` line. */
@@ -57,7 +60,7 @@ export async function* csvRecords(
     hasBegun = true;
   };
   const endField = (): void => {
-    if (postgresql) areQuoted.push(isAfterQuote);
+    areQuoted.push(isAfterQuote);
     fields.push(trim && !isAfterQuote ? field.trimEnd() : field);
     field = '';
     isAfterQuote = false;
@@ -65,7 +68,7 @@ export async function* csvRecords(
   const endRecord = (): CsvRecord => {
     const isBlank = !postgresql && fields.length === 0 && !isAfterQuote && field.trim() === '';
     endField();
-    const areNull = areQuoted.map((hasQuotes, i) => !hasQuotes && fields[i] === '');
+    const areNull = postgresql ? areQuoted.map((hasQuotes, i) => !hasQuotes && fields[i] === '') : [];
     const record = { fields, line: startLine, isBlank, areNull, areQuoted };
     areQuoted = [];
     fields = [];

@@ -3,7 +3,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { foldCase } from '../../base/sql/quote.ts';
-import type { CsvOptions, CsvRecord } from './csv.ts';
+import { NULL_MARKERS, type CsvOptions, type CsvRecord } from './csv.ts';
 import { isLocalizedNumber, isSqliteNumber, toSqliteNumberText, type DecimalSign } from './import-numbers.ts';
 import {
   fromPostgresql,
@@ -19,6 +19,8 @@ export interface HeaderOptions extends Pick<CsvOptions, 'separator' | 'postgresq
   readonly header: boolean;
   /** The decimal separator. Without it, numbers that SQLite cannot parse are rejected. */
   readonly decimal?: DecimalSign | undefined;
+  /** The text that means NULL in a field without quotes. Without it, `NULL_MARKERS` are rejected. */
+  readonly nullText?: string | undefined;
   readonly notify: (text: string) => void;
 }
 
@@ -74,7 +76,7 @@ export class ImportColumns {
 
   /** Returns the value for each column. Throws DqliteError USAGE. */
   valuesOf(record: CsvRecord): readonly ImportValue[] {
-    const { fields, line, areNull } = record;
+    const { fields, line } = record;
     const { postgresql = false } = this.#options;
     const { length } = this.names;
     // Accept extra empty fields, because spreadsheets and scripts often end lines with separators.
@@ -101,11 +103,24 @@ export class ImportColumns {
     }
     if (!postgresql && this.#hasUnconverted(fields)) this.#unconvertedLine ??= line;
     return this.#types.map((type, i) => {
-      if (areNull?.[i] === true) return null;
+      if (this.#isNull(record, i)) return null;
       const value = postgresql ? fromPostgresql(fields[i]!, type, line) : fields[i]!;
       return typeof value === 'string' && this.#haveNumericAffinity[i] === true
         ? this.#convertNumber(value, line, i)
         : value;
+    });
+  }
+
+  /** Throws DqliteError USAGE for a field that may be NULL or text. */
+  #isNull({ fields, line, areNull, areQuoted }: CsvRecord, column: number): boolean {
+    const { nullText, postgresql } = this.#options;
+    if (postgresql === true) return areNull?.[column] === true;
+    if (areQuoted?.[column] === true) return false;
+    const field = fields[column]!;
+    if (nullText !== undefined || !NULL_MARKERS.has(field)) return field === nullText;
+    const other = [...NULL_MARKERS].find(marker => marker !== field)!;
+    throw new DqliteError('USAGE', `line ${line}: ${field} in column ${this.names[column]} may mean NULL or text`, {
+      hint: `use --null '${field}' if it means NULL. If it is text, put it in quotes, or name another marker: --null '${other}'`,
     });
   }
 

@@ -19,6 +19,7 @@ export const IMPORT_HELP: readonly string[] = [
   '--batch N                     commit every N rows',
   '--encoding NAME               file encoding, if not UTF-8 or marked as UTF-16',
   '--decimal C                   decimal separator for numeric columns',
+  '--null TEXT                   import this text as NULL, unless it is quoted',
   '--trim                        remove spaces around fields',
   '--no-quotes                   treat quotes as ordinary characters',
   "--postgresql                  read PostgreSQL's NULL, booleans and bytea",
@@ -73,14 +74,15 @@ interface ImportArguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'not
 function parseImportArguments(args: readonly string[]): ImportArguments {
   let separator: string | undefined;
   let encoding: string | undefined;
+  let nullText: string | undefined;
   let decimal: DecimalSign | undefined;
   let [skip, batch] = [0, 0];
   let [header, noQuotes, trim, postgresql] = [false, false, false, false];
   const rest = [...args];
   const names: string[] = [];
   const value = (name: string, what: string, pattern: RegExp): string => {
-    const text = rest.shift() ?? '';
-    if (!pattern.test(text)) throw new DqliteError('USAGE', `${name} requires ${what}`);
+    const text = rest.shift();
+    if (text === undefined || !pattern.test(text)) throw new DqliteError('USAGE', `${name} requires ${what}`);
     return text;
   };
   const count = (name: string): number => Number(value(name, 'an integer', /^\d{1,9}$/));
@@ -93,6 +95,7 @@ function parseImportArguments(args: readonly string[]): ImportArguments {
     else if (option === 'separator') separator = parseSeparator(rest.shift() ?? '');
     else if (option === 'encoding') encoding = value(word, 'the name of an encoding, such as windows-1252', /./);
     else if (option === 'decimal') decimal = value(word, 'a comma or a period', /^[.,]$/) as DecimalSign;
+    else if (option === 'null') nullText = value(word, 'the text that means NULL', /^/);
     else if (option === 'header') header = true;
     else if (option === 'no-quotes') noQuotes = true;
     else if (option === 'trim') trim = true;
@@ -101,10 +104,10 @@ function parseImportArguments(args: readonly string[]): ImportArguments {
     else if (option === 'batch') batch = count(word);
     else throw new DqliteError('USAGE', `unknown option ${word} for .import`);
   }
-  if (postgresql && (noQuotes || trim))
+  if (postgresql && (noQuotes || trim || nullText !== undefined))
     throw new DqliteError(
       'USAGE',
-      '--postgresql cannot be combined with --no-quotes or --trim, which would change values',
+      '--postgresql cannot be combined with --no-quotes, --trim or --null, which would change values',
     );
   const [file, table, ...more] = names;
   if (file === undefined || table === undefined || more.length > 0) {
@@ -112,7 +115,7 @@ function parseImportArguments(args: readonly string[]): ImportArguments {
       hint: more.length > 0 ? 'quote a path that contains spaces' : undefined,
     });
   }
-  return { file, table, encoding, separator, decimal, skip, batch, header, noQuotes, trim, postgresql };
+  return { file, table, encoding, separator, decimal, nullText, skip, batch, header, noQuotes, trim, postgresql };
 }
 
 /** Parses a field separator. Throws DqliteError USAGE. */

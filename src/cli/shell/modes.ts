@@ -5,6 +5,7 @@
  */
 
 import { onOneLine } from '../../base/lib/terminal-text.ts';
+import { NULL_MARKERS } from './csv.ts';
 import type { ShellValue } from './session.ts';
 import { displayWidth, padEnd, padStart, wrapText } from './width.ts';
 import { isBareIdentifier } from '../../base/sql/keywords.ts';
@@ -259,8 +260,11 @@ function unbufferedFormatter(header: string, row: (values: readonly ShellValue[]
   };
 }
 
-function csvField(text: string, separator: string): string {
-  return /["\r\n]|^$|^\s|\s$/.test(text) || text.includes(separator) ? `"${text.replaceAll('"', '""')}"` : text;
+/** Also quotes text that an import could take for NULL. */
+function csvField(text: string, separator: string, nullText = ''): string {
+  const needsQuotes =
+    /["\r\n]|^$|^\s|\s$/.test(text) || text.includes(separator) || text === nullText || NULL_MARKERS.has(text);
+  return needsQuotes ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
 /** CSV (RFC 4180), but with "\n" line endings. NULL is an empty field, and an empty string is "". */
@@ -270,7 +274,7 @@ function csvFormatter(
 ): Formatter {
   const record = (fields: readonly string[]): string => `${fields.join(separator)}\n`;
   return unbufferedFormatter(headers ? record(columns.map(name => csvField(name, separator))) : '', row =>
-    record(row.map(value => (value === null ? nullText : csvField(valueText(value, ''), separator)))),
+    record(row.map(value => (value === null ? nullText : csvField(valueText(value, ''), separator, nullText)))),
   );
 }
 

@@ -25,3 +25,7 @@ test('CSV export leaves numbers and ordinary text unchanged', () => {
   const values = [-5, -1.5e-7, { integer: '-9007199254740993' }, '-5', 'a=b', 'ada@example.com', '', null];
   assert.deepEqual(values.map(fieldOf), ['-5', '-1.5e-7', '-9007199254740993', '-5', 'a=b', 'ada@example.com', '', '']);
 });
+
+test('CSV export quotes the texts that an import would take for NULL', () => {
+  assert.deepEqual(['NULL', String.raw`\N`, 'NULLS'].map(fieldOf), ['"NULL"', String.raw`"\N"`, 'NULLS']);
+});

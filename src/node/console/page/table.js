@@ -47,7 +47,8 @@ export function csvOf(columns, rows) {
     const exact = value === null ? '' : String(typeof value === 'object' ? (value.integer ?? value.base64) : value);
     const prefix = FORMULA.test(exact) && !NUMBER.test(exact) ? "'" : '';
     const text = prefix + exact.replaceAll(FORMULA_AFTER_SEPARATOR, "$&'");
-    return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+    // An import would take an unquoted NULL or \N for a missing value.
+    return /[",;\t\r\n]|^(?:NULL|\\N)$/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
   };
   return [columns, ...rows].map(row => `${row.map(field).join(',')}\r\n`).join('');
 }
