@@ -133,6 +133,26 @@ export class TreePage {
     return local <= maxLocal ? local : minLocal;
   }
 
+  /** Returns a copy with only the headers, the cells and the reserved bytes. The rest of a page can hold deleted cells. */
+  withUnusedBytesZeroed(): Uint8Array {
+    const { bytes } = this;
+    const copy = new Uint8Array(bytes.length);
+    const keep = (start: number, end: number): void => copy.set(bytes.subarray(start, end), start);
+    keep(0, this.#cellPointersOffset + 2 * this.count);
+    keep(this.#usableBytes, bytes.length);
+    for (let position = 0; position < this.count; position++) {
+      const start = this.#cellOffset(position);
+      keep(start, this.hasPayloads ? this.cell(position).end : endOfVarint(bytes, start + 4));
+    }
+    for (let previous = 0, free = uint16(bytes, this.#headerOffset + 1); free !== 0; free = uint16(bytes, free)) {
+      if (free <= previous || free + 4 > this.#usableBytes)
+        throw new MalformedPageError(this.number, 'its list of free blocks is invalid');
+      keep(free, free + 4);
+      previous = free;
+    }
+    return copy;
+  }
+
   /** Returns the first page of each overflow chain that this page's cells point to. */
   overflowPages(): number[] {
     const pages: number[] = [];

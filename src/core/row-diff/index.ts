@@ -1,8 +1,8 @@
 export { diffRows } from './diff.ts';
-export { BtreeFile, isSameBytes, TreePage } from './file.ts';
+export { BtreeFile, isSameBytes, TreePage, type Cell } from './file.ts';
 export { PageHints } from './hints.ts';
 export { LargeValue } from './large-values.ts';
-export { decodeRecord, type FieldValue } from './record.ts';
+export { decodeRecord, valueOf, type FieldValue } from './record.ts';
 export { byPrimaryKey, fieldsOf, hasSameValues, valuesOf, type DiffRow, type RowDelta } from './rows.ts';
 export {
   changedTables,

@@ -10,8 +10,9 @@ import { canonicalPath } from '../../recovery/source/canonical-path.ts';
 import { checkNoPendingJournal, SqlFailure, sqliteFailure } from './connection.ts';
 import { parseLocation } from './location.ts';
 import { MemoryConnection } from './memory/connection.ts';
+import { scrubFile } from './scrub.ts';
 
-/** The largest copy that is compacted. Compaction runs in memory, so a larger copy keeps its free pages. */
+/** The largest copy that is compacted. Compaction runs in memory, so a larger copy keeps its free pages, as zeros. */
 const MAX_COMPACTED_BYTES = 64 * 2 ** 20;
 
 /** Turns `VACUUM [main] INTO expr` into `SELECT expr`, which yields the file name. Undefined for other SQL. */
@@ -50,6 +51,7 @@ export class VacuumTarget {
 
   finish(): void {
     try {
+      scrubFile(this.temporaryFile);
       if (statSync(this.temporaryFile).size <= MAX_COMPACTED_BYTES) vacuumFile(this.temporaryFile);
       this.#checkTargetEmpty();
       retryWhileBusySync(() => renameSync(this.temporaryFile, this.#file));

@@ -27,6 +27,7 @@ import {
 import { checkWatchOptions, PortChangeWatcher } from '../change-watcher.ts';
 import type { ChangeWatcher, WatchOptions } from '../types.ts';
 import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
+import { scrubContent } from '../scrub.ts';
 import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { ensureNodeThread } from './node.ts';
 import { DatabaseHandle } from './handle.ts';
@@ -583,11 +584,11 @@ export class ReplicatedConnection implements SyncConnection {
     if (this.#transaction.isInOrphanedStatement()) throw transactionEndedError();
     if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
     const bytes = this.#readLocally('replica only', () => this.#localConnection.serialize());
-    if (bytes !== undefined) return bytes;
+    if (bytes !== undefined) return scrubContent(bytes);
     if (this.inTransaction) {
       throw busyError('only committed data can be copied: end the transaction first');
     }
-    return this.#handle.call('file');
+    return scrubContent(this.#handle.call('file'));
   }
 
   /** Only records the setting, because a replicated database never allows writes to SQLite's internal tables. */

@@ -17,6 +17,7 @@ import { joinBatchable, lastTransactionEndOf, splitScript, type ScriptPart } fro
 import { emulatedColumnsOf, PragmaState, rewriteWritableSchema } from '../replicated/settings.ts';
 import { checkSyntax } from '../replicated/syntax.ts';
 import { isBusyFailure, SqlFailure, type RunCounters, type RowSet, type RawValue } from '../connection.ts';
+import { scrubContent } from '../scrub.ts';
 import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closedError, type AsyncConnection, type AsyncCursor } from './connection.ts';
 
@@ -254,7 +255,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   serialize(): Promise<Uint8Array> {
-    return this.#enqueue(() => this.#call('file'));
+    return this.#enqueue(() => this.#call('file').then(scrubContent));
   }
 
   close(): Promise<void> {
