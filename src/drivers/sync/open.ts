@@ -4,7 +4,7 @@ import { existsSync, statSync } from 'node:fs';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { ReplicatedConnection, type OpenSettings } from './replicated/connection.ts';
 import { checkDatabasePath } from './replicated/files.ts';
-import { createDatabase, hasData, reportUnusedFile } from './replicated/first-use.ts';
+import { checkUnusedFile, createDatabase, hasData } from './replicated/first-use.ts';
 import { CollectableConnection } from './collectable.ts';
 import { sqliteFailure, type SyncConnection } from './connection.ts';
 import { isUri, parseLocation } from './location.ts';
@@ -43,7 +43,7 @@ function openInCluster(file: string, options: OpenSettings): SyncConnection {
     const isNew = options.isMissing === true || !connection.exists;
     if (isNew) createDatabase(connection, file, options);
     checkDatabasePath(file, options);
-    if (!isNew && options.isPublished !== true) reportUnusedFile(file, options);
+    if (!isNew && options.isPublished !== true) checkUnusedFile(connection, file, options);
     return connection;
   } catch (error) {
     connection.close();

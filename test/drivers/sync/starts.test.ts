@@ -1,7 +1,7 @@
 /** Instances of an application that start and stop together, or one after the other. */
 
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { pathToFileURL } from 'node:url';
@@ -102,23 +102,51 @@ test('an application that cannot start a node gets an error with the reason', as
   }
 });
 
-test("a local file that coexists with the cluster's database is reported once", async t => {
+/** Opens a file in another process, and returns its exit code and what it printed. */
+async function openFile(t: TestContext, file: string, driver = DRIVER): Promise<[number | null, string]> {
+  const source = `import driver from '${driver}'; new (driver.Database ?? driver)(${JSON.stringify(file)})`;
+  const child = new Child(t, process.execPath, ['--input-type=module', '-e', source], {
+    env: { ...process.env, ...env },
+  });
+  return [(await child.end()).code, child.stderr];
+}
+
+const FILE_WITH_ROW = new Database(':memory:')
+  .exec("CREATE TABLE visit (name); INSERT INTO visit VALUES ('file')")
+  .serialize();
+
+test('a local file beside a database that may have been imported from it is reported once', async t => {
+  new Database('app.db', { address, directory }).close();
+  await using db = await connect({ servers: [address], database: 'unused.db' });
+  await db.exec("CREATE TABLE visit (name); INSERT INTO visit VALUES ('file')");
   const file = path.join(temporaryDirectory(t), 'unused.db');
-  const db = new Database(file, { address, directory });
-  writeFileSync(file, db.exec('CREATE TABLE visit (name)').serialize());
-  const open = async (): Promise<string> => {
-    const source = `import Database from '${DRIVER}'; new Database(${JSON.stringify(file)})`;
-    const child = new Child(t, process.execPath, ['--input-type=module', '-e', source], {
-      env: { ...process.env, ...env },
-    });
-    assert.equal((await child.end()).code, 0, child.stderr);
-    return child.stderr;
-  };
-  assert.match(
-    await open(),
-    /is using the cluster database unused.db, not the file .*unused.db. Move the file elsewhere/,
+  writeFileSync(file, FILE_WITH_ROW);
+  const [code, notice] = await openFile(t, file);
+  assert.equal(code, 0, notice);
+  assert.match(notice, /is using the cluster database unused.db, not the file .*unused.db. Move the file elsewhere/);
+  assert.deepEqual(await openFile(t, file), [0, '']);
+});
+
+test('a database that was created empty, or has only been migrated, does not hide a local file', async t => {
+  const folder = temporaryDirectory(t);
+  new Database(path.join(folder, 'trial.db'), { address, directory }).exec(
+    "CREATE TABLE visit (name); INSERT INTO visit VALUES ('trial')",
   );
-  assert.equal(await open(), '');
+  await using migrated = await connect({ servers: [address], database: 'migrated.db' });
+  await migrated.exec(
+    "CREATE TABLE visit (name); CREATE TABLE _migrations (name); INSERT INTO _migrations VALUES ('1')",
+  );
+  for (const name of ['trial.db', 'migrated.db']) {
+    const file = path.join(folder, name);
+    writeFileSync(file, FILE_WITH_ROW);
+    for (const driver of [DRIVER, new URL('sqlite3/index.js', DRIVER).href]) {
+      const [code, stderr] = await openFile(t, file, driver);
+      assert.equal(code, 1, driver);
+      assert.match(stderr, /has data that was not imported .* "npx dqlite-node import .* --replace"/);
+    }
+    rmSync(file);
+    assert.deepEqual(await openFile(t, file), [0, '']);
+  }
 });
 
 test("a starting application reports that it is waiting for another process's transaction", async t => {

@@ -8,7 +8,8 @@ import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { realClock } from '../../../base/host/index.ts';
 import { SQLITE_CANTOPEN } from '../../../base/lib/sqlite-codes.ts';
-import { sqliteFailure, type SqlFailure } from '../connection.ts';
+import { quoteName } from '../../../base/sql/quote.ts';
+import { sqliteFailure, type RawValue, type SqlFailure } from '../connection.ts';
 import { printNotice } from '../print.ts';
 import type { ReplicatedConnection, OpenSettings } from './connection.ts';
 import { runningNodeOptions } from './node.ts';
@@ -18,7 +19,8 @@ import { STARTUP_TIMEOUT_MS } from '../thread/start.ts';
 
 const RECORD_OPEN_SQL = 'INSERT OR REPLACE INTO opening VALUES (?, ?, ?)';
 const SELECT_OPENS_SQL = 'SELECT address, file FROM opening WHERE database = ?';
-const IS_FILE_RECORDED_SQL = 'SELECT 1 FROM opening WHERE database = ? AND address = ? AND file = ?';
+const DATA_TABLES_SQL = `SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'table'
+  AND name NOT GLOB '[ds]qlite_*' AND name NOT LIKE '%migration%'`;
 const IS_NEW_CLUSTER_SQL = 'SELECT count(*) FROM start WHERE at > unixepoch() - 60';
 /** In a new cluster, how long an instance waits for the others to report whether they have the file. */
 const PEER_WAIT_MS = 5000;
@@ -38,14 +40,36 @@ function importRequiredError(database: string, file: string): SqlFailure {
   );
 }
 
-/** Warns once that the cluster's database is used instead of the local file, unless the user was already asked to import it. */
-export function reportUnusedFile(file: string, options: OpenSettings): void {
+/** Returns the error for a file whose data the cluster's database cannot have come from. */
+function hiddenFileError(database: string, file: string): SqlFailure {
+  const command = `npx ${importCommandOf(runningNodeOptions(), database, file)} --replace`;
+  return cannotOpenError(
+    `${file} has data that was not imported into the cluster's database ${database}. To use the file, run "${command}", ` +
+      "which discards that database's rows, and then move the file elsewhere. To use the cluster's database, only move the file",
+  );
+}
+
+/** Migration records do not count, because a deployment may have migrated an empty database. */
+function hasRows(connection: ReplicatedConnection): boolean {
+  const rows = (sql: string): RawValue[][] => connection.rows(connection.compile(sql), [], false, Infinity).rows;
+  return rows(DATA_TABLES_SQL).some(([name]) => rows(`SELECT 1 FROM ${quoteName(name as string)} LIMIT 1`).length > 0);
+}
+
+/**
+ * Checks a local file with data beside an existing database. Throws SqlFailure if that database was created empty or is still empty.
+ * Otherwise it may have been imported from the file, so this only prints a notice, once.
+ */
+export function checkUnusedFile(connection: ReplicatedConnection, file: string, options: OpenSettings): void {
   if (!hasData(file)) return;
   const { database = path.basename(file) } = options;
   const { address } = runningNodeOptions();
   const metadata = getDriverMetadata(options);
   const absolute = path.resolve(file);
-  if (metadata.rows(IS_FILE_RECORDED_SQL, database, address, absolute).length > 0) return;
+  const openings = metadata.rows(SELECT_OPENS_SQL, database);
+  if (openings.some(([otherAddress, otherFile]) => otherAddress === address && otherFile === absolute)) return;
+  const wasCreatedEmpty = openings.length > 0 && openings.every(([, otherFile]) => otherFile === null);
+  // Record nothing before a refusal, or the next start would accept the file.
+  if (wasCreatedEmpty || !hasRows(connection)) throw hiddenFileError(database, file);
   metadata.run(RECORD_OPEN_SQL, database, address, absolute);
   const advice = 'Move the file elsewhere if its data is already in the cluster; otherwise import it under a new name';
   printNotice(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);
