@@ -1,6 +1,7 @@
 /** Parses user-supplied times for the CLI, HTTP and the API (docs/operations/undo.md, "Restore points"). */
 
 import { DqliteError } from '../lib/errors.ts';
+import { namedZone, type TimeZone } from '../lib/time-zones.ts';
 
 const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
@@ -32,9 +33,6 @@ const TIME_PATTERNS = [
 const UTC_OFFSET = /^(?:utc|gmt)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [a-z]+| ?\(.*\)| ?\[.*\])?$/i;
 
 const TIME_EXAMPLES = '2026-12-24T09:30, "2026-12-24 09:30:00 +0100" or @1798104600';
-
-/** Returns the offset from UTC that a zone has at a time, in milliseconds. */
-type TimeZone = (ms: number) => number;
 
 const localZone: TimeZone = ms => -new Date(ms).getTimezoneOffset() * MINUTE_MS;
 
@@ -156,17 +154,4 @@ function parseZone(text: string, option: string): TimeZone | undefined {
   if (zone !== undefined || !/^[a-z][\w/]+$/i.test(text)) return zone;
   const advice = 'use an offset such as +01:00, or a name such as Europe/Berlin';
   throw new DqliteError('USAGE', `${option}: the time zone "${text}" is unknown or ambiguous: ${advice}`);
-}
-
-function namedZone(timeZone: string): TimeZone | undefined {
-  let format: Intl.DateTimeFormat;
-  try {
-    format = new Intl.DateTimeFormat('en', { timeZone, timeZoneName: 'longOffset' });
-  } catch {
-    return undefined;
-  }
-  return ms => {
-    const [, sign, hours = '0', minutes = '0'] = /GMT([+-])(\d\d):(\d\d)/.exec(format.format(ms)) ?? [];
-    return (sign === '-' ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * MINUTE_MS;
-  };
 }

@@ -124,6 +124,7 @@ export class LeaderSession {
       const features =
         feature.storedValues |
         feature.session |
+        feature.timeZone |
         (options.optimistic === true ? feature.optimistic : 0) |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |

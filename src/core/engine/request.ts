@@ -18,6 +18,8 @@ export interface ExecutionRequest extends SqlSource {
   readonly parameters: ParameterTuple | undefined;
   /** For mode `prepare`: whether more statements may follow the first. */
   readonly mayHaveTail: boolean;
+  /** The zone for 'localtime' and 'utc', if the client has set one. */
+  readonly timeZone: string | undefined;
 }
 
 /**
@@ -28,9 +30,9 @@ export function executionRequest(
   { sql, key, strictNames }: SqlSource,
   mode: ExecutionMode,
   parameters: ParameterTuple | undefined,
-  { mayHaveTail = false, form }: { readonly mayHaveTail?: boolean; readonly form?: RequestFormat | undefined } = {},
+  { mayHaveTail = false, form, timeZone }: Partial<Pick<ExecutionRequest, 'mayHaveTail' | 'form' | 'timeZone'>> = {},
 ): ExecutionRequest {
-  return { sql, key, strictNames, mode, form, parameters, mayHaveTail };
+  return { sql, key, strictNames, mode, form, parameters, mayHaveTail, timeZone };
 }
 
 /** Receives the outcome of a request: exactly one of these methods is called, once. */
@@ -79,7 +81,7 @@ export function checkNoTail(
 
 /** Builds a runner job from a request. Copies the SQL and parameters, because they are views of a larger message. */
 export function readJobOf(
-  { sql, key, strictNames, parameters, form, mode }: ExecutionRequest,
+  { sql, key, strictNames, parameters, form, mode, timeZone }: ExecutionRequest,
   storedValues: boolean,
   wallMs: number,
 ): ReadJob {
@@ -88,5 +90,5 @@ export function readJobOf(
       ? undefined
       : { bytes: parameters.bytes.slice(parameters.start), schema: parameters.schema };
   const json = form === undefined ? undefined : { parameters: form.parameters, style: form.style };
-  return { sql: sql.slice(), key, strictNames, parameters: tuple, form: json, mode, storedValues, wallMs };
+  return { sql: sql.slice(), key, strictNames, parameters: tuple, form: json, mode, storedValues, wallMs, timeZone };
 }

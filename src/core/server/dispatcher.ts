@@ -180,6 +180,7 @@ export class Dispatcher implements ResponseSink {
       case 'buildIndexes':
         return this.#buildIndexes(request);
       case 'session':
+      case 'timeZone':
       case 'tag':
       case 'outcome':
         return this.#whenServing(() => this.#handleDriverRequest(request));
@@ -351,18 +352,19 @@ export class Dispatcher implements ResponseSink {
   #execute(request: StatementRequest): void {
     const session = this.#sessionOf(request);
     if (session === undefined) return;
+    const { timeZone } = session.client;
     switch (request.kind) {
       case 'exec':
       case 'query': {
         const prepared = session.preparedSqlOf(request.statement);
         if (prepared === undefined) return this.failed(noStatementError());
-        return session.execute(executionRequest(prepared, request.kind, request.parameters), this);
+        return session.execute(executionRequest(prepared, request.kind, request.parameters, { timeZone }), this);
       }
       case 'execSql':
       case 'querySql': {
         const { sql, parameters } = request;
         const mode = request.kind === 'execSql' ? 'script' : 'query';
-        return session.execute(executionRequest(session.sqlSourceOf(sql), mode, parameters), this);
+        return session.execute(executionRequest(session.sqlSourceOf(sql), mode, parameters, { timeZone }), this);
       }
       case 'prepare': {
         const rejection = prepareRejection(this.#node.engine, session, request.sql.length);

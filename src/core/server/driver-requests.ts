@@ -1,11 +1,12 @@
 /**
  * Handles UPLOAD, and the requests that let a driver preserve one logical SQLite connection across leader changes:
- * SESSION, TAG and OUTCOME (wire spec sections 3.27 to 3.29).
+ * SESSION, TAG, OUTCOME and TIME_ZONE (wire spec sections 3.27 to 3.29, and 3.53).
  */
 
-import { outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
+import { FAILURES, outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
-import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { clientZone } from '../../base/lib/time-zones.ts';
 import {
   bytesToKey,
   historyLimitOf,
@@ -18,9 +19,11 @@ import {
 import type { Engine, Upload } from '../engine/index.ts';
 import type { GatewayNode, Respond } from './gateway-node.ts';
 
-type DriverRequest = Extract<WireRequest, { kind: 'session' | 'tag' | 'outcome' }>;
+const MAX_ZONE_NAME_LENGTH = 64;
 
-/** Handles SESSION, TAG and OUTCOME. The node must be the leader. Calls `respond` once, possibly later. */
+type DriverRequest = Extract<WireRequest, { kind: 'session' | 'timeZone' | 'tag' | 'outcome' }>;
+
+/** Handles SESSION, TIME_ZONE, TAG and OUTCOME. The node must be the leader. Calls `respond` once, possibly later. */
 export function handleDriverRequest(
   request: DriverRequest,
   session: Session,
@@ -29,6 +32,11 @@ export function handleDriverRequest(
 ): void {
   const { client } = session;
   if (request.kind === 'outcome') return handleOutcome(request, session, node, respond);
+  if (request.kind === 'timeZone') {
+    const isKnown = request.name.length <= MAX_ZONE_NAME_LENGTH && clientZone(request.name) !== undefined;
+    client.timeZone = isKnown ? request.name : undefined;
+    return respond(isKnown ? { kind: 'empty' } : new SqlError(SQLITE_ERROR, FAILURES.unknownTimeZone.text));
+  }
   if (request.kind === 'session') {
     client.keepsIdleLock = (request.options & sessionOption.keepsIdleLock) !== 0;
     client.copyCounters({ ...request, totalChanges: client.totalChanges });

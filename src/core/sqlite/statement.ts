@@ -80,6 +80,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   computedMs = 0;
   /** The statistics entry that counts this statement's executions. The engine caches it here. */
   statistics: object | undefined = undefined;
+  /** The client's time zone for the current execution. Clients share statements, so it is set together with the parameters. */
+  timeZone: string | undefined = undefined;
   #companions: CompiledStatement<Owner>[] | undefined = undefined;
   /** Set once SQLite has recompiled the statement, which suggests that its plan depends on a parameter. */
   #keptIntegers: KeptIntegers | undefined = undefined;
@@ -150,6 +152,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
       if (this.needsLock) this.connection.file.recordWrite((this.#addsData ??= addsData(this.sql)));
     }
     this.connection.activate();
+    this.connection.sqlite.instance.timeZone = this.timeZone;
     return this.stepAgain();
   }
 

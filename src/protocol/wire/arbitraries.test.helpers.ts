@@ -109,6 +109,7 @@ export const request: fc.Arbitrary<WireRequest> = fc.oneof(
     pages: wholeWords,
   }),
   message('follow', { name: textBytes, maxBytes: word }),
+  message('timeZone', { name: text }),
   message('session', { options: word, lastInsertId: int64, changes: word }),
   message('fork', { name: textBytes, source: textBytes }),
   message('tag', { writer: uint64, sequence: word }),

@@ -34,6 +34,8 @@ export const requestType = {
   transfer: 17,
   describe: 18,
   weight: 19,
+  /** A dqlite-node extension that requires the feature `timeZone`. */
+  timeZone: 226,
   /** A dqlite-node extension. */
   buildIndexes: 227,
   /** dqlite-node extensions that configure the witness and exchange its state. */
@@ -97,7 +99,7 @@ export const feature = {
   strictNames: 2,
   /** WELCOME contains the identity of the server's cluster. */
   clusterId: 4,
-  /** Changes nothing. A server that grants it is dqlite-node, and supports every extension request. */
+  /** Changes nothing. A server that grants it is dqlite-node, and supports every extension request that has no bit of its own. */
   extensions: 8,
   /**
    * The extensions of a SQL session, which C dqlite's clients must not get:
@@ -121,10 +123,12 @@ export const feature = {
   optimistic: 67_108_864,
   /** Granted only while the server's disk is full, which can explain why there is no leader. */
   diskFull: 268_435_456,
+  /** The server accepts TIME_ZONE. */
+  timeZone: 1_073_741_824,
 } as const;
 
 /** The bits that a server grants to any client that requests them. 1.0.0-rc.4 also tests those that `feature` does not name. */
-export const ALWAYS_GRANTED_FEATURES: number = 0x3f3f_ffff & ~(feature.clusterId | feature.diskFull);
+export const ALWAYS_GRANTED_FEATURES: number = 0x7f3f_ffff & ~(feature.clusterId | feature.diskFull);
 
 /** What a LIVE request does. */
 export const liveAction = { open: 0, subscribe: 1, next: 2, end: 3 } as const;

@@ -80,6 +80,8 @@ const requestFields = {
   follow: { name: 'textBytes', maxBytes: 'word' },
   /** Sets options and counters of the open database. `options`: `sessionOption`. */
   session: { options: 'word', lastInsertId: 'int64', changes: 'word' },
+  /** Sets the zone that 'localtime' and 'utc' use in the open database's later statements. */
+  timeZone: { name: 'text' },
   /** Tags the requests that follow, so that their commits get receipts. */
   tag: { writer: 'uint64', sequence: 'word' },
   /** Asks for the outcome of a tagged request that was sent after the log entry `since` was committed. */

@@ -1,9 +1,11 @@
-/** The drop-in drivers warn if 'localtime' would mean different time zones in the application and on the leader. */
+/** In the drop-in drivers, 'localtime' and 'utc' use the application's time zone. They warn if the leader cannot do that. */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import { Node } from '../../../src/node/index.ts';
-import { run } from '../../support/child.ts';
+import { Node, type NodeOptions } from '../../../src/node/index.ts';
+import { lastReleaseDirectory, mainOf } from '../../support/builds/last-release.ts';
+import { Child, run } from '../../support/child.ts';
+import { connect } from '../../../src/client/index.ts';
 import { ROOT } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -11,16 +13,27 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 process.env['TZ'] = 'UTC';
 const LOCAL = "datetime('2027-01-04 20:00:00', 'localtime')";
 
-/** Starts a node in this process. Returns a function that runs an application in a secondary process. */
-async function startLeader(t: TestContext) {
+/** Starts a node in UTC. Returns a function that runs an application in a secondary process. */
+async function startLeader(t: TestContext, leader: 'last release' | Pick<NodeOptions, 'engine'>) {
   const options = { address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) };
-  const node = await Node.start(options);
-  t.after(() => node.close());
-  await (await node.connect('plain.db')).exec("CREATE TABLE t (at, zone DEFAULT 'UTC')");
-  await (await node.connect('local.db')).exec(`CREATE TABLE t (at DEFAULT (${LOCAL}))`);
+  if (leader === 'last release') {
+    const args = ['serve', '--address', options.address, '--dir', options.directory];
+    await new Child(t, process.execPath, [mainOf(lastReleaseDirectory()), ...args]).line(/^ready /);
+  } else {
+    const node = await Node.start({ ...options, ...leader });
+    t.after(() => node.close());
+  }
+  for (const [database, columns] of [
+    ['plain.db', "at, zone DEFAULT 'UTC'"],
+    ['local.db', `at DEFAULT (${LOCAL})`],
+  ]) {
+    await using db = await connect({ servers: [options.address], database: database! });
+    await db.exec(`CREATE TABLE t (${columns})`);
+  }
   return async (zone: string, code: string): Promise<{ stdout: string; warnings: string[] }> => {
     const program = `import Database from 'dqlite-node/sync';
       import sqlite3 from 'dqlite-node/sqlite3';
+      import { connect } from 'dqlite-node/client';
       process.env.TZ = '${zone}';
       const LOCAL = ${JSON.stringify(LOCAL)};
       ${code}`;
@@ -31,8 +44,66 @@ async function startLeader(t: TestContext) {
   };
 }
 
-test('each driver warns once if SQL or the schema converts local time and the offsets differ', async t => {
-  const runIn = await startLeader(t);
+/** Prints the distinct times that each way to run a statement returns or stores. */
+const EVERY_PATH = `
+  const db = new Database('local.db', { reads: 'leader' });
+  const other = new sqlite3.Database('local.db');
+  const ask = (method, ...args) =>
+    new Promise((resolve, reject) => other[method](...args, (error, rows) => (error ? reject(error) : resolve(rows))));
+  const MANY = \`WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 30000)
+    SELECT datetime('2027-01-04 20:00:00', 'localtime', (i - i) || ' days') AS at FROM n\`;
+  const times = [];
+  db.prepare('INSERT INTO t DEFAULT VALUES').run();
+  db.prepare("INSERT INTO t VALUES (datetime('2027-01-04 20:00:00', ?))").run('localtime');
+  db.exec('INSERT INTO t DEFAULT VALUES; INSERT INTO t DEFAULT VALUES');
+  db.exec('BEGIN; INSERT INTO t DEFAULT VALUES; COMMIT');
+  times.push(db.prepare('INSERT INTO t DEFAULT VALUES RETURNING at').pluck().get());
+  times.push(db.prepare('SELECT ' + LOCAL).pluck().get(), ...db.prepare(MANY).pluck().iterate());
+  await ask('run', 'INSERT INTO t DEFAULT VALUES');
+  await ask('exec', 'BEGIN; INSERT INTO t DEFAULT VALUES; INSERT INTO t ' + MANY + '; INSERT INTO t DEFAULT VALUES');
+  times.push((await ask('get', 'SELECT ' + LOCAL + ' AS at')).at);
+  await ask('run', 'COMMIT');
+  times.push(...(await ask('all', MANY)).map(({ at }) => at), ...db.prepare('SELECT DISTINCT at FROM t').pluck().all());
+  console.log([...new Set(times)].join());`;
+
+for (const [where, engine] of [
+  ['on its main thread', { maxFastMs: 60_000, maxFastWriteMs: 60_000 }],
+  ['on runners', { maxFastMs: 0, maxFastWriteMs: 0 }],
+  ['when statements move to a runner', { maxFastMs: 1, maxFastWriteMs: 1 }],
+] as const) {
+  test(`the leader uses the application's time zone ${where}`, async t => {
+    const runIn = await startLeader(t, { engine });
+    assert.deepEqual(await runIn('Asia/Tokyo', EVERY_PATH), { stdout: '2027-01-05 05:00:00\n', warnings: [] });
+  });
+}
+
+test('the leader follows changes of TZ and daylight saving time, and keeps its own zone for the client', async t => {
+  const runIn = await startLeader(t, {});
+  const code = `
+    const SQL = "SELECT time('2027-01-01 12:00', 'localtime'), time('2027-07-01 12:00', 'localtime'), time('2027-07-01 12:00', 'utc')";
+    const statement = new Database('plain.db', { reads: 'leader' }).prepare(SQL).raw();
+    const client = await connect({ servers: [process.env.DQLITE_ADDRESS], database: 'plain.db' });
+    for (const zone of ['Europe/London', 'Asia/Kathmandu', 'America/St_Johns', 'JST-9', 'UTC']) {
+      process.env.TZ = zone;
+      console.log(statement.get().join() === new Database(':memory:').prepare(SQL).raw().get().join(), statement.get().join());
+      if ((await client.query(SQL, [], { rows: 'array' })).join() !== '12:00:00,12:00:00,12:00:00') throw new Error(zone);
+    }
+    await client.close();`;
+  const expected = [
+    '12:00:00,13:00:00,11:00:00',
+    '17:45:00,17:45:00,06:15:00',
+    '08:30:00,09:30:00,14:30:00',
+    '21:00:00,21:00:00,03:00:00',
+    '12:00:00,12:00:00,12:00:00',
+  ];
+  assert.deepEqual(await runIn('UTC', code), {
+    stdout: expected.map(times => `true ${times}\n`).join(''),
+    warnings: [],
+  });
+});
+
+test('with a leader of the last release, each driver warns once if SQL or the schema converts local time and the offsets differ', async t => {
+  const runIn = await startLeader(t, 'last release');
   for (const code of [
     "const db = new Database('plain.db'); for (const i of [1, 2]) db.prepare(`SELECT ${LOCAL}, ${i}`).get()",
     "new Database('plain.db').exec(`INSERT INTO t (at) VALUES (unixepoch('now', 'UTC'))`)",
@@ -42,12 +113,12 @@ test('each driver warns once if SQL or the schema converts local time and the of
   ]) {
     const { warnings } = await runIn('Asia/Tokyo', code);
     assert.equal(warnings.length, 1, code);
-    assert.match(warnings[0]!, /\.db.*UTC\+09:00 in this application, but UTC\+00:00 on the leader.*Set the same TZ/);
+    assert.match(warnings[0]!, /\.db.*UTC\+09:00 in this application, but UTC\+00:00 on the leader.*set the same TZ/);
   }
 });
 
 test('the warning covers zones that differ only in summer, and changes no result', async t => {
-  const runIn = await startLeader(t);
+  const runIn = await startLeader(t, 'last release');
   const summer = `SELECT time('2027-07-01 12:00', 'localtime')`;
   const code = `const db = new Database('plain.db');
     console.log(db.transaction(() => db.prepare("${summer}").pluck().get())())`;
@@ -56,7 +127,7 @@ test('the warning covers zones that differ only in summer, and changes no result
 });
 
 test('no driver warns if the offsets are equal, or if UTC is only a value', async t => {
-  const runIn = await startLeader(t);
+  const runIn = await startLeader(t, 'last release');
   const inBothDrivers = (file: string, sql: string): string =>
     `new Database('${file}').prepare("${sql}").run(); new sqlite3.Database('${file}').run("${sql}")`;
   const converts = inBothDrivers('local.db', `INSERT INTO t VALUES (${LOCAL})`);

@@ -107,6 +107,7 @@ function wireRequests(
       { name, source: own },
       { name: own, source: name },
     ],
+    timeZone: [{ name: 'UTC' }],
     live: [{ ...texts[0]!, action: liveAction.open, id: 1, name, after: '', digest: '' }],
   };
 }
@@ -124,7 +125,10 @@ async function wireResponses({ tenant }: Scene, database: string): Promise<strin
   for (const request of all) {
     const needsDatabase =
       !FINAL_KINDS.includes(request.kind) &&
-      ('database' in request || 'writer' in request || 'indexes' in request || request.kind === 'session');
+      ('database' in request ||
+        'writer' in request ||
+        'indexes' in request ||
+        ['session', 'timeZone'].includes(request.kind));
     const sent = needsDatabase ? [hello, requests.open(database), request] : [hello, request];
     responses.push(`${request.kind}: ${await tenant.wire(sent)}`);
   }

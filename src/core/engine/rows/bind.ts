@@ -9,14 +9,20 @@ import { bindAll } from './json/parameters.ts';
 import type { ExecutionRequest } from '../request.ts';
 
 /**
- * Binds the parameters of a request to its current statement. In a script, each statement consumes as many parameters
+ * Binds the parameters and the time zone of a request to its current statement. In a script, each statement consumes as many parameters
  * as it needs and leaves the rest for the next one; `cursor` tracks the position. Throws SqlError.
  */
 export function bindParameters(
   statement: SqlStatement,
-  { parameters, form, mode }: Pick<ExecutionRequest, 'parameters' | 'mode'> & { readonly form: JsonFormat | undefined },
+  {
+    parameters,
+    form,
+    mode,
+    timeZone,
+  }: Pick<ExecutionRequest, 'parameters' | 'mode' | 'timeZone'> & { readonly form: JsonFormat | undefined },
   cursor?: ParameterCursor,
 ): void {
+  statement.timeZone = timeZone;
   if (form !== undefined) {
     // A script has no parameters.
     if (mode !== 'script') bindAll(statement, form.parameters);

@@ -109,7 +109,7 @@ export function runStatement<T>(
  */
 export function runRequest(
   original: SqlStatement,
-  request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>,
+  request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form' | 'timeZone'>,
   parameters: ParameterCursor | undefined,
   client: RequestClient,
   rules: RequestRules,

@@ -79,7 +79,7 @@ export class InProcessReader {
     if (writer.bytes.length > MAX_KEPT_BUFFER_BYTES) writer.replaceBuffer();
     writer.clear();
     try {
-      bindParameters(statement, { parameters, form: undefined, mode: 'query' });
+      bindParameters(statement, { parameters, form: undefined, mode: 'query', timeZone: undefined });
       const cursor = new RowCursor(statement, encoder, MAX_STEP_MS, true);
       return tryReadOnMainThread(cursor, writer, { maxMs: MAX_READ_MS, maxValueBytes }) ? 'done' : 'elsewhere';
     } finally {

@@ -33,6 +33,8 @@ export interface ReadJob {
   readonly storedValues: boolean;
   /** The time that SQL sees, for example in `datetime('now')`. */
   readonly wallMs: number;
+  /** The zone for 'localtime' and 'utc', if the client has set one. */
+  readonly timeZone?: string | undefined;
   /** The settings of the client's connection (`SqlConnection.flags`), if it has one. */
   readonly flags?: number;
   /** The values of `changes()` and its relatives, if the statement may read them. */

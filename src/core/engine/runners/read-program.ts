@@ -205,7 +205,11 @@ class ReadProgram {
         parameters === undefined
           ? undefined
           : ParameterTuple.decode(new ByteReader(parameters.bytes), parameters.schema);
-      bindParameters(statement, { parameters: tuple, form, mode }, parametersAfter(tuple, usedParameters));
+      bindParameters(
+        statement,
+        { parameters: tuple, form, mode, timeZone: job.timeZone },
+        parametersAfter(tuple, usedParameters),
+      );
       const cursor = new RowCursor(
         statement,
         readWriter(statement, job.maxRowBytes ?? this.#maxRowBytes, { form, mode }),

@@ -49,13 +49,14 @@ function statementFields({ input, check }: RecordedStatement, previousJob: ReadJ
   ] as const;
 }
 
-function jobFields({ sql, parameters, form, strictNames, storedValues }: ReadJob, put: PutBytes) {
+function jobFields({ sql, parameters, form, strictNames, storedValues, timeZone }: ReadJob, put: PutBytes) {
   return {
     sql: put(sql),
     parameters: parameters && { bytes: put(parameters.bytes), schema: parameters.schema },
     form: form && toTagged(form, put),
     strictNames,
     storedValues,
+    timeZone,
   };
 }
 
@@ -85,7 +86,7 @@ export function decodeBatch(batch: Uint8Array, previousJob: ReadJob | undefined)
 }
 
 function decodeJob(
-  { sql, parameters, form, strictNames, storedValues }: ReturnType<typeof jobFields>,
+  { sql, parameters, form, strictNames, storedValues, timeZone }: ReturnType<typeof jobFields>,
   take: TakeBytes,
 ): ReadJob {
   return {
@@ -95,6 +96,7 @@ function decodeJob(
     parameters: parameters && { bytes: take(parameters.bytes), schema: parameters.schema },
     form: form && (fromTagged(form, take) as JsonFormat),
     storedValues,
+    timeZone,
     wallMs: 0,
   };
 }

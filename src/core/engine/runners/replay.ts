@@ -140,13 +140,14 @@ function openJournal(connection: SqlConnection): void {
 }
 
 export function requestOf(
-  { parameters, form }: ReadJob,
+  { parameters, form, timeZone }: ReadJob,
   mode: ExecutionMode,
-): Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'> {
+): Pick<ExecutionRequest, 'parameters' | 'mode' | 'form' | 'timeZone'> {
   return {
     parameters: parameters && ParameterTuple.decode(new ByteReader(parameters.bytes), parameters.schema),
     mode,
     form,
+    timeZone,
   };
 }
 

@@ -115,6 +115,8 @@ export class ClientState implements ClientCounters {
   lockTimeoutMs: number | undefined = undefined;
   /** If true, an idle transaction is rolled back only when another writer wants the lock. */
   keepsIdleLock = false;
+  /** The zone that the client has set for 'localtime' and 'utc'. */
+  timeZone: string | undefined = undefined;
   /** Whether the client has asked for `feature.optimistic`. */
   prefersOptimistic = false;
   /** Whether the client has asked for `feature.separateEntries`. */

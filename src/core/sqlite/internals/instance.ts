@@ -75,6 +75,8 @@ export class WasmInstance {
   readonly heap: Heap;
   /** Memory for results that SQLite returns through pointers. */
   readonly outPointer: Pointer;
+  /** The zone of the running statement's 'localtime' and 'utc'. `clientZone` must accept it. Undefined means that of this process. */
+  timeZone: string | undefined = undefined;
 
   /** Throws DqliteError if the module is missing or has the wrong version. */
   constructor() {
@@ -82,7 +84,10 @@ export class WasmInstance {
     const memory = new wasm.Memory({ initial: INITIAL_WASM_PAGES, maximum: MAX_PAGES });
     this.memory = memory;
     this.heap = new Heap(memory);
-    this.exports = new wasm.Instance(module, systemCalls(module, memory, this.heap)).exports as Exports;
+    this.exports = new wasm.Instance(
+      module,
+      systemCalls(module, memory, this.heap, () => this.timeZone),
+    ).exports as Exports;
     this.exports.__wasm_call_ctors();
     const version = this.heap.string(this.exports.sqlite3_libversion());
     if (version !== EXPECTED_VERSION) {

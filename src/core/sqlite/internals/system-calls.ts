@@ -1,6 +1,7 @@
 /** The part of a C library that SQLite's WebAssembly module imports: memory growth, clocks and local time. */
 
 import { realClock } from '../../../base/host/index.ts';
+import { clientZone } from '../../../base/lib/time-zones.ts';
 import type { Heap } from './heap.ts';
 import { wasm, type WasmMemory, type Pointer } from './wasm.ts';
 
@@ -18,7 +19,12 @@ const EBADF = 8;
 const URANDOM_DESCRIPTOR = 100;
 
 /** Returns the module's imports. All file operations fail, except on /dev/urandom, which seeds SQLite's random numbers. */
-export function systemCalls(module: object, memory: WasmMemory, heap: Heap): object {
+export function systemCalls(
+  module: object,
+  memory: WasmMemory,
+  heap: Heap,
+  timeZone: () => string | undefined,
+): object {
   const implemented: Readonly<Record<string, unknown>> = {
     memory,
     emscripten_date_now: () => realClock.wallMs(),
@@ -36,7 +42,7 @@ export function systemCalls(module: object, memory: WasmMemory, heap: Heap): obj
     environ_sizes_get: (count: Pointer, size: Pointer) => heap.setUint32(count, 0) + heap.setUint32(size, 0),
     environ_get: () => 0,
     _tzset_js: () => {},
-    _localtime_js: (seconds: bigint, out: Pointer) => writeLocalTime(heap, Number(seconds), out),
+    _localtime_js: (seconds: bigint, out: Pointer) => writeLocalTime(heap, Number(seconds), timeZone(), out),
     __syscall_openat: (_directory: number, path: Pointer) =>
       heap.string(path) === '/dev/urandom' ? URANDOM_DESCRIPTOR : -ENOENT,
     __syscall_fcntl64: () => 0,
@@ -76,14 +82,14 @@ function fillRandom(heap: Heap, vectors: Pointer, count: number, read: Pointer):
   return heap.setUint32(read, total);
 }
 
-/** Writes C's `struct tm`. */
-function writeLocalTime(heap: Heap, seconds: number, out: Pointer): void {
-  const date = new Date(seconds * 1000);
-  const year = date.getFullYear();
-  const midnight = (month: number, day: number): number => Date.UTC(year, month, day);
-  const dayOfYear = (midnight(date.getMonth(), date.getDate()) - midnight(0, 1)) / 86_400_000;
-  const time = [date.getSeconds(), date.getMinutes(), date.getHours(), date.getDate(), date.getMonth(), year - 1900];
-  const offset = -60 * date.getTimezoneOffset();
-  const fields = [...time, date.getDay(), dayOfYear, 0, offset];
+/** Writes C's `struct tm`. Without `timeZone`, the zone of this process applies. */
+function writeLocalTime(heap: Heap, seconds: number, timeZone: string | undefined, out: Pointer): void {
+  const ms = seconds * 1000;
+  const offsetMs = timeZone === undefined ? -60_000 * new Date(ms).getTimezoneOffset() : clientZone(timeZone)!(ms);
+  const date = new Date(ms + offsetMs);
+  const [year, month, day] = [date.getUTCFullYear(), date.getUTCMonth(), date.getUTCDate()];
+  const dayOfYear = (Date.UTC(year, month, day) - Date.UTC(year, 0, 1)) / 86_400_000;
+  const time = [date.getUTCSeconds(), date.getUTCMinutes(), date.getUTCHours(), day, month, year - 1900];
+  const fields = [...time, date.getUTCDay(), dayOfYear, 0, offsetMs / 1000];
   for (const [i, field] of fields.entries()) heap.setUint32(out + 4 * i, field);
 }

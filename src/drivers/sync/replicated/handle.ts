@@ -3,6 +3,7 @@
 import { runAsActive } from './activity.ts';
 import type { DriverArguments, CallReply, DriverMethod, OpenRequest, MethodResult } from './messages.ts';
 import { unwrapReply, type NodeThreadProxy } from './node.ts';
+import { applicationTimeZone } from './time-zone.ts';
 
 export class DatabaseHandle {
   /** Whether the last reply reported an open transaction on the leader. A local transaction opens one to hold the write lock. */
@@ -13,6 +14,7 @@ export class DatabaseHandle {
   readonly #thread: NodeThreadProxy;
   readonly #id: number;
   readonly #database: string;
+  #timeZone: string | undefined = undefined;
 
   static open(thread: NodeThreadProxy, request: OpenRequest): DatabaseHandle {
     const handle = new DatabaseHandle(thread, request, thread.rpc.callSync(thread.livenessCheck(), 'open', request));
@@ -39,14 +41,23 @@ export class DatabaseHandle {
 
   /** Blocks until the node's thread responds. Throws SqlFailure. */
   call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): MethodResult<M> {
+    this.#sendTimeZone();
     const reply = this.#thread.rpc.callSync(this.#thread.livenessCheck(), 'call', this.#id, method, ...values);
     return this.#applyReply(reply) as MethodResult<M>;
   }
 
   /** Like `call`, without blocking. */
   async callAsync<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): Promise<MethodResult<M>> {
+    this.#sendTimeZone();
     const reply = await this.#thread.request(rpc => rpc.call('call', this.#id, method, ...values));
     return this.#applyReply(reply) as MethodResult<M>;
+  }
+
+  /** The application can change `TZ` while it runs. */
+  #sendTimeZone(): void {
+    const timeZone = applicationTimeZone();
+    if (timeZone !== this.#timeZone) this.#thread.rpc.send('setTimeZone', this.#id, timeZone);
+    this.#timeZone = timeZone;
   }
 
   #applyReply(reply: CallReply): unknown {
@@ -64,7 +75,7 @@ export class DatabaseHandle {
     for (const database of behind.keys()) if (database !== this.#database) behind.set(database, true);
   }
 
-  /** Warns in the background if `sql` depends on the time zone, and the leader has a different one. */
+  /** Warns in the background if `sql` depends on the time zone, and the leader can only use a different one. */
   checkTimeZone(sql: string): void {
     this.#thread.timeZone.checkSql(this.#database, sql);
   }

@@ -89,8 +89,13 @@ export interface ThreadMethods {
   open(request: OpenRequest): Promise<CallReply>;
   /** The values are separate arguments, because `Rpc` does not transfer a nested `MessagePort`. */
   call(id: number, method: DriverMethod, ...values: readonly unknown[]): Promise<CallReply>;
-  /** Runs a query on a separate connection to the leader, so that it affects no handle. The reply's value is its rows. */
-  query(database: string, sql: string, values: readonly number[]): Promise<CallReply>;
+  /**
+   * Runs a query on a separate connection, if the leader cannot use `timeZone`. The reply's value is the rows, which are empty for
+   * any other leader.
+   */
+  queryWithoutZone(database: string, timeZone: string, sql: string, values: readonly number[]): Promise<CallReply>;
+  /** Sets the application's time zone for the later calls on a database. */
+  setTimeZone(id: number, name: string): void;
   /** Gives the application's thread direct read access to a database. */
   share(database: string, port: MessagePort): void;
   /** Signals that the application has finished starting up and returned to its event loop. */

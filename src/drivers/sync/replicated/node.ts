@@ -49,7 +49,9 @@ export class NodeThreadProxy {
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only under `register` or `run`: such applications expect to see every commit. */
   readonly siblings: SiblingProcesses | undefined;
-  readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) => this.request(rpc => rpc.call('query', ...query)));
+  readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) =>
+    this.request(rpc => rpc.call('queryWithoutZone', ...query)),
+  );
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {

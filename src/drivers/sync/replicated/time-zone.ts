@@ -1,9 +1,10 @@
 /**
- * Warns if the modifiers 'localtime' and 'utc' have different results in this thread and on the leader. SQLite takes the
- * time zone of whichever thread runs a statement, so one column could get values from both zones.
+ * The modifiers 'localtime' and 'utc' must use the application's time zone, also in statements that the leader runs (design rules,
+ * "Time zones"). This module names that zone, and warns if a leader cannot use it.
  */
 
 import { realClock } from '../../../base/host/index.ts';
+import { clientZone, fixedZoneName } from '../../../base/lib/time-zones.ts';
 import type { RawValue } from '../connection.ts';
 import { printNotice } from '../print.ts';
 import type { ThreadMethods } from './messages.ts';
@@ -30,14 +31,26 @@ function usesTimeZone(sql: string): boolean {
   return false;
 }
 
-function formatOffset(minutes: number): string {
-  const pad = (value: number): string => String(Math.floor(value)).padStart(2, '0');
-  return `UTC${minutes < 0 ? '-' : '+'}${pad(Math.abs(minutes) / 60)}:${pad(Math.abs(minutes) % 60)}`;
+const formatOffset = (minutes: number): string => fixedZoneName(minutes).replace('GMT', 'UTC');
+
+let knownZone: { readonly variable: string | undefined; readonly minutes: number; readonly name: string } | undefined;
+
+/** Returns this thread's zone as a leader accepts it. It is cheap unless the application has changed `TZ`. */
+export function applicationTimeZone(): string {
+  const nowMs = realClock.wallMs();
+  const [variable, minutes] = [process.env['TZ'], -new Date(nowMs).getTimezoneOffset()];
+  if (knownZone !== undefined && knownZone.variable === variable && knownZone.minutes === minutes)
+    return knownZone.name;
+  // A POSIX zone such as JST-9 has no name, and Node.js treats it as a fixed offset.
+  const named = (new Intl.DateTimeFormat().resolvedOptions().timeZone as string | undefined) ?? '';
+  const name = clientZone(named)?.(nowMs) === minutes * 60_000 ? named : fixedZoneName(minutes);
+  knownZone = { variable, minutes, name };
+  return name;
 }
 
 /** No method blocks or throws, because local reads must keep working without a leader. */
 export class TimeZoneCheck {
-  readonly #queryLeader: ThreadMethods['query'];
+  readonly #queryLeader: ThreadMethods['queryWithoutZone'];
   /** The compared times, in Unix seconds. Two zones can have the same offset in one season only. */
   readonly #times: readonly number[];
   readonly #checkedSchemas = new Set<string>();
@@ -45,7 +58,7 @@ export class TimeZoneCheck {
   #comparedOffsets = '';
   #hasWarned = false;
 
-  constructor(queryLeader: ThreadMethods['query']) {
+  constructor(queryLeader: ThreadMethods['queryWithoutZone']) {
     this.#queryLeader = queryLeader;
     const now = Math.floor(realClock.wallMs() / 1000);
     this.#times = [now, now + HALF_YEAR_SECONDS];
@@ -78,14 +91,13 @@ export class TimeZoneCheck {
     printNotice(
       `dqlite-node: SQL for the database ${database} uses 'localtime' or 'utc'. The time zone ` +
         `${i === 0 ? 'is' : 'in six months is'} ${local[i]} in this application, but ${leader[i]} on the leader. ` +
-        "Statements that the leader runs use the leader's zone. " +
-        'Set the same TZ in the environment of the application, of every node and of "dqlite-node run"',
+        "This leader cannot use the application's zone. Upgrade it, or set the same TZ in its environment",
     );
   }
 
-  /** Resolves with the first column of a query on the leader, or with undefined if the query fails. */
+  /** Resolves with the first column of a query, which is empty if the leader uses this zone. Resolves with undefined after a failure. */
   async #query(database: string, sql: string, values: readonly number[]): Promise<RawValue[] | undefined> {
-    const reply = await this.#queryLeader(database, sql, values).catch(() => undefined);
+    const reply = await this.#queryLeader(database, applicationTimeZone(), sql, values).catch(() => undefined);
     return (reply?.value as RawValue[][] | undefined)?.map(([value]) => value!);
   }
 }

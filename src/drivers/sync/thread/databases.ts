@@ -23,7 +23,7 @@ import { ReplicaSelector, type ReplicaSource } from './replicas.ts';
 import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
 import type { PinnedReplicaVersion, DriverReplica } from './driver-replica.ts';
-import { DriverSession, type CallEffects, type SessionHost } from './session.ts';
+import { DriverSession, sendTimeZone, type CallEffects, type SessionHost } from './session.ts';
 import { STARTUP_TIMEOUT_MS } from './start.ts';
 
 const RETRY_MS = 50;
@@ -84,6 +84,11 @@ export class OpenDatabases {
     const opened = this.#databases.get(id);
     // If this fails, the application gets an error at COMMIT.
     if (opened?.pinnedVersion !== undefined) opened.session.keepAlive().catch(() => {});
+  }
+
+  setTimeZone(id: number, name: string): void {
+    const opened = this.#databases.get(id);
+    if (opened !== undefined) opened.session.timeZone = name;
   }
 
   /** Shares the database's replica over `port`. If there is none, closes the port, so reads go to the leader. */
@@ -258,11 +263,18 @@ export class OpenDatabases {
     return id;
   }
 
-  /** Runs a query on a separate connection to the leader. */
-  async query(database: string, sql: string, values: readonly number[]): Promise<readonly unknown[]> {
+  /** Runs a query on a separate connection, if the leader cannot use `timeZone`. Returns no rows from any other leader. */
+  async queryWithoutZone(
+    database: string,
+    timeZone: string,
+    sql: string,
+    values: readonly number[],
+  ): Promise<readonly unknown[]> {
     const client = await this.#newClient({ database, isAsync: false }, MIN_LEADER_WAIT_MS);
     try {
-      return await client.query(sql, values, { ...STORED_ROW_OPTIONS, timeoutMs: MIN_LEADER_WAIT_MS });
+      await using connection = await client.reserve({ timeoutMs: MIN_LEADER_WAIT_MS });
+      if (await sendTimeZone(connection, timeZone)) return [];
+      return await connection.query(sql, values, { ...STORED_ROW_OPTIONS, timeoutMs: MIN_LEADER_WAIT_MS });
     } finally {
       await client.close();
     }

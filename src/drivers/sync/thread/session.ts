@@ -17,7 +17,7 @@ import { real, type Client, type Parameter, type Value, type Reserved } from '..
 import { holdLock, STORED_ROW_OPTIONS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import { sessionOption } from '../../../protocol/wire/index.ts';
+import { feature, hasReason, sessionOption } from '../../../protocol/wire/index.ts';
 import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
 import { createsTempObject } from '../replicated/placement.ts';
 import { toScriptPart, type ScriptPart } from '../replicated/script.ts';
@@ -76,6 +76,9 @@ export class DriverSession {
   /** The minimum time that a statement waits for a lock or a leader. */
   minWaitMs = 0;
   minLeaderWaitMs = 0;
+  /** The application's time zone, and the one that the current connection has been sent. */
+  timeZone: string | undefined = undefined;
+  #sentTimeZone: string | undefined = undefined;
   #lastInsertRowid = 0n;
   #latestChanges = 0;
   /** Whether the counters are out of date. A response with RETURNING rows or an error does not include them. */
@@ -475,7 +478,9 @@ export class DriverSession {
     for (let attempt = 0; ; attempt++) {
       const { lostResponseCount } = link;
       try {
-        if (isWrite && this.#isStreaming) await this.#bufferCursors();
+        const hasNewZone = link.connection !== undefined && this.timeZone !== this.#sentTimeZone;
+        if ((isWrite || hasNewZone) && this.#isStreaming) await this.#bufferCursors();
+        if (hasNewZone) await link.call(connection => this.#sendTimeZone(connection));
         const result = await work();
         this.#effects.needsCatchUp = isWrite;
         this.#recordSuccess(part);
@@ -526,7 +531,14 @@ export class DriverSession {
       const counters = { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges };
       await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, ...counters });
     }
+    await this.#sendTimeZone(connection);
     this.#isNewConnection = !session.isDqliteNode;
+  }
+
+  async #sendTimeZone(connection: Reserved): Promise<void> {
+    const { timeZone } = this;
+    if (timeZone !== undefined) await sendTimeZone(connection, timeZone);
+    this.#sentTimeZone = timeZone;
   }
 
   /** Switches to a client with a different lock timeout, unless that would lose state of the current connection. */
@@ -574,6 +586,18 @@ export class DriverSession {
     // A server that has rolled the transaction back still expects a ROLLBACK.
     if (status === 'aborted') await this.#endOnLeader(connection => connection.exec('ROLLBACK'));
     return true;
+  }
+}
+
+/** Returns false if the leader keeps using its own zone, because it does not support the request or does not know the name. */
+export async function sendTimeZone({ session }: Reserved, name: string): Promise<boolean> {
+  if (!session.supports(feature.timeZone)) return false;
+  try {
+    await session.connection.call({ kind: 'timeZone', name });
+    return true;
+  } catch (error) {
+    if (error instanceof DqliteError && hasReason(error, 'unknownTimeZone')) return false;
+    throw error;
   }
 }
 
