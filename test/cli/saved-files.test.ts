@@ -223,3 +223,6 @@ test('CSV output imports again with the texts NULL and \\N, also beside a marker
     });
   }
 });
+
+test('.import does not take a marker whose backslash the shell has removed for another one', async () =>
+  assert.match((await load('a\n\\N\n', String.raw`--null "\N"`)).stderr, /may mean NULL or text[^]*use --null '\\N'/));

@@ -117,7 +117,9 @@ export class ImportColumns {
     if (postgresql === true) return areNull?.[column] === true;
     if (areQuoted?.[column] === true) return false;
     const field = fields[column]!;
-    if (nullText !== undefined || !NULL_MARKERS.has(field)) return field === nullText;
+    // In double quotes, the shell reads `--null "\N"` as N.
+    const isResolved = nullText !== undefined && field !== `\\${nullText}`;
+    if (isResolved || !NULL_MARKERS.has(field)) return field === nullText;
     const other = [...NULL_MARKERS].find(marker => marker !== field)!;
     throw new DqliteError('USAGE', `line ${line}: ${field} in column ${this.names[column]} may mean NULL or text`, {
       hint: `use --null '${field}' if it means NULL. If it is text, put it in quotes, or name another marker: --null '${other}'`,

@@ -12,13 +12,6 @@ export interface SqlEffect {
   readonly rest: readonly Word[];
 }
 
-/** The keywords that can come between a verb and its target. */
-const MODIFIERS: ReadonlySet<string> = new Set(
-  'or abort fail ignore replace rollback into from temp temporary unique virtual table index view trigger if not exists'.split(
-    ' ',
-  ),
-);
-
 /** For each verb, the verbs whose effect it can reverse. */
 const VERBS_REVERSED_BY: Readonly<Record<string, readonly string[]>> = {
   drop: ['create', 'alter', 'insert', 'update', 'delete', 'drop'],
@@ -30,13 +23,23 @@ const VERBS_REVERSED_BY: Readonly<Record<string, readonly string[]>> = {
   pragma: ['pragma'],
 };
 
+/** Skips the keywords after the verb at `start`, and a schema name. Some of them, such as TEMP and VIEW, can also name a table. */
+function targetPosition(words: readonly Word[], start: number): number {
+  let at = start + 1;
+  const isAt = (pattern: RegExp, offset = 0): boolean => pattern.test(words[at + offset]?.keyword ?? '');
+  if (isAt(/^or$/)) at += 2;
+  if (isAt(/^(?:create|drop|alter)$/, -1)) at += isAt(/^(?:temp|temporary|unique|virtual)$/) ? 2 : 1;
+  else if (isAt(/^(?:into|from)$/)) at++;
+  if (isAt(/^if$/) && isAt(/^(?:not|exists)$/, 1)) at += isAt(/^not$/, 1) ? 3 : 2;
+  return isAt(/^\.$/, 1) ? at + 2 : at;
+}
+
 export function effectsOf(sql: string): SqlEffect[] {
   return Array.from(splitStatements(sql), ({ text }) => {
     const verb = scanSql(text).statements[0]!.verb.toLowerCase();
     const words = statementWords(text);
     const start = words.findIndex(({ keyword }) => keyword === verb);
-    let at = words.findIndex(({ keyword }, i) => i > start && !MODIFIERS.has(keyword));
-    if (words[at + 1]?.keyword === '.') at += 2;
+    const at = targetPosition(words, start);
     return { verb: verb === 'replace' ? 'insert' : verb, target: words[at]?.name, rest: words.slice(at + 1) };
   });
 }

@@ -2,53 +2,41 @@
 
 import { foldCase, quoteText } from '../../base/sql/quote.ts';
 import { effectsOf } from './effects.ts';
-import { TableRebuilds, type SchemaState } from './rebuilds.ts';
+import { TableRebuilds, type RowCopy, type SchemaState } from './rebuilds.ts';
 import type { MigrationStatement } from './script.ts';
-import { TableOrigins } from './table-origins.ts';
 
 /** The counters are saved in `sqlite_sequence` itself, under names with this prefix, because a file may drop a table before its copy. */
 const SAVED = 'dqlite_saved_counter ';
-const CHANGES_ROWS = /^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)\b/;
 
-/** A statement that copies rows of a rebuilt table into its replacement. The names are case-folded. */
-interface Copy {
-  readonly statement: MigrationStatement;
-  /** The rebuilt table's name before the migration. */
-  readonly source: string;
-  readonly target: string;
-}
-
-function copiesIn(before: SchemaState, statements: readonly MigrationStatement[]): Copy[] {
-  const changes = new TableRebuilds(statements);
-  const origins = new TableOrigins([]);
-  return statements.flatMap((statement, position) => {
-    origins.add(statement);
-    const { verb, target } = CHANGES_ROWS.test(statement.head) ? effectsOf(statement.text)[0]! : {};
-    if (verb !== 'insert' || target === undefined) return [];
-    const { stored, sources } = origins.of(target);
-    const rebuilt = sources.filter(source => source !== stored && before.tables.has(source));
-    if (rebuilt.length === 0) return [];
-    const finalName = new TableRebuilds(statements.slice(position)).finalName(target);
-    return rebuilt
-      .filter(source => changes.successorsOf(source).includes(finalName))
-      .map(source => ({ statement, source, target }));
-  });
+/** Returns the statements after which a table has the rows of one that the migration replaces. */
+function copiesIn(before: SchemaState, statements: readonly MigrationStatement[]): RowCopy[] {
+  const rebuilds = new TableRebuilds(statements);
+  // An earlier migration has filled such a table.
+  const swaps = rebuilds.renames.filter(({ from, to }) => before.tables.has(from) && before.tables.has(to));
+  return [
+    ...[...before.tables.keys()].flatMap(table => rebuilds.copiesIntoSuccessor(table)),
+    ...swaps.filter(({ to }) => rebuilds.drops(to)).map(({ statement, to }) => ({ statement, source: to, target: to })),
+  ];
 }
 
 /** Whether the file sets the counter itself. A statement that names no table also changes the saved counter. */
-function setsCounter(statements: readonly MigrationStatement[], { source, target }: Copy): boolean {
-  const literals = [source, target].flatMap(name => [quoteText(name), `"${name}"`]);
-  return statements.some(
-    ({ head, text }) =>
-      CHANGES_ROWS.test(head) &&
-      literals.some(literal => foldCase(text).includes(literal)) &&
-      effectsOf(text)[0]!.target === 'sqlite_sequence',
-  );
+function setsCounter(statements: readonly MigrationStatement[], { source, target }: RowCopy): boolean {
+  const names = (text: string, name: string): boolean =>
+    [quoteText(name), `"${name}"`].some(literal => foldCase(text).includes(literal));
+  return statements.some(({ head, text }) => {
+    // Files also delete the counter of a scratch table that they have renamed.
+    const isNamed = names(text, source) || (names(text, target) && !head.startsWith('DELETE'));
+    return (
+      isNamed &&
+      /^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)\b/.test(head) &&
+      effectsOf(text)[0]!.target === 'sqlite_sequence'
+    );
+  });
 }
 
 /** The statements to add to a migration's transaction. They read the counters under its lock. */
 export class KeptCounters {
-  readonly #copies: readonly Copy[];
+  readonly #copies: readonly RowCopy[];
 
   constructor(before: SchemaState, statements: readonly MigrationStatement[]) {
     const copies = before.tables.has('sqlite_sequence') ? copiesIn(before, statements) : [];

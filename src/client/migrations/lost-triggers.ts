@@ -53,7 +53,7 @@ function repairs(later: Migration, trigger: TableTrigger, changes: TableRebuilds
   const { statements } = parseScript(later.sql);
   const laterChanges = new TableRebuilds(statements);
   const renamed = changes.finalName(table);
-  const successor = changes.provides(table) ? table : renamed;
+  const successor = changes.provides(table) ? table : changes.successorsOf(table).at(-1)!;
   if (laterChanges.drops(successor) && !laterChanges.provides(successor)) return true;
   const staysOnRenamedTable = renamed !== table && !changes.drops(renamed) && !laterChanges.drops(renamed);
   return triggerStatements(statements).some(

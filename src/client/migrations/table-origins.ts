@@ -27,7 +27,7 @@ export class TableOrigins {
   }
 
   add({ text, head }: MigrationStatement): void {
-    if (!/^(?:(?:CREATE|ALTER|DROP) TABLE|INSERT|REPLACE|WITH)\b/.test(head)) return;
+    if (!/^(?:(?:CREATE|ALTER|DROP) (?:TEMP |TEMPORARY )?(?:TABLE|VIEW)|INSERT|REPLACE|WITH)\b/.test(head)) return;
     const { verb, target, rest } = effectsOf(text)[0]!;
     if (target === undefined) return;
     if (verb === 'alter' && rest[0]?.keyword === 'rename' && rest[1]?.keyword === 'to') {

@@ -47,6 +47,15 @@ const CASES: Readonly<Record<string, readonly [sql: string, trigger?: string]>> 
     `CREATE TABLE other (a); ${CONDITIONAL_TRIGGER.replace('Ticket', 'other')} ${rebuild('ticket')}`,
     'Added',
   ],
+  'a copy that replaces its source under another name': [
+    `${table('issue')} INSERT INTO issue SELECT * FROM ticket; DROP TABLE ticket;`,
+    'Added',
+  ],
+  'a rebuild under the name view': [
+    `ALTER TABLE ticket RENAME TO view; ${rebuild('view').replace('"view"', 'view')}`,
+    'Added',
+  ],
+  'a dropped table with a backup': ['CREATE TABLE kept AS SELECT * FROM ticket; DROP TABLE ticket;'],
   'a replaced view': [`DROP VIEW recent; ${VIEW}`, 'edited'],
   'a rebuild after DROP TRIGGER': [`DROP TRIGGER IF EXISTS main."ADDED"; ${rebuild('ticket')}`],
   'a complete rebuild': [`${rebuild('ticket')} ${TRIGGER}`],
@@ -168,9 +177,32 @@ const COUNTERS: Readonly<Record<string, readonly [sql: string, counters: string]
     `DROP TABLE ticket; ${table('ticket')} INSERT INTO ticket DEFAULT VALUES;`,
     'other 5, ticket 1',
   ],
-  'a copy into another table': [
+  'a copy under another name': [
     `${table('copy')} INSERT INTO copy SELECT * FROM ticket; DROP TABLE ticket;`,
-    'copy 1, other 5',
+    'copy 9, other 5',
+  ],
+  'a copy into an older table': ['INSERT INTO other SELECT * FROM ticket; DROP TABLE ticket;', 'other 5'],
+  'a copy that keeps its source': [
+    `${table('copy')} INSERT INTO copy SELECT * FROM ticket; DROP TABLE other;`,
+    'copy 1, Ticket 9',
+  ],
+  'a swap with a table that an earlier file has filled': [
+    'DROP TABLE ticket; ALTER TABLE other RENAME TO ticket;',
+    'ticket 9',
+  ],
+  'a rebuild through a temporary table': [
+    `CREATE TEMPORARY TABLE kept AS SELECT * FROM ticket; DROP TABLE ticket; ${table('ticket')}
+      INSERT INTO ticket SELECT * FROM kept; DROP TABLE kept;`,
+    'other 5, ticket 9',
+  ],
+  'a rebuild through a view': [
+    `CREATE VIEW kept AS SELECT * FROM ticket; ${beforeDrop('DROP VIEW kept;').replace('FROM ticket', 'FROM kept')}`,
+    'other 5, ticket 9',
+  ],
+  'a rebuild through a table named temp': [rebuild('ticket').replaceAll('next', 'temp'), 'other 5, ticket 9'],
+  'a rebuild that cleans up': [
+    `${rebuild('ticket')} DELETE FROM sqlite_sequence WHERE name = 'next';`,
+    'other 5, ticket 9',
   ],
 };
 

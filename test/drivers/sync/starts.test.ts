@@ -118,12 +118,13 @@ const FILE_WITH_ROW = new Database(':memory:')
 test('a local file beside a database that may have been imported from it is reported once', async t => {
   new Database('app.db', { address, directory }).close();
   await using db = await connect({ servers: [address], database: 'unused.db' });
-  await db.exec("CREATE TABLE visit (name); INSERT INTO visit VALUES ('file')");
+  await db.exec("CREATE VIRTUAL TABLE visit USING fts5(name); INSERT INTO visit VALUES ('file')");
   const file = path.join(temporaryDirectory(t), 'unused.db');
   writeFileSync(file, FILE_WITH_ROW);
   const [code, notice] = await openFile(t, file);
   assert.equal(code, 0, notice);
   assert.match(notice, /is using the cluster database unused.db, not the file .*unused.db. Move the file elsewhere/);
+  await db.exec('DELETE FROM visit');
   assert.deepEqual(await openFile(t, file), [0, '']);
 });
 
@@ -132,9 +133,11 @@ test('a database that was created empty, or has only been migrated, does not hid
   new Database(path.join(folder, 'trial.db'), { address, directory }).exec(
     "CREATE TABLE visit (name); INSERT INTO visit VALUES ('trial')",
   );
+  writeFileSync(path.join(folder, 'migrated.db'), FILE_WITH_ROW);
+  assert.match((await openFile(t, path.join(folder, 'migrated.db')))[1], /load it with/);
   await using migrated = await connect({ servers: [address], database: 'migrated.db' });
   await migrated.exec(
-    "CREATE TABLE visit (name); CREATE TABLE _migrations (name); INSERT INTO _migrations VALUES ('1')",
+    "CREATE TABLE visit (name); CREATE TABLE SequelizeMeta (name); INSERT INTO SequelizeMeta VALUES ('1')",
   );
   for (const name of ['trial.db', 'migrated.db']) {
     const file = path.join(folder, name);
@@ -144,6 +147,8 @@ test('a database that was created empty, or has only been migrated, does not hid
       assert.equal(code, 1, driver);
       assert.match(stderr, /has data that was not imported .* "npx dqlite-node import .* --replace"/);
     }
+    writeFileSync(file, new Database(':memory:').exec('CREATE TABLE visit (name)').serialize().fill(2, 18, 20));
+    assert.equal((await openFile(t, file))[0], 0, 'a file without rows, in WAL mode');
     rmSync(file);
     assert.deepEqual(await openFile(t, file), [0, '']);
   }

@@ -4,12 +4,15 @@
  * starts with an empty database.
  */
 
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { realClock } from '../../../base/host/index.ts';
-import { SQLITE_CANTOPEN } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../../base/sql/quote.ts';
-import { sqliteFailure, type RawValue, type SqlFailure } from '../connection.ts';
+import { HISTORY_TABLE_NAME, UNSUPPORTED_HISTORY_TABLE_NAME } from '../../../client/internal.ts';
+import { hasAnyMark } from '../../register/copy-mark.ts';
+import { SqlFailure, sqliteFailure, type RawValue, type SyncConnection } from '../connection.ts';
+import { MemoryConnection } from '../memory/connection.ts';
 import { printNotice } from '../print.ts';
 import type { ReplicatedConnection, OpenSettings } from './connection.ts';
 import { runningNodeOptions } from './node.ts';
@@ -19,12 +22,16 @@ import { STARTUP_TIMEOUT_MS } from '../thread/start.ts';
 
 const RECORD_OPEN_SQL = 'INSERT OR REPLACE INTO opening VALUES (?, ?, ?)';
 const SELECT_OPENS_SQL = 'SELECT address, file FROM opening WHERE database = ?';
-const DATA_TABLES_SQL = `SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'table'
-  AND name NOT GLOB '[ds]qlite_*' AND name NOT LIKE '%migration%'`;
+const IS_ACCEPTED_SQL = 'SELECT 1 FROM accepted_file WHERE database = ? AND address = ? AND file = ?';
+const ACCEPT_SQL = 'INSERT OR IGNORE INTO accepted_file VALUES (?, ?, ?)';
+const TABLES_SQL = `SELECT name FROM pragma_table_list
+  WHERE schema = 'main' AND type IN ('table', 'virtual') AND name NOT GLOB '[ds]qlite_*'`;
 const IS_NEW_CLUSTER_SQL = 'SELECT count(*) FROM start WHERE at > unixepoch() - 60';
 /** In a new cluster, how long an instance waits for the others to report whether they have the file. */
 const PEER_WAIT_MS = 5000;
 const POLL_MS = 50;
+const MAX_INSPECTED_BYTES = 16 * 2 ** 20;
+const WAL_MODE_OFFSET = 18;
 
 const cannotOpenError = (message: string): SqlFailure => sqliteFailure(SQLITE_CANTOPEN, message);
 
@@ -50,26 +57,55 @@ function hiddenFileError(database: string, file: string): SqlFailure {
 }
 
 /** Migration records do not count, because a deployment may have migrated an empty database. */
-function hasRows(connection: ReplicatedConnection): boolean {
+function hasRows(connection: SyncConnection): boolean {
   const rows = (sql: string): RawValue[][] => connection.rows(connection.compile(sql), [], false, Infinity).rows;
-  return rows(DATA_TABLES_SQL).some(([name]) => rows(`SELECT 1 FROM ${quoteName(name as string)} LIMIT 1`).length > 0);
+  const tables = rows(TABLES_SQL).map(([name]) => name as string);
+  return tables
+    .filter(name => !HISTORY_TABLE_NAME.test(name) && !UNSUPPORTED_HISTORY_TABLE_NAME.test(name))
+    .some(name => {
+      try {
+        return rows(`SELECT 1 FROM ${quoteName(name)} LIMIT 1`).length > 0;
+      } catch (error) {
+        // Some virtual tables cannot be scanned.
+        if (error instanceof SqlFailure && error.sqliteCode === SQLITE_ERROR) return false;
+        throw error;
+      }
+    });
+}
+
+/** Returns false only for a file that is known to hold just a schema. */
+function mayHaveRows(file: string): boolean {
+  if (statSync(file).size > MAX_INSPECTED_BYTES || hasData(`${file}-wal`)) return true;
+  // A database in memory cannot be in WAL mode.
+  const content = readFileSync(file);
+  content.subarray(WAL_MODE_OFFSET, WAL_MODE_OFFSET + 2).fill(1);
+  const connection = new MemoryConnection({ content, isReadOnly: true });
+  try {
+    return hasRows(connection);
+  } catch (error) {
+    if (error instanceof SqlFailure) return true;
+    throw error;
+  } finally {
+    connection.close();
+  }
 }
 
 /**
- * Checks a local file with data beside an existing database. Throws SqlFailure if that database was created empty or is still empty.
- * Otherwise it may have been imported from the file, so this only prints a notice, once.
+ * Checks a local file with data beside an existing database, once. Throws SqlFailure if the file has rows, and that database was
+ * created empty or is still empty. Otherwise it may be the file's import, so this prints a notice, unless the driver asked for that.
  */
 export function checkUnusedFile(connection: ReplicatedConnection, file: string, options: OpenSettings): void {
-  if (!hasData(file)) return;
+  if (!hasData(file) || hasAnyMark(file)) return;
   const { database = path.basename(file) } = options;
   const { address } = runningNodeOptions();
   const metadata = getDriverMetadata(options);
   const absolute = path.resolve(file);
+  if (metadata.rows(IS_ACCEPTED_SQL, database, address, absolute).length > 0) return;
   const openings = metadata.rows(SELECT_OPENS_SQL, database);
-  if (openings.some(([otherAddress, otherFile]) => otherAddress === address && otherFile === absolute)) return;
   const wasCreatedEmpty = openings.length > 0 && openings.every(([, otherFile]) => otherFile === null);
-  // Record nothing before a refusal, or the next start would accept the file.
-  if (wasCreatedEmpty || !hasRows(connection)) throw hiddenFileError(database, file);
+  if ((wasCreatedEmpty || !hasRows(connection)) && mayHaveRows(file)) throw hiddenFileError(database, file);
+  metadata.run(ACCEPT_SQL, database, address, absolute);
+  if (openings.some(([otherAddress, otherFile]) => otherAddress === address && otherFile === absolute)) return;
   metadata.run(RECORD_OPEN_SQL, database, address, absolute);
   const advice = 'Move the file elsewhere if its data is already in the cluster; otherwise import it under a new name';
   printNotice(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);

@@ -8,6 +8,7 @@ const TIMEOUT_MS = 5000;
 const CREATE_TABLES_SQL = `
   CREATE TABLE IF NOT EXISTS file (database TEXT, path TEXT, PRIMARY KEY (database, path)) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS opening (database TEXT, address TEXT, file TEXT, PRIMARY KEY (database, address)) WITHOUT ROWID;
+  CREATE TABLE IF NOT EXISTS accepted_file (database TEXT, address TEXT, file TEXT, PRIMARY KEY (database, address, file)) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS start (at INTEGER);
   INSERT INTO start SELECT unixepoch() WHERE NOT EXISTS (SELECT 1 FROM start) AND NOT EXISTS (SELECT 1 FROM file)`;
 
