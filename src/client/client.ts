@@ -33,6 +33,7 @@ import { transactionLeftOpenError, poolHazardError } from './parsing/connection-
 import { Executor } from './query/executor.ts';
 import { ParsedSql, ParsedSqlCache, impliedTransactionStatus, type BoundSql } from './parsing/parsed-sql.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
+import type { LeaderSession } from './transport/session.ts';
 import { requestReadToken, StatementDispatcher } from './query/statement-dispatcher.ts';
 import { eventChannels } from './tracing/events.ts';
 import type { Returned, UnlessGeneric, WithRows } from './transactions/returned-queries.ts';
@@ -255,6 +256,11 @@ export class Client extends Executor implements AsyncDisposable {
   token(options: CallOptions = {}): Promise<string> {
     warnOfIgnoredOptions('token()', options, this.defaults);
     return this.#pool.run(() => this.#dispatcher.askLeader(requestReadToken, options));
+  }
+
+  /** Runs a request without side effects on a connection to the leader. @internal */
+  askLeader<T>(request: (session: LeaderSession) => Promise<T>, options: CallOptions): Promise<T> {
+    return this.#pool.run(() => this.#dispatcher.askLeader(request, options));
   }
 
   /**

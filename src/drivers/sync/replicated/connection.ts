@@ -31,7 +31,7 @@ import { scrubContent } from '../scrub.ts';
 import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { ensureNodeThread } from './node.ts';
 import { DatabaseHandle } from './handle.ts';
-import { nodeOptionsOf, readModeOf, type ClusterOptions } from './options.ts';
+import { nodeOptionsOf, readModeOf, type ClusterOptions, type ReadMode } from './options.ts';
 import { SCHEMA_QUERY, SchemaCopy, type SchemaDefinition } from './schema-copy.ts';
 import type { OpenRequest } from './messages.ts';
 import { ReplicatedStatement } from './statement.ts';
@@ -61,6 +61,9 @@ export interface OpenSettings extends ClusterOptions {
   readonly timeoutMs: number;
 }
 
+/** Reads in this thread. Returns undefined if there is no replica, or if the read failed. */
+type LocalRead<T> = () => T | typeof INVALIDATED | undefined;
+
 export class ReplicatedConnection implements SyncConnection {
   readonly openRequest: OpenRequest;
   readonly #handle: DatabaseHandle;
@@ -69,8 +72,7 @@ export class ReplicatedConnection implements SyncConnection {
   readonly #localConnection: LocalConnection;
   readonly #transaction: LocalTransaction;
   readonly #pragmas: PragmaRunner;
-  /** Where reads outside transactions run (the `reads` option). */
-  readonly #readMode: 'local' | 'leader';
+  readonly #readMode: ReadMode;
   readonly #watchers = new Set<PortChangeWatcher>();
   readonly #placement = new StatementPlacement(() => this.#schema.definitions);
   readonly #pendingBegin = new PendingBegin();
@@ -90,7 +92,7 @@ export class ReplicatedConnection implements SyncConnection {
     this.#handle = DatabaseHandle.open(thread, this.openRequest);
     this.#localConnection = new LocalConnection(port => thread.rpc.send('share', database, port as MessagePort));
     this.#transaction = new LocalTransaction(this.#handle, this.#localConnection);
-    this.#schema = new SchemaCopy(isNewest => this.#readSchema(!isNewest), this.#readMode === 'local');
+    this.#schema = new SchemaCopy(isNewest => this.#readSchema(!isNewest), this.#readMode !== 'leader');
     const parts = { handle: this.#handle, settings: this.#pragmaState, schema: this.#schema };
     this.#pragmas = new PragmaRunner({ ...parts, local: this.#localConnection, transaction: this.#transaction });
   }
@@ -173,6 +175,7 @@ export class ReplicatedConnection implements SyncConnection {
     return {
       local: () => this.#transaction.rows(sql, values, bigints, limit),
       onLeader: () => {
+        this.#handle.discardConfirmation();
         const { names, rows } = this.#handle.call('rows', sql, values, limit);
         return { names, rows: bigints ? rows : rows.map(toSafeNumbers) };
       },
@@ -415,7 +418,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Runs `read` in this thread, with the guarantees of `readKind`. Returns undefined if the leader must run it. */
-  #readLocally<T>(readKind: ReplicaRead, read: () => T | typeof INVALIDATED | undefined): T | undefined {
+  #readLocally<T>(readKind: ReplicaRead, read: LocalRead<T>): T | undefined {
     if (this.#handle.inTransaction) return undefined;
     if (this.#localConnection.isReading) {
       const nested = read();
@@ -423,6 +426,24 @@ export class ReplicatedConnection implements SyncConnection {
     }
     if (readKind === 'locked replica') return this.#readWithWritersBlocked(read);
     const mustBeLocal = readKind === 'replica only';
+    return this.#readMode === 'confirmed'
+      ? this.#readConfirmed(mustBeLocal, read)
+      : this.#readUnconfirmed(mustBeLocal, read);
+  }
+
+  /** Never runs `read` on a replica that is behind, because user functions would see its stale rows. */
+  #readConfirmed<T>(mustBeLocal: boolean, read: LocalRead<T>, isRetry = false): T | undefined {
+    const state = this.#handle.confirm(mustBeLocal);
+    if (state !== 'current' && !mustBeLocal) return undefined;
+    if (state === 'lagging') throw replicaBehindError(false);
+    const result = state === 'current' ? read() : undefined;
+    if (result === INVALIDATED) return mustBeLocal ? this.#readWithWritersBlocked(read) : undefined;
+    if (result !== undefined || isRetry || this.#localConnection.checkReplica()) return result;
+    this.#ensureReplica();
+    return this.#readConfirmed(mustBeLocal, read, true);
+  }
+
+  #readUnconfirmed<T>(mustBeLocal: boolean, read: LocalRead<T>): T | undefined {
     this.#handle.catchUpWithSiblings();
     if (mustBeLocal && (this.#handle.isReplicaBehind || !this.#localConnection.hasReplica)) this.#ensureReplica();
     if (this.#handle.isReplicaBehind && !mustBeLocal) return undefined;
@@ -439,6 +460,7 @@ export class ReplicatedConnection implements SyncConnection {
 
   /** Connects this thread to the node's replica or to a mirror, if either is available. */
   #ensureReplica(): void {
+    this.#handle.discardConfirmation();
     this.#handle.call('ensureReplica');
     if (this.#localConnection.hasReplica) return;
     this.#localConnection.reopen();
@@ -447,7 +469,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Blocks writers during a read that cannot run on the leader, so that concurrent commits cannot invalidate it. */
-  #readWithWritersBlocked<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
+  #readWithWritersBlocked<T>(read: LocalRead<T>): T | undefined {
     this.#handle.call('blockWriters');
     try {
       // Commits that were already in flight can still invalidate the read.
@@ -477,6 +499,7 @@ export class ReplicatedConnection implements SyncConnection {
       try {
         this.#pragmas.flush();
         const names = statement.columns().map(({ name }) => name);
+        this.#handle.discardConfirmation();
         return leaderCursor(this.#handle, names, bigints, [sql, values]);
       } catch (error) {
         if (firstRows === undefined && !this.#placement.isMissingDefinition(error)) throw error;

@@ -1,7 +1,7 @@
 /** The application's handle to a database that is open in the node's thread. */
 
 import { runAsActive } from './activity.ts';
-import type { DriverArguments, CallReply, DriverMethod, OpenRequest, MethodResult } from './messages.ts';
+import type { DriverArguments, CallReply, DriverMethod, OpenRequest, MethodResult, ReplicaState } from './messages.ts';
 import { unwrapReply, type NodeThreadProxy } from './node.ts';
 import { applicationTimeZone } from './time-zone.ts';
 
@@ -36,7 +36,39 @@ export class DatabaseHandle {
 
   /** Catches up with what other processes and threads of this machine have committed. */
   catchUpWithSiblings(): void {
-    if (this.#thread.siblings?.hasNewCommits(this.#database) === true) this.call('refresh');
+    if (!this.#isChangedBySiblings()) return;
+    this.call('refresh');
+    this.#thread.changedBySiblings.delete(this.#database);
+  }
+
+  #isChangedBySiblings(): boolean {
+    const { siblings, changedBySiblings } = this.#thread;
+    if (siblings === undefined) return false;
+    if (siblings.hasNewCommits(this.#database)) changedBySiblings.add(this.#database);
+    return changedBySiblings.has(this.#database);
+  }
+
+  /**
+   * Returns `current` if the replica has every write that was acknowledged before the running callback began, and the
+   * writes of this thread and its siblings since then. Throws SqlFailure if there is no leader.
+   */
+  confirm(needsReplica: boolean): ReplicaState {
+    const { confirmations, changedBySiblings, observesAllCommits } = this.#thread;
+    const isKnownBehind = this.#isChangedBySiblings() || this.isReplicaBehind;
+    if (observesAllCommits && !isKnownBehind) return 'current';
+    const known = confirmations.get(this.#database);
+    const isReusable = known === 'current' ? !isKnownBehind : !needsReplica;
+    if (known !== undefined && isReusable) return known;
+    const state = this.call('confirm', needsReplica);
+    confirmations.set(this.#database, state);
+    if (state === 'current') changedBySiblings.delete(this.#database);
+    return state;
+  }
+
+  /** Makes the next local read confirm again, because the replica was replaced or the leader has returned newer rows. */
+  discardConfirmation(): void {
+    const { confirmations } = this.#thread;
+    if (confirmations.get(this.#database) === 'current') confirmations.delete(this.#database);
   }
 
   /** Blocks until the node's thread responds. Throws SqlFailure. */

@@ -16,6 +16,16 @@ export const HEARTBEAT_SLOT = 0;
 export const RUNNING_HANDLE_SLOT = 1;
 /** The id of the handle that last finished such a statement. The node's thread resets it to 0. */
 export const FINISHED_HANDLE_SLOT = 2;
+/** 1 while the thread's node is the leader and the only voter, so that reads need no confirmation. */
+export const SOLE_VOTER_SLOT = 3;
+export const STATUS_SLOT_COUNT = 4;
+
+/**
+ * - `current`: the replica has every write that was acknowledged before the confirmation began.
+ * - `lagging`: the replica did not catch up in time.
+ * - `unavailable`: there is no mirror, the node is a spare, or the leader runs C dqlite.
+ */
+export type ReplicaState = 'current' | 'lagging' | 'unavailable';
 
 export interface OpenRequest {
   readonly database: string;
@@ -53,6 +63,8 @@ interface DriverCalls {
   ensureReplica(): void;
   /** Waits until the replica has all commits so far. On failure, the reply reports the replica as behind. */
   refresh(): void;
+  /** Waits until the replica has every acknowledged write: only briefly, unless `needsReplica`. Fails without a leader. */
+  confirm(needsReplica: boolean): ReplicaState;
   setLockTimeout(timeoutMs: number): void;
   /**
    * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open

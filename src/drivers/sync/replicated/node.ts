@@ -21,7 +21,9 @@ import type { Environment } from '../../../base/lib/environment.ts';
 import { withClusterChange } from '../../../base/lib/errors.ts';
 import { SqlFailure } from '../connection.ts';
 import { printNotice } from '../print.ts';
-import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
+import { Confirmations } from './confirmations.ts';
+import { HEARTBEAT_SLOT, SOLE_VOTER_SLOT, STATUS_SLOT_COUNT } from './messages.ts';
+import type { CallReply, ThreadMethods, ThreadCallbacks } from './messages.ts';
 import { withEnvironmentDefaults, type ThreadNodeOptions } from './options.ts';
 import { SiblingProcesses } from './siblings.ts';
 import { TimeZoneCheck } from './time-zone.ts';
@@ -40,7 +42,7 @@ const threadExitedError = (): SqlFailure =>
   new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
 
 export class NodeThreadProxy {
-  readonly threadStatus: Int32Array = new Int32Array(new SharedArrayBuffer(12));
+  readonly threadStatus: Int32Array = new Int32Array(new SharedArrayBuffer(4 * STATUS_SLOT_COUNT));
   readonly rpc: Rpc<ThreadMethods>;
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
@@ -49,9 +51,12 @@ export class NodeThreadProxy {
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only under `register` or `run`: such applications expect to see every commit. */
   readonly siblings: SiblingProcesses | undefined;
-  readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) =>
-    this.request(rpc => rpc.call('queryWithoutZone', ...query)),
-  );
+  /** The databases to which a sibling has committed since their replica last caught up. */
+  readonly changedBySiblings: Set<string> = new Set();
+  readonly confirmations: Confirmations = new Confirmations();
+  /** Whether this process belongs to the single instance under `run`, and learns of its siblings' commits. */
+  readonly #isSingleInstance: boolean;
+  readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) => this.request(rpc => rpc.call('queryWithoutZone', ...query)));
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
@@ -68,8 +73,17 @@ export class NodeThreadProxy {
       },
     );
     unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, this.threadStatus));
-    const isUnmodified = Boolean(applicationEnv()['DQLITE_REPLICATE']) || applicationEnv()['DQLITE_SUPERVISED'] === '1';
+    const env = applicationEnv();
+    const isSupervised = env['DQLITE_SUPERVISED'] === '1';
+    const isUnmodified = Boolean(env['DQLITE_REPLICATE']) || isSupervised;
     this.siblings = isUnmodified ? SiblingProcesses.join(options.directory) : undefined;
+    // Instances under `run --all` and commands under `exec` have no epoch.
+    this.#isSingleInstance = isSupervised && Boolean(env['DQLITE_EPOCH']) && this.siblings !== undefined;
+  }
+
+  /** Whether this thread learns of commits without asking the leader (design rules, "Confirmed reads"). */
+  get observesAllCommits(): boolean {
+    return this.#isSingleInstance || Atomics.load(this.threadStatus, SOLE_VOTER_SLOT) === 1;
   }
 
   /** Makes a call that does not block. Rejects with SqlFailure if the thread has exited. */

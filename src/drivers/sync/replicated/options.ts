@@ -18,10 +18,12 @@ export interface ClusterOptions extends Partial<ThreadNodeOptions> {
    */
   readonly database?: string;
   /**
-   * `local` (default): reads outside transactions see this thread's writes, but can miss recent writes by others.
-   * `leader`: reads are linearizable.
+   * What a read outside a transaction sees.
+   * `confirmed` (default): every write that was acknowledged before the read's callback began.
+   * `leader`: every write that was acknowledged before the read itself began.
+   * `local`: this thread's writes, but not always recent writes by others. Only these reads work without a quorum.
    */
-  readonly reads?: 'local' | 'leader';
+  readonly reads?: 'confirmed' | 'leader' | 'local';
   /** @internal Set by `dqlite-node/register`, which keeps a copy of the database at the path. */
   readonly isPublished?: boolean;
   /** @internal Set by `dqlite-node/register` if the database does not exist, even if other connections still have it open. */
@@ -77,11 +79,15 @@ function isMisspelling(name: string, known: string): boolean {
   );
 }
 
-/** Returns where reads outside transactions run. Throws TypeError. */
-export function readModeOf({ reads }: ClusterOptions, env: Environment): 'local' | 'leader' {
-  const chosen = reads ?? readEnvOptional(env, 'DQLITE_READS') ?? 'local';
-  if (chosen === 'local' || chosen === 'leader') return chosen;
-  throw new TypeError(`${reads === undefined ? 'DQLITE_READS' : 'reads'} must be local or leader, not ${chosen}`);
+export type ReadMode = NonNullable<ClusterOptions['reads']>;
+
+/** Returns the mode of reads outside transactions. Throws TypeError. */
+export function readModeOf({ reads }: ClusterOptions, env: Environment): ReadMode {
+  const chosen = reads ?? readEnvOptional(env, 'DQLITE_READS') ?? 'confirmed';
+  if (chosen === 'confirmed' || chosen === 'local' || chosen === 'leader') return chosen;
+  throw new TypeError(
+    `${reads === undefined ? 'DQLITE_READS' : 'reads'} must be confirmed, leader or local, not ${chosen}`,
+  );
 }
 
 /** Returns the data directory of the node. Throws TypeError. */

@@ -11,6 +11,9 @@ const TABLE = `
   *     | prefer local | leader | *      | leader
   *     | leader       | leader | *      | leader
   *     | leader       | none   | *      | leader
+  query | any          | none   | confirmed | replica, leader, autocommit
+  query | prefer local | none   | confirmed | replica only, autocommit, leader
+  query | local        | none   | confirmed | replica only, autocommit
   query | any          | none   | local  | replica, leader, autocommit
   query | prefer local | none   | local  | replica only, autocommit, leader
   query | local        | none   | local  | replica only, autocommit
@@ -32,7 +35,7 @@ test('routes every kind of statement in every state', () => {
   for (const kind of ['query', 'write', 'drop']) {
     for (const location of ['any', 'prefer local', 'local', 'leader'] satisfies RunLocation[]) {
       for (const transaction of ['none', 'local', 'leader'] satisfies TransactionLocation[]) {
-        for (const reads of ['local', 'leader'] as const) {
+        for (const reads of ['confirmed', 'local', 'leader'] as const) {
           const state = [kind, location, transaction, reads];
           const expected = ROWS.filter(row => state.every((value, i) => row[i] === '*' || row[i] === value));
           const { read, steps } = chooseRoute(

@@ -1,5 +1,6 @@
 /** Decides where a statement of the synchronous driver runs (design rules, "Two connections, one state"). */
 
+import type { ReadMode } from './options.ts';
 import type { RunLocation } from './placement.ts';
 
 /** Where the open transaction runs: in this thread (`local`) or on the leader. */
@@ -36,7 +37,7 @@ export interface StatementTraits {
 export function chooseRoute(
   { isQuery, isDrop, location }: StatementTraits,
   transaction: TransactionLocation,
-  reads: 'local' | 'leader',
+  reads: ReadMode,
 ): Route {
   if (transaction === 'local') return { steps: ['transaction'] };
   if (transaction === 'leader' || location === 'leader') return { steps: location === 'local' ? [] : ['leader'] };
@@ -44,6 +45,6 @@ export function chooseRoute(
   const steps: RouteStep[] = location === 'any' && !isDrop ? ['leader', 'autocommit'] : ['autocommit', 'leader'];
   if (location === 'local') steps.pop();
   if (!isQuery) return { steps };
-  if (reads === 'local') return { read: location === 'any' ? 'replica' : 'replica only', steps };
+  if (reads !== 'leader') return { read: location === 'any' ? 'replica' : 'replica only', steps };
   return location === 'any' ? { steps } : { read: 'locked replica', steps };
 }

@@ -43,9 +43,7 @@ export class SiblingProcesses {
     try {
       return new SiblingProcesses(nodeDirectory);
     } catch (error) {
-      printNotice(
-        `dqlite-node: this process may miss recent commits of others unless DQLITE_READS=leader: ${String(error)}`,
-      );
+      printNotice(`dqlite-node: other processes of this machine may see this one's commits late: ${String(error)}`);
       return undefined;
     }
   }

@@ -16,6 +16,7 @@ import type {
   DriverArguments,
   DriverMethod,
   MethodResult,
+  ReplicaState,
 } from '../replicated/messages.ts';
 import { Int32Ids } from '../int32-ids.ts';
 import type { WatchOptions } from '../types.ts';
@@ -23,6 +24,8 @@ import { ReplicaSelector, type ReplicaSource } from './replicas.ts';
 import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
 import type { PinnedReplicaVersion, DriverReplica } from './driver-replica.ts';
+import { ReadConfirmer } from './read-confirmer.ts';
+import { SoleVoterMonitor } from './sole-voter.ts';
 import { DriverSession, sendTimeZone, type CallEffects, type SessionHost } from './session.ts';
 import { STARTUP_TIMEOUT_MS } from './start.ts';
 
@@ -42,6 +45,8 @@ export interface NodeAccess extends SessionHost, ReplicaSource {
   node(): Node | undefined;
   /** Keeps calling `tryStartNode` while no leader responds. Returns a function that stops the attempts. */
   startNodeIfLost(): () => void;
+  /** Tells the application's thread whether this thread's node is the leader and the only voter. */
+  publishSoleVoter?(isSoleVoter: boolean): void;
   /** Streams a database from the leader to a new file. Simulated processes have no files. */
   export?(database: string, path: string): Promise<void>;
 }
@@ -59,11 +64,16 @@ type CallHandlers = {
   [M in DriverMethod]: (opened: OpenDatabase, ...values: DriverArguments<M>) => Promise<MethodResult<M>>;
 };
 
+const leaderWaitMsOf = ({ timeoutMs, minWaitMs }: DriverSession): number =>
+  Math.max(timeoutMs, minWaitMs, MIN_LEADER_WAIT_MS);
+
 export class OpenDatabases {
   readonly #access: NodeAccess;
   readonly #clock: NodeAccess['clock'];
   readonly #databases = new Map<number, OpenDatabase>();
   readonly #replicas: ReplicaSelector;
+  readonly #confirmer: ReadConfirmer;
+  readonly #soleVoter: SoleVoterMonitor;
   readonly #ids = new Int32Ids(this.#databases);
   #isStarting = true;
 
@@ -71,6 +81,8 @@ export class OpenDatabases {
     this.#access = access;
     this.#clock = access.clock;
     this.#replicas = new ReplicaSelector(access);
+    this.#confirmer = new ReadConfirmer(access);
+    this.#soleVoter = new SoleVoterMonitor(isSoleVoter => access.publishSoleVoter?.(isSoleVoter));
   }
 
   /** Replaces the long startup timeouts with the normal ones, because the application may now be serving requests. */
@@ -114,6 +126,7 @@ export class OpenDatabases {
     script: ({ session }, sql) => session.script(sql),
     ensureReplica: opened => this.#ensureReplica(opened),
     refresh: ({ database }) => this.#refreshReplica(database),
+    confirm: (opened, needsReplica) => this.#confirm(opened, needsReplica),
     setLockTimeout: (opened, timeoutMs) => this.#setLockTimeout(opened, timeoutMs),
     begin: (opened, needsReplica) => this.#begin(opened, needsReplica),
     commit: ({ session, pinnedVersion }, shipped) => session.commit(shipped, pinnedVersion!.index),
@@ -130,14 +143,38 @@ export class OpenDatabases {
   };
 
   /** Handles one call from the application's thread. Never rejects. */
-  call<M extends DriverMethod>(id: number, method: M, ...values: DriverArguments<M>): Promise<CallReply> {
+  async call<M extends DriverMethod>(id: number, method: M, ...values: DriverArguments<M>): Promise<CallReply> {
     const opened = this.#databases.get(id)!;
     const { database, isAsync } = opened;
     const work = (): Promise<unknown> => this.#handlers[method](opened, ...values);
     // Pass no database to `respond`: no read follows a close, so the replica does not need to catch up.
     if (method === 'close') return this.respond(work);
     if (this.#access.node() === undefined && !isAsync) this.#replicas.recordUse(database);
-    return this.respond(work, opened);
+    const reply = await (method === 'confirm' ? this.#respondToConfirm(work, opened) : this.respond(work, opened));
+    this.#trackOutage(reply, opened);
+    return reply;
+  }
+
+  /** Like `respond`, but does not wait for the replica again. */
+  async #respondToConfirm(work: () => Promise<unknown>, { database, session }: OpenDatabase): Promise<CallReply> {
+    const { value, failed } = await this.respond(work);
+    const isReplicaBehind = value !== 'current' && (this.#replicaOf(database)?.isBehind ?? true);
+    return { value, failed, isReplicaBehind, inTransaction: session.inTransaction, leaderRunsC: session.leaderRunsC };
+  }
+
+  #trackOutage({ failed, mayHaveCommitted }: CallReply, { session, isAsync }: OpenDatabase): void {
+    // A read must not fail because of an outage that the application's own commit has disproved.
+    if (failed === undefined && mayHaveCommitted === true) this.#confirmer.endOutage();
+    if (failed?.hasNoLeader === true && !isAsync && session.minWaitMs === 0)
+      this.#confirmer.beginOutage(leaderWaitMsOf(session));
+  }
+
+  async #confirm({ database, session }: OpenDatabase, needsReplica: boolean): Promise<ReplicaState> {
+    const replica = (): DriverReplica | undefined => this.#replicaOf(database);
+    const state = await this.#confirmer.confirm({ replica, waitMs: leaderWaitMsOf(session), needsReplica });
+    const node = this.#access.node();
+    if (node !== undefined && state === 'current') this.#soleVoter.update(node);
+    return state;
   }
 
   /** Runs `work` and wraps its result or error in a response. Never rejects. */
@@ -308,6 +345,7 @@ export class OpenDatabases {
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#replicas.close(), ...[...this.#databases.values()].map(({ session }) => session.close())]);
+    const sessions = [...this.#databases.values()].map(({ session }) => session);
+    await Promise.all([this.#replicas, this.#confirmer, ...sessions].map(part => part.close()));
   }
 }

@@ -133,7 +133,10 @@ export class Mirror implements DriverReplica {
 
   waitForIndex(index: number, timeoutMs: number): Promise<boolean> {
     const needed = Math.max(1, index);
-    if (needed > this.#appliedIndex && !this.#isClosed) this.#stream?.requestUpdateAt(needed);
+    if (needed > this.#appliedIndex && !this.#isClosed) {
+      // A request replaces the previous one, which a concurrent call may still be waiting for.
+      this.#stream?.requestUpdateAt(Math.max(needed, this.#appliedWaiters.highestAwaited));
+    }
     return new Promise(resolve => this.#appliedWaiters.wait(needed, this.#isClosed ? 0 : timeoutMs, resolve));
   }
 

@@ -60,7 +60,7 @@ interface StatementResult {
 const BACKOFF = { firstMs: 2, maxMs: 200 };
 const BATCH_ROWS = 1000;
 /** If a call blocks for longer than this, the driver prints the reason. */
-const REPORT_WAIT_AFTER_MS = 3000;
+export const REPORT_WAIT_AFTER_MS = 3000;
 /** The maximum number of failovers after which one call restarts its timeout or resends its pages. */
 const MAX_LOST_RESPONSES = 3;
 const NO_SQL = toScriptPart('');

@@ -45,7 +45,7 @@ const PAGES_PER_REQUEST = 256;
 const ALL_COUNTERS_QUERY = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
 
 /** Returns the index that `member` must apply to be up to date, or undefined if it does not receive the log. */
-async function requestReadIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
+export async function requestReadIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
   try {
     return expectKind('readIndex', await connection.call({ kind: 'readIndex', id: member })).index;
   } catch (error) {

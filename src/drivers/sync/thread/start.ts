@@ -8,6 +8,8 @@ import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
 import type { Client } from '../../../client/index.ts';
 
 export const STARTUP_TIMEOUT_MS = 60_000;
+/** The database of clients that run no statements. It is never created. */
+export const PLACEHOLDER_DATABASE = 'dqlite-node-sync';
 const REPORT_WAIT_AFTER_MS = 3000;
 const REPORT_SILENCE_AFTER_MS = 2 * REPORT_WAIT_AFTER_MS;
 const POLL_MS = 50;

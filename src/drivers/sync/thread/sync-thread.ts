@@ -23,12 +23,12 @@ import { withAutomaticBootstrapHint } from '../../../node/bootstrap/automatic.ts
 import { Node } from '../../../node/index.ts';
 import { printNotice } from '../print.ts';
 import { takeActiveHandles } from '../replicated/activity.ts';
-import { HEARTBEAT_SLOT } from '../replicated/messages.ts';
+import { HEARTBEAT_SLOT, SOLE_VOTER_SLOT } from '../replicated/messages.ts';
 import type { DriverArguments, DriverMethod, ThreadMethods, ThreadCallbacks } from '../replicated/messages.ts';
 import type { ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { MirrorStream, type MirrorReceiver, type MirrorRequest } from './mirror-stream.ts';
-import { waitForLeader } from './start.ts';
+import { PLACEHOLDER_DATABASE, waitForLeader } from './start.ts';
 
 const loadRecovery = lazyImport(() => import('../../../recovery/index.ts'));
 
@@ -105,7 +105,7 @@ class SyncThread implements NodeAccess {
     const connect = async (acquireTimeoutMs: number): Promise<Client> => {
       // The process that ran the node may have exited in the meantime.
       await this.tryStartNode();
-      return this.connect('dqlite-node-sync', { acquireTimeoutMs });
+      return this.connect(PLACEHOLDER_DATABASE, { acquireTimeoutMs });
     };
     const { join, address } = this.#options;
     const bootstrapNode = join === undefined || this.#isSupervised ? undefined : (join[0] ?? address);
@@ -121,6 +121,10 @@ class SyncThread implements NodeAccess {
   /** The application's thread prints the notice, because a worker cannot print while that thread is blocked. */
   report(notice: string): void {
     this.#applicationRpc.sendToBlocked('print', notice);
+  }
+
+  publishSoleVoter(isSoleVoter: boolean): void {
+    Atomics.store(this.#threadStatus, SOLE_VOTER_SLOT, Number(isSoleVoter));
   }
 
   get cacheBytes(): number | undefined {
