@@ -28,6 +28,7 @@ import { sorting } from './sorting.ts';
 import { startUp } from './start-up.ts';
 import { sustained } from './sustained.ts';
 import { sync } from './sync.ts';
+import { syncReads } from './sync-reads.ts';
 import { tenants } from './tenants.ts';
 import { transactions } from './transactions.ts';
 import { vectors } from './vectors.ts';
@@ -47,6 +48,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   'online-index': onlineIndex,
   'peers-node': peersOnSecondNode,
   sync,
+  'sync-reads': syncReads,
   release,
   notify,
   changes,

@@ -116,7 +116,8 @@ function syncWorker(
     },
     execute: order => {
       // The leader lacks this function, so the driver must run the read on its replica.
-      const isLocal = order.reads === 'leader' && random.chance(0.5);
+      const isRead = order.isTransaction !== true && order.statements[0]![0] === SUMMARY;
+      const isLocal = isRead && order.reads !== 'local' && random.chance(0.5);
       const statements = isLocal ? ([[`${SUMMARY} WHERE twice(1) = 2`]] as const) : order.statements;
       return thread.execute({ ...order, statements, database: history.name });
     },

@@ -35,6 +35,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read in a transaction, on a runner': path('runners', 'core/engine/session/dedicated-read', 'readOnRunner'),
   'read in the thread of a client': path('local-reads', 'core/engine/runners/in-process-reader', '#run'),
   'read in the thread of the synchronous driver': path('sync', 'drivers/sync/replicated/local-connection', 'rows'),
+  'confirmation of a read': path('sync-mirror', 'drivers/sync/thread/read-confirmer', '#readIndex'),
   'read on a mirror': path('sync-mirror', 'drivers/sync/thread/mirror', '#applyUpdate'),
   'read on a partial mirror': path('sync-partial-mirror', 'drivers/sync/thread/mirror-pages', '#fetch'),
   'read that is stopped and moves to a runner': path('handover', 'core/engine/runners/read-program', '#startJob'),

@@ -12,6 +12,7 @@ import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import Database from '../../src/drivers/sync/index.ts';
 import { Database as Libsql } from '../../src/drivers/sync/libsql/index.ts';
 import sqlite3 from '../../src/drivers/sync/sqlite3/index.ts';
+import type { ReadMode } from '../../src/drivers/sync/replicated/options.ts';
 import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
@@ -212,7 +213,7 @@ async function localContent(address: string, database: string): Promise<Buffer> 
 
 function syncRoute(
   process: 'primary' | 'secondary' | 'secondary without mirror',
-  reads: 'local' | 'leader',
+  reads: ReadMode,
   engine: Engine = RUNNERS,
 ): Route {
   const start: Route['start'] = async (scope, directory) => {
@@ -242,12 +243,13 @@ const NO_MIRROR: Patch = {
   replace: "const request = { database: 'invalid-wal',",
 };
 
-/** The API of libsql reads a mirror in this thread, while another thread of the machine writes. */
+/** The API of libsql reads a mirror without confirmations, while another thread of the machine writes. */
 const libsqlRoute: Route = {
   async start(scope, directory) {
     const address = await freeAddress();
     await serve(scope, { address, directory });
     Object.assign(process.env, { DQLITE_ADDRESS: address, DQLITE_DIRECTORY: directory, DQLITE_SUPERVISED: '1' });
+    process.env['DQLITE_READS'] = 'local';
     const openSibling = startSibling();
     return async database => {
       const file = path.join(directory, database);
@@ -336,11 +338,13 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'local-reads': serverRoute(INLINE, 'optimistic', 'local reads'),
   http: serverRoute(INLINE, 'locked', 'http'),
   'http-runners': serverRoute(RUNNERS, 'locked', 'http'),
-  sync: syncRoute('primary', 'local'),
+  sync: syncRoute('primary', 'confirmed'),
+  'sync-local-reads': syncRoute('primary', 'local'),
   'sync-leader-reads': syncRoute('primary', 'leader'),
-  'sync-mirror': syncRoute('secondary', 'leader'),
-  'sync-partial-mirror': syncRoute('secondary', 'leader', { ...RUNNERS, cacheBytes: 3 * PAGE_SIZE }),
-  'sync-fallback': syncRoute('secondary without mirror', 'leader'),
+  'sync-mirror': syncRoute('secondary', 'confirmed'),
+  'sync-mirror-leader-reads': syncRoute('secondary', 'leader'),
+  'sync-partial-mirror': syncRoute('secondary', 'confirmed', { ...RUNNERS, cacheBytes: 3 * PAGE_SIZE }),
+  'sync-fallback': syncRoute('secondary without mirror', 'confirmed'),
   live: serverRoute(INLINE, 'locked', 'live'),
   sqlite3: sqlite3Route,
   libsql: libsqlRoute,
@@ -355,7 +359,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
     patches: [...PREFETCH, ...SEQUENCES],
   },
   'prefetch-http': { ...serverRoute(PREFETCHED, 'locked', 'http'), patches: PREFETCH },
-  'paged-sync': syncRoute('primary', 'local', { ...RUNNERS, ...PAGED }),
+  'paged-sync': syncRoute('primary', 'confirmed', { ...RUNNERS, ...PAGED }),
 };
 
 /** A private database has no other client, so the subject also plays that part. */

@@ -27,6 +27,14 @@ test('the synchronous driver sends a C leader no unsupported requests, and a C f
   });
   await application.run('CREATE TABLE t (v)');
   await application.transaction(['INSERT INTO t VALUES (1)']);
+  const other = await connect({ servers: [c], database: 'app.db' });
+  t.after(() => other.close());
+  await other.exec('CREATE TABLE login (id)');
+  for (let id = 1; id <= 20; id++) {
+    await other.exec('INSERT INTO login VALUES (?)', [id]);
+    assert.deepEqual(await application.run('SELECT max(id) FROM login'), [[id]]);
+  }
+  await other.close();
   const unsupported = { code: 'SQLITE_ERROR', message: /not supported while the leader runs C dqlite/ };
   await assert.rejects(application.run('SELECT twice(v) FROM t'), unsupported);
   await assert.rejects(application.run('INSERT INTO t VALUES (twice(1))'), unsupported);

@@ -37,6 +37,7 @@ class Process {
   readonly #count: (what: string) => void;
   #id: Promise<CallReply> | undefined = undefined;
   #state: Pick<CallReply, 'isReplicaBehind' | 'inTransaction'> = { isReplicaBehind: true, inTransaction: false };
+  #isSoleVoter = false;
   #isKilled = false;
 
   /** A primary process has `node`. A secondary one mirrors the member. */
@@ -62,6 +63,7 @@ class Process {
         node?.connect(name, options) ?? Client.create({ ...options, servers: world.servers, database: name }, host),
       follow: (wanted, receiver) => MirrorStream.open(host.net, member.address, wanted, receiver),
       report: () => {},
+      publishSoleVoter: isSoleVoter => (this.#isSoleVoter = isSoleVoter),
     });
     this.#databases.markStarted();
     this.#near = new LocalConnection(port => this.#databases.share(database, port), host.blockingFile);
@@ -103,12 +105,21 @@ class Process {
     const [sql] = statement!;
     if (isScript === true) return this.#call('script', sql);
     if (!scanSql(sql).statements[0]!.isRead) return this.#atLeader(statement!);
-    if (reads !== 'leader') return this.#readHere(sql) ?? this.#atLeader(statement!);
+    if (reads === undefined) return (await this.#readConfirmed(sql)) ?? this.#atLeader(statement!);
+    if (reads === 'local') return this.#readHere(sql) ?? this.#atLeader(statement!);
     // The path of a read that calls a user function.
     await this.#call('blockWriters');
     const rows = this.#readHere(sql);
     await this.#call('unblockWriters');
     return rows ?? this.#atLeader(statement!);
+  }
+
+  async #readConfirmed(sql: string): Promise<unknown> {
+    const isCurrent = this.#isSoleVoter && !this.#state.isReplicaBehind;
+    if (!isCurrent && (await this.#call('confirm', false)) !== 'current') return undefined;
+    const rows = this.#readHere(sql);
+    if (rows !== undefined) this.#count('confirmed reads on a local replica');
+    return rows;
   }
 
   #readHere(sql: string): unknown {

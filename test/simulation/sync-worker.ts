@@ -65,6 +65,8 @@ export class SyncWorker {
       await this.#random.pick(operations).call(this);
       if (this.#random.chance(0.5)) await this.#readLocally();
       await this.#surroundings.pause(this.#random);
+      // Read after the pause, when the replica is most likely to have missed the writes of others.
+      if (this.#random.chance(0.5)) await this.#readConfirmed();
     }
   }
 
@@ -151,9 +153,13 @@ export class SyncWorker {
     return this.#read({ reads: 'leader' }, this.#history.newest);
   }
 
+  #readConfirmed(): Promise<void> {
+    return this.#read({}, this.#history.newest);
+  }
+
   #readLocally(): Promise<void> {
     const { life, place } = this.#written;
-    return this.#read({}, life === this.#application.life ? place : 0);
+    return this.#read({ reads: 'local' }, life === this.#application.life ? place : 0);
   }
 
   async #read(how: Omit<SyncOrder, 'statements'>, floor: number): Promise<void> {

@@ -82,6 +82,24 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     failure: VIOLATION,
   },
   {
+    what: 'a read skips its confirmation',
+    edits: [
+      {
+        file: 'drivers/sync/thread/read-confirmer',
+        find: 'await this.#readIndex(replica.member, waitMs)',
+        replace: '0',
+      },
+    ],
+    seed: 1,
+    failure: VIOLATION,
+  },
+  {
+    what: 'a leader with other voters reads without a confirmation',
+    edits: [{ file: 'drivers/sync/thread/sole-voter', find: 'isLeader && ', replace: 'isLeader || false && ' }],
+    seed: 1,
+    failure: VIOLATION,
+  },
+  {
     what: 'the next leader accepts pages although others have written since their base',
     edits: [ACCEPTS_ANY_BASE],
     seed: 1,

@@ -86,6 +86,8 @@ test('environment variables are stripped of quotes and whitespace, and the error
     secretFile: 'key',
   });
   assert.deepEqual(withEnvironmentDefaults({}, { ...env, DQLITE_JOIN: '"a:1,b:1"' }).join, ['a:1', 'b:1']);
+  assert.equal(readModeOf({}, {}), 'confirmed');
+  assert.equal(readModeOf({ reads: 'confirmed' }, { DQLITE_READS: 'local' }), 'confirmed');
   assert.equal(readModeOf({}, { DQLITE_READS: '"leader" ' }), 'leader');
   for (const name of ['DQLITE_ADDRESS', 'DQLITE_JOIN', 'DQLITE_DIRECTORY']) {
     for (const value of ['', '""', '"a', 'a # the node', '~/a', '${HOME}/a']) {

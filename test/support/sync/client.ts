@@ -27,7 +27,8 @@ export interface SyncOrder {
   readonly pauseMs?: number;
   /** The only statement is a script for `exec`. */
   readonly isScript?: boolean;
-  readonly reads?: 'leader';
+  /** Default: the driver's. */
+  readonly reads?: 'leader' | 'local';
 }
 
 export interface SyncAnswer {
