@@ -152,6 +152,7 @@ test("three instances continue when the leader's process is killed, and keep eac
         DQLITE_ADDRESS: address,
         DQLITE_JOIN: addresses.join(),
         DQLITE_DIRECTORY: temporaryDirectory(t),
+        DQLITE_READS: 'local',
       }),
   );
   await Promise.all(instances.map(instance => instance.ask({ sql: START })));
@@ -173,7 +174,7 @@ test("three instances continue when the leader's process is killed, and keep eac
   const [last, next] = others;
   next.child.signal('SIGKILL');
   await next.child.exited;
-  // Reads continue without a quorum, even when a statement suggests that the schema has changed.
+  // Local reads continue without a quorum, even when a statement suggests that the schema has changed.
   assert.deepEqual((await last.ask({ sql: 'SELECT nmae FROM visit' })).codes, ['SQLITE_ERROR']);
   assert.equal(((await last.ask({ sql: 'SELECT name FROM visit LIMIT 1' })).rows as unknown[]).length, 1);
 });

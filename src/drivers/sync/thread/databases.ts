@@ -165,8 +165,8 @@ export class OpenDatabases {
   #trackOutage({ failed, mayHaveCommitted }: CallReply, { session, isAsync }: OpenDatabase): void {
     // A read must not fail because of an outage that the application's own commit has disproved.
     if (failed === undefined && mayHaveCommitted === true) this.#confirmer.endOutage();
-    if (failed?.hasNoLeader === true && !isAsync && session.minWaitMs === 0)
-      this.#confirmer.beginOutage(leaderWaitMsOf(session));
+    const isTimeout = failed?.hasNoLeader === true && failed.clusterChanged !== true;
+    if (isTimeout && !isAsync && session.minWaitMs === 0) this.#confirmer.beginOutage(leaderWaitMsOf(session));
   }
 
   async #confirm({ database, session }: OpenDatabase, needsReplica: boolean): Promise<ReplicaState> {
