@@ -64,7 +64,7 @@ function answer(url: string): ReaderAnswer {
   }
 }
 
-if (isMainThread && thread === 'worker') new Worker(new URL(import.meta.url), { argv: [port] });
+if (isMainThread && thread === 'worker') new Worker(new URL(import.meta.url), { argv: [port] }).ref();
 else {
   http
     .createServer(({ url }, response) => response.end(JSON.stringify(answer(url!))))

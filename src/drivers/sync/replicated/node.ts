@@ -56,7 +56,9 @@ export class NodeThreadProxy {
   readonly confirmations: Confirmations = new Confirmations();
   /** Whether this process belongs to the single instance under `run`, and learns of its siblings' commits. */
   readonly #isSingleInstance: boolean;
-  readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) => this.request(rpc => rpc.call('queryWithoutZone', ...query)));
+  readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) =>
+    this.request(rpc => rpc.call('queryWithoutZone', ...query)),
+  );
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
