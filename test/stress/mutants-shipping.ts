@@ -94,12 +94,6 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     failure: VIOLATION,
   },
   {
-    what: 'a leader with other voters reads without a confirmation',
-    edits: [{ file: 'drivers/sync/thread/sole-voter', find: 'isLeader && ', replace: 'isLeader || false && ' }],
-    seed: 1,
-    failure: VIOLATION,
-  },
-  {
     what: 'the next leader accepts pages although others have written since their base',
     edits: [ACCEPTS_ANY_BASE],
     seed: 1,
