@@ -41,7 +41,7 @@ const DEFAULTS: Omit<
   dates: 'stored',
   blobs: 'bytes',
   dateParameters: 'sqlite',
-  numberedParameters: false,
+  numberedParameters: true,
 };
 
 /** Only the host gets these, because an application may print the settings with its client (design rules, "Credentials"). */

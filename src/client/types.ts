@@ -177,7 +177,7 @@ export interface ConnectOptions extends PoolOptions, Protection {
   readonly blobs?: Blobs | undefined;
   /** The format of Date parameters. */
   readonly dateParameters?: DateParameters | undefined;
-  /** Whether `$n` gets the nth value of an array, as in PostgreSQL. Default false, which binds in order of appearance. */
+  /** Whether `$n` gets the nth value of an array, as in PostgreSQL. Default true. If false, values are bound in order of appearance, as in SQLite. */
   readonly numberedParameters?: boolean | undefined;
 }
 

@@ -10,8 +10,8 @@ import { workspace } from '../support/client/migrations.ts';
 const { address, database, directory } = workspace();
 const ARRAYS = { rows: 'array' } as const;
 
-test('numberedParameters binds $n by number in every kind of call', async () => {
-  await using db = await connect({ servers: [address()], database: 'numbered', numberedParameters: true });
+test('an array binds $n by number in every kind of call', async () => {
+  await using db = await connect({ servers: [address()], database: 'numbered' });
   await db.exec('CREATE TABLE t (a, b, c)');
   const sql = 'INSERT INTO t VALUES ($2, $1, $2)';
   await db.exec(sql, [1, 2]);
@@ -24,18 +24,25 @@ test('numberedParameters binds $n by number in every kind of call', async () => 
   await assert.rejects(db.query('SELECT $2', [1]), /last parameter is \$2/);
   for (const other of ['?', '?1', ':a', '$0'])
     await assert.rejects(db.query(`SELECT $2, ${other}`, [1, 2]), /other forms/);
-  await assert.rejects(db.query('SELECT $1::integer', [1]), { hint: /CAST/ });
+  await assert.rejects(db.query('SELECT $2::integer, $1', [1, 2]), { hint: /CAST/ });
 });
 
-test('by default, $n is bound in order of appearance, with one warning if the numbers differ', async t => {
-  const { mock } = t.mock.method(process, 'emitWarning', () => {});
+test('$n can be mixed with other parameters if each number matches its position', async () => {
   await using db = await database();
-  await db.query('SELECT $1, ?, $3, $1', [1, 2, 3]);
-  await db.query('SELECT $2, $1', { 1: 1, 2: 2 });
-  assert.equal(mock.callCount(), 0);
-  for (const sql of ['SELECT $2, $1', 'SELECT $3, $1']) assert.deepEqual(await db.query(sql, [1, 2], ARRAYS), [[1, 2]]);
-  assert.equal(mock.callCount(), 1);
-  assert.match(String(mock.calls[0]!.arguments[0]), /^\$2 gets value 1 .*numberedParameters/);
+  assert.deepEqual(await db.query('SELECT $1, ?, $3, $1', [1, 2, 3], ARRAYS), [[1, 2, 3, 1]]);
+  assert.deepEqual(await db.query('SELECT $1::integer', [1], ARRAYS), [[1]]);
+});
+
+test("a query's sql and parameters bind the same values in another call", async () => {
+  await using db = await database();
+  const query = db.query('SELECT $2, $1', [1, 2]);
+  for (const { sql, parameters } of [query, db.query(query.sql, { 1: 1, 2: 2 }), db.sql`${query} LIMIT 1`])
+    assert.deepEqual(await db.query(sql, parameters, ARRAYS), [[2, 1]]);
+});
+
+test('numberedParameters: false binds $n in order of appearance', async () => {
+  await using db = await connect({ servers: [address()], database: 'numbered', numberedParameters: false });
+  for (const sql of ['SELECT $2, $1', 'SELECT $3, ?']) assert.deepEqual(await db.query(sql, [1, 2], ARRAYS), [[1, 2]]);
 });
 
 test('ILIKE, now() and :: get a hint', async () => {

@@ -118,7 +118,7 @@ const TIMINGS: Record<string, Timing> = {
 };
 
 const quoteDate = (date: Date): string => `'${date.toISOString().slice(0, 19).replace('T', ' ')}'`;
-const OPTIONS = { maxConnections: 1, lockTimeoutMs: 10, numberedParameters: true };
+const OPTIONS = { maxConnections: 1, lockTimeoutMs: 10 };
 
 for (const [when, timing] of Object.entries(TIMINGS)) {
   const places = Object.entries(when.includes('resent') ? PLACES : { ...PLACES, ...LOCKED_PLACES });

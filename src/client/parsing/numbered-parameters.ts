@@ -9,7 +9,8 @@ import { castHint } from './postgresql-hints.ts';
 /** SQLite reads a cast, as in `$1::integer`, as a part of the name. */
 const DOLLAR_NUMBER = /^\$(\d+)(?:$|::)/;
 
-let hasWarned = false;
+/** The `parameters` of queries, which an application may pass to another call. Reordering them again would swap values. */
+const orderedArrays = new WeakSet<readonly Parameter[]>();
 
 export class NumberedParameters {
   readonly #sql: string;
@@ -17,22 +18,25 @@ export class NumberedParameters {
   readonly #numbers: readonly number[];
   /** Whether every parameter is a plain `$n`. */
   readonly #isUniform: boolean;
-  /** The first `$n` whose index is not n. */
-  readonly #misplaced: readonly [name: string, index: number] | undefined;
 
-  /** Returns undefined if the statement has no `$n`. */
+  /** Returns undefined if each `$n` of the statement has the index n, so that no value needs to move. */
   static of(sql: string, { parameterNames }: StatementInfo): NumberedParameters | undefined {
-    for (const name of parameterNames) if (DOLLAR_NUMBER.test(name)) return new NumberedParameters(sql);
-    return undefined;
-  }
-
-  private constructor(sql: string) {
+    if (![...parameterNames].some(name => DOLLAR_NUMBER.test(name))) return undefined;
     const variables = wordsOf(sql).flatMap(({ kind, text }) => (kind === 'variable' ? text : []));
     const indexes = [...indexesOfNames(variables)].filter(([name]) => DOLLAR_NUMBER.test(name));
+    if (indexes.every(([name, index]) => numberOf(name) === index)) return undefined;
+    const isUniform = variables.every(name => /^\$0*[1-9]\d*$/.test(name));
+    return new NumberedParameters(
+      sql,
+      indexes.map(([name]) => numberOf(name)),
+      isUniform,
+    );
+  }
+
+  private constructor(sql: string, numbers: readonly number[], isUniform: boolean) {
     this.#sql = sql;
-    this.#numbers = indexes.map(([name]) => numberOf(name));
-    this.#isUniform = variables.every(name => /^\$0*[1-9]\d*$/.test(name));
-    this.#misplaced = indexes.find(([name, index]) => numberOf(name) !== index);
+    this.#numbers = numbers;
+    this.#isUniform = isUniform;
   }
 
   /** Returns the values in SQLite's order. Throws DqliteError USAGE. */
@@ -41,7 +45,7 @@ export class NumberedParameters {
     if (!this.#isUniform) {
       throw new DqliteError(
         'USAGE',
-        'with numberedParameters, a statement with $n cannot have other forms of parameters',
+        '$n parameters that are out of order cannot be mixed with other forms of parameters',
         {
           hint: castHint(sql) ?? 'write every parameter as $1, $2 and so on',
           sql,
@@ -55,19 +59,12 @@ export class NumberedParameters {
       });
     return this.#numbers.map(number => values[number - 1]!);
   }
-
-  /** Warns once per process. The warning omits the SQL, which can contain private data. */
-  warnIfMisplaced(): void {
-    if (hasWarned || this.#misplaced === undefined) return;
-    hasWarned = true;
-    const [name, index] = this.#misplaced;
-    process.emitWarning(
-      `${name} gets value ${index} of the array, because $n parameters are bound in order of appearance. ` +
-        'To bind them by number, connect with numberedParameters: true, or write ?1 and ?2',
-      'DqliteParameterWarning',
-    );
-  }
 }
+
+/** Records that the values are in SQLite's order. */
+export const markOrdered = (values: readonly Parameter[]): void => void orderedArrays.add(values);
+
+export const isOrdered = (values: readonly Parameter[]): boolean => orderedArrays.has(values);
 
 const numberOf = (name: string): number => Number(DOLLAR_NUMBER.exec(name)![1]);
 

@@ -11,7 +11,7 @@ import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.
 import { copyParameter, orderNamedValues } from '../values/parameters.ts';
 import type { RowShape } from '../values/row-decoder.ts';
 import { analyzeConnectionStateUse, type ConnectionStateUse } from './connection-state.ts';
-import { NumberedParameters } from './numbered-parameters.ts';
+import { isOrdered, markOrdered, NumberedParameters } from './numbered-parameters.ts';
 import { castHint } from './postgresql-hints.ts';
 
 export interface ParsedSqlOptions {
@@ -47,7 +47,8 @@ export class ParsedSql {
   /** Whether the server expects this statement to wait for the disk, which would delay the calls behind it. */
   isCold = false;
   lastRowShape: RowShape | undefined = undefined;
-  readonly #numbered: NumberedParameters | undefined;
+  /** Set if the statement has `$n` parameters that are out of order. */
+  readonly numbered: NumberedParameters | undefined;
 
   constructor(sql: string, { prepared = false, isAtomic = false, keepsComments = false }: ParsedSqlOptions = {}) {
     if (sql.includes('\0')) throw new DqliteError('USAGE', 'SQL must not contain a NUL character', { sql });
@@ -64,7 +65,7 @@ export class ParsedSql {
     this.lastTransactionControl = statements.findLast(isTransactionControl)?.kind;
     if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL string contains no statement', { sql });
     this.mayTakeLock = statements.length > 1 || mayTakeLock(sql, this.firstStatement);
-    this.#numbered = statements.length === 1 ? NumberedParameters.of(sql, this.firstStatement) : undefined;
+    this.numbered = statements.length === 1 ? NumberedParameters.of(sql, this.firstStatement) : undefined;
   }
 
   get firstStatement(): StatementInfo {
@@ -90,15 +91,17 @@ export class ParsedSql {
   }
 
   /** Returns copies of the values, in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */
-  orderParameters(parameters: readonly Parameter[] | NamedParameters, bindsByNumber = false): readonly Parameter[] {
-    return this.#order(parameters, bindsByNumber).map(copyParameter);
+  orderParameters(parameters: readonly Parameter[] | NamedParameters, bindsByNumber: boolean): readonly Parameter[] {
+    const values = this.#order(parameters, bindsByNumber).map(copyParameter);
+    if (this.numbered !== undefined) markOrdered(values);
+    return values;
   }
 
   #order(parameters: readonly Parameter[] | NamedParameters, bindsByNumber: boolean): readonly Parameter[] {
     if (Array.isArray(parameters)) {
-      if (bindsByNumber && this.#numbered !== undefined) return this.#numbered.order(parameters);
+      if (bindsByNumber && this.numbered !== undefined && !isOrdered(parameters))
+        return this.numbered.order(parameters);
       this.#checkCount(parameters.length);
-      this.#numbered?.warnIfMisplaced();
       return parameters;
     }
     if (typeof parameters !== 'object' || parameters === null) {
@@ -207,6 +210,7 @@ export class ParsedSqlCache {
         { hint: castHint(sql) ?? 'do not put quotes around ${}, and do not use ? or :name in a template', sql },
       );
     }
+    if (plan.numbered !== undefined) markOrdered(parameters);
     return { plan, parameters };
   }
 }

@@ -30,7 +30,7 @@ export class NodeReplica implements DriverReplica {
   constructor(node: Node, clock: ThreadHost['clock'], database: string) {
     this.#node = node;
     this.#clock = clock;
-    this.#client = node.connect(database, { reads: 'local' });
+    this.#client = node.connect(database, { reads: 'local', numberedParameters: false });
     // Suppress the unhandled rejection if the node is stopping. Calls that need the client still get the error.
     this.#client.catch(() => {});
   }

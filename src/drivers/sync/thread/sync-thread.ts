@@ -189,7 +189,9 @@ class SyncThread implements NodeAccess {
     }
   }
 
-  async connect(...[database, options]: Parameters<NodeAccess['connect']>): Promise<Client> {
+  async connect(...[database, given]: Parameters<NodeAccess['connect']>): Promise<Client> {
+    // The drivers pass values in the order of SQLite's parameter indexes.
+    const options = { ...given, numberedParameters: false };
     const node = this.node();
     if (node !== undefined) return node.connect(database, options);
     const target = { ...options, ...fencingOptions(applicationEnv()), database, servers: this.#servers };
