@@ -391,6 +391,7 @@ export class Client extends Executor implements AsyncDisposable {
    * DqliteError whose `committed` reports the outcome.
    *
    * If the function returns an array, the transaction's queries in it that have not started are run in order, and replaced by their rows.
+   * If any other write that was created on `transaction` never starts, the transaction rolls back with DqliteError USAGE.
    *
    *     const [, [order]] = await db.transaction(tx => [tx.sql`DELETE FROM cart`, tx.sql`INSERT INTO orders DEFAULT VALUES RETURNING id`]);
    */

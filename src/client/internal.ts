@@ -9,6 +9,7 @@ export { eachDatabase, listMatching } from './databases/each.ts';
 export type { ClientHost } from './host.ts';
 export { isProblem } from './migrations/plan.ts';
 export { HISTORY_TABLE_NAME, UNSUPPORTED_HISTORY_TABLE_NAME } from './migrations/tools.ts';
+export { isCompleteWrite } from './parsing/complete-write.ts';
 export { ParsedSql, ParsedSqlCache } from './parsing/parsed-sql.ts';
 export { openBatches } from './query/row-batches.ts';
 export type { RowIterator } from './query/row-iterator.ts';

@@ -1,7 +1,6 @@
 /** Drizzle on the client: all kinds of columns, relations, batches, and transactions that lose their connection. */
 
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
 import { after, before, test } from 'node:test';
 import { count, DrizzleQueryError, eq, relations, sql } from 'drizzle-orm';
 import { blob, integer, real, sqliteTable, text } from 'drizzle-orm/sqlite-core';
@@ -10,7 +9,6 @@ import { drizzle, type DqliteDatabase } from '../../src/drivers/drizzle/index.ts
 import { Node } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { within } from '../support/wait.ts';
 
 const author = sqliteTable('author', { id: integer().primaryKey(), name: text().notNull().unique() });
 const book = sqliteTable('book', {
@@ -174,15 +172,14 @@ test('raw SQL reads booleans from a BOOLEAN column, and bigints only beyond 2^53
   assert.deepEqual(await raw.select({ flag: sql`flag` }).from(sql`t`), [{ flag: true }]);
 });
 
-test('a builder that a transaction returns without running it causes a warning', async () => {
-  const warned = once(process, 'warning');
-  await db.$client.transaction(async tx => {
+test('a transaction rolls back if it returns a write that has not run', async () => {
+  const forgetful = db.$client.transaction(async tx => {
     const started = drizzle(tx).insert(author).values({ name: 'started' });
     await started;
     return [started, drizzle(tx).insert(author).values({ name: 'forgotten' })];
   });
-  assert.match((await within(warned, 'the warning'))[0].message, /^element 2 .* has not run/);
-  assert.equal(await db.$count(author, eq(author.name, 'forgotten')), 0);
+  await assert.rejects(forgetful, { code: 'USAGE', committed: false, message: /never ran/ });
+  assert.equal(await db.$count(author, eq(author.name, 'started')), 0);
 });
 
 test('a batch copies its parameters at the call', async () => {

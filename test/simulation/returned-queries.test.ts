@@ -1,9 +1,8 @@
-/** The queries that a transaction's function returns in an array. */
+/** The queries that a transaction's function returns in an array, and the writes that it never starts. */
 
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
 import { test } from 'node:test';
-import { sql, type Client, type Query, type Row, type Transaction } from '../../src/client/index.ts';
+import { sql, type Client, type DqliteError, type Query, type Row, type Transaction } from '../../src/client/index.ts';
 import { LockWorld } from './lock-world.ts';
 
 const stored = async (db: Client): Promise<unknown[]> =>
@@ -99,42 +98,76 @@ test('once stores the rows of returned queries', () =>
     assert.deepEqual(await stored(db), [1]);
   }));
 
-test('a returned query of the client does not run in the transaction, and causes a warning', () =>
-  LockWorld.run(async (_, db) => {
-    const warned = once(process, 'warning');
-    const outside = insert(db, 2);
-    const results: unknown[] = await db.transaction(tx => [insert(tx, 1), outside]);
-    assert.equal(results[1], outside);
-    assert.deepEqual(await stored(db), [1]);
-    const [{ name, message }] = await warned;
-    assert.equal(name, 'DqliteQueryWarning');
-    assert.match(message, /^element 2 /);
-  }));
+const FORGOTTEN: Record<string, (tx: Transaction, db: Client) => unknown> = {
+  'not awaited': tx => void insert(tx, 2),
+  'in an object': tx => ({ rows: insert(tx, 2) }),
+  'in a nested array': tx => [[insert(tx, 2)]],
+  'a copy': tx => void insert(tx, 2).with({ timeoutMs: 1000 }),
+  prepared: tx => void tx.prepare('UPDATE t SET x = ?').query([2]),
+  'after WITH': tx => void tx.query('/* all */ WITH c AS (SELECT 1) DELETE FROM t'),
+  'a schema change': tx => void tx.query('CREATE UNIQUE INDEX i ON t (x)'),
+  'a PRAGMA': tx => void tx.query('PRAGMA user_version = 2'),
+  'with an invalid value': tx => void insert(tx, undefined!),
+  'with an array as a value': tx => void insert(tx, [] as never),
+  'embedded in a write': tx => void tx.sql`${tx.sql`DELETE FROM t`} WHERE x = ${undefined!}`,
+  'of the client': (tx, db) => [insert(tx, 2), insert(db, 3)],
+  'of the client, beside many rows': (_, db) => ({ writes: [insert(db, 3)], rows: Array(5000).fill({ x: 1 }) }),
+  'overtaken by a promise': tx => [insert(tx, 2), tx.exec('DELETE FROM t')],
+};
 
-for (const [what, work, message] of [
-  ['a nested array', tx => [1, [insert(tx, 1)]], /^element 2 .* has not run/],
-  ['a promise after a query', tx => [insert(tx, 1), tx.exec('DELETE FROM t')], /^element 2 .* ran before/],
-] as [string, (tx: Transaction) => unknown[], RegExp][]) {
-  test(`${what} causes a warning`, () =>
+for (const [where, place] of Object.entries(PLACES)) {
+  test(`a write that never starts, or starts out of order, rolls back the others (${where})`, () =>
     LockWorld.run(async (_, db) => {
-      const warned = once(process, 'warning');
-      await db.transaction(work);
-      assert.match((await warned)[0].message, message);
+      for (const [how, forget] of Object.entries(FORGOTTEN)) {
+        const work = async (tx: Transaction): Promise<unknown[]> => {
+          await insert(tx, 1);
+          return forget(tx, db) as unknown[];
+        };
+        await assert.rejects(place(db, work), { code: 'USAGE', committed: false, message: /rolled back/ }, how);
+        assert.deepEqual(await stored(db), [], how);
+      }
     }));
 }
 
-// A process warns once for each kind of mistake, so this test must precede the next.
-test('a read in a returned object causes no warning, and rejects if it is awaited after the commit', t =>
+test('the error has the SQL of the write that never ran, and the reason why it was invalid', () =>
   LockWorld.run(async (_, db) => {
-    const emitWarning = t.mock.method(process, 'emitWarning');
-    const { rows } = await db.transaction(async tx => ({ rows: tx.sql`SELECT x FROM t` }));
-    assert.equal(emitWarning.mock.callCount(), 0);
-    await assert.rejects(async () => await rows, { code: 'CLOSED', message: 'the transaction has ended' });
+    const error = (await db.transaction(async tx => void insert(tx, undefined!)).catch(e => e)) as DqliteError;
+    assert.equal(error.sql, 'INSERT INTO t VALUES (?) RETURNING x');
+    assert.match(String(error.cause), /parameter 1 is undefined/);
   }));
 
-test('a write in a returned object causes a warning', () =>
+const HARMLESS: Record<string, (tx: Transaction) => unknown> = {
+  fragments: tx =>
+    void [tx.sql`AND x = ${undefined!}`, tx.sql`replace(x, 1, 2)`, tx.sql`UPDATE SET x = 1`, tx.sql`DROP x`],
+  reads: tx => void [tx.sql`SELECT x FROM t`, tx.sql`PRAGMA user_version`, tx.sql`EXPLAIN DELETE FROM t`],
+  'reads out of order': tx => [tx.sql`SELECT 1`, tx.sql`SELECT 2`.result()],
+  'another promise': tx => [tx.sql`DELETE FROM t WHERE 0`, Promise.resolve()],
+  async 'an unused copy'(tx) {
+    const query = tx.sql`DELETE FROM t WHERE 0`;
+    query.with({ timeoutMs: 1000 });
+    await query;
+  },
+  async 'a write that was passed to exec'(tx) {
+    const query = tx.sql`DELETE FROM t WHERE x = ${7}`;
+    await tx.exec(query.sql, query.parameters);
+  },
+  'a write whose error was caught': tx => Promise.allSettled([insert(tx, undefined!), insert(tx, 2).run()]),
+  'a rolled-back savepoint': tx => tx.transaction(async inner => void insert(inner, 2)).catch(() => {}),
+};
+
+test('fragments, reads, copies and rolled-back savepoints do not prevent the commit', () =>
   LockWorld.run(async (_, db) => {
-    const warned = once(process, 'warning');
-    await db.transaction(async tx => ({ rows: insert(tx, 1) }));
-    assert.match((await warned)[0].message, /"rows" of the object .* has not run/);
+    for (const [how, use] of Object.entries(HARMLESS)) {
+      await db.transaction(async tx => {
+        await insert(tx, 1);
+        return use(tx);
+      });
+      assert.deepEqual(await stored(db), [1], how);
+    }
+  }));
+
+test('a read in a returned object rejects if it is awaited after the commit', () =>
+  LockWorld.run(async (_, db) => {
+    const { rows } = await db.transaction(async tx => ({ rows: tx.sql`SELECT x FROM t` }));
+    await assert.rejects(async () => await rows, { code: 'CLOSED', message: 'the transaction has ended' });
   }));

@@ -144,7 +144,7 @@ const HEADER_PRAGMAS: ReadonlySet<string> = new Set([
   'user_version',
 ]);
 
-function mayTakeLock(sql: string, statement: StatementInfo): boolean {
+export function mayTakeLock(sql: string, statement: StatementInfo): boolean {
   if (statement.kind === 'begin') return /\b(?:immediate|exclusive)\b/i.test(sql);
   if (statement.kind !== 'pragma') return !statement.isRead && !isTransactionControl(statement);
   const { name = '', value } = pragmaOf(sql) ?? {};

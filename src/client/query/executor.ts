@@ -7,7 +7,7 @@ import { withHelpers, Fragment, type SqlHelpers, type TemplateValue } from '../v
 import { checkCallOptions, type ClientOptionValues } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
-import { Query, rejectedQuery } from './query.ts';
+import { rejectedQuery, trackedQuery, type Query } from './query.ts';
 import {
   AS_STORED,
   BOOLEAN_FILTER,
@@ -17,6 +17,7 @@ import {
 } from '../values/row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';
 import { Statement } from './statement.ts';
+import type { UnstartedWrites } from './unstarted-writes.ts';
 import type {
   BatchStatement,
   CallOptions,
@@ -48,16 +49,17 @@ export abstract class Executor {
    */
   readonly sql: QueryTag = withHelpers(
     <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]) => {
+      let bound: BoundSql | undefined;
       try {
         if (!Array.isArray(strings)) {
           throw new DqliteError('USAGE', 'sql must be used as a template tag', {
             hint: 'use sql`...`, or query(text, parameters)',
           });
         }
-        const bound = this.#sqlCache.ofTemplate(strings, values);
+        bound = this.#sqlCache.ofTemplate(strings, values);
         return this.#createQuery<R>(bound.plan, bound.parameters, {});
       } catch (error) {
-        return rejectedQuery<R>(this, error);
+        return rejectedQuery<R>(this, bound?.plan.sql ?? [strings].flat().join('?'), error);
       }
     },
   );
@@ -66,6 +68,11 @@ export abstract class Executor {
   constructor(sqlCache: ParsedSqlCache, defaults: ClientOptionValues) {
     this.#sqlCache = sqlCache;
     this.defaults = defaults;
+  }
+
+  /** Undefined outside transactions, where no commit could check them. @internal */
+  get unstartedWrites(): UnstartedWrites | undefined {
+    return undefined;
   }
 
   /** Creates a query, which runs when awaited or iterated. Pass an array for `?` parameters, or an object for `:a`, `@a` and `$a`. */
@@ -86,10 +93,15 @@ export abstract class Executor {
   ): Query<unknown> {
     try {
       const plan = this.#sqlCache.of(sql);
-      return this.#createQuery(plan, plan.orderParameters(parameters, this.defaults.numberedParameters), options);
+      return this.#createQuery(plan, this.#orderParameters(plan, parameters), options);
     } catch (error) {
-      return rejectedQuery(this, error);
+      return rejectedQuery(this, sql, error);
     }
+  }
+
+  #orderParameters(plan: ParsedSql, parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
+    this.unstartedWrites?.markResent(plan.sql, parameters);
+    return plan.orderParameters(parameters, this.defaults.numberedParameters);
   }
 
   #createQuery<R>(plan: ParsedSql, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
@@ -103,7 +115,7 @@ export abstract class Executor {
     checkParameters(parameters, this.defaults.dateParameters);
     checkCallOptions(options);
     this.checkAllowed(plan);
-    return new Query<R>(this, { plan, parameters }, options);
+    return trackedQuery<R>(this, { plan, parameters }, options);
   }
 
   /**
@@ -116,7 +128,7 @@ export abstract class Executor {
     options: CallOptions = {},
   ): Promise<ExecResult> {
     const plan = this.#sqlCache.of(sql);
-    const values = plan.orderParameters(parameters, this.defaults.numberedParameters);
+    const values = this.#orderParameters(plan, parameters);
     checkParameters(values, this.defaults.dateParameters);
     checkCallOptions(options);
     this.checkAllowed(plan);
@@ -216,9 +228,7 @@ export abstract class Executor {
       const { sql, parameters = [] } = typeof statement === 'string' ? { sql: statement } : statement;
       const plan = this.#sqlCache.of(sql);
       const values =
-        statement instanceof Fragment
-          ? plan.parametersOf(statement)
-          : plan.orderParameters(parameters, this.defaults.numberedParameters);
+        statement instanceof Fragment ? plan.parametersOf(statement) : this.#orderParameters(plan, parameters);
       checkParameters(values, this.defaults.dateParameters);
       this.checkAllowed(plan, true);
       if (plan.statements.length > 1 || plan.returnsRows) {

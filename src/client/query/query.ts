@@ -4,14 +4,18 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { parseResume } from '../changes/resume.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
+import { isCompleteWrite } from '../parsing/complete-write.ts';
 import { ParsedSql, type BoundSql } from '../parsing/parsed-sql.ts';
 import { RowIterator } from './row-iterator.ts';
 import type { ExecResult, LiveOptions, QueryOptions, QueryResult, Row, Value } from '../types.ts';
+import type { UnstartedWrites } from './unstarted-writes.ts';
 
 /** Runs queries. Implemented by the client and by transactions. */
 export interface QueryBackend {
   /** The client or transaction that this backend stands in for. */
   readonly owner?: QueryBackend;
+  /** Set for a transaction. */
+  readonly unstartedWrites?: UnstartedWrites | undefined;
   collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall>;
   iterate(bound: BoundSql, options: QueryOptions): AsyncIterableIterator<unknown>;
   live(bound: BoundSql, options: QueryOptions, resume: boolean): AsyncGenerator<unknown[], void>;
@@ -31,6 +35,12 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   static isUnstarted(value: unknown, backend?: QueryBackend): value is Query<unknown> {
     if (typeof value !== 'object' || value === null || !(#backend in value)) return false;
     return !value.#hasStarted && (backend === undefined || backend === (value.#backend.owner ?? value.#backend));
+  }
+
+  /** Returns whether `value` is a write that nothing has started, and that no transaction tracks. @internal */
+  static isUntrackedWrite(value: unknown): value is Query<unknown> {
+    if (!Query.isUnstarted(value) || value.#backend.unstartedWrites !== undefined) return false;
+    return isCompleteWrite(value.#bound.plan.sql);
   }
 
   /** @internal */
@@ -63,6 +73,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
 
   #markStarted(): void {
     this.#hasStarted = true;
+    this.#backend.unstartedWrites?.markStarted(this.parameters);
     if (this.#original !== undefined) this.#original.#markStarted();
   }
 
@@ -109,6 +120,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   /** Runs a statement and returns its change counts. Rejects with DqliteError USAGE if it would return rows. */
   async run(): Promise<ExecResult> {
     if (this.#bound.plan.returnsRows) {
+      this.#markStarted();
       throw new DqliteError('USAGE', 'run() is only for statements that return no rows', {
         hint: 'await the query directly, without run()',
         sql: this.sql,
@@ -136,19 +148,28 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   }
 }
 
-const PLACEHOLDER_SQL: BoundSql = { plan: new ParsedSql('BEGIN'), parameters: [] };
+/** Returns a query for the application to start. A transaction tracks it, unless it is a read. */
+export function trackedQuery<R>(backend: QueryBackend, bound: BoundSql, options: QueryOptions): Query<R> {
+  if (!bound.plan.isRead) backend.unstartedWrites?.add(bound.parameters, bound.plan.sql);
+  return new Query<R>(backend, bound, options);
+}
+
+const PLACEHOLDER_PLAN = new ParsedSql('BEGIN');
 
 /** Returns a query that rejects with `error` without being sent, so that usage errors surface like all others. */
-export function rejectedQuery<R>(owner: QueryBackend, error: unknown): Query<R> {
+export function rejectedQuery<R>(owner: QueryBackend, sql: unknown, error: unknown): Query<R> {
+  const { unstartedWrites } = owner;
+  const bound: BoundSql = { plan: PLACEHOLDER_PLAN, parameters: [] };
+  unstartedWrites?.add(bound.parameters, String(sql), error);
   const fail = async (): Promise<never> => {
     throw error;
   };
   const live = async function* (): AsyncGenerator<never, void> {
     yield await fail();
   };
-  const runner: QueryBackend = { owner, collect: fail, iterate: () => new RowIterator(fail), live };
+  const runner: QueryBackend = { owner, unstartedWrites, collect: fail, iterate: () => new RowIterator(fail), live };
   // Embedding the query in a template throws the same error.
-  return Object.defineProperty(new Query<R>(runner, PLACEHOLDER_SQL, {}), 'sql', {
+  return Object.defineProperty(new Query<R>(runner, bound, {}), 'sql', {
     get(): never {
       throw error;
     },

@@ -2,7 +2,7 @@
 
 import { checkParameters } from '../values/parameters.ts';
 import { ParsedSql, type BoundSql } from '../parsing/parsed-sql.ts';
-import { Query, rejectedQuery, type QueryBackend } from './query.ts';
+import { Query, rejectedQuery, trackedQuery, type QueryBackend } from './query.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type {
   CallOptions,
@@ -60,9 +60,9 @@ export class Statement<R> {
   ): Query<R>;
   query(parameters: readonly Parameter[] | NamedParameters = [], options: QueryOptions = {}): Query<unknown> {
     try {
-      return new Query(this.#backend, this.#bind(parameters), { ...this.#options, ...options });
+      return trackedQuery(this.#backend, this.#bind(parameters), { ...this.#options, ...options });
     } catch (error) {
-      return rejectedQuery(this.#backend, error);
+      return rejectedQuery(this.#backend, this.plan.sql, error);
     }
   }
 
@@ -74,6 +74,7 @@ export class Statement<R> {
   #bind(parameters: readonly Parameter[] | NamedParameters): BoundSql {
     const { plan } = this;
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the statement was closed', { sql: plan.sql });
+    this.#backend.unstartedWrites?.markResent(plan.sql, parameters);
     const values = plan.orderParameters(parameters, this.#settings.numberedParameters);
     checkParameters(values, this.#settings.dateParameters);
     return { plan, parameters: values };

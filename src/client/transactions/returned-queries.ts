@@ -1,5 +1,6 @@
-/** Runs the queries that a transaction's function returns in an array, which would otherwise never be sent. */
+/** Runs the queries that a transaction's function returns in an array, which would otherwise never be sent. Rejects other returned writes. */
 
+import { DqliteError } from '../../base/lib/errors.ts';
 import { Query, type QueryBackend } from '../query/query.ts';
 
 type RowsOf<Element> = Element extends Query<infer R> ? R[] : Element;
@@ -19,74 +20,84 @@ export type Returned<T> = Promise<T> | [];
 
 type BuilderCheck = (thenable: object) => boolean;
 
-/** A larger object is data, and the transaction holds its lock during the check. */
-const MAX_CHECKED_PROPERTIES = 100;
+/** A larger result is data, and the transaction holds its lock during the check. */
+const MAX_CHECKED_VALUES = 500;
 
 let isUnstartedBuilder: BuilderCheck = () => false;
-/** The process warns once for each problem and class of query. */
-const warned = new Set<string>();
 
-/** Lets an ORM's adapter recognize its query builders that have never run. */
+/** Lets an ORM's adapter recognize its writes that have never run. */
 export function setBuilderCheck(check: BuilderCheck): void {
   isUnstartedBuilder = check;
 }
 
 /**
  * Returns `result`, with the unstarted queries of `transaction` replaced by their rows. Rejects if one of them fails, or one of
- * `running`, the statements that the function has not awaited.
+ * `running`, the statements that the function has not awaited. Its values tell whether each of those is a read.
  */
 export async function runReturnedQueries<T extends readonly unknown[]>(
   transaction: QueryBackend,
   result: T,
-  running: readonly Promise<unknown>[],
+  running: ReadonlyMap<Promise<unknown>, boolean>,
 ): Promise<T> {
-  const positions: number[] = [];
-  result.forEach((element: unknown, position) => {
-    if (Query.isUnstarted(element, transaction)) positions.push(position);
-    else if (isForgotten(element) || (Array.isArray(element) && element.some(isForgotten)))
-      warn(element, placeOf(position), NOT_RUN);
-    else if (positions.length > 0 && running.length > 0 && element instanceof Promise)
-      warn(element, placeOf(position), RAN_EARLY);
-  });
-  if (positions.length === 0) return result;
-  const queries = positions.map(position => (result[position] as Query<unknown>).then());
-  const rows = await Promise.all([...queries, ...running]).catch((error: unknown) => {
+  const positions = result.flatMap((element, position) => (Query.isUnstarted(element, transaction) ? position : []));
+  try {
+    checkOrder(result, positions, running);
+    const queries = positions.map(position => (result[position] as Query<unknown>).then());
+    const rows = positions.length === 0 ? [] : await Promise.all([...queries, ...running.keys()]);
+    checkReturnedWrites(result);
+    if (positions.length === 0) return result;
+    const replaced: unknown[] = result.slice();
+    for (const [i, position] of positions.entries()) replaced[position] = rows[i];
+    return replaced as unknown as T;
+  } catch (error) {
     // The caller never gets the array, so it cannot handle the rejections of its promises.
     for (const element of result) if (element instanceof Promise) element.catch(() => {});
     throw error;
-  });
-  const replaced: unknown[] = result.slice();
-  for (const [i, position] of positions.entries()) replaced[position] = rows[i];
-  return replaced as unknown as T;
-}
-
-/** Warns if a transaction's result is an object with a query that has not run. Skips getters, because `lastInsertId` has effects. */
-export function warnOfReturnedProperties(result: unknown): void {
-  if (typeof result !== 'object' || result === null || ArrayBuffer.isView(result)) return;
-  for (const name of Object.keys(result).slice(0, MAX_CHECKED_PROPERTIES)) {
-    const value: unknown = Object.getOwnPropertyDescriptor(result, name)?.value;
-    if (isForgotten(value)) warn(value, `the property "${name}" of the object`, IN_OBJECT);
   }
 }
 
-/** Whether an element is a statement that will not run in the transaction, although the application probably expects that. */
-function isForgotten(element: unknown): element is object {
-  if (Query.isUnstarted(element)) return !element.isRead;
-  return typeof element === 'object' && element !== null && 'then' in element && isUnstartedBuilder(element);
+/** Throws DqliteError USAGE if a statement has overtaken the queries at `positions`, unless all of them only read. */
+function checkOrder(
+  result: readonly unknown[],
+  positions: readonly number[],
+  running: ReadonlyMap<Promise<unknown>, boolean>,
+): void {
+  if (running.size === 0) return;
+  const early = result.findLastIndex(element => element instanceof Promise);
+  const overtaken = positions.filter(position => position < early).map(position => result[position] as Query<unknown>);
+  if (overtaken.length === 0) return;
+  if (overtaken.every(query => query.isRead) && [...running.values()].every(isRead => isRead)) return;
+  throw rollbackError(
+    `element ${early + 1} of the returned array is a promise, whose statement started before the queries in front of it`,
+    'await the statements in order, because exec(), run() and first() start at once',
+  );
 }
 
-const placeOf = (position: number): string => `element ${position + 1} of the array`;
-
-const NOT_RUN =
-  "has a query that has not run. Await it in the function: only that transaction's own queries in a flat array run when returned";
-const IN_OBJECT = 'is a query that has not run. Await it in the function';
-const RAN_EARLY =
-  'is a promise, whose statement ran before the queries in front of it. Await them in order: exec(), run() and first() start at once';
-
-function warn(element: object, place: string, problem: string): void {
-  const key = `${element.constructor.name} ${problem}`;
-  if (warned.has(key)) return;
-  warned.add(key);
-  const message = `${place} that a transaction's function returned ${problem}`;
-  process.emitWarning(message, 'DqliteQueryWarning');
+/** Throws DqliteError USAGE if a transaction's result contains a write of an ORM or of another client that has not run. */
+export function checkReturnedWrites(result: unknown): void {
+  if (typeof result !== 'object' || result === null || ArrayBuffer.isView(result)) return;
+  // The search is breadth-first, so that rows do not use up the limit before a write beside them.
+  const values = Array.isArray(result) ? [...(result as unknown[])] : membersOf(result, MAX_CHECKED_VALUES);
+  for (const value of values) {
+    if (typeof value !== 'object' || value === null) continue;
+    if (Query.isUntrackedWrite(value) || ('then' in value && isUnstartedBuilder(value))) {
+      throw rollbackError(
+        'its function returned a write that never ran',
+        "await the write in the function. Only the transaction's own sql and query calls in a flat array run when returned",
+      );
+    }
+    const isPlain = Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype;
+    if (isPlain && values.length < MAX_CHECKED_VALUES)
+      values.push(...membersOf(value, MAX_CHECKED_VALUES - values.length));
+  }
 }
+
+/** Skips getters, because reading `lastInsertId` has effects. */
+function membersOf(value: object, limit: number): unknown[] {
+  if (Array.isArray(value)) return value.slice(0, limit);
+  const names = Object.keys(value).slice(0, limit);
+  return names.map((name): unknown => Object.getOwnPropertyDescriptor(value, name)?.value);
+}
+
+const rollbackError = (reason: string, hint: string): DqliteError =>
+  new DqliteError('USAGE', `the transaction was rolled back, because ${reason}`, { hint, committed: false });

@@ -89,6 +89,7 @@ async function runAttempt<T>(
     // Keep COMMIT from reassigning rowids, because an unawaited statement may read its rowid after COMMIT is sent.
     if (transaction.isBusy) ids?.pinAll();
     await transaction.waitForStatements();
+    transaction.unstartedWrites?.check();
     transaction.close(undefined);
     await transaction.idle();
     // A lazy transaction without statements has nothing to commit.

@@ -13,6 +13,7 @@ import type { PooledSession } from '../pool/pooled-session.ts';
 import { Executor } from '../query/executor.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
+import { UnstartedWrites } from '../query/unstarted-writes.ts';
 import type { CallTracer } from '../tracing/traces.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
@@ -22,8 +23,8 @@ import type { Fragment } from '../values/fragment.ts';
 import { combineResults } from '../values/result.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import {
+  checkReturnedWrites,
   runReturnedQueries,
-  warnOfReturnedProperties,
   type Returned,
   type UnlessGeneric,
   type WithRows,
@@ -86,7 +87,9 @@ export class Transaction extends Executor {
   /** @internal */
   protected readonly onServer: ServerTransaction;
   #callbackEnded: CallbackEnded | undefined = undefined;
-  #runningStatements = new Set<Promise<unknown>>();
+  /** Maps each running statement to whether it is a read. */
+  readonly #runningStatements = new Map<Promise<unknown>, boolean>();
+  readonly #unstartedWrites = new UnstartedWrites();
   /** The open savepoint. Until it ends, statements must run on its transaction object. */
   #openSavepoint: Promise<unknown> | undefined = undefined;
 
@@ -119,6 +122,11 @@ export class Transaction extends Executor {
     return this.#sessionSource instanceof LazyBegin ? this.#sessionSource.session : this.#sessionSource;
   }
 
+  /** @internal */
+  override get unstartedWrites(): UnstartedWrites | undefined {
+    return this.#unstartedWrites;
+  }
+
   /** Whether a statement is still running. @internal */
   get isBusy(): boolean {
     return this.#runningStatements.size > 0;
@@ -127,7 +135,9 @@ export class Transaction extends Executor {
   /** @internal */
   override collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
     warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
-    return this.#trackStatement(() => this.#services.tracer.query(bound, traced => this.#collect(traced, options)));
+    const run = (): Promise<CollectingCall> =>
+      this.#services.tracer.query(bound, traced => this.#collect(traced, options));
+    return this.#trackStatement(run, bound.plan.isRead);
   }
 
   async #collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
@@ -210,7 +220,7 @@ export class Transaction extends Executor {
    * Runs and tracks a statement, so that the transaction waits for it even if the callback does not. The tracked promise is
    * a separate one, because V8's async stack traces reach the caller only if nothing else awaits the returned promise.
    */
-  async #trackStatement<T>(work: () => Promise<T>): Promise<T> {
+  async #trackStatement<T>(work: () => Promise<T>, isRead = false): Promise<T> {
     let succeed!: () => void;
     let fail!: (error: unknown) => void;
     const running = new Promise<void>((resolve, reject) => {
@@ -218,7 +228,7 @@ export class Transaction extends Executor {
       fail = reject;
     });
     running.catch(() => {});
-    this.#runningStatements.add(running);
+    this.#runningStatements.set(running, isRead);
     try {
       const result = await work();
       succeed();
@@ -272,7 +282,7 @@ export class Transaction extends Executor {
         if (error !== undefined) throw error;
       });
       finished.catch(reject);
-      void this.#trackStatement(() => finished).catch(() => {});
+      void this.#trackStatement(() => finished, bound.plan.isRead).catch(() => {});
     });
   }
 
@@ -309,8 +319,8 @@ export class Transaction extends Executor {
   /** Calls the application's function, and runs the queries that it returns in an array. @internal */
   async runFunction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     const result = await work(this);
-    if (Array.isArray(result)) return await runReturnedQueries(this, result, [...this.#runningStatements]);
-    warnOfReturnedProperties(result);
+    if (Array.isArray(result)) return await runReturnedQueries(this, result, new Map(this.#runningStatements));
+    checkReturnedWrites(result);
     return result;
   }
 
@@ -362,6 +372,7 @@ export class Transaction extends Executor {
     try {
       result = await inner.runFunction(work);
       await inner.waitForStatements();
+      inner.#unstartedWrites.check();
     } catch (error) {
       inner.close(error);
       if (inner.#queue.stopStream()) await inner.#waitForDrain(inner.idle());
@@ -391,7 +402,7 @@ export class Transaction extends Executor {
   /** Stops an open stream and waits for unawaited statements. Rejects if one fails, or the transaction ended or was canceled. @internal */
   async waitForStatements(): Promise<void> {
     const settle = async (): Promise<void> => {
-      while (this.#runningStatements.size > 0) await Promise.all(this.#runningStatements);
+      while (this.#runningStatements.size > 0) await Promise.all(this.#runningStatements.keys());
     };
     await (this.#queue.stopStream() ? this.#waitForDrain(settle()) : settle());
     const error = this.#closedError;
@@ -457,6 +468,11 @@ export class Reserved extends Transaction implements AsyncDisposable {
     super(client, session, undefined);
     this.onServer.mustBeOpen = false;
     this.#release = release;
+  }
+
+  /** A reserved connection has no end at which to check them. @internal */
+  override get unstartedWrites(): undefined {
+    return undefined;
   }
 
   /** Allows all statements. @internal */

@@ -22,7 +22,7 @@ export class Database0<S extends Schema, C extends DbClient> extends BaseSQLiteD
 
   constructor(client: C, { schema, logger, casing, cache }: DrizzleConfig<S>) {
     const dialect = new Drizzle0Dialect(casing === undefined ? {} : { casing });
-    watchBuilders(dialect);
+    watchBuilders(drizzle, dialect);
     const relations = schema && relationsOf(schema);
     const session = new Drizzle0Session<S, ExtractTablesWithRelations<S>>(client, {
       dialect,

@@ -241,7 +241,7 @@ export class Database1 extends SqliteRemoteDatabase {
   constructor(client: DbClient, { relations = {}, logger, jit, codecs = defaultCodecs(), ...rest }: Config) {
     const dialect = new drizzle.SQLiteDialect({ codecs, useJitMappers: drizzle.jitCompatCheck(jit) });
     recordMapperFormats(dialect);
-    watchBuilders(dialect);
+    watchBuilders(drizzle, dialect);
     const options = { ...rest, logger: logger === true ? new drizzle.DefaultLogger() : logger || undefined };
     super('async', dialect, new Drizzle1Session(client, { dialect, relations, options }), relations);
     this.$client = client;

@@ -1,49 +1,58 @@
-/** Recognizes builders that have never run, so that the client can warn if a transaction returns one. Builders keep no such state. */
+/** Recognizes writes that have never run, so that a transaction that returns one rolls back. Builders keep no such state. */
 
-import { setBuilderCheck } from '../../client/internal.ts';
+import type { Query } from 'drizzle-orm';
+import { isCompleteWrite, setBuilderCheck } from '../../client/internal.ts';
 
 interface Builder {
   readonly dialect?: object;
   readonly config?: object;
   /** The prepared query of raw SQL in Drizzle 1.0. */
-  readonly prepared?: object;
+  readonly prepared?: { readonly query: Query };
   getSQL(): object;
 }
 
-/** A builder that runs passes its configuration to one of these methods of its dialect. Raw SQL in Drizzle 0.x passes its SQL. */
-const COMPILING_METHODS = [
-  'buildInsertQuery',
-  'buildUpdateQuery',
-  'buildDeleteQuery',
-  'buildSelectQuery',
-  'sqlToQuery',
-];
+type Compiler = (sql: object, ...rest: unknown[]) => Query;
+type BuilderClass = (new () => object) & { readonly prototype: object };
 
-const dialects = new WeakSet<object>();
-const compiled = new WeakSet<object>();
+/** The dialects of this adapter's databases, each with a compiler that does not count as a run. */
+const compilers = new WeakMap<object, Compiler>();
+const writeClasses = new Set<BuilderClass>();
+/** The builders that have run, and the raw SQL that Drizzle 0.x has compiled in order to run it. */
+const started = new WeakSet<object>();
 /** The prepared queries of Drizzle 1.0 that have never run. */
 export const unstartedQueries: WeakSet<object> = new WeakSet();
 
-export function watchBuilders(dialect: object): void {
-  setBuilderCheck(isUnstarted);
-  dialects.add(dialect);
-  for (const name of COMPILING_METHODS) {
-    const compile = Reflect.get(dialect, name) as (...parts: unknown[]) => unknown;
-    Reflect.set(dialect, name, (source: object, ...rest: unknown[]) => {
-      compiled.add(source);
-      // Drizzle 1.0.0-rc.5 passes a copy of the configuration, so its builders would all seem unstarted.
-      if ('useSelectionCastCodecs' in source) dialects.delete(dialect);
-      return compile.call(dialect, source, ...rest);
-    });
-  }
+/** `drizzle` has the exports of the installed version. */
+export function watchBuilders(drizzle: object, dialect: object): void {
+  setBuilderCheck(isUnstartedWrite);
+  const compile = (Reflect.get(dialect, 'sqlToQuery') as Compiler).bind(dialect);
+  compilers.set(dialect, compile);
+  Reflect.set(dialect, 'sqlToQuery', (sql: object, ...rest: unknown[]) => {
+    started.add(sql);
+    return compile(sql, ...rest);
+  });
+  for (const verb of ['Insert', 'Update', 'Delete'])
+    watchClass(Reflect.get(drizzle, `SQLiteAsync${verb}Base`) ?? Reflect.get(drizzle, `SQLite${verb}Base`));
 }
 
-/** Returns false for relational queries and counts, which only read. */
-function isUnstarted(thenable: object): boolean {
+/** Every way to run a builder calls `_prepare`, and `toSQL` does not. The dialect and the session never learn which builder runs. */
+function watchClass(builderClass: BuilderClass): void {
+  if (writeClasses.has(builderClass)) return;
+  writeClasses.add(builderClass);
+  const prepare = Reflect.get(builderClass.prototype, '_prepare') as (...parts: unknown[]) => unknown;
+  Reflect.set(builderClass.prototype, '_prepare', function (this: object, ...parts: unknown[]) {
+    started.add(this);
+    return prepare.apply(this, parts);
+  });
+}
+
+function isUnstartedWrite(thenable: object): boolean {
   const builder = thenable as Builder;
   const { dialect, config, prepared } = builder;
-  if (prepared !== undefined) return unstartedQueries.has(prepared);
-  if (dialect === undefined || !dialects.has(dialect) || typeof config !== 'object') return false;
-  if ('action' in config) return !compiled.has(builder.getSQL());
-  return 'table' in config && !compiled.has(config);
+  if (prepared !== undefined) return unstartedQueries.has(prepared) && isCompleteWrite(prepared.query.sql);
+  const compile = dialect && compilers.get(dialect);
+  if (compile === undefined) return false;
+  if ([...writeClasses].some(builderClass => builder instanceof builderClass)) return !started.has(builder);
+  const isRaw = typeof config === 'object' && 'action' in config;
+  return isRaw && !started.has(builder.getSQL()) && isCompleteWrite(compile(builder.getSQL()).sql);
 }

@@ -237,23 +237,35 @@ const batch = db.batch([
 cover.fill(2);
 assert.deepEqual(await batch, [[{ cover: Buffer.from([1]) }]]);
 
-// A transaction that returns an unstarted builder causes a warning.
-const warnings = [];
-process.on('warning', ({ name, message }) => name === 'DqliteQueryWarning' && warnings.push(message));
+// A transaction rolls back if it returns a write that has not run.
+const WRITES = [
+  tx => tx.run(sql`DELETE FROM flag`),
+  tx => tx.delete(flag),
+  tx => tx.insert(flag).values({}),
+  tx => tx.update(flag).set({ a: 1 }).returning(),
+];
+for (const write of WRITES) {
+  for (const wrap of [builder => [builder], builder => ({ writes: [builder] })]) {
+    const forgetful = db.transaction(async tx => {
+      await tx.insert(flag).values({ id: 77 });
+      const builder = write(tx);
+      builder.toSQL?.();
+      return wrap(builder);
+    });
+    await assert.rejects(forgetful, { code: 'USAGE', committed: false, message: /never ran/ });
+  }
+}
+assert.equal(await db.$count(flag, eq(flag.id, 77)), 0);
 await db.transaction(async tx => {
-  const started = [tx.delete(flag), tx.run(sql`DELETE FROM flag`), tx.select().from(flag), tx.query.book.findMany()];
-  await Promise.all(started);
+  const [awaited, executed] = [WRITES.map(write => write(tx)), WRITES.map(write => write(tx))];
+  await Promise.all([...awaited, ...executed.map(builder => builder.run?.() ?? builder.execute())]);
   return [
-    ...started,
-    tx.run(sql`DELETE FROM flag`),
-    tx.delete(flag),
-    tx.insert(flag).values({}),
+    ...awaited,
+    ...executed,
     tx.select().from(flag),
+    tx.all(sql`SELECT 1`),
+    tx.query.book.findMany(),
+    tx.$count(flag),
   ];
 });
-assert.deepEqual(
-  warnings.map(message => message.split(' ')[1]),
-  // In Drizzle 1.0.0-rc.5, only raw SQL shows whether it has run.
-  installed === 'drizzle-orm-next-oldest' ? ['5'] : ['5', '6', '7', '8'],
-);
 await client.close();
