@@ -19,8 +19,9 @@ import type { MigrationStatus } from './migrations/plan.ts';
 import {
   CALL_OPTIONS,
   checkCallOptions,
+  checkOverrides,
+  rejectOverrides,
   resolveSettings,
-  warnOfIgnoredOptions,
   type ClientSettings,
 } from './options.ts';
 import type { ConnectionLimit } from './pool/connection-limit.ts';
@@ -254,8 +255,10 @@ export class Client extends Executor implements AsyncDisposable {
    *     const notes = await replica.sql`SELECT * FROM note`.with({ after: token });
    */
   token(options: CallOptions = {}): Promise<string> {
-    warnOfIgnoredOptions('token()', options, this.defaults);
-    return this.#pool.run(() => this.#dispatcher.askLeader(requestReadToken, options));
+    return (
+      rejectOverrides('token()', options, this.defaults) ??
+      this.#pool.run(() => this.#dispatcher.askLeader(requestReadToken, options))
+    );
   }
 
   /** Runs a request without side effects on a connection to the leader. @internal */
@@ -304,7 +307,7 @@ export class Client extends Executor implements AsyncDisposable {
     const { resume: given, ...callOptions } = options;
     const resume = parseResume('listen()', given);
     checkCallOptions(callOptions);
-    warnOfIgnoredOptions('listen()', options, this.defaults, []);
+    checkOverrides('listen()', options, this.defaults, []);
     return new Subscription<T>(channel, options, () => {
       let feed = this.#messageFeeds.get(resume);
       if (feed === undefined || feed.endReason !== undefined)
@@ -330,6 +333,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   override live(bound: BoundSql, options: QueryOptions, resume: boolean): AsyncGenerator<unknown[], void> {
     checkCallOptions(options);
+    checkOverrides('live()', options, this.defaults, CALL_OPTIONS);
     if (!this.#liveQueries.has(resume))
       this.#liveQueries.set(resume, new ClientLiveQueries({ ...this.#settings, ...this.#feedSource(), resume }));
     return this.#liveQueries.get(resume)!.open(bound, this.rowFormatOf(options), options.signal);
@@ -339,15 +343,17 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** @internal */
   override collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
-    warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
-    return this.#pool.tracer.query(bound, traced => this.#pool.run(() => this.#dispatcher.collect(traced, options)));
+    return (
+      rejectOverrides('a statement', options, this.defaults, CALL_OPTIONS) ??
+      this.#pool.tracer.query(bound, traced => this.#pool.run(() => this.#dispatcher.collect(traced, options)))
+    );
   }
 
   /** @internal */
   protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
-    warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
-    return this.#pool.tracer.stream(bound, traced =>
-      this.#pool.run(() => this.#dispatcher.openStream(traced, options)),
+    return (
+      rejectOverrides('a statement', options, this.defaults, CALL_OPTIONS) ??
+      this.#pool.tracer.stream(bound, traced => this.#pool.run(() => this.#dispatcher.openStream(traced, options)))
     );
   }
 
@@ -357,8 +363,10 @@ export class Client extends Executor implements AsyncDisposable {
     statements: readonly (string | BatchStatement | Fragment)[],
     options: CallOptions = {},
   ): Promise<ExecResult> {
-    warnOfIgnoredOptions('batch()', options, this.defaults, CALL_OPTIONS);
-    return this.#pool.run(() => this.#batch(statements, options));
+    return (
+      rejectOverrides('batch()', options, this.defaults, CALL_OPTIONS) ??
+      this.#pool.run(() => this.#batch(statements, options))
+    );
   }
 
   async #batch(statements: readonly (string | BatchStatement | Fragment)[], options: CallOptions): Promise<ExecResult> {
@@ -408,9 +416,11 @@ export class Client extends Executor implements AsyncDisposable {
   /** An overload for generic wrappers, where `T` is a type parameter. */
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
-    warnOfIgnoredOptions('transaction()', options, this.defaults);
-    return this.#pool.tracer.transaction(trace =>
-      this.#pool.run(() => runTransaction(this.#transactionContext, work, options, trace)),
+    return (
+      rejectOverrides('transaction()', options, this.defaults) ??
+      this.#pool.tracer.transaction(trace =>
+        this.#pool.run(() => runTransaction(this.#transactionContext, work, options, trace)),
+      )
     );
   }
 
@@ -432,8 +442,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     await using connection = await db.reserve();
    */
   reserve(options: CallOptions = {}): Promise<Reserved> {
-    warnOfIgnoredOptions('reserve()', options, this.defaults);
-    return this.#pool.run(() => this.#reserve(options));
+    return rejectOverrides('reserve()', options, this.defaults) ?? this.#pool.run(() => this.#reserve(options));
   }
 
   async #reserve(options: CallOptions): Promise<Reserved> {
@@ -482,8 +491,10 @@ export class Client extends Executor implements AsyncDisposable {
   /** An overload for generic wrappers, where `T` is a type parameter. The result must survive a JSON round trip. */
   once<T>(key: string, work: (transaction: Transaction) => Promise<T>, options?: OnceOptions): Promise<T>;
   once(key: string, work: (transaction: Transaction) => Promise<unknown>, options?: OnceOptions): Promise<unknown> {
-    warnOfIgnoredOptions('once()', options, this.defaults);
-    return once<Transaction>(this, this.#host, key, transaction => transaction.runFunction(work), options);
+    return (
+      rejectOverrides('once()', options, this.defaults) ??
+      once<Transaction>(this, this.#host, key, transaction => transaction.runFunction(work), options)
+    );
   }
 
   /**
@@ -495,7 +506,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   async lock<T>(name: string, work: (signal: AbortSignal) => Promise<T>, options?: LockOptions): Promise<T> {
     this.#checkOpen();
-    warnOfIgnoredOptions('lock()', options, this.defaults, []);
+    checkOverrides('lock()', options, this.defaults, []);
     this.#locks ??= new LockManager(this.#host, { reads: this.#addLockClient(), writes: this.#addLockClient() });
     return this.#locks.run(name, work, options);
   }
@@ -520,16 +531,17 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** @internal */
   migrateFrom(directory: MigrationDirectory, options?: MigrateOptions): Promise<string[]> {
-    warnOfIgnoredOptions('migrate()', options, this.defaults);
     const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true, optimistic: false };
     const openLenientClient = (): Client => new Client(settings, this.#host, { shared: this.#shared, owner: this });
-    return migrate({ db: this, openLenientClient }, this.#host, directory, options);
+    return (
+      rejectOverrides('migrate()', options, this.defaults) ??
+      migrate({ db: this, openLenientClient }, this.#host, directory, options)
+    );
   }
 
   /** Returns the state of each file in a migrations directory, without changing anything. */
   migrationStatus(folder: string, options?: MigrationStatusOptions): Promise<MigrationStatus[]> {
-    warnOfIgnoredOptions('migrationStatus()', options, this.defaults);
-    return migrationStatus(this, folder, options);
+    return rejectOverrides('migrationStatus()', options, this.defaults) ?? migrationStatus(this, folder, options);
   }
 
   /** @internal */

@@ -168,32 +168,36 @@ const CLIENT_OPTIONS: ReadonlySet<string> = new Set([
 const CONTROL_OPTIONS: readonly string[] = ['timeoutMs'];
 
 const ALTERNATIVES: Readonly<Record<string, string>> = {
-  optimistic: "To choose for one transaction, pass mode: 'immediate' or retries",
-  timeoutMs: 'Pass a signal instead',
+  optimistic: "to choose for one transaction, pass mode: 'immediate' or retries",
+  timeoutMs: 'pass a signal instead',
 };
 
-const warned = new Set<string>();
+type OptionCheck = [call: string, options: object | undefined, client: ClientOptionValues, used?: readonly string[]];
 
-/**
- * Warns once in a process about each client option that a call ignores, unless the client has the same value. `used` lists the
- * options that the call overrides.
- */
-export function warnOfIgnoredOptions(
-  call: string,
-  options: object | undefined,
-  client: ClientOptionValues,
-  used: readonly string[] = CONTROL_OPTIONS,
-): void {
+/** Returns the error for a client option that a call would ignore, unless the client has the same value. `used` lists the options that the call overrides. */
+function ignoredOptionError(...[call, options, client, used = CONTROL_OPTIONS]: OptionCheck): DqliteError | undefined {
   for (const name in options) {
     if (!CLIENT_OPTIONS.has(name) || used.includes(name)) continue;
     const value: unknown = options[name as keyof object];
     if (value === undefined || value === client[name as keyof ClientOptionValues]) continue;
-    const problem = `${call} ignores the option "${name}"`;
-    if (warned.has(problem)) continue;
-    warned.add(problem);
-    const advice = ALTERNATIVES[name] ?? 'Set it when you create the client, or use a second client';
-    process.emitWarning(`${problem}, whose value differs from the client's. ${advice}`, 'DqliteOptionWarning');
+    return new DqliteError('USAGE', `${call} cannot override the client's option "${name}"`, {
+      hint: ALTERNATIVES[name] ?? 'set it when you create the client, or use a second client',
+      committed: false,
+    });
   }
+  return undefined;
+}
+
+/** Throws DqliteError USAGE for a client option that the call would ignore. */
+export function checkOverrides(...check: OptionCheck): void {
+  const error = ignoredOptionError(...check);
+  if (error !== undefined) throw error;
+}
+
+/** Like `checkOverrides`, for a method that returns a promise and so must not throw. Returns undefined if the call may run. */
+export function rejectOverrides(...check: OptionCheck): Promise<never> | undefined {
+  const error = ignoredOptionError(...check);
+  return error && Promise.reject(error);
 }
 
 /**

@@ -13,7 +13,13 @@ import { Client, type SharedResources } from '../client.ts';
 import type { ClientHost } from '../host.ts';
 import { readMigrationDirectory } from '../migrations/directory.ts';
 import { type MigrateOptions, emitMigrationWarning } from '../migrations/migrate.ts';
-import { isDatabaseName, throwUsageError, resolveSettings, type ClientSettings } from '../options.ts';
+import {
+  checkOverrides,
+  isDatabaseName,
+  throwUsageError,
+  resolveSettings,
+  type ClientOptionValues,
+} from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
 import { ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import { expectKind } from '../transport/connection.ts';
@@ -49,7 +55,7 @@ const MAX_TOTAL_CONNECTIONS = 10_000;
 export class Databases implements AsyncDisposable {
   /** Cluster administration: membership, leadership and permissions. */
   readonly cluster: Cluster;
-  readonly #settings: ClientSettings;
+  readonly #settings: ClientOptionValues;
   readonly #host: ClientHost;
   readonly #shared: SharedResources;
   readonly #streamContext: StreamContext;
@@ -73,7 +79,7 @@ export class Databases implements AsyncDisposable {
     const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs);
     const sockets = settings.multiplex ? new PerNodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
     const [limit, lockConnectionLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
-    this.#settings = settings;
+    this.#settings = { ...settings, reads: 'leader', maxStalenessMs: Infinity };
     this.#host = host;
     this.#onClosed = closed;
     this.#shared = { finder, sockets, limit, lockConnectionLimit, sqlCache: new ParsedSqlCache() };
@@ -87,8 +93,10 @@ export class Databases implements AsyncDisposable {
    *
    *     const users = await tenants.get(`tenant-${id}`).sql`SELECT * FROM user`;
    */
-  get(database: string, { create = this.#settings.create }: { readonly create?: boolean | undefined } = {}): Client {
+  get(database: string, options: { readonly create?: boolean | undefined } = {}): Client {
     this.#checkOpen();
+    checkOverrides('get()', options, this.#settings, ['create']);
+    const { create = this.#settings.create } = options;
     if (!isDatabaseName(database)) throwUsageError('get() requires a database name, such as "tenant-1"');
     if (typeof create !== 'boolean') throwUsageError(`create must be true or false, not ${String(create)}`);
     const key = `${Number(create)}${database}`;
@@ -104,6 +112,7 @@ export class Databases implements AsyncDisposable {
   /** Lists the databases that match a pattern and that this client may read, sorted by name. */
   async list(match: string = '*', options?: CallOptions): Promise<DatabaseSummary[]> {
     this.#checkOpen();
+    checkOverrides('list()', options, this.#settings);
     return listMatching(this.cluster, match, options);
   }
 
@@ -124,6 +133,7 @@ export class Databases implements AsyncDisposable {
    *     const counts = await tenants.each({ match: 'tenant-*' }, db => db.sql`SELECT count(*) FROM user`);
    */
   async each<T>(options: EachOptions<T>, work: (db: Client, name: string) => PromiseLike<T>): Promise<Map<string, T>> {
+    checkOverrides('each()', options, this.#settings, []);
     return this.#forEachDatabase(options, async (db, name) => work(db, name));
   }
 

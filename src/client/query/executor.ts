@@ -4,7 +4,7 @@ import { notify } from '../coordination/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { withHelpers, Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
-import { checkCallOptions, type ClientOptionValues } from '../options.ts';
+import { CALL_OPTIONS, checkCallOptions, checkOverrides, type ClientOptionValues } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import { rejectedQuery, trackedQuery, type Query } from './query.ts';
@@ -151,6 +151,7 @@ export abstract class Executor {
   prepare(sql: string, options: RowOptions & { readonly rows: 'array' }): Statement<Value[]>;
   prepare<R = Row>(sql: string, options?: RowOptions & { readonly rows?: 'object' | undefined }): Statement<R>;
   prepare(sql: string, options: RowOptions = {}): Statement<unknown> {
+    checkOverrides('prepare()', options, this.defaults, CALL_OPTIONS);
     const statement = new Statement<unknown>(this, sql, options, this.defaults, plan => this.finalize(plan));
     this.checkAllowed(statement.plan);
     return statement;

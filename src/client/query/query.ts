@@ -135,10 +135,13 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
    *
    *     for await (const rows of db.sql`SELECT * FROM orders WHERE user = ${me}`.live()) render(rows);
    */
-  live({ signal = this.#options.signal, resume }: LiveOptions = {}): AsyncGenerator<R[], void> {
+  live({ signal = this.#options.signal, resume, ...others }: LiveOptions = {}): AsyncGenerator<R[], void> {
     const resumes = parseResume('live()', resume);
     this.#markStarted();
-    return this.#backend.live(this.#bound, { ...this.#options, signal }, resumes) as AsyncGenerator<R[], void>;
+    return this.#backend.live(this.#bound, { ...this.#options, ...others, signal }, resumes) as AsyncGenerator<
+      R[],
+      void
+    >;
   }
 
   /** Streams the rows, with backpressure. Breaking out of the loop cancels the query on the server. */

@@ -8,7 +8,7 @@ import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../base/sql/statements.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import { CALL_OPTIONS, warnOfIgnoredOptions, type ClientOptionValues } from '../options.ts';
+import { CALL_OPTIONS, checkOverrides, type ClientOptionValues } from '../options.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import { Executor } from '../query/executor.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
@@ -134,13 +134,13 @@ export class Transaction extends Executor {
 
   /** @internal */
   override collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
-    warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
     const run = (): Promise<CollectingCall> =>
       this.#services.tracer.query(bound, traced => this.#collect(traced, options));
     return this.#trackStatement(run, bound.plan.isRead);
   }
 
   async #collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
+    checkOverrides('a statement', options, this.defaults, CALL_OPTIONS);
     this.#checkNoOpenSavepoint();
     const { host } = this.#services;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
@@ -243,11 +243,11 @@ export class Transaction extends Executor {
 
   /** @internal */
   protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
-    warnOfIgnoredOptions('a statement', options, this.defaults, CALL_OPTIONS);
     return this.#services.tracer.stream(bound, traced => this.#openStream(traced, options));
   }
 
   async #openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
+    checkOverrides('a statement', options, this.defaults, CALL_OPTIONS);
     this.#checkNoOpenSavepoint();
     const { host, onStatementEnd } = this.#services;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
@@ -338,7 +338,7 @@ export class Transaction extends Executor {
   /**
    * Runs a function in a savepoint. If it throws, its changes are rolled back and the outer transaction continues.
    * Concurrent calls run one at a time. Until they finish, run statements only on the function's argument.
-   * `options` are ignored. They let one call accept either a client or a transaction.
+   * `mode`, `retries`, `signal` and `timeoutMs` are ignored. They let one call accept either a client or a transaction.
    */
   transaction<T>(
     this: UnlessGeneric<T>,
@@ -351,7 +351,7 @@ export class Transaction extends Executor {
   ): Promise<WithRows<T>>;
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
   async transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T> {
-    warnOfIgnoredOptions('transaction()', options, this.defaults);
+    checkOverrides('transaction()', options, this.defaults);
     while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
     const inner = new Transaction(this.#services, this.#sessionSource, this.#cancellation, this);
     const nested = this.#runInSavepoint(inner, work);

@@ -55,7 +55,7 @@ export async function runBatch<T>(
 export async function runInTransaction<T>(
   executor: DbClient,
   work: (transaction: Transaction) => Promise<T>,
-  { behavior, mode = behavior === 'exclusive' ? 'immediate' : behavior, retries }: TransactionConfig = {},
+  { behavior, mode = behavior === 'exclusive' ? 'immediate' : behavior, ...others }: TransactionConfig = {},
 ): Promise<T> {
   let failure: Error | undefined;
   const run = async (transaction: Transaction): Promise<T> => {
@@ -69,7 +69,7 @@ export async function runInTransaction<T>(
     }
   };
   try {
-    return await executor.transaction(run, { mode, retries });
+    return await executor.transaction(run, { ...others, mode });
   } catch (error) {
     throw failure !== undefined && failure.cause === error ? failure : error;
   }

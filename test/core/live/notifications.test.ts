@@ -264,7 +264,7 @@ test('publishing one notification prunes many expired ones, and large notificati
 
 test('listen() ignores options that belong to other methods, and rejects unknown options', async t => {
   const db = await start(t);
-  await using news = db.listen('news', { timeoutMs: 60_000, retries: 3 } as object);
+  await using news = db.listen('news', { mode: 'lazy', retries: 3 } as object);
   await news.ready;
   for (const options of [{ afer: '1.1' }, '1.1'])
     assert.throws(() => db.listen('news', options as object), { code: 'USAGE', message: /unknown option/ });
