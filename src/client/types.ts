@@ -20,7 +20,7 @@ export type NamedParameters = Readonly<Record<string, Parameter>>;
  * A value in a result row. By default, INTEGER and REAL are numbers, TEXT is a string, BLOB is a Uint8Array and NULL is
  * null. See `RowOptions` for other formats.
  *
- * The declared column type matters in two cases. An INTEGER in a BOOLEAN column is a boolean. With `dates: 'date'`,
+ * The declared column type matters in two cases. In a BOOLEAN column, 0 and 1 are booleans. With `dates: 'date'`,
  * text or a number in a DATE, DATETIME or TIMESTAMP column is a Date. The number can be a Unix time in seconds or
  * smaller units, a Julian day, or digits such as 20240305.
  *

@@ -65,8 +65,8 @@ class Player {
   constructor(stage: Stage, counts: Counts) {
     this.#stage = stage;
     this.#counts = counts;
-    this.#mine = new Reference(undefined, stage.subject.hasBooleans);
-    this.#other = new Reference(this.#mine.file, stage.other.hasBooleans);
+    this.#mine = new Reference();
+    this.#other = new Reference(this.#mine.file);
   }
 
   async playGeneral(workload: Workload): Promise<void> {

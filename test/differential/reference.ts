@@ -57,17 +57,12 @@ let files = 0;
 export class Reference {
   readonly file: string;
   readonly #db: InstanceType<typeof oo1.DB>;
-  readonly #booleans: boolean;
 
-  /**
-   * Opens a connection with dqlite's settings. `file`: that of another connection, or the content of a new one.
-   * `booleans`: integers in BOOLEAN columns are 0 or 1, as the asynchronous client documents it.
-   */
-  constructor(file?: string | Uint8Array, booleans = false) {
+  /** Opens a connection with dqlite's settings. `file`: that of another connection, or the content of a new one. */
+  constructor(file?: string | Uint8Array) {
     this.file = typeof file === 'string' ? file : `/reference-${files++}.db`;
     // Exports are in WAL mode, which this build cannot open.
     if (file instanceof Uint8Array) capi.sqlite3_js_posix_create_file(this.file, file.slice().fill(1, 18, 20));
-    this.#booleans = booleans;
     this.#db = new oo1.DB(this.file);
     capi.sqlite3_extended_result_codes(this.#db, 1);
     this.#db.exec('PRAGMA page_size = 4096; PRAGMA foreign_keys = ON; PRAGMA journal_mode = MEMORY');
@@ -153,11 +148,7 @@ export class Reference {
     const type = capi.sqlite3_column_type(statement, column);
     if (type === capi.SQLITE_NULL) return null;
     if (type === capi.SQLITE_FLOAT) return capi.sqlite3_column_double(statement, column);
-    if (type === capi.SQLITE_INTEGER) {
-      const value = capi.sqlite3_column_int64(statement, column);
-      const isBoolean = this.#booleans && capi.sqlite3_column_decltype(statement, column) === 'BOOLEAN';
-      return isBoolean ? BigInt(value !== 0n) : value;
-    }
+    if (type === capi.SQLITE_INTEGER) return capi.sqlite3_column_int64(statement, column);
     const start = capi.sqlite3_column_blob(statement, column);
     const bytes = wasm.heap8u().slice(start, start + capi.sqlite3_column_bytes(statement, column));
     return type === capi.SQLITE_BLOB ? bytes : new TextDecoder().decode(bytes);

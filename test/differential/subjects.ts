@@ -11,8 +11,6 @@ import type { Step, Value } from './workload.ts';
 
 /** One connection to one database. */
 export interface Subject {
-  /** Integers in BOOLEAN columns are 0 or 1. */
-  readonly hasBooleans?: boolean;
   /** Errors have primary result codes only. */
   readonly hasPrimaryCodes?: boolean;
   /** Rows are objects, and integers are numbers. */
@@ -83,7 +81,6 @@ export function clientSubject(db: Client): Subject {
     return answer;
   };
   return {
-    hasBooleans: true,
     run: ({ sql, parameters }) => send(planOf(sql), parameters),
     script: (sql, parameters) => send(new ParsedSql(sql), parameters),
     // This is the status that the server has reported.

@@ -163,13 +163,13 @@ test('once() retries a transaction in which a Drizzle query lost its connection'
   assert.equal(await db.$count(author, eq(author.name, 'once')), 1);
 });
 
-test('raw SQL reads booleans from a BOOLEAN column, and bigints only beyond 2^53', async t => {
+test('raw SQL keeps a 2 in a BOOLEAN column, and reads bigints only beyond 2^53', async t => {
   const client = await node.connect('raw.db', { integers: 'bigint' });
   t.after(() => client.close());
   await client.exec('CREATE TABLE t (flag BOOLEAN, small, large); INSERT INTO t VALUES (2, 3, 9007199254740993)');
   const raw = drizzle(client);
-  assert.deepEqual(await raw.all(sql`SELECT * FROM t`), [{ flag: true, small: 3, large: 9007199254740993n }]);
-  assert.deepEqual(await raw.select({ flag: sql`flag` }).from(sql`t`), [{ flag: true }]);
+  assert.deepEqual(await raw.all(sql`SELECT * FROM t`), [{ flag: 2, small: 3, large: 9007199254740993n }]);
+  assert.deepEqual(await raw.select({ flag: sql`flag` }).from(sql`t`), [{ flag: 2 }]);
 });
 
 test('a transaction rolls back if it returns a write that has not run', async () => {

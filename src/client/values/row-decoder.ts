@@ -20,7 +20,7 @@ export interface RowFormat {
   readonly integers: Integers;
   readonly dates: boolean;
   readonly blobs: Blobs;
-  /** Whether BOOLEAN columns return booleans. Otherwise they return the stored integers. */
+  /** Whether 0 and 1 in BOOLEAN columns are booleans. Other integers stay, because saving `true` would replace them with 1. */
   readonly booleans: boolean | BooleanFilter;
   /** With `integers: 'number'`, whether a value beyond 2^53 is returned as a bigint. Otherwise it throws. */
   readonly largeAsBigint?: boolean;
@@ -207,7 +207,9 @@ export class RowDecoder {
 
   #isBoolean(start: number, column: number): boolean {
     const { booleans } = this.#format;
-    return typeof booleans === 'boolean' ? booleans : booleans(column, this.#bytes.readBigInt64LE(start));
+    const bytes = this.#bytes;
+    if (typeof booleans === 'function') return booleans(column, bytes.readBigInt64LE(start));
+    return booleans && bytes.readUInt32LE(start) <= 1 && bytes.readUInt32LE(start + 4) === 0;
   }
 
   #readInteger(start: number, column: number): number | bigint | string {

@@ -43,8 +43,10 @@ export class ResultFormat {
   constructor(rows: RowForm, fields: readonly SelectedField[] = []) {
     const columns = fields.map(({ field }) => columnOf(field));
     // `mode: 'boolean'` needs the client's booleans, because Drizzle would read any integer other than 1 as false.
-    const isBoolean = (position: number): boolean =>
-      columns[position] === undefined || columns[position].columnType === 'SQLiteBoolean';
+    const isBoolean = (position: number, stored: bigint): boolean =>
+      columns[position] === undefined
+        ? stored === 0n || stored === 1n
+        : columns[position].columnType === 'SQLiteBoolean';
     this.options = { ...STORED_VALUE_OPTIONS, rows, [BOOLEAN_FILTER]: isBoolean } as QueryOptions;
     this.#adapters = fields.map((field, position) => adapterFor(field, columns[position]));
   }

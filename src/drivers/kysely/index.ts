@@ -25,12 +25,11 @@ import {
   type OnceOptions,
   type OnceResult,
   type Parameter,
-  type QueryOptions,
   type QueryResult as ClientResult,
   type Reserved,
   type Transaction,
 } from '../../client/index.ts';
-import { BOOLEAN_FILTER, ParsedSqlCache, holdLock, type HeldLock, type ParsedSql } from '../../client/internal.ts';
+import { ParsedSqlCache, holdLock, type HeldLock, type ParsedSql } from '../../client/internal.ts';
 import { onceInOrm, takeHandover } from '../once.ts';
 import { optionsForBegin, retryTransaction, type RetryOptions } from '../retried-transaction.ts';
 import { TransactionScopes, transactionModeOf, type TransactionMode } from '../scopes.ts';
@@ -129,12 +128,6 @@ function lazyQueryResult<R>(result: ClientResult<R>, scope: Transaction | undefi
   };
 }
 
-/** Other integers in a BOOLEAN column stay numbers, because saving `true` would replace them with 1. */
-const isZeroOrOne = (_column: number, stored: bigint): boolean => stored === 0n || stored === 1n;
-
-const queryOptions = (signal?: AbortSignal): QueryOptions & { readonly rows?: undefined } =>
-  ({ signal, [BOOLEAN_FILTER]: isZeroOrOne }) as { readonly signal: AbortSignal | undefined };
-
 class DqliteDriver implements Driver {
   readonly #client: Client;
   readonly #mode: TransactionMode;
@@ -211,12 +204,11 @@ class KyselyConnection implements DatabaseConnection {
   async executeQuery<R>({ sql, parameters, query: node }: CompiledQuery): Promise<QueryResult<R>> {
     const executor = await this.#executorFor(sql);
     const intercept = interceptors.get(node);
-    if (intercept !== undefined)
-      return intercept(executor.query(sql, parameters as Parameter[], queryOptions())) as QueryResult<R>;
+    if (intercept !== undefined) return intercept(executor.query(sql, parameters as Parameter[])) as QueryResult<R>;
     // Cancel a waiting statement if the migration lock is lost, because another instance may run the same migration.
     const signal = this.lock?.signal;
     try {
-      const query = executor.query<R>(sql, parameters as Parameter[], queryOptions(signal));
+      const query = executor.query<R>(sql, parameters as Parameter[], { signal });
       const result = await query.result();
       // Kysely's insert builder always reads the rowid, and returns it to the application.
       if (this.#isOptimistic)
@@ -231,7 +223,7 @@ class KyselyConnection implements DatabaseConnection {
   async *streamQuery<R>({ sql, parameters }: CompiledQuery, chunkSize = 1): AsyncIterableIterator<QueryResult<R>> {
     const executor = await this.#executorFor(sql);
     let rows: R[] = [];
-    for await (const row of executor.query<R>(sql, parameters as Parameter[], queryOptions(this.lock?.signal))) {
+    for await (const row of executor.query<R>(sql, parameters as Parameter[], { signal: this.lock?.signal })) {
       if (rows.push(row) < chunkSize) continue;
       yield { rows };
       rows = [];

@@ -164,7 +164,7 @@ await assert.rejects(live(db.select().from(book).all()).next(), { code: 'USAGE',
 await db.transaction(tx => assert.rejects(live(tx.select().from(book)).next(), /cannot run in a transaction/));
 assert.equal(await db.$count(book), 2);
 
-// In a BOOLEAN column, mapped columns read the stored integer. Raw SQL and `mode: 'boolean'` read a boolean.
+// In a BOOLEAN column, only `mode: 'boolean'` reads 2 as true.
 await client.exec(
   'CREATE TABLE flag (id INTEGER PRIMARY KEY, a BOOLEAN, b BOOLEAN); INSERT INTO flag VALUES (1, 2, 2)',
 );
@@ -172,12 +172,21 @@ const flag = sqliteTable('flag', { id: integer().primaryKey(), a: integer(), b: 
 const flagConfig = defineRelations ? { relations: defineRelations({ flag }) } : { schema: { flag } };
 for (const flags of [drizzle(client, flagConfig), drizzle(client, { ...flagConfig, jit: true })]) {
   const fields = { a: flag.a, b: flag.b, raw: sql`a`, mapped: sql`a`.mapWith(flag.a).as('mapped') };
-  assert.deepEqual(await flags.select(fields).from(flag), [{ a: 2, b: true, raw: true, mapped: 2 }]);
+  assert.deepEqual(await flags.select(fields).from(flag), [{ a: 2, b: true, raw: 2, mapped: 2 }]);
   const found = await flags.query.flag.findFirst({ extras: { raw: sql`a`.as('raw') } });
-  assert.deepEqual(found, { id: 1, a: 2, b: true, raw: true });
-  assert.deepEqual(await flags.values(sql`SELECT a FROM flag`), [[true]]);
+  assert.deepEqual(found, { id: 1, a: 2, b: true, raw: 2 });
+  assert.deepEqual(await flags.values(sql`SELECT a FROM flag`), [[2]]);
+  const row = { id: 1, a: 2, b: true };
+  assert.deepEqual(await flags.update(flag).set({ a: 2 }).returning(), [row]);
+  assert.deepEqual(await flags.select().from(flag).prepare().get(), row);
+  assert.deepEqual(await flags.batch([flags.query.flag.findMany(), flags.select().from(flag)]), [[row], [row]]);
+  for (const query of [flags.select().from(flag), flags.query.flag.findMany()]) {
+    const loop = live(query);
+    assert.deepEqual((await loop.next()).value, [row]);
+    await loop.return();
+  }
   const results = await flags.batch([flags.all(sql`SELECT a FROM flag`), flags.select({ a: flag.a }).from(flag)]);
-  assert.deepEqual(results, [[{ a: true }], [{ a: 2 }]]);
+  assert.deepEqual(results, [[{ a: 2 }], [{ a: 2 }]]);
 }
 
 // Nothing rounds an integer beyond 2^53.
