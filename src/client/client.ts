@@ -282,7 +282,7 @@ export class Client extends Executor implements AsyncDisposable {
       context: this.#streamContext,
       database: this.#settings.database,
       format: overrides => this.rowFormatOf(overrides),
-      token: signal => this.token({ signal }),
+      token: (signal, resume) => this.token({ signal, timeoutMs: resume ? 0 : undefined }),
       checkOpen: () => {
         this.#checkOpen();
         this.#host.loadCredentials?.();

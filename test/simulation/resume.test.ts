@@ -35,7 +35,7 @@ class Application {
   readonly many: Databases;
   connects = 0;
 
-  constructor(world: ClusterWorld, acquireTimeoutMs = ACQUIRE_TIMEOUT_MS) {
+  constructor(world: ClusterWorld, acquireTimeoutMs = ACQUIRE_TIMEOUT_MS, timeoutMs = 0) {
     const { net, clock, random } = world.clientHost;
     const connect: typeof net.connect = (...values) => (this.connects++, net.connect(...values));
     const host = {
@@ -44,7 +44,7 @@ class Application {
       serversAt: () => undefined,
       net: { listen: net.listen.bind(net), flush: () => net.flush(), connect },
     };
-    const settings = { servers: world.servers, acquireTimeoutMs };
+    const settings = { servers: world.servers, acquireTimeoutMs, timeoutMs };
     this.db = Client.create({ ...settings, database: 'app' }, host);
     this.many = new Databases(settings, host);
   }
@@ -143,6 +143,26 @@ test('loops with resume wait for their first leader, and so does ready', () =>
     assert.deepEqual(valuesOf(loops), [[0, 1], [1], [1]]);
     assert.equal(loops[3]!.values[0], 'app');
   }));
+
+for (const [acquireTimeoutMs, timeoutMs] of [
+  [3000, 0],
+  [10_000, 5000],
+  [1, 1],
+]) {
+  test(`loops with resume wait for silent servers (acquireTimeoutMs ${acquireTimeoutMs}, timeoutMs ${timeoutMs})`, () =>
+    play(async (world, write) => {
+      const machines = world.members.map(({ machine }) => machine);
+      world.network.partition(['clients'], machines);
+      const loops = new Application(world, acquireTimeoutMs, timeoutMs).start({ resume: true });
+      await world.sleep(OUTAGE_MS);
+      assert.deepEqual([endsOf(loops), valuesOf(loops)], [all(undefined), [[], [], []]]);
+      world.network.heal();
+      await world.sleep(15_000);
+      await write(1);
+      await world.sleep(5000);
+      assert.deepEqual([endsOf(loops), valuesOf(loops)], [all(undefined), [[0, 1], [1], [1]]]);
+    }));
+}
 
 test('listeners with resume that join a running feed during an outage start and catch up afterwards', () =>
   play(async (world, write) => {

@@ -22,8 +22,8 @@ export interface FeedSource {
   readonly context: StreamContext;
   readonly database: string;
   readonly format: (options: ChangesOptions) => RowFormat;
-  /** Resolves with a read token. Rejects with DqliteError. */
-  readonly token: (signal: AbortSignal) => Promise<string>;
+  /** Resolves with a read token. With `resume`, the client's `timeoutMs` does not apply. Rejects with DqliteError. */
+  readonly token: (signal: AbortSignal, resume: boolean) => Promise<string>;
   /** Throws DqliteError CLOSED if the client was closed. */
   readonly checkOpen: () => void;
 }
@@ -115,7 +115,7 @@ async function* streamEvents(
 async function fetchCommitIndex({ token, context }: FeedSource, resume: boolean, closed: AbortSignal): Promise<number> {
   try {
     const retry = { clock: context.host.clock, resume, signal: closed };
-    return parseToken(await retryOutages(retry, () => token(closed)))?.index ?? 0;
+    return parseToken(await retryOutages(retry, () => token(closed, resume)))?.index ?? 0;
   } catch (error) {
     // A C leader does not report its commit index.
     if (closed.aborted || (error instanceof DqliteError && error.code === 'UNSUPPORTED')) return 0;

@@ -14,10 +14,12 @@ export function parseResume(call: string, resume: unknown = false): boolean {
   throwUsageError(`${call}: "resume" must be true or false`, 'pass resume: true to wait for the end of an outage');
 }
 
-const isOutage = (error: unknown): boolean =>
-  error instanceof DqliteError && error.code === 'NO_LEADER' && error.clusterChanged !== true;
+const OUTAGE_CODES: readonly string[] = ['CONNECTION', 'NOT_LEADER', 'LEADERSHIP_LOST', 'NO_LEADER', 'TIMEOUT'];
 
-/** Runs `work`, and with `resume` retries it while there is no leader. Once `signal` is aborted, rejects with the last error. */
+const isOutage = (error: unknown): boolean =>
+  error instanceof DqliteError && OUTAGE_CODES.includes(error.code) && error.clusterChanged !== true;
+
+/** Runs `work`, and with `resume` retries it during an outage. Once `signal` is aborted, rejects with the last error. */
 export async function retryOutages<T>(
   { clock, resume, signal }: { readonly clock: Clock; readonly resume: boolean; readonly signal: AbortSignal },
   work: () => Promise<T> | T,

@@ -121,7 +121,9 @@ export class ClientLiveQueries {
     const earlier = this.#position;
     try {
       const { context, resume } = this.#source;
-      const token = await retryOutages({ clock: context.host.clock, resume, signal }, () => this.#source.token(signal));
+      const token = await retryOutages({ clock: context.host.clock, resume, signal }, () =>
+        this.#source.token(signal, resume),
+      );
       // Use the leader's token even if it is older than the known position. That happens if a recovery has lost log entries.
       if (this.#position === earlier) this.#position = token;
       else this.#advancePosition(token);
