@@ -45,12 +45,25 @@ export async function runTransaction<T>(
     if (plan.mode !== 'lazy') await session.begin(plan.mode, cancellation);
     return session;
   };
+  /** Throws `failure` unless this call makes another attempt. */
+  const prepareRetry = async (failure: unknown, mayRetry: boolean, cause: RetryCause): Promise<void> => {
+    if (cancellation?.error !== undefined || !mayRetry || !plan.advance(cause)) throw failure;
+    await client.retries.backOff(plan.retryCount, failure);
+    if (callerRetries !== undefined) throw failure;
+  };
   try {
     for (;;) {
       const startMs = clock.monotonicMs();
       // BEGIN can always be retried, because the callback has not run yet.
       const first = plan.mode === 'immediate' || plan.mode === 'lazy' ? BEGIN_IMMEDIATE : BEGIN;
-      const session = await client.retries.run(first.plan, cancellation, begin, { budget });
+      let session: PooledSession;
+      try {
+        session = await client.retries.run(first.plan, cancellation, begin, { budget });
+      } catch (error) {
+        // Only a lock timeout uses a retry, because `run` has already spent the call's budget on lost leaders.
+        await prepareRetry(error, error instanceof DqliteError && isBusy(error), 'needsLock');
+        continue;
+      }
       trace?.setServer(session.address);
       const lazy = plan.mode === 'lazy' ? new LazyBegin(session, client.retries, budget) : undefined;
       const attempt = await runAttempt(
@@ -67,9 +80,7 @@ export async function runTransaction<T>(
         attempt.isCommitted ? undefined : attempt.failure,
       );
       if (attempt.isCommitted) return attempt.result;
-      if (cancellation?.error !== undefined || !attempt.mayRetry || !plan.advance(attempt.cause)) throw attempt.failure;
-      await client.retries.backOff(plan.retryCount, attempt.failure);
-      if (callerRetries !== undefined) throw attempt.failure;
+      await prepareRetry(attempt.failure, attempt.mayRetry, attempt.cause);
     }
   } finally {
     cancellation?.end();
