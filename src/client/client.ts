@@ -380,16 +380,23 @@ export class Client extends Executor implements AsyncDisposable {
       throw new DqliteError('USAGE', 'a statement of the batch ends inside a comment, a string or a trigger', { sql });
     }
     this.#checkPoolSafety(bound.plan);
-    if (parameters.length === 0 || (await this.#dispatcher.askLeader(session => session.isModernServer(), options))) {
-      const run = (traced: BoundSql): Promise<CollectingCall> => this.#dispatcher.collect(traced, options);
-      const { rowsAffected, lastInsertId } = (await this.#pool.tracer.query(bound, run)).result;
+    const startMs = this.#host.clock.monotonicMs();
+    const collected = await this.#pool.tracer.query(bound, traced =>
+      parameters.length === 0
+        ? this.#dispatcher.collect(traced, options)
+        : this.#dispatcher.collectScript(traced, options),
+    );
+    if (collected !== undefined) {
+      const { rowsAffected, lastInsertId } = collected.result;
       const isChange = all.at(-1)!.plan.changesRows;
       return withToJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
     }
     // Run the statements one by one, because old servers bind all parameters to the first statement.
     const runEach = (transaction: Transaction): Promise<ExecResult> => transaction.collectAll(all, {});
+    const limitMs = options.timeoutMs ?? this.defaults.timeoutMs;
+    const timeoutMs = limitMs && Math.max(1, Math.ceil(startMs + limitMs - this.#host.clock.monotonicMs()));
     return this.#pool.tracer.transaction(trace =>
-      runTransaction(this.#transactionContext, runEach, { retries: 0, ...options }, trace),
+      runTransaction(this.#transactionContext, runEach, { retries: 0, ...options, timeoutMs }, trace),
     );
   }
 

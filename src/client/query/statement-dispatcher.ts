@@ -14,7 +14,7 @@ import type { StatementObserver } from '../transactions/transaction.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { expectKind } from '../transport/connection.ts';
-import { RetryElsewhere, withOutcome } from '../transport/failure.ts';
+import { notSentError, RetryElsewhere, withOutcome } from '../transport/failure.ts';
 import { plainSql, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
@@ -56,6 +56,23 @@ export class StatementDispatcher {
       this.#execute(session, pool, bound, options, cancellation);
     try {
       return await this.#deps.retries.run(bound.plan, cancellation, run, { after: options.after ?? undefined });
+    } finally {
+      cancellation?.end();
+    }
+  }
+
+  /** Runs a script with parameters. Resolves with undefined, without sending it, if the server would bind them all to its first statement. */
+  async collectScript(bound: BoundSql, options: CallOptions): Promise<CollectingCall | undefined> {
+    const cancellation = this.#createCancellation(options);
+    // Check in each attempt, because a failover can lead to an old server.
+    const run = async (session: PooledSession, pool: Pool): Promise<CollectingCall | undefined> => {
+      if (session.isDqliteNode || (await bindsScripts(session, bound, cancellation)))
+        return this.#execute(session, pool, bound, options, cancellation);
+      pool.release(session);
+      return undefined;
+    };
+    try {
+      return await this.#deps.retries.run(bound.plan, cancellation, run);
     } finally {
       cancellation?.end();
     }
@@ -181,6 +198,21 @@ export class StatementDispatcher {
     } finally {
       cancellation?.end();
     }
+  }
+}
+
+async function bindsScripts(
+  session: PooledSession,
+  { plan }: BoundSql,
+  cancellation: Cancellation | undefined,
+): Promise<boolean> {
+  if (cancellation !== undefined) cancellation.handler = error => session.connection.close(error);
+  try {
+    return await session.isModernServer();
+  } catch (error) {
+    throw error instanceof DqliteError ? notSentError(error, plan) : error;
+  } finally {
+    if (cancellation !== undefined) cancellation.handler = undefined;
   }
 }
 
