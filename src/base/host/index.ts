@@ -15,7 +15,7 @@ export { createLogger, LOG_LEVELS, stderrLogger, withErrField, type LogLevel } f
 export { warnOfLoopbackName } from './loopback-name.ts';
 export { systemErrorText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
-export { repeatEvery, sleep, waitAtMost } from './timers.ts';
+export { repeatEvery, sleep, sleepUnlessAborted, waitAtMost } from './timers.ts';
 export { BackgroundTasks, type MonitoredTask } from './background-tasks.ts';
 export {
   checkReadable,

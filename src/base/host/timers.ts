@@ -30,3 +30,13 @@ export function repeatEvery(clock: Clock, intervalMs: number, callback: () => vo
   let timer = clock.setTimer(intervalMs, tick, true);
   return { cancel: () => timer.cancel() };
 }
+
+/** Resolves after `delayMs`, or as soon as `signal` is aborted. */
+export async function sleepUnlessAborted(clock: Clock, delayMs: number, signal: AbortSignal): Promise<void> {
+  if (signal.aborted) return;
+  let wake!: () => void;
+  const aborted = new Promise<void>(resolve => (wake = resolve));
+  signal.addEventListener('abort', wake);
+  await waitAtMost(clock, delayMs, aborted);
+  signal.removeEventListener('abort', wake);
+}

@@ -3,6 +3,7 @@
 import { sleep } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { hasTrait } from '../../base/lib/retryable.ts';
 import { parseNodeReport, type MemberReport, type NodeReport } from '../../protocol/report.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import type { CallOptions } from '../types.ts';
@@ -143,7 +144,7 @@ class ErasureCall {
       try {
         return await request();
       } catch (error) {
-        const isFailover = error instanceof DqliteError && ['CONNECTION', 'LEADERSHIP_LOST'].includes(error.code);
+        const isFailover = hasTrait(error, 'unanswered');
         if (!isFailover || attempt === MAX_ATTEMPTS) throw error;
         await sleep(this.#transport.clock, POLL_MS, true);
       }

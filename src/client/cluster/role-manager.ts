@@ -5,6 +5,7 @@
 
 import type { Logger, Timer } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { hasTrait } from '../../base/lib/retryable.ts';
 import { REPLACE_AFTER_MS, type RoleOptions } from '../../protocol/report.ts';
 import { hasReason } from '../../protocol/wire/index.ts';
 import { sleep, type ClientHost } from '../host.ts';
@@ -218,5 +219,5 @@ export class RoleManager {
 function isTransient(error: unknown): boolean {
   if (!(error instanceof DqliteError)) return false;
   if (error.code === 'SQLITE') return hasReason(error, 'changeInProgress') || hasReason(error, 'invalidRole');
-  return error.code === 'LEADERSHIP_LOST' || error.code === 'CONNECTION';
+  return hasTrait(error, 'unanswered');
 }

@@ -1,14 +1,15 @@
 /** The tables that instances use to coordinate. They are created on first use, if the client has permission. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { hasTrait } from '../../base/lib/retryable.ts';
 import { SQLITE_BUSY, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
 import type { StatementExecutor } from './database.ts';
 
 const MAX_ATTEMPTS = 10;
 
 /** Returns whether a statement failed because the leader was lost or another client held the write lock. */
-export const isTransient = ({ code, sqliteCode = 0 }: DqliteError): boolean =>
-  ['CONNECTION', 'LEADERSHIP_LOST', 'NOT_LEADER'].includes(code) || (sqliteCode & 0xff) === SQLITE_BUSY;
+export const isTransient = (error: DqliteError): boolean =>
+  hasTrait(error, 'lostLeader') || ((error.sqliteCode ?? 0) & 0xff) === SQLITE_BUSY;
 
 /** Runs `work`, which uses `table`. If the table does not exist, creates it and retries. `definition` must be idempotent. */
 export async function withHelperTable<T>(

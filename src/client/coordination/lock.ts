@@ -1,6 +1,6 @@
 /** Distributed locks, each held by one application instance at a time (design rules, "Locks"). */
 
-import { waitAtMost } from '../../base/host/index.ts';
+import { sleepUnlessAborted, waitAtMost } from '../../base/host/index.ts';
 import { jitteredDelayMs } from '../../base/lib/backoff.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
@@ -126,7 +126,12 @@ class LockAcquisition {
         const lease = await this.#tryOnce();
         if (lease !== undefined) return lease;
         // Without jitter, every poll can coincide with callers that take the lock at a fixed rate.
-        await abortableSleep(this.#host, jitteredDelayMs(BACKOFF, attempt, this.#host.random.uint32()), signal);
+        await sleepUnlessAborted(
+          this.#host.clock,
+          jitteredDelayMs(BACKOFF, attempt, this.#host.random.uint32()),
+          signal,
+        );
+        signal.throwIfAborted();
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
@@ -171,15 +176,4 @@ function uniqueId({ random }: ClientHost): string {
   const bytes = new Uint8Array(16);
   random.fill(bytes);
   return encodeHex(bytes);
-}
-
-/** Waits for `delayMs`. Throws `signal.reason` as soon as the signal is aborted. */
-async function abortableSleep(host: ClientHost, delayMs: number, signal: AbortSignal): Promise<void> {
-  signal.throwIfAborted();
-  let wake!: () => void;
-  const aborted = new Promise<void>(resolve => (wake = resolve));
-  signal.addEventListener('abort', wake);
-  await waitAtMost(host.clock, delayMs, aborted);
-  signal.removeEventListener('abort', wake);
-  signal.throwIfAborted();
 }

@@ -2,6 +2,7 @@
 
 import { sleep } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { hasTrait, maySucceedWithLeader } from '../../base/lib/retryable.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../base/lib/sqlite-codes.ts';
 import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
 import { quoteText } from '../../base/sql/quote.ts';
@@ -71,7 +72,6 @@ const FIND_UPDATE_ACTION_SQL = `SELECT 1 FROM sqlite_master AS t, pragma_foreign
 /** With a trigger or ON CONFLICT REPLACE, any write may delete or update other rows. */
 const FIND_INDIRECT_CHANGE_SQL = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
 const RETRY_DELAY_MS = 100;
-const TRANSIENT_CODES: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a string literal/;
 /** The formats in which a double-quoted string stays an error. The others fall back to accepting it, like their tools. */
 const STRICT_QUOTING_FORMATS: ReadonlySet<ToolFormat> = new Set(['plain', 'Drizzle']);
@@ -386,8 +386,8 @@ async function retryOnLeader(
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       if (error.message.includes(`constraint failed: ${RECORDS_TABLE}.`)) return false;
-      const isTransient = TRANSIENT_CODES.has(error.code) || error.sqliteCode === SQLITE_BUSY || isHandoverAbort(error);
-      const mayHaveCrashed = error.code === 'CONNECTION' || error.code === 'LEADERSHIP_LOST';
+      const isTransient = maySucceedWithLeader(error) || error.sqliteCode === SQLITE_BUSY || isHandoverAbort(error);
+      const mayHaveCrashed = hasTrait(error, 'unanswered');
       if (mayHaveCrashed && !repeatsAfterCrash) throw error;
       if (!isTransient || call.signal?.aborted === true) throw error;
     }

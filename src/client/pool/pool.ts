@@ -5,6 +5,7 @@ import { sleep, waitAtMost } from '../../base/host/index.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { hasTrait } from '../../base/lib/retryable.ts';
 import type { ClientSettings } from '../options.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';
@@ -287,7 +288,7 @@ export class Pool implements LimitedPool {
    */
   release(session: PooledSession, error?: unknown): void {
     assert(this.#sessions.has(session), 'a session belongs to its pool');
-    if (isLeaderLoss(error)) this.#onLeaderLost(session.connection);
+    if (hasTrait(error, 'lostLeader')) this.#onLeaderLost(session.connection);
     if (this.#readSharing.leave(session)) return;
     if (session.isBroken || !this.#finder.isLeader(session.connection)) return this.discard(session);
     if (!session.isIdle) return void session.rollback().then(() => this.release(session));
@@ -314,7 +315,7 @@ export class Pool implements LimitedPool {
    */
   releaseReserved(session: PooledSession): void {
     this.#timeouts.callFailed(session.reservedError);
-    if (!isLeaderLoss(session.reservedError)) return this.release(session);
+    if (!hasTrait(session.reservedError, 'lostLeader')) return this.release(session);
     this.#removeIdle(({ connection }) => connection.memberAddress === session.connection.memberAddress);
     this.discard(session);
   }
@@ -503,7 +504,7 @@ export class Pool implements LimitedPool {
           // Reject only the calls that began before this attempt. For later calls, the database may exist by now.
           for (const waiter of this.#admission.removeThrough(sequence))
             waiter.reject(withOutcome(error, { committed: false }));
-        } else if (!isRetryable(error)) {
+        } else if (!hasTrait(error, 'reconnectable')) {
           const { next } = this.#admission;
           if (next !== undefined && this.#admission.remove(next)) next.reject(error);
         }
@@ -531,7 +532,7 @@ export class Pool implements LimitedPool {
       this.#finder.refreshMembers(connection, MEMBER_LIST_MAX_AGE_MS);
       return session;
     } catch (error) {
-      if (connection !== undefined && isRetryable(error)) this.#finder.forget(connection);
+      if (connection !== undefined && hasTrait(error, 'reconnectable')) this.#finder.forget(connection);
       this.#publishConnectEvent(connection?.address, startMs, error);
       throw error;
     }
@@ -612,16 +613,4 @@ export class Pool implements LimitedPool {
 
 function closedError(): DqliteError {
   return new DqliteError('CLOSED', 'the client was closed', { committed: false });
-}
-
-/** Whether a retry may succeed in opening a connection: there is currently no leader, or a connection broke. */
-function isRetryable(error: unknown): boolean {
-  if (!(error instanceof DqliteError)) return false;
-  return error.code === 'NO_LEADER' || error.code === 'NOT_LEADER' || error.code === 'CONNECTION';
-}
-
-/** Whether the error shows that the server has lost leadership or is down. */
-function isLeaderLoss(error: unknown): boolean {
-  if (!(error instanceof DqliteError)) return false;
-  return error.code === 'NOT_LEADER' || error.code === 'LEADERSHIP_LOST' || error.code === 'CONNECTION';
 }

@@ -1,13 +1,14 @@
 /** Runs the callback of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { maySucceedWithLeader } from '../../base/lib/retryable.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
 import { feature, hasReason } from '../../protocol/wire/index.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
-import { isBusy, isHandoverAbort, canRetryOnAnotherServer, unwrapOrmError } from '../transport/failure.ts';
+import { isBusy, isHandoverAbort, unwrapOrmError } from '../transport/failure.ts';
 import { BEGIN, BEGIN_IMMEDIATE } from '../transport/session.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import { Transaction, type TransactionServices } from './transaction.ts';
@@ -140,6 +141,5 @@ const isRowidConflict = (error: unknown): boolean => isConflict(error) && hasRea
 function hadNoEffect(thrown: unknown): boolean {
   const error = unwrapOrmError(thrown);
   if (!(error instanceof DqliteError) || error.committed === 'unknown' || error.clusterChanged === true) return false;
-  if (error.code === 'NO_LEADER' || error.code === 'LEADERSHIP_LOST') return true;
-  return isBusy(error) || canRetryOnAnotherServer(error) || isConflict(error);
+  return maySucceedWithLeader(error) || isHandoverAbort(error) || isBusy(error) || isConflict(error);
 }

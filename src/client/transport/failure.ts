@@ -7,6 +7,7 @@ import {
   LONG_PATTERN_MESSAGE,
   STEP_TIMEOUT_HINT,
 } from '../../base/lib/errors.ts';
+import { hasTrait } from '../../base/lib/retryable.ts';
 import type { DqliteErrorOptions, ErrorCode } from '../../base/lib/errors.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import {
@@ -219,7 +220,7 @@ export function isHandoverAbort(error: unknown): boolean {
 /** Whether another server may run the statement: it had no effect, and failed through a leader change or a broken connection. */
 export function canRetryOnAnotherServer(error: DqliteError): boolean {
   if (error.committed === 'unknown') return false;
-  return error.code === 'NOT_LEADER' || error.code === 'CONNECTION' || isHandoverAbort(error);
+  return hasTrait(error, 'movable') || isHandoverAbort(error);
 }
 
 /** Returns a copy of the error with the given `sql` and `committed`. */

@@ -6,6 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { findProcessWithOpenFile } from '../../base/host/processes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { maySucceedLater } from '../../base/lib/retryable.ts';
 import { FileCatalog, type ReportedFile } from './catalog.ts';
 import { CopyRecord } from './copy-record.ts';
 import { statSignatureOf, statsOf } from './files/disk.ts';
@@ -18,13 +19,9 @@ import { machinesWithFiles } from './voting-only.ts';
 const POLL_MS = 100;
 /** A wait is reported to the user only after it has lasted this long. */
 const REPORT_WAIT_AFTER_MS = 1000;
-const TRANSIENT_CODES: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
 /** How long an application waits for another process to close a file that it wants to import. */
 const CLOSE_WAIT_MS = 10_000;
 const OPEN_FILE_POLL_MS = 500;
-
-export const isTransient = (error: unknown): error is DqliteError =>
-  error instanceof DqliteError && TRANSIENT_CODES.includes(error.code) && error.clusterChanged !== true;
 
 export interface ImportFilesOptions extends FilesOptions {
   readonly signal?: AbortSignal;
@@ -72,7 +69,7 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
       for (const dbFile of files) await importOrVerify(options, catalog, dbFile);
       return;
     } catch (error) {
-      if (!isTransient(error)) throw error;
+      if (!maySucceedLater(error)) throw error;
       onWait(`the cluster: ${error.message}`);
     } finally {
       await catalog?.close();

@@ -1,11 +1,12 @@
 /** Keeps the copies at the replicated paths up to date, and detects writes to them by other programs. */
 
 import { messageOf } from '../../base/lib/errors.ts';
+import { maySucceedLater } from '../../base/lib/retryable.ts';
 import { FileCatalog } from './catalog.ts';
 import { CommitWatch } from './commit-watch.ts';
 import { CopyRecord } from './copy-record.ts';
 import { headerOf } from './fingerprint.ts';
-import { importOrVerify, isTransient, requireClosed } from './first-start.ts';
+import { importOrVerify, requireClosed } from './first-start.ts';
 import { changedOriginalsMessage, ImportedOriginals } from './imported-originals.ts';
 import { HOOK_ADVICE } from './replication-check.ts';
 import type { FilesOptions } from './options.ts';
@@ -174,7 +175,7 @@ export class FilePublisher {
     try {
       await work();
     } catch (error) {
-      if (!isTransient(error)) await this.#applyDeletions();
+      if (!maySucceedLater(error)) await this.#applyDeletions();
       if (this.#entries.get(database) === entry) throw error;
     }
   }

@@ -8,8 +8,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
+import { maySucceedLater } from '../../base/lib/retryable.ts';
 import { FileCatalog } from './catalog.ts';
-import { importFiles, isTransient, signatureOfFiles, type ImportFilesOptions } from './first-start.ts';
+import { importFiles, signatureOfFiles, type ImportFilesOptions } from './first-start.ts';
 import { changedOriginalsMessage } from './imported-originals.ts';
 import { formatList } from './replication-check.ts';
 import { MachineTable, type MachineRow } from './machines.ts';
@@ -112,7 +113,7 @@ export class SupervisedFiles {
       try {
         return await work();
       } catch (error) {
-        if (!isTransient(error)) throw error;
+        if (!maySucceedLater(error)) throw error;
         await this.#sleep(RETRY_MS);
       }
     }

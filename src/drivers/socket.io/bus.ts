@@ -7,6 +7,7 @@ import { randomUUID } from 'node:crypto';
 import { isArrayBuffer } from 'node:util/types';
 import { realClock, sleep } from '../../base/host/index.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
+import { maySucceedLater } from '../../base/lib/retryable.ts';
 import { isTransient } from '../../client/coordination/index.ts';
 import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
 
@@ -44,9 +45,7 @@ interface QueuedPacket {
 type Receiver = (packet: Packet) => void;
 
 const isRetryable = (error: unknown): boolean =>
-  error instanceof DqliteError &&
-  error.clusterChanged !== true &&
-  (isTransient(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT');
+  maySucceedLater(error) || (error instanceof DqliteError && error.code === 'SQLITE' && isTransient(error));
 
 /** Whether the client can work again after this error, for example once it has its secret file or a permission. */
 const isRecoverable = (error: unknown): error is DqliteError =>

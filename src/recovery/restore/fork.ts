@@ -2,6 +2,7 @@
 
 import { LeaderAccess, requestFork } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { hasTrait } from '../../base/lib/retryable.ts';
 import { importDatabase } from '../transfer/import-database.ts';
 import { connectToLeader, type DatabaseAddress } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
@@ -32,7 +33,7 @@ export async function forkInstantly(source: string, target: DatabaseAddress): Pr
       return await requestFork(connection, source, target.database);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      if (error.code === 'LEADERSHIP_LOST' || error.code === 'CONNECTION') {
+      if (hasTrait(error, 'unanswered')) {
         const hint = `run the command again. If it reports that ${target.database} is not empty, the copy is complete`;
         throw new DqliteError(error.code, error.message, { cause: error, hint, committed: 'unknown' });
       }

@@ -2,6 +2,7 @@
 
 import { FileError, type Host } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { hasTrait } from '../../base/lib/retryable.ts';
 import { isDqliteNode, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
 import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';
 import { headerError, PAGE_SIZE } from '../../core/pages/index.ts';
@@ -21,8 +22,6 @@ export interface PageUploadOptions {
 
 /** How many attempts to make if the leader changes. An upload has no effect until its last chunk. */
 const MAX_ATTEMPTS = 5;
-/** These errors indicate that the leader has changed or restarted. */
-const LEADER_CHANGE_CODES: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
 
 /** Returns whether the pages of a file can be used unchanged in a replicated database. */
 export function isUploadable(source: SourceDatabase): boolean {
@@ -54,7 +53,7 @@ export async function upload(
       return true;
     } catch (error) {
       const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
-      if (!isUnchanged || attempt === MAX_ATTEMPTS || !LEADER_CHANGE_CODES.includes(error.code)) throw error;
+      if (!isUnchanged || attempt === MAX_ATTEMPTS || !hasTrait(error, 'lostLeader')) throw error;
     } finally {
       connection.close();
     }
@@ -84,7 +83,7 @@ async function sendChunks(
   try {
     await sent;
   } catch (error) {
-    if (!(error instanceof DqliteError) || !['LEADERSHIP_LOST', 'CONNECTION'].includes(error.code)) throw error;
+    if (!(error instanceof DqliteError) || !hasTrait(error, 'unanswered')) throw error;
     const { code, message, hint } = error;
     throw new DqliteError(code, message, { cause: error, hint, committed: 'unknown' });
   }

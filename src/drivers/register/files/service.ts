@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Client, Cluster } from '../../../client/index.ts';
 import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
-import { isTransient } from '../first-start.ts';
+import { maySucceedLater } from '../../../base/lib/retryable.ts';
 import type { GlobHistory } from './glob-history.ts';
 import { hashOf } from './disk.ts';
 import { advanceImport, unmarkOtherGlobs, type FileImportOptions } from './first-import.ts';
@@ -131,7 +131,7 @@ export class FileService {
       } catch (error) {
         wasWaiting = true;
         // Report the error only during an import. At other times, the session reports its own errors.
-        if (this.#waitReason !== undefined && !isTransient(error))
+        if (this.#waitReason !== undefined && !maySucceedLater(error))
           this.#waitReason = `the import of the files: ${messageOf(error)}`;
       }
       if (this.#waitReason === undefined) this.awaitsFirstImport = false;
@@ -280,7 +280,7 @@ export async function invalidateFileImport(
     } catch (error) {
       // A C dqlite leader cannot list its databases, and does not support `--replicate-files`, so there are no globs to unmark.
       if (error instanceof DqliteError && error.code === 'UNSUPPORTED') break;
-      if (!isTransient(error)) throw error;
+      if (!maySucceedLater(error)) throw error;
     }
   }
   await record.recordBaselines(undefined);

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Client } from '../../../client/index.ts';
 import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
-import { isTransient } from '../first-start.ts';
+import { maySucceedLater } from '../../../base/lib/retryable.ts';
 import { formatList } from '../replication-check.ts';
 import { MAX_FILE_BYTES, unlessMissing, type SkipReason } from './disk.ts';
 import { isImported, unmarkOtherGlobs } from './first-import.ts';
@@ -200,7 +200,7 @@ export class FileSession {
       } catch (error) {
         if (error instanceof DqliteError) this.#mustReopenStore = true;
         if (error instanceof FilesDiverged) this.#failure = error;
-        if (!isTransient(error)) throw error;
+        if (!maySucceedLater(error)) throw error;
       }
     }
   }

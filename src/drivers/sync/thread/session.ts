@@ -7,7 +7,8 @@
 
 import { sleep } from '../../../base/host/index.ts';
 import { backoffDelayMs } from '../../../base/lib/backoff.ts';
-import { DqliteError, messageOf, type ErrorCode } from '../../../base/lib/errors.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { maySucceedWithLeader } from '../../../base/lib/retryable.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
 import { SavepointStack } from '../../../base/sql/savepoints.ts';
@@ -623,8 +624,6 @@ const toClientParameter = (value: RawValue): Parameter => {
   return Number.isNaN(value) ? null : real(value);
 };
 
-const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADER', 'CONNECTION', 'LEADERSHIP_LOST']);
-
 /** Beginning a transaction changes no data, so it is safe to retry even without a response. */
 const beginsTransaction = (statements: readonly StatementInfo[]): boolean =>
   statements.every(({ kind }) => kind === 'begin' || kind === 'savepoint');
@@ -637,8 +636,7 @@ function asUncommittedIfBegin(error: DqliteError, statements: readonly Statement
 function isRetryable(error: unknown, statements: readonly StatementInfo[]): boolean {
   if (!(error instanceof DqliteError) || error.clusterChanged === true) return false;
   if (error.committed === 'unknown' && !beginsTransaction(statements)) return false;
-  if (error.code !== 'SQLITE') return RETRYABLE_CODES.has(error.code);
-  return isBusy(error);
+  return maySucceedWithLeader(error) || isBusy(error);
 }
 
 const mayHaveExecuted = (error: unknown): boolean =>

@@ -4,7 +4,8 @@
  */
 
 import { sleep, type ThreadHost } from '../../../base/host/index.ts';
-import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { hasTrait } from '../../../base/lib/retryable.ts';
 import type { Client } from '../../../client/index.ts';
 
 export const STARTUP_TIMEOUT_MS = 60_000;
@@ -13,15 +14,6 @@ export const PLACEHOLDER_DATABASE = 'dqlite-node-sync';
 const REPORT_WAIT_AFTER_MS = 3000;
 const REPORT_SILENCE_AFTER_MS = 2 * REPORT_WAIT_AFTER_MS;
 const POLL_MS = 50;
-
-const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set([
-  'SQLITE',
-  'CONNECTION',
-  'NO_LEADER',
-  'NOT_LEADER',
-  'LEADERSHIP_LOST',
-  'TIMEOUT',
-]);
 
 export interface StartupContext {
   readonly clock: ThreadHost['clock'];
@@ -64,8 +56,8 @@ export async function waitForLeader({ clock, connect, bootstrapNode, servers, re
       await client.cluster.leader();
       return;
     } catch (error) {
-      if (!(error instanceof DqliteError) || !TRANSIENT_CODES.has(error.code) || clock.monotonicMs() >= endMs)
-        throw error;
+      const isTransient = error instanceof DqliteError && (error.code === 'SQLITE' || hasTrait(error, 'outage'));
+      if (!isTransient || clock.monotonicMs() >= endMs) throw error;
       // Add the address of the bootstrap node, because its errors do not include it.
       const source = error.code === 'SQLITE' && bootstrapNode !== undefined ? `${bootstrapNode}: ` : '';
       reportWaiting(`${source}${error.message}`);
