@@ -177,8 +177,19 @@ type OptionCheck = [call: string, options: object | undefined, client: ClientOpt
 /** Returns the error for a client option that a call would ignore, unless the client has the same value. `used` lists the options that the call overrides. */
 function ignoredOptionError(...[call, options, client, used = CONTROL_OPTIONS]: OptionCheck): DqliteError | undefined {
   for (const name in options) {
-    if (!CLIENT_OPTIONS.has(name) || used.includes(name)) continue;
+    if (!CLIENT_OPTIONS.has(name)) continue;
     const value: unknown = options[name as keyof object];
+    if (used.includes(name)) {
+      const choices = OPTION_CHOICES[name as keyof ConnectOptions];
+      if (value === undefined || value === null || choices?.includes(value) !== false) continue;
+      return new DqliteError(
+        'USAGE',
+        `${name} must be ${choices.join(' or ')}, not ${String(options[name as keyof object])}`,
+        {
+          committed: false,
+        },
+      );
+    }
     if (value === undefined || value === client[name as keyof ClientOptionValues]) continue;
     return new DqliteError('USAGE', `${call} cannot override the client's option "${name}"`, {
       hint: ALTERNATIVES[name] ?? 'set it when you create the client, or use a second client',

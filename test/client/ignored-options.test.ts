@@ -88,3 +88,9 @@ test("a call accepts the client's value, undefined, or an option that the call u
   await db.once('key', nothing, shared);
   assert.deepEqual(await db.query('SELECT v FROM t'), []);
 });
+
+test('a query rejects an invalid value of a row option', async t => {
+  const db = await open(t);
+  for (const options of [{ integers: 'bigInt' }, { dates: true }, { blobs: 'hex' }] as object[])
+    await assert.rejects(db.sql`SELECT v FROM t`.with(options), { code: 'USAGE', message: /must be/ });
+});
