@@ -306,7 +306,8 @@ export class Workload {
   readonly #oversized = (): Step =>
     this.#pick(
       special('SELECT id, x, zeroblob(40000) AS filler FROM a ORDER BY id LIMIT 5'),
-      special("INSERT INTO pair VALUES ('too big', zeroblob(2000000000))"),
+      // With VALUES, SQLite would keep no statement journal, and this error would end the transaction.
+      special("INSERT INTO pair SELECT 'too big', zeroblob(2000000000)"),
     );
 
   readonly #write = (): Step => {
