@@ -5,6 +5,7 @@
 
 import { isBytes, decodeHex, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { unquote } from '../../base/sql/quote.ts';
+import { castRealToText } from '../../base/sql/real-text.ts';
 import { isKeyword, type WordTree } from '../../base/sql/word-tree.ts';
 import type { StoredField, FieldValue } from './record.ts';
 
@@ -25,12 +26,14 @@ function parseNumber(text: string): bigint | number {
   return integer !== undefined && BigInt.asIntN(64, integer) === integer ? integer : Number(text);
 }
 
-const bigintIfIntegral = (value: bigint | number): bigint | number =>
-  typeof value === 'number' && Number.isInteger(value) && Math.abs(value) < 2 ** 63 ? BigInt(value) : value;
+function bigintIfIntegral(value: bigint | number): bigint | number {
+  if (typeof value === 'bigint' || Object.is(value, -0)) return value;
+  return Number.isInteger(value) && Math.abs(value) < 2 ** 63 ? BigInt(value) : value;
+}
 
 function textOf(value: Exclude<FieldValue, null>): string {
   if (isBytes(value)) return decodeUtf8(value);
-  return typeof value === 'number' && Number.isInteger(value) ? value.toFixed(1) : String(value);
+  return typeof value === 'number' ? castRealToText(value) : String(value);
 }
 
 /** Converts a value to a number. Text that does not begin with a number counts as 0. */
@@ -61,8 +64,9 @@ function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Field
   const text = token.replaceAll('_', '');
   const isHex = /^0x/i.test(text);
   const value = isHex ? BigInt.asIntN(64, BigInt(text)) * (sign === '-' ? -1n : 1n) : parseNumber(sign + text);
-  // A column with TEXT affinity keeps a real literal exactly as it was written.
-  return withAffinity(affinity === 'text' && typeof value === 'number' ? sign + text : value, affinity);
+  // A column with TEXT affinity keeps the digits of an integer literal that does not fit in 64 bits.
+  const keepsDigits = affinity === 'text' && typeof value === 'number' && /^\d+$/.test(text);
+  return withAffinity(keepsDigits ? sign + text : value, affinity);
 }
 
 /** Returns the number literal that the terms start with, if any. Like SQLite, skips parentheses and plus signs. */

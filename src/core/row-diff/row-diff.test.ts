@@ -60,6 +60,7 @@ for (const definition of DEFINITIONS) {
 test('supplies the defaults of added columns like SQLite', () => {
   const defaults =
     String.raw`NULL 5 007 -5 +5 1.0 -2.50 1e3 0x1F -0x10 1_000 9223372036854775808 -9223372036854775808 TRUE false
+    1e16 1e17 1e-4 1.5e-7 3.141592653589793 123456789012345678.0 -0.0 1e999
     'a''b' '5' '5.0' '1e2' '5x' '' x'00ff' word "quoted" (5) (-(5)) (-'3') ((('x')))`.split(/\s+/);
   defaults.push("' 5 '", "(CAST('5.7x' AS INTEGER))", '(CAST(5 AS REAL))', '(CAST(5 AS TEXT))', "(CAST('a' AS BLOB))");
   for (const type of ['', 'INTEGER', 'TEXT', 'REAL', 'BLOB', 'DATETIME']) {

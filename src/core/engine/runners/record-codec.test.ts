@@ -14,6 +14,7 @@ const jobOf = (sql: string, rest: Partial<ReadJob> = {}): ReadJob => ({
   form: undefined,
   storedValues: false,
   wallMs: 0,
+  timeZone: undefined,
   ...rest,
 });
 
@@ -37,7 +38,11 @@ test('a batch keeps every input of its statements, including values that JSON ca
   const parameters = { positional, named: new Map([['__proto__', Uint8Array.of(2, 3)]]) };
   const form = { parameters, style: { head: ['['], afterRow: Uint8Array.of(93) } } as unknown as JsonFormat;
   const script = jobOf('two; statements', { parameters: { bytes: Uint8Array.of(4, 5, 6), schema: 0 } });
-  const statements = [statementOf(script, 0n), statementOf(script), statementOf(jobOf('over HTTP', { form }), 9n)];
+  const statements = [
+    statementOf(script, 0n),
+    statementOf(script),
+    statementOf(jobOf('over HTTP', { form, timeZone: 'Asia/Tokyo' }), 9n),
+  ];
   assert.deepEqual(decodeBatch(concatParts(encodeBatch(statements, undefined)), undefined), statements);
 });
 

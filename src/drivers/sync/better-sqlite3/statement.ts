@@ -2,6 +2,7 @@
 
 import { isBytes } from '../../../base/lib/bytes.ts';
 import { quoteText } from '../../../base/sql/quote.ts';
+import { formatReal } from '../../../base/sql/real-text.ts';
 import type { ColumnOrigin, DriverStatement, Cursor, RawValue } from '../connection.ts';
 import { expandParameters } from '../parameter-text.ts';
 import { withApiErrors } from './error.ts';
@@ -292,7 +293,7 @@ const REAL_DIGITS = 15;
 /** Formats a parameter for logs. SQLite's own expansion would fail after a schema change. */
 function formatValue(value: RawValue): string {
   if (value === null || Number.isNaN(value)) return 'NULL';
-  if (typeof value === 'number') return formatReal(value);
+  if (typeof value === 'number') return formatReal(value, REAL_DIGITS);
   if (typeof value === 'bigint') return String(value);
   const bytes = Buffer.from(value as string);
   let end = Math.min(MAX_LOGGED_BYTES, bytes.length);
@@ -302,14 +303,3 @@ function formatValue(value: RawValue): string {
   const text = typeof value === 'string' ? quoteText(short.toString()) : `x'${short.toString('hex')}'`;
   return end === bytes.length ? text : `${text}/*+${bytes.length - end} bytes*/`;
 }
-
-/** Formats a REAL as SQLite does: always with a decimal point, so that it does not look like an integer. */
-function formatReal(value: number): string {
-  if (!Number.isFinite(value)) return value > 0 ? 'Inf' : '-Inf';
-  const [digits, exponent] = value.toExponential(REAL_DIGITS - 1).split('e') as [string, string];
-  const power = Number(exponent);
-  if (power >= -4 && power < REAL_DIGITS) return withDecimalPoint(String(Number(value.toPrecision(REAL_DIGITS))));
-  return `${withDecimalPoint(String(Number(digits)))}e${power < 0 ? '-' : '+'}${String(Math.abs(power)).padStart(2, '0')}`;
-}
-
-const withDecimalPoint = (text: string): string => (text.includes('.') ? text : `${text}.0`);
