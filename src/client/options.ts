@@ -143,8 +143,13 @@ export const CALL_OPTIONS: readonly string[] = [
   'after',
 ] satisfies (keyof QueryOptions)[];
 
+const CLIENT_OPTIONS: ReadonlySet<string> = new Set([
+  ...Object.keys(DEFAULTS),
+  ...(['database', 'lockTimeoutMs', 'epoch', 'reads', 'maxStalenessMs'] satisfies (keyof ClientOptionValues)[]),
+]);
+
 /** Also accepted in call options, so that an application can reuse one options object for all calls. */
-const TOLERATED_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs', ...Object.keys(DEFAULTS)];
+const TOLERATED_OPTIONS: readonly string[] = ['mode', 'retries', ...CLIENT_OPTIONS];
 
 /** Throws DqliteError USAGE for an unknown option, or a token that is not a string. */
 export function checkCallOptions(options: QueryOptions): void {
@@ -159,11 +164,6 @@ export function checkCallOptions(options: QueryOptions): void {
 
 /** The options of a client that a call may be given too, including those of `node.connect`. */
 export type ClientOptionValues = ClientSettings & { readonly reads: string; readonly maxStalenessMs: number };
-
-const CLIENT_OPTIONS: ReadonlySet<string> = new Set([
-  ...Object.keys(DEFAULTS),
-  ...(['database', 'lockTimeoutMs', 'epoch', 'reads', 'maxStalenessMs'] satisfies (keyof ClientOptionValues)[]),
-]);
 
 const CONTROL_OPTIONS: readonly string[] = ['timeoutMs'];
 

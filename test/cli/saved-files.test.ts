@@ -188,7 +188,10 @@ for (const [marker, other] of [
   test(`.import rejects an unquoted ${marker} unless an option says what it means`, async () => {
     const content = `id,name,paid\n1,"${marker}",${marker}\n2,${other},\n`;
     const { stderr } = await load(content);
-    assert.ok(stderr.includes(`line 2: ${marker} in column paid may mean NULL or text; nothing was imported`), stderr);
+    assert.ok(
+      stderr.includes(`line 2: ${marker} in column "paid" may mean NULL or text; nothing was imported`),
+      stderr,
+    );
     assert.ok(stderr.includes(`use --null '${marker}'`), stderr);
     const valuesWith = async (options: string): Promise<unknown> =>
       ((await load(content, options)).rows as object[]).map(row => Object.values(row).slice(1));

@@ -439,6 +439,7 @@ test('the client rejects calls with invalid arguments', async t => {
     [() => db.query('SELECT @a', { b: 1 }), /parameter @a has no value/],
     [() => db.sql(template), /sql must be used as a template tag/],
     [() => db.query('SELECT 1', [], { timeout: 5 } as object), /unknown option "timeout"/],
+    [async () => db.sql`SELECT 1`.with({ timeout: 5 } as object), /unknown option "timeout"/],
     [() => db.exec('DELETE FROM t', [], { timeout: 5 } as object), /unknown option "timeout"/],
     [() => db.sql`SELECT ${[1] as never}`, /is an array/],
     [() => db.sql`SELECT (${db.query('SELECT ?', [])})`, /1 parameters, but 0 values/],

@@ -121,7 +121,7 @@ export class ImportColumns {
     const isResolved = nullText !== undefined && field !== `\\${nullText}`;
     if (isResolved || !NULL_MARKERS.has(field)) return field === nullText;
     const other = [...NULL_MARKERS].find(marker => marker !== field)!;
-    throw new DqliteError('USAGE', `line ${line}: ${field} in column ${this.names[column]} may mean NULL or text`, {
+    throw new DqliteError('USAGE', `line ${line}: ${field} in column "${this.names[column]}" may mean NULL or text`, {
       hint: `use --null '${field}' if it means NULL. If it is text, put it in quotes, or name another marker: --null '${other}'`,
     });
   }

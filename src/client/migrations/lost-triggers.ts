@@ -104,8 +104,8 @@ export class LostTriggerCheck {
     const list = lost.map(({ name, table }) => `${name} on ${table}`).join(', ');
     return new DqliteError('CONFIGURATION', `its rebuild loses triggers (${list}), so it was rolled back`, {
       hint:
-        'at the end of the file, add DROP TRIGGER IF EXISTS for each, and CREATE TRIGGER for those that you need. ' +
-        'If the file is already applied elsewhere, put these statements in a new migration instead',
+        'repeat each CREATE TRIGGER at the end of the file, or add DROP TRIGGER IF EXISTS if the loss is deliberate. ' +
+        'If the file is already applied elsewhere, put both statements in a new migration instead',
       committed: false,
     });
   }

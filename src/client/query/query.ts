@@ -2,6 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { parseResume } from '../changes/resume.ts';
+import { checkCallOptions } from '../options.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
 import { isCompleteWrite } from '../parsing/complete-write.ts';
@@ -56,6 +57,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   with(options: QueryOptions & { readonly rows: 'object' }): Query<R extends readonly Value[] ? Row : R>;
   with(options: QueryOptions & { readonly rows?: undefined }): Query<R>;
   with(options: QueryOptions): Query<unknown> {
+    checkCallOptions(options);
     const copy = new Query(this.#backend, this.#bound, { ...this.#options, ...options });
     copy.#original = this;
     return copy;

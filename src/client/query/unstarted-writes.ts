@@ -1,6 +1,7 @@
 /** The writes that were created on a transaction and have not started. The transaction must not commit without them. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { summarizeSql } from '../../base/sql/summary.ts';
 import { isCompleteWrite } from '../parsing/complete-write.ts';
 
 export class UnstartedWrites {
@@ -25,12 +26,16 @@ export class UnstartedWrites {
   check(): void {
     for (const { sql, cause } of this.#queries.values()) {
       if (!isCompleteWrite(sql)) continue;
-      throw new DqliteError('USAGE', 'the transaction was rolled back, because one of its writes never ran', {
-        hint: "await the statement in the error's sql property. To build a write that may not run, use the sql export",
-        committed: false,
-        sql,
-        cause,
-      });
+      throw new DqliteError(
+        'USAGE',
+        `the transaction was rolled back, because a write never ran: ${summarizeSql(sql)}`,
+        {
+          hint: 'await that statement. If it is conditional, create it only when you need it',
+          committed: false,
+          sql,
+          cause,
+        },
+      );
     }
   }
 }

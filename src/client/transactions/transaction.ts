@@ -31,6 +31,9 @@ import {
 } from './returned-queries.ts';
 import { StatementQueue } from './statement-queue.ts';
 
+const LATE_CALL_HINT =
+  "await every statement before the transaction's function returns: forEach does not wait for an async callback";
+
 /** How long the server may keep sending rows of a stopped stream before the client closes the connection. */
 const DRAIN_TIMEOUT_MS = 30_000;
 
@@ -205,7 +208,7 @@ export class Transaction extends Executor {
     const [outer, ended] = [this.#outer, this.#callbackEnded];
     return (
       this.abortCause ??
-      (ended && new DqliteError('CLOSED', 'the transaction has ended', { cause: ended.cause })) ??
+      (ended && new DqliteError('CLOSED', 'the transaction has ended', { cause: ended.cause, hint: LATE_CALL_HINT })) ??
       this.#cancellation?.error ??
       (outer === undefined ? undefined : outer.#closedError)
     );

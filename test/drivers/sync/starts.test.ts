@@ -145,7 +145,7 @@ test('a database that was created empty, or has only been migrated, does not hid
     for (const driver of [DRIVER, new URL('sqlite3/index.js', DRIVER).href]) {
       const [code, stderr] = await openFile(t, file, driver);
       assert.equal(code, 1, driver);
-      assert.match(stderr, /has data that was not imported .* "npx dqlite-node import .* --replace"/);
+      assert.match(stderr, /has data that may be missing .* "npx dqlite-node import .* --replace"/);
     }
     writeFileSync(file, new Database(':memory:').exec('CREATE TABLE visit (name)').serialize().fill(2, 18, 20));
     assert.equal((await openFile(t, file))[0], 0, 'a file without rows, in WAL mode');

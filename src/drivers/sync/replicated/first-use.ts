@@ -51,8 +51,8 @@ function importRequiredError(database: string, file: string): SqlFailure {
 function hiddenFileError(database: string, file: string): SqlFailure {
   const command = `npx ${importCommandOf(runningNodeOptions(), database, file)} --replace`;
   return cannotOpenError(
-    `${file} has data that was not imported into the cluster's database ${database}. To use the file, run "${command}", ` +
-      "which discards that database's rows, and then move the file elsewhere. To use the cluster's database, only move the file",
+    `${file} has data that may be missing from the cluster's database ${database}. If you have imported it or do not need it, ` +
+      `move the file elsewhere. Otherwise run "${command}" first, which discards that database's rows`,
   );
 }
 
