@@ -149,6 +149,12 @@ test('a database that was created empty, or has only been migrated, does not hid
     }
     writeFileSync(file, new Database(':memory:').exec('CREATE TABLE visit (name)').serialize().fill(2, 18, 20));
     assert.equal((await openFile(t, file))[0], 0, 'a file without rows, in WAL mode');
+    writeFileSync(file, new Database(':memory:').exec('CREATE TABLE versions AS SELECT 1').serialize());
+    assert.equal(
+      (await openFile(t, file))[0],
+      1,
+      'the file has got rows, in a table that resembles a migration history',
+    );
     rmSync(file);
     assert.deepEqual(await openFile(t, file), [0, '']);
   }

@@ -56,12 +56,17 @@ function hiddenFileError(database: string, file: string): SqlFailure {
   );
 }
 
-/** Migration records do not count, because a deployment may have migrated an empty database. */
-function hasRows(connection: SyncConnection): boolean {
+const isHistoryTable = (name: string): boolean => UNSUPPORTED_HISTORY_TABLE_NAME.test(name);
+
+/** Also matches some tables of applications, so it suits only a check in which a wrong match causes a refusal. */
+const mayBeHistoryTable = (name: string): boolean => isHistoryTable(name) || HISTORY_TABLE_NAME.test(name);
+
+/** The caller ignores migration records, because a deployment may have migrated an empty database. */
+function hasRows(connection: SyncConnection, isIgnored: (table: string) => boolean): boolean {
   const rows = (sql: string): RawValue[][] => connection.rows(connection.compile(sql), [], false, Infinity).rows;
   const tables = rows(TABLES_SQL).map(([name]) => name as string);
   return tables
-    .filter(name => !HISTORY_TABLE_NAME.test(name) && !UNSUPPORTED_HISTORY_TABLE_NAME.test(name))
+    .filter(name => !isIgnored(name))
     .some(name => {
       try {
         return rows(`SELECT 1 FROM ${quoteName(name)} LIMIT 1`).length > 0;
@@ -81,7 +86,7 @@ function mayHaveRows(file: string): boolean {
   content.subarray(WAL_MODE_OFFSET, WAL_MODE_OFFSET + 2).fill(1);
   const connection = new MemoryConnection({ content, isReadOnly: true });
   try {
-    return hasRows(connection);
+    return hasRows(connection, isHistoryTable);
   } catch (error) {
     if (error instanceof SqlFailure) return true;
     throw error;
@@ -103,7 +108,11 @@ export function checkUnusedFile(connection: ReplicatedConnection, file: string, 
   if (metadata.rows(IS_ACCEPTED_SQL, database, address, absolute).length > 0) return;
   const openings = metadata.rows(SELECT_OPENS_SQL, database);
   const wasCreatedEmpty = openings.length > 0 && openings.every(([, otherFile]) => otherFile === null);
-  if ((wasCreatedEmpty || !hasRows(connection)) && mayHaveRows(file)) throw hiddenFileError(database, file);
+  if (wasCreatedEmpty || !hasRows(connection, mayBeHistoryTable)) {
+    if (mayHaveRows(file)) throw hiddenFileError(database, file);
+    // Do not accept the file, because another program may still write rows to it.
+    return;
+  }
   metadata.run(ACCEPT_SQL, database, address, absolute);
   if (openings.some(([otherAddress, otherFile]) => otherAddress === address && otherFile === absolute)) return;
   metadata.run(RECORD_OPEN_SQL, database, address, absolute);

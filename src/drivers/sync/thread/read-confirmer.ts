@@ -4,7 +4,8 @@
  */
 
 import { sleep, type ThreadHost } from '../../../base/host/index.ts';
-import { DqliteError, messageOf, type ErrorCode } from '../../../base/lib/errors.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { maySucceedLater } from '../../../base/lib/retryable.ts';
 import type { Client } from '../../../client/index.ts';
 import { isBusy, type LeaderSession } from '../../../client/internal.ts';
 import type { Node } from '../../../node/index.ts';
@@ -22,16 +23,8 @@ const LEADER_LOOKUP_TIMEOUT_MS = 2000;
 /** How long a read waits for the replica if the leader could serve it instead. */
 const MAX_LAG_MS = 100;
 
-const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set([
-  'CONNECTION',
-  'NO_LEADER',
-  'NOT_LEADER',
-  'LEADERSHIP_LOST',
-  'TIMEOUT',
-]);
-
 const isTransient = (error: unknown): boolean =>
-  error instanceof DqliteError && error.clusterChanged !== true && (TRANSIENT_CODES.has(error.code) || isBusy(error));
+  (error instanceof DqliteError && isBusy(error)) || maySucceedLater(error);
 
 const noLeaderError = (reason: string): DqliteError =>
   new DqliteError('NO_LEADER', `cannot confirm that this read would see the latest writes: ${reason}`, {
