@@ -88,6 +88,13 @@ function statement(random: SeededRandom): string {
 const describe = (outcome: Outcome): string =>
   outcome.kind === 'failure' ? `${outcome.code} ${outcome.message}` : 'done';
 
+/** SQLITE_TOOBIG rolls back the whole transaction if SQLite keeps no journal for the statement. Changes nothing. */
+function endsTransaction(stock: StockDatabase, sql: string): boolean {
+  stock.attempt('BEGIN');
+  stock.attempt(sql);
+  return stock.attempt('ROLLBACK').code !== undefined;
+}
+
 type Mode = 'group' | 'returning' | 'transaction';
 
 test('a statement that fails midway leaves the same data as in stock SQLite', async t => {
@@ -110,6 +117,14 @@ test('a statement that fails midway leaves the same data as in stock SQLite', as
       let sql = statement(random);
       // These end a transaction, or fail when it ends.
       if (mode === 'transaction' && /ROLLBACK|DEFERRED/.test(sql + table)) continue;
+      if (mode === 'transaction' && endsTransaction(stock, sql)) {
+        world.exec(client, 'BEGIN; INSERT INTO other VALUES (1)');
+        assert.match(describe(world.exec(client, sql)), /^18 /, sql);
+        assert.match(describe(world.exec(client, 'INSERT INTO other VALUES (2)')), /^516 .* rolled back/, sql);
+        assert.equal(describe(world.exec(client, 'ROLLBACK')), 'done');
+        assert.deepEqual(world.query(client, CONTENTS[2]), stock.attempt(CONTENTS[2]).rows, sql);
+        continue;
+      }
       if (mode === 'returning' && !isVirtual) sql += ' RETURNING id';
       const texts = ['INSERT INTO other VALUES (1)', sql, 'INSERT INTO other VALUES (2)'];
       const theirs = texts.map(text => stock.attempt(text))[1]!;
