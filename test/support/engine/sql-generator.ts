@@ -579,7 +579,8 @@ export class SqlGenerator {
         return random.pick([
           () => `CAST(${e('TEXT')} AS BLOB)`,
           () => `zeroblob(0)`,
-          () => `substr(${e('BLOB')}, 1, 2)`,
+          // Before SQLite 3.55, a part of an empty BLOB was NULL.
+          () => `substr(nullif(${e('BLOB')}, x''), 1, 2)`,
         ])();
       case '':
         return e(random.pick(['INTEGER', 'REAL', 'TEXT', 'BLOB']));
