@@ -149,7 +149,8 @@ export function rejectNul(parameters: readonly Parameter[], { sql }: { readonly 
 function wireTypeOf(value: Parameter): number {
   switch (typeof value) {
     case 'number':
-      return isSentAsInteger(value) ? valueType.integer : valueType.float;
+      // That includes -0, which SQLite would keep as a REAL even in an INTEGER column.
+      return Number.isSafeInteger(value) ? valueType.integer : valueType.float;
     case 'string':
       return hasNul(value) ? valueType.countedText : valueType.text;
     case 'bigint':
@@ -163,16 +164,11 @@ function wireTypeOf(value: Parameter): number {
   }
 }
 
-/** Returns whether a number is sent as INTEGER. Negative zero requires a FLOAT. */
-function isSentAsInteger(value: number): boolean {
-  return Number.isSafeInteger(value) && !Object.is(value, -0);
-}
-
 function writeValue(writer: ByteWriter, value: Parameter, type: number, dates: DateParameters): void {
   switch (typeof value) {
     case 'number':
       // Write the integer as two 32-bit words in two's complement, to avoid allocating a bigint.
-      if (isSentAsInteger(value)) writer.uint32Pair(value >>> 0, Math.floor(value / 2 ** 32));
+      if (Number.isSafeInteger(value)) writer.uint32Pair(value >>> 0, Math.floor(value / 2 ** 32));
       else writer.double(value);
       break;
     case 'string':

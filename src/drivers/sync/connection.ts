@@ -14,6 +14,9 @@ import { assertInvariant } from '../../base/lib/assert.ts';
 
 export type RawValue = null | number | bigint | string | Uint8Array;
 
+/** Arithmetic such as `-amount` yields -0, which SQLite would keep as a REAL in an INTEGER column, and reject in a STRICT table. */
+export const withoutNegativeZero = (value: number): number => (value === 0 ? 0 : value);
+
 export interface ColumnOrigin {
   readonly name: string;
   readonly column: string | null;

@@ -137,7 +137,7 @@ export const CASES: readonly Case[] = [
     name: 'bind: values',
     run: (db, note) => {
       const kind = db.prepare('SELECT ? AS value, typeof(?1) AS type'.replace('?1', '?'));
-      const values = [1, 1.5, -0, NaN, Infinity, 'text', 'a\0b', '', null, undefined, 5n, 2n ** 63n, Buffer.from('é')];
+      const values = [1, 1.5, NaN, Infinity, 'text', 'a\0b', '', null, undefined, 5n, 2n ** 63n, Buffer.from('é')];
       for (const value of values) note(() => kind.get(value, value));
       for (const value of [true, Symbol('a'), () => {}, new Date(0), /a/]) note(() => kind.get(value, 1));
       note(() => kind.get(new Float32Array([1]), 1));

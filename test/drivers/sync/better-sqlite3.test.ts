@@ -8,7 +8,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import Database from '../../../src/drivers/sync/index.ts';
+import Database, { DatabaseSync } from '../../../src/drivers/sync/index.ts';
 import { ROOT } from '../../support/paths.ts';
 import { CASES } from './better-sqlite3-cases.ts';
 import { outcomeOf, type Outcome } from './outcome.ts';
@@ -34,3 +34,10 @@ for (const { name, run } of CASES) {
     assert.deepEqual(await outcomeOf(note => run(db, note, Database)), EXPECTED[name]);
   });
 }
+
+test('binds -0 as 0, so that an INTEGER column stores an integer', () => {
+  for (const db of [new Database(':memory:'), new DatabaseSync(':memory:')]) {
+    db.exec('CREATE TABLE t (amount INTEGER) STRICT');
+    assert.deepEqual({ ...(db.prepare('INSERT INTO t VALUES (?) RETURNING amount').get(-0) as object) }, { amount: 0 });
+  }
+});

@@ -148,7 +148,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     // The connection is still in sync.
     assert.deepEqual(await db.sql`SELECT 1 AS one`, [{ one: 1 }]);
     assert.deepEqual(await db.sql`SELECT typeof(${-0}) AS a, typeof(${1}) AS b, typeof(${2n}) AS c`, [
-      { a: 'real', b: 'integer', c: 'integer' },
+      { a: 'integer', b: 'integer', c: 'integer' },
     ]);
   });
 

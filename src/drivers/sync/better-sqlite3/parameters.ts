@@ -1,10 +1,11 @@
 /** Converts the arguments of `run`, `get`, `all`, `iterate` and `bind` to a list of values in parameter order. */
 
-import type { RawValue } from '../connection.ts';
+import { withoutNegativeZero, type RawValue } from '../connection.ts';
 
 function parameterValue(value: unknown): RawValue {
   if (value === null || value === undefined) return null;
-  if (typeof value === 'number' || typeof value === 'string') return value;
+  if (typeof value === 'number') return withoutNegativeZero(value);
+  if (typeof value === 'string') return value;
   if (typeof value === 'bigint') {
     if (BigInt.asIntN(64, value) !== value) throw new RangeError(`${value} does not fit in 64 bits`);
     return value;

@@ -3,7 +3,7 @@
 import { isBytes } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { wrapInTransaction } from '../better-sqlite3/transaction.ts';
-import { SqlFailure, sqliteFailure, runTranslatingErrors } from '../connection.ts';
+import { SqlFailure, sqliteFailure, runTranslatingErrors, withoutNegativeZero } from '../connection.ts';
 import type { ColumnOrigin, DriverStatement, RawValue, SyncConnection } from '../connection.ts';
 import { openConnection } from '../open.ts';
 import { readOnlyError } from '../replicated/errors.ts';
@@ -54,7 +54,8 @@ const unsupportedError = (feature: string): Error =>
 
 function toSqliteValue(value: unknown): RawValue {
   if (value === null || value === undefined) return null;
-  if (typeof value === 'number' || typeof value === 'string') return value;
+  if (typeof value === 'number') return withoutNegativeZero(value);
+  if (typeof value === 'string') return value;
   if (typeof value === 'bigint' && BigInt.asIntN(64, value) === value) return value;
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
   throw new TypeError('SQLite3 can only bind numbers, strings, bigints, buffers, and null');

@@ -2,7 +2,7 @@
 
 import { isAnyArrayBuffer } from 'node:util/types';
 import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
-import { sqliteFailure, type RawValue } from '../connection.ts';
+import { sqliteFailure, withoutNegativeZero, type RawValue } from '../connection.ts';
 import { codedError, invalidStateError, invalidTypeError } from './errors.ts';
 
 interface NamedParameterOptions {
@@ -14,7 +14,8 @@ interface NamedParameterOptions {
 function parameterValue(value: unknown, position: string): RawValue {
   if (value === null || value === undefined) return null;
   if (typeof value === 'boolean') return value ? 1n : 0n;
-  if (typeof value === 'number' || typeof value === 'string') return value;
+  if (typeof value === 'number') return withoutNegativeZero(value);
+  if (typeof value === 'string') return value;
   if (typeof value === 'bigint') {
     if (BigInt.asIntN(64, value) === value) return value;
     throw codedError(
