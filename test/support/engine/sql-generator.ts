@@ -564,7 +564,7 @@ export class SqlGenerator {
           () => `(${e('TEXT')} || ${e(random.pick(['INTEGER', 'TEXT', 'BLOB']))})`,
           () => `upper(${e('TEXT')})`,
           () => `lower(${e('TEXT')})`,
-          () => `substr(${e('TEXT')}, ${random.below(5) - 2}, ${random.below(6) - 1})`,
+          () => `substr(nullif(${e('TEXT')}, x''), ${random.below(5) - 2}, ${random.below(6) - 1})`,
           () => `replace(${e('TEXT')}, ${e('TEXT')}, 'r')`,
           () => `trim(${e('TEXT')}, ' a')`,
           () => `typeof(${e(random.pick(TYPES))})`,
