@@ -105,6 +105,9 @@ test('every wire message keeps its text and is recognized', () => {
       'a member of the cluster runs a dqlite version that cannot shrink databases (VACUUM, auto_vacuum, delete_database), or a member has not responded since this node became leader',
       'cannotShrink',
     ],
+    [FAILURES.cannotBuildOnline.text('busy'), 'the index cannot be built online: busy', 'cannotBuildOnline'],
+    [FAILURES.unknownTimeZone.text, 'unknown time zone', 'unknownTimeZone'],
+    [FAILURES.runnerExited.text('code 1'), 'the worker thread running the statement exited: code 1', 'runnerExited'],
     [certificateErrorText('CERT_HAS_EXPIRED')!, 'its certificate has expired', 'certificateRejected'],
   ];
   for (const [sent, text, ...reasons] of cases) assert.deepEqual([sent, reasonsOf(text)], [text, reasons]);
