@@ -88,7 +88,7 @@ export class Cluster {
    * at startup, as long as all list the servers in the same order. Retries for up to `acquireTimeoutMs` until all nodes
    * respond, then rejects with a DqliteError that names an unreachable node.
    *
-   * Rejects with CONFIGURATION if the archive holds data from an earlier cluster. With `archive.autoRestore`, it
+   * Rejects with CONFIGURATION if the archive holds data from any other cluster. With `archive.autoRestore`, it
    * instead waits for the restore without a timeout and resolves with false.
    */
   async bootstrap(options?: BootstrapOptions): Promise<boolean> {

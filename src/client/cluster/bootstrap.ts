@@ -83,7 +83,7 @@ export class Bootstrap {
       this.#checkIdle();
       if (question === 0) return await this.#attemptBootstrap(true);
       if (question !== CONSENT_REQUEST || archive === undefined) return;
-      // Check the archive for the requester: it has no archive, or wants this node to see the error too.
+      // Check the archive for the requester: it has no archive, has found it empty, or wants this node to see the error too.
       const resolved = await resolveServers(host, servers, { mustBeCurrent: true });
       if ((await this.#checkArchiveForPeer(archive, resolved)) === undefined) return;
       throw rejectionError('it will restore the cluster from the archive');
@@ -146,6 +146,9 @@ export class Bootstrap {
         if (!isListed || (!isKnownToPeers && !mayBeEmpty))
           throw rejectionError('another node will restore the cluster from the archive');
         await this.#requireConsent(restorePlan.members.filter(member => !servers.includes(member)));
+      } else if (mayBeEmpty && archive !== undefined) {
+        // Another node may see data where this one sees none, for example because this one's mount point is empty.
+        await this.#requireConsent(servers, CONSENT_REQUEST);
       }
       signal.throwIfAborted();
       if (restorePlan === undefined && mayBeEmpty) await this.#options.bootstrap();
@@ -177,8 +180,10 @@ export class Bootstrap {
   }
 
   /** Rejects unless each server confirms that it is empty and idle. Resolves with whether this node is one of them. */
-  async #requireConsent(servers: readonly string[]): Promise<boolean> {
-    const question = this.#options.archive === undefined ? CONSENT_REQUEST : CONSENT_REQUEST_WITH_ARCHIVE;
+  async #requireConsent(
+    servers: readonly string[],
+    question = this.#options.archive === undefined ? CONSENT_REQUEST : CONSENT_REQUEST_WITH_ARCHIVE,
+  ): Promise<boolean> {
     const replies = await Promise.all(servers.map(server => this.#requestConsent(server, question)));
     const rejections = replies.filter(reply => reply instanceof DqliteError);
     const rejection = rejections.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? rejections[0];

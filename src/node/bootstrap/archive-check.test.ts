@@ -44,7 +44,7 @@ const CASES: readonly (readonly [string, ArchivedCluster[], string, string])[] =
     'a',
   ],
   ['a newer cluster at other addresses', [foreign, own], 'refuse', 'a'],
-  ['only other addresses', [foreign], 'bootstrap', 'refuse'],
+  ['only other addresses', [foreign], 'refuse', 'refuse'],
   ['unknown addresses', [unknown], 'refuse', 'd'],
   ['unknown addresses, and an older candidate', [unknown, own], 'refuse', 'refuse'],
   ['a cluster that has moved since', [archived('e', ['x:1'], { origin, beganMs: 2000 }), own], 'refuse', 'refuse'],

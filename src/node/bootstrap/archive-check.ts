@@ -30,40 +30,34 @@ export async function checkArchive(
 }
 
 async function checkArchiveContents(
-  { host, logger, archive }: ArchiveCheckContext,
+  { host, archive }: ArchiveCheckContext,
   objects: ObjectStore,
   addresses: readonly string[],
   reachMs: number,
 ): Promise<ArchivedCluster | undefined> {
-  const unreadable = (error: unknown): DqliteError =>
-    new DqliteError('IO', `cannot determine whether ${objects.name} has this cluster's data: ${messageOf(error)}`, {
-      cause: error,
-      hint: 'the cluster can be bootstrapped only when the archive is readable',
-    });
-  try {
-    const ids = await waitAtMost(host.clock, reachMs, listClusterIds(objects));
-    if (ids === undefined) throw new DqliteError('TIMEOUT', `no response within ${reachMs} ms`);
-    if (ids.length === 0) return undefined;
-  } catch (error) {
-    if (archive.autoRestore === true) throw unreadable(error);
-    logger.error(
-      { place: objects.name, error: messageOf(error) },
-      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive cannot be read: if the archive has your data, stop the nodes and restore from it',
+  const all = await readClusters(host, objects, reachMs).catch((error: unknown) => {
+    throw new DqliteError(
+      'IO',
+      `cannot determine whether ${objects.name} has this cluster's data: ${messageOf(error)}`,
+      {
+        cause: error,
+        hint:
+          (error instanceof DqliteError && error.hint) ||
+          'the cluster can be bootstrapped only when the archive is readable',
+      },
     );
-    return undefined;
-  }
-  const all = await listClusters(objects).catch((error: unknown) => Promise.reject(unreadable(error)));
+  });
   const isIgnored = ({ cluster }: ArchivedCluster): boolean =>
     archive.ignore?.some(id => cluster.startsWith(id)) === true;
   const clusters = all.filter(cluster => cluster.extent !== undefined && !isIgnored(cluster));
-  const source = chooseCluster(clusters, addresses, objects.name, archive.autoRestore === true);
-  if (source === undefined && clusters.length > 0) {
-    logger.warn(
-      { place: objects.name, clusters: clusters.map(describeCluster).join('; ') },
-      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive contains clusters with other addresses: if you need the data of one of those clusters, stop the nodes and restore that cluster',
-    );
-  }
-  return source;
+  return chooseCluster(clusters, addresses, objects.name, archive.autoRestore === true);
+}
+
+/** Only the first request has a timeout, because the others take longer with each cluster. */
+async function readClusters({ clock }: Host, objects: ObjectStore, reachMs: number): Promise<ArchivedCluster[]> {
+  const ids = await waitAtMost(clock, reachMs, listClusterIds(objects));
+  if (ids === undefined) throw new DqliteError('TIMEOUT', `no response within ${reachMs} ms`);
+  return ids.length === 0 ? [] : listClusters(objects);
 }
 
 /** Implements the decision of `checkArchive`. `clusters` lists the clusters with data, most recently written first. */
@@ -73,24 +67,25 @@ export function chooseCluster(
   location: string,
   autoRestore: boolean,
 ): ArchivedCluster | undefined {
+  if (clusters.length === 0) return undefined;
   const localAddresses = new Set(addresses.map(address => address.toLowerCase()));
   const candidates = clusters.filter(
     cluster => cluster.addresses?.some(address => localAddresses.has(address.toLowerCase())) ?? true,
   );
   const [newest] = candidates;
-  const rejection = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
+  const rejection = (reason: string, likely: ArchivedCluster): DqliteError =>
     new DqliteError('CONFIGURATION', `cannot bootstrap an empty cluster, because ${location} ${reason}`, {
-      hint: remedyHint(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
+      hint: remedyHint(location, likely, clusters),
     });
   if (!autoRestore) {
-    if (newest === undefined) return undefined;
-    throw rejection(`contains data from ${describeCluster(newest)}`, candidates);
+    // Other addresses are no evidence of another deployment, because replacement machines have new ones.
+    const likely = newest ?? clusters[0]!;
+    throw rejection(`contains data from ${describeCluster(likely)}`, likely);
   }
-  if (clusters.length === 0) return undefined;
   if (newest === undefined) {
     throw rejection(
       `has data only for clusters with other addresses: ${clusters.map(describeCluster).join('; ')}`,
-      clusters,
+      clusters[0]!,
     );
   }
   // Check whether another cluster was restored from `newest`. It can be missed after an address change or with clock skew.
@@ -109,7 +104,7 @@ export function chooseCluster(
   throw rejection(
     `has two clusters that could be restored: ${describeCluster(newest)}; ${describeCluster(rival)}. ` +
       'To choose one, pass the ID of the other to --archive-ignore',
-    [newest],
+    newest,
   );
 }
 
@@ -145,16 +140,10 @@ function describeCluster(cluster: ArchivedCluster): string {
   return `cluster ${shortId(cluster.cluster)} (members ${cluster.addresses?.join(', ') ?? 'unknown'}, last written ${time})`;
 }
 
-function remedyHint(
-  location: string,
-  likely: ArchivedCluster,
-  obstacles: readonly ArchivedCluster[],
-  isAutomatic: boolean,
-): string {
+function remedyHint(location: string, likely: ArchivedCluster, obstacles: readonly ArchivedCluster[]): string {
   const command = `"dqlite-node restore --from ${argumentText(location)} --cluster ${shortId(likely.cluster)} --dir DIRECTORY --address ADDRESS"`;
-  const automatic = isAutomatic ? '' : 'start the nodes with --auto-restore (archive.autoRestore), or ';
   return (
-    `to restore the data, ${automatic}run ${command} on one stopped node. To start empty, use another archive ` +
+    `to restore the data, run ${command} on one stopped node. To start empty, use another archive ` +
     `location, or add --archive-ignore ${obstacles.map(({ cluster }) => shortId(cluster)).join(',')} (archive.ignore)`
   );
 }

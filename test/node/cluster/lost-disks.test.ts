@@ -55,7 +55,7 @@ test('a single node refuses to bootstrap over its existing archive unless told t
   const { cluster } = (await listClusters(to))[0]!;
   await assert.rejects(withNode(t, { address, archive: to }, namesIn), {
     code: 'CONFIGURATION',
-    hint: new RegExp(`--auto-restore.*--archive-ignore ${cluster.slice(0, 8)}`),
+    hint: new RegExp(`restore --from .*--archive-ignore ${cluster.slice(0, 8)}`),
   });
 
   await withNode(t, { address, archive: { to, autoRestore: true } }, async db => {
@@ -73,11 +73,42 @@ test('a single node refuses to bootstrap over its existing archive unless told t
     await assert.rejects(namesIn(db), /no such table/);
     await until(async () => (await listClusters(to)).filter(one => one.addresses).length === 3, 'its record');
   });
+});
 
-  const warnings: string[] = [];
-  const logger = { ...silentLogger, warn: (_fields: object, message: string) => void warnings.push(message) };
-  await assert.rejects(withNode(t, { address: await freeAddress(), archive: to, logger }, namesIn), /no such table/);
-  assert.match(warnings.join('\n'), /other addresses/);
+test('a node with a new address does not bootstrap beside an archive that has data or is unreadable', async t => {
+  const to = temporaryDirectory(t);
+  await withNode(t, { address: await freeAddress(), archive: to }, db => archiveRow(db, 'first'));
+  const address = await freeAddress();
+  await assert.rejects(withNode(t, { address, archive: to }, namesIn), {
+    code: 'CONFIGURATION',
+    message: /contains data/,
+  });
+  const file = path.join(temporaryDirectory(t), 'file');
+  writeFileSync(file, '');
+  await assert.rejects(withNode(t, { address, archive: file }, namesIn), { code: 'IO', message: /cannot determine/ });
+});
+
+test('a node that sees an empty archive does not bootstrap if another node sees data', async t => {
+  const [join, mounted] = [[await freeAddress(), await freeAddress()], temporaryDirectory(t)];
+  await withNode(t, { address: await freeAddress(), archive: mounted }, db => archiveRow(db, 'first'));
+  const options = { join, logger: silentLogger, thread: false };
+  await using first = await Node.start({
+    ...options,
+    address: join[0]!,
+    directory: temporaryDirectory(t),
+    archive: temporaryDirectory(t),
+  });
+  await using second = await Node.start({
+    ...options,
+    address: join[1]!,
+    directory: temporaryDirectory(t),
+    archive: mounted,
+  });
+  await assert.rejects(administer({ servers: join, acquireTimeoutMs: DEADLINE_MS }).bootstrap(), {
+    code: 'CONFIGURATION',
+    message: /contains data/,
+  });
+  assert.deepEqual([first.role, second.role], [undefined, undefined]);
 });
 
 test('the archive is restored only when all nodes are empty, and by exactly one of them', async t => {

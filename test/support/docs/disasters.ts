@@ -73,7 +73,7 @@ export async function playDisasters(t: TestContext): Promise<void> {
   await runbook(FIRST_RUNBOOK, async () => {
     await loseAll();
     await startAll();
-    assert.match(await book.play('bootstrap', 1), /--auto-restore.*--archive-ignore/);
+    assert.match(await book.play('bootstrap', 1), /restore --from .*--archive-ignore/);
     await book.stop('SIGTERM');
     await book.play('--list');
     await book.play('--dir data/node1');
