@@ -1,9 +1,10 @@
 /** Connects the archiver to the other parts of this node. */
 
-import { Archiver, openArchiveLocation } from '../recovery/archive/index.ts';
+import { Archiver } from '../recovery/archive/index.ts';
 import type { ArchivedNode, ArchiveOptions, MemberArchiveInfo } from '../recovery/archive/index.ts';
 import { reportOf, surveyCluster, type NodeReport } from '../client/cluster/index.ts';
 import type { Replica } from '../core/replica/index.ts';
+import { openNodeArchive } from './archive-store.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 
@@ -20,7 +21,7 @@ export async function startArchiver(
   const archiver = new Archiver({
     ...{ clock: host.clock, random: host.random, threads: host.threads, logger },
     freeBytes: host.files.freeBytes?.bind(host.files, parts.options.directory),
-    objects: await openArchiveLocation(host, options),
+    objects: await openNodeArchive(host, options, parts.options),
     days: options.days ?? DEFAULT_RETENTION_DAYS,
     secrets: () => encryption.archiveSecrets,
     node: asArchivedNode(parts, replica, report),

@@ -230,7 +230,7 @@ async function checkDeployment(t: TestContext, scope: Scope, project: string, fr
     const restore = blocksOf('docs/guides/embedding.md')
       .find(({ text }) => text.includes('dqlite-node restore'))!
       .text.replace('npx dqlite-node', `${process.execPath} ${MAIN}`)
-      .replace('/mnt/backup', DQLITE_ARCHIVE)
+      .replace('/mnt/backup/app', DQLITE_ARCHIVE)
       .replace('/srv/app/cluster.secret', secretFile)
       .replace('/srv/app/data', DQLITE_DIRECTORY)
       .replace('10.0.0.1:9001', DQLITE_ADDRESS);

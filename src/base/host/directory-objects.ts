@@ -43,7 +43,11 @@ export class DirectoryObjectStore implements ObjectStore {
     this.#onProgress = progressed;
   }
 
-  async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
+  async list(
+    directory: string,
+    { after = '', limit = Infinity, needsRoot }: ListOptions = {},
+  ): Promise<ListedObject[]> {
+    if (needsRoot === true) await this.#checkRootExists();
     const listed: ListedObject[] = [];
     for (const name of await this.#listNamesAfter(directory, after, limit)) {
       const stats = name.endsWith('/') ? undefined : await stat(this.#path(directory + name)).catch(() => undefined);
@@ -98,7 +102,8 @@ export class DirectoryObjectStore implements ObjectStore {
     }
   }
 
-  async write(name: string, bytes: Uint8Array, { mayUseReserve = false }: WriteOptions = {}): Promise<void> {
+  async write(name: string, bytes: Uint8Array, { mayUseReserve = false, needsRoot }: WriteOptions = {}): Promise<void> {
+    if (needsRoot === true) await this.#checkRootExists();
     await this.#checkSpace(this.#path(directoryOf(name)), bytes.length, mayUseReserve ? 0.5 : 1);
     await this.#writeAtomically(name, bytes, (temporary, path) => this.#files.rename(temporary, path));
   }
@@ -131,6 +136,15 @@ export class DirectoryObjectStore implements ObjectStore {
       throw error;
     }
     await this.#files.syncDirectory(this.#path(directoryOf(name)));
+  }
+
+  async #checkRootExists(): Promise<void> {
+    await stat(this.name).catch((error: NodeJS.ErrnoException) => {
+      if (errorCodeOf(error) !== 'ENOENT') throw fileError(error, this.name);
+      throw new DqliteError('IO', `the directory ${this.name} does not exist`, {
+        hint: 'mount its disk, or create the directory if this archive is new',
+      });
+    });
   }
 
   /** Throws LIMIT unless `share` of the reserve stays free after writing `size` bytes. Creates the directory if it is missing. */

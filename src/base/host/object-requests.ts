@@ -37,8 +37,8 @@ export class RemoteObjectStore implements ObjectStore {
     this.#send = send;
   }
 
-  async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
-    return (await this.#send({ kind: 'list', directory, options: { after, limit: capInfinity(limit) } })).listed!;
+  async list(directory: string, { limit = Infinity, ...options }: ListOptions = {}): Promise<ListedObject[]> {
+    return (await this.#send({ kind: 'list', directory, options: { ...options, limit: capInfinity(limit) } })).listed!;
   }
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {

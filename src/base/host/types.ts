@@ -183,7 +183,12 @@ export interface ListedObject {
   readonly size: number;
 }
 
-export interface ListOptions {
+interface RootOptions {
+  /** Makes a directory store fail if its root directory is missing. By default, it is empty, and a write creates it. */
+  readonly needsRoot?: boolean | undefined;
+}
+
+export interface ListOptions extends RootOptions {
   /** Return only names that sort after this one. It need not exist. */
   readonly after?: string | undefined;
   /** Return at most this many names. Default: all. */
@@ -196,7 +201,7 @@ export interface ByteRange {
   readonly size: number;
 }
 
-export interface WriteOptions {
+export interface WriteOptions extends RootOptions {
   /** Lets a directory store use half of its free-space reserve. Set for writes that allow other objects to be removed. */
   readonly mayUseReserve?: boolean | undefined;
 }

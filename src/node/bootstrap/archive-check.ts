@@ -1,17 +1,19 @@
 /** Decides whether a node may bootstrap an empty cluster, given the clusters in its archive location (design rules, "Bootstrap"). */
 
 import { argumentText } from '../../base/lib/command-text.ts';
-import { listClusterIds, listClusters, openArchiveLocation, shortId } from '../../recovery/archive/index.ts';
+import { listClusterIds, listClusters, shortId } from '../../recovery/archive/index.ts';
 import type { ArchivedCluster, ArchiveOptions } from '../../recovery/archive/index.ts';
-import { waitAtMost, type Host, type Logger, type ObjectStore } from '../../base/host/index.ts';
+import { waitAtMost, type Host, type ObjectStore } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { openNodeArchive } from '../archive-store.ts';
+import type { NodeOptions } from '../options.ts';
 
 /** An archive location is considered unreachable if the first list request takes longer than this. */
 const REACHABILITY_TIMEOUT_MS = 10_000;
 
 export interface ArchiveCheckContext {
   readonly host: Host;
-  readonly logger: Logger;
+  readonly options: NodeOptions;
   readonly archive: ArchiveOptions;
 }
 
@@ -24,7 +26,7 @@ export async function checkArchive(
   addresses: readonly string[],
   reachMs: number = REACHABILITY_TIMEOUT_MS,
 ): Promise<ArchivedCluster | undefined> {
-  const objects = await openArchiveLocation(context.host, context.archive);
+  const objects = await openNodeArchive(context.host, context.archive, context.options);
   // Close the store, because a request that timed out would keep the process alive.
   return checkArchiveContents(context, objects, addresses, reachMs).finally(() => objects.close?.());
 }

@@ -7,13 +7,14 @@ import { newClusterId } from '../../core/replica/index.ts';
 import { RESTORING_STATE, type IdFile, type Identity } from '../../core/replica/id-file.ts';
 import { restoredIdFileFields } from '../../recovery/directory/restored-identity.ts';
 import type { ConnectionSecurity } from '../encryption.ts';
-import { archiveOf, type NodeOptions } from '../options.ts';
+import { archiveOf } from '../options.ts';
 import { checkArchive, type ArchiveCheckContext } from './archive-check.ts';
-import { lazyImport } from '../../base/host/index.ts';
+import { lazyImport, type Logger } from '../../base/host/index.ts';
 
 const loadRecovery = lazyImport(() => import('../../recovery/index.ts'));
 
 export interface RestoreContext extends ArchiveCheckContext {
+  readonly logger: Logger;
   readonly log: Log;
   /** The data directory, for temporary files. */
   readonly directory: string;
@@ -24,7 +25,7 @@ export interface RestoreContext extends ArchiveCheckContext {
 
 /** Returns undefined for a node without an archive. */
 export function restoreContextOf(
-  node: Pick<RestoreContext, 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> & { readonly options: NodeOptions },
+  node: Pick<RestoreContext, 'options' | 'host' | 'logger' | 'log' | 'idFile' | 'encryption'>,
   self: Identity,
 ): RestoreContext | undefined {
   const archive = archiveOf(node.options);

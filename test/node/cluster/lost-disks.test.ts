@@ -1,7 +1,7 @@
 /** Nodes that start with empty directories next to an archive, and what a restore writes. */
 
 import assert from 'node:assert/strict';
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
@@ -109,6 +109,38 @@ test('a node that sees an empty archive does not bootstrap if another node sees 
     message: /contains data/,
   });
   assert.deepEqual([first.role, second.role], [undefined, undefined]);
+});
+
+test('off loopback, a missing archive directory stops a bootstrap, but not a node with data', async t => {
+  const [archive, directory] = [path.join(temporaryDirectory(t), 'mount', 'app'), temporaryDirectory(t)];
+  const options = {
+    address: 'db.test:9001',
+    bind: await freeAddress(),
+    directory,
+    archive,
+    logger: silentLogger,
+    thread: false,
+  };
+  await assert.rejects(Node.start(options), { code: 'IO', message: /does not exist/, hint: /mount its disk/ });
+  mkdirSync(archive, { recursive: true });
+  {
+    await using node = await Node.start(options);
+    await archiveRow(await node.connect('app.db'), 'first');
+  }
+
+  const unmounted = `${path.dirname(archive)}-away`;
+  renameSync(path.dirname(archive), unmounted);
+  await using node = await Node.start(options);
+  const db = await node.connect('app.db');
+  await db.exec("INSERT INTO t VALUES ('second')");
+  const problems = async (): Promise<string> => (await node.status()).problems.join();
+  await until(async () => (await problems()).includes('does not exist'), 'the status reports it');
+  assert.ok(!existsSync(path.dirname(archive)));
+
+  renameSync(unmounted, path.dirname(archive));
+  await until(async () => !(await problems()).includes('does not exist'), 'archiving resumes');
+  const entry = await archiveRow(db, 'third');
+  assert.equal((await listClusters(archive))[0]!.extent!.last, entry);
 });
 
 test('the archive is restored only when all nodes are empty, and by exactly one of them', async t => {
