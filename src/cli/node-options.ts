@@ -2,6 +2,7 @@
 
 import { readCredentialFile, isSrvName, LOG_LEVELS, parseAddress } from '../base/host/index.ts';
 import type { CredentialReader, Logger, LogLevel } from '../base/host/index.ts';
+import { hasEmptyEntry } from '../base/lib/environment.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { parseValueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
@@ -169,6 +170,8 @@ export function nodeOptionsOf(given: NodeValues, logger: Logger): NodeOptions {
   // Reject an invalid address before the data directory is created.
   if (bind === undefined) checkMemberAddress(address, '--address');
   const join = values.join && serversOption(values.join, '--join');
+  if (values.join?.some(hasEmptyEntry) === true)
+    throw new UsageError('--join has an empty entry: add the missing address, or remove the extra comma');
   if (values.new && join !== undefined) throw new UsageError('--new cannot be combined with --join');
   checkDependentOptions(values, 'id', ['new']);
   warnOfMissingPort('--address', address, logger);

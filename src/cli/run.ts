@@ -3,7 +3,7 @@
 import path from 'node:path';
 import { createClientHost, nodejsHost, sleep, stderrLogger } from '../base/host/index.ts';
 import type { Host, Logger, Protection } from '../base/host/index.ts';
-import { readEnvAddresses, readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
+import { readEnvJoin, readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { surveyCluster } from '../client/cluster/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
@@ -150,7 +150,7 @@ function parseCommandLine(args: string[]): { readonly values: RunValues; readonl
     const hasSecret = readEnvOptional(env, 'DQLITE_SECRET') !== undefined;
     const filled = {
       address: values.address ?? readEnvStrict(env, 'DQLITE_ADDRESS'),
-      join: values.join ?? readEnvAddresses(env, 'DQLITE_JOIN'),
+      join: values.join ?? readEnvJoin(env),
       dir: values.dir ?? readEnvStrict(env, 'DQLITE_DIRECTORY') ?? 'dqlite-data',
       'secret-file': values['secret-file'] ?? (hasSecret ? undefined : readEnvOptional(env, 'DQLITE_SECRET_FILE')),
     };

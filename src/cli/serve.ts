@@ -1,6 +1,6 @@
 /** `dqlite-node serve`: runs one node until it receives SIGTERM or SIGINT. */
 
-import { flushCompileCache, isLoopback, isWildcard, stderrLogger, terminate } from '../base/host/index.ts';
+import { flushCompileCache, isLoopback, stderrLogger, terminate } from '../base/host/index.ts';
 import type { Logger, Protection } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
@@ -73,18 +73,12 @@ export async function startNode(values: NodeValues, options: NodeOptions, logger
   const failed = new Promise<unknown>(resolve => (failure = resolve));
   const node = await Node.start({ ...options, ...protection, onFailure: error => failure?.(error) });
   flushCompileCache();
-  warnOfUnsafeAddress(options.address, node.boundAddress, protection, logger);
+  warnOfUnsafeAddress(node.boundAddress, protection, logger);
   rehearseCommand(node, values, { protection, http: options.http }, logger);
   return { node, failed, close: () => node.close() };
 }
 
-function warnOfUnsafeAddress(address: string, boundAddress: string, protection: Protection, logger: Logger): void {
-  if (isWildcard(address)) {
-    logger.warn(
-      { address },
-      'nobody can dial this address: --address must name this machine, --bind may be such a one',
-    );
-  }
+function warnOfUnsafeAddress(boundAddress: string, protection: Protection, logger: Logger): void {
   const isEncrypted = Object.values(protection).some(given => given !== undefined);
   if (!isEncrypted && !isLoopback(boundAddress)) {
     logger.warn(

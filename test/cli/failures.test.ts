@@ -68,11 +68,16 @@ test('serve fails with a hint if the address does not belong to this machine', a
   );
 });
 
-test('serve warns that other nodes cannot connect to a wildcard address', async t => {
-  const address = `0.0.0.0:${await freePort()}`;
-  const node = await serve(t, { directory: temporaryDirectory(t), address, args: ['--insecure'] });
-  assert.match(node.child.stderr, /level=warn msg="nobody can dial this address/);
-  await node.stop();
+test('serve rejects a wildcard as the address of a new node', async t => {
+  for (const address of ['0.0.0.0:9001', '[::]:9001']) {
+    const message = await refusal({ directory: temporaryDirectory(t), address, bind: '127.0.0.1:0' });
+    assert.match(message, /cannot be a node's address, .*\n {2}hint: .*--bind/);
+  }
+});
+
+test('serve rejects a join list with an empty entry', async t => {
+  const message = await refusal({ directory: temporaryDirectory(t), args: ['--join', '127.0.0.1:1,'] });
+  assert.match(message, /--join has an empty entry/);
 });
 
 test('serve warns that an address without a port means port 8080', async t => {

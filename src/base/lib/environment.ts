@@ -40,6 +40,22 @@ export function readEnvAddresses(env: Environment, name: string): string[] | und
   return (addresses.length > 0 ? addresses : ['']).map(text => readEnvStrict({ [name]: text }, name)!);
 }
 
+/** Whether a comma-separated list lacks an entry. If `$PEERS` is unset in `$SELF,$PEERS`, each machine would bootstrap alone. */
+export const hasEmptyEntry = (list: string): boolean =>
+  withoutQuotes(list)
+    .split(',')
+    .some(entry => entry.trim() === '');
+
+/** Reads a node's join list. Throws TypeError like `readEnvStrict`, and for an empty entry. */
+export function readEnvJoin(env: Environment): string[] | undefined {
+  const addresses = readEnvAddresses(env, 'DQLITE_JOIN');
+  const list = env['DQLITE_JOIN'];
+  if (list === undefined || !hasEmptyEntry(list)) return addresses;
+  throw new TypeError(
+    `DQLITE_JOIN has an empty entry: ${JSON.stringify(list)}. Add the missing address, or remove the extra comma`,
+  );
+}
+
 /** Calls `read`, and converts a TypeError to DqliteError CONFIGURATION. */
 export function withConfigErrors<T>(read: () => T): T {
   try {

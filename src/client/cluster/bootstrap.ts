@@ -5,7 +5,8 @@
  * while idle, so at most one node gets everyone's consent.
  */
 
-import type { Logger } from '../../base/host/types.ts';
+import { hasMachineName, type Logger } from '../../base/host/index.ts';
+import { isSameAddress } from '../../base/lib/address-text.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
@@ -41,6 +42,9 @@ export interface BootstrapConfig {
   isSelf(connection: WireConnection): Promise<boolean>;
   bootstrap(): Promise<void>;
 }
+
+/** Whether a server that consents is this node, or another one. */
+type Consent = 'self' | 'empty';
 
 /** The values of FOUND's `isQuestion` field that ask for consent. 0 starts a bootstrap (wire spec section 3.17). */
 const CONSENT_REQUEST = 1;
@@ -131,7 +135,7 @@ export class Bootstrap {
     let restorePlan: RestorePlan | undefined;
     try {
       const servers = await resolveServers(host, this.#options.servers, { mustBeCurrent: true });
-      const isListed = await this.#requireConsent(servers);
+      const replies = await this.#requireConsent(servers);
       this.#archiveCheckCount++;
       restorePlan = await archive?.check(servers).catch(async (error: unknown) => {
         // Make the others check the archive too, so that they stop suggesting a bootstrap. With `autoRestore` they do anyway.
@@ -143,12 +147,13 @@ export class Bootstrap {
         // The other nodes query only these addresses, so they would not notice a restore by a node outside this list.
         const isKnownToPeers = [...this.#options.servers, ...restorePlan.members].includes(address);
         // This node must also be in `servers`, because the other nodes look for the new cluster only there.
-        if (!isListed || (!isKnownToPeers && !mayBeEmpty))
+        if (!replies.includes('self') || (!isKnownToPeers && !mayBeEmpty))
           throw rejectionError('another node will restore the cluster from the archive');
         await this.#requireConsent(restorePlan.members.filter(member => !servers.includes(member)));
-      } else if (mayBeEmpty && archive !== undefined) {
+      } else if (mayBeEmpty) {
+        if (!replies.includes('empty')) this.#checkNoSharedName();
         // Another node may see data where this one sees none, for example because this one's mount point is empty.
-        await this.#requireConsent(servers, CONSENT_REQUEST);
+        if (archive !== undefined) await this.#requireConsent(servers, CONSENT_REQUEST);
       }
       signal.throwIfAborted();
       if (restorePlan === undefined && mayBeEmpty) await this.#options.bootstrap();
@@ -160,6 +165,16 @@ export class Bootstrap {
     [this.#state, this.lastFailure] = ['restoring', restoringError()];
     this.#restoreDone = restorePlan.restore(signal).catch((error: unknown) => this.#endAttempt(error));
     throw this.lastFailure;
+  }
+
+  /** For a join list that leads only to this node. DNS may show each machine only itself, and each would bootstrap a cluster. */
+  #checkNoSharedName(): void {
+    const { servers, address } = this.#options;
+    const name = servers.find(server => hasMachineName(server) && !isSameAddress(server, address));
+    if (name === undefined) return;
+    throw new DqliteError('IO', `${name} leads only to this node, so DNS may not list the other nodes yet`, {
+      hint: `list the address of each node in --join (DQLITE_JOIN). For a single node, list ${address}`,
+    });
   }
 
   #endAttempt(error: unknown): void {
@@ -179,19 +194,19 @@ export class Bootstrap {
       logger.error({ error: message, hint }, 'the cluster was not bootstrapped');
   }
 
-  /** Rejects unless each server confirms that it is empty and idle. Resolves with whether this node is one of them. */
+  /** Rejects unless each server confirms that it is empty and idle. */
   async #requireConsent(
     servers: readonly string[],
     question = this.#options.archive === undefined ? CONSENT_REQUEST : CONSENT_REQUEST_WITH_ARCHIVE,
-  ): Promise<boolean> {
+  ): Promise<Consent[]> {
     const replies = await Promise.all(servers.map(server => this.#requestConsent(server, question)));
     const rejections = replies.filter(reply => reply instanceof DqliteError);
     const rejection = rejections.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? rejections[0];
     if (rejection !== undefined) throw rejection;
-    return replies.includes('self');
+    return replies as Consent[];
   }
 
-  async #requestConsent(server: string, isQuestion: number): Promise<DqliteError | 'self' | 'empty'> {
+  async #requestConsent(server: string, isQuestion: number): Promise<DqliteError | Consent> {
     const { host, isSelf } = this.#options;
     try {
       return await withConnection(host, server, async connection => {

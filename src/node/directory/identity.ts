@@ -6,8 +6,8 @@
  * A node with an empty directory is always a new member, because a voter that has lost its data must not vote.
  */
 
-import type { Logger, Random } from '../../base/host/types.ts';
-import { knownSpelling } from '../../base/lib/address-text.ts';
+import { isWildcard, type Logger, type Random } from '../../base/host/index.ts';
+import { HOST_AND_PORT, isSameAddress, knownSpelling } from '../../base/lib/address-text.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { commandText } from '../../base/lib/command-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -65,6 +65,15 @@ export function startModeOf(
     hint:
       'start the node with --join (join: [...]) and the addresses of the cluster members. If no member ever had this id, you ' +
       'can instead start it once with --new (new: true) and add it to the cluster manually',
+  });
+}
+
+/** Throws DqliteError CONFIGURATION if a node takes an address that the others cannot dial. A node that has one keeps it. */
+export function checkNewAddress({ address }: NodeOptions, startMode: StartMode, idFile: IdFile): void {
+  const isKept = startMode === 'continue' && isSameAddress(idFile.self?.address ?? address, address);
+  if (isKept || !HOST_AND_PORT.test(address) || !isWildcard(address)) return;
+  throw new DqliteError('CONFIGURATION', `${address} cannot be a node's address, because others cannot connect to it`, {
+    hint: 'use the IP address or name of this machine. To listen on all interfaces, also set --bind (bind)',
   });
 }
 

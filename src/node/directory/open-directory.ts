@@ -16,7 +16,14 @@ import { rejectConnection } from '../connection-set.ts';
 import type { ConnectionSecurity } from '../encryption.ts';
 import { checkHttpStart } from '../http-endpoint.ts';
 import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING_STATE } from '../../core/replica/id-file.ts';
-import { startModeOf, storedIdentity, chooseNodeId, warnOfSecondCluster, type StartMode } from './identity.ts';
+import {
+  checkNewAddress,
+  startModeOf,
+  storedIdentity,
+  chooseNodeId,
+  warnOfSecondCluster,
+  type StartMode,
+} from './identity.ts';
 import { readInfoYaml, type InfoYaml } from './info-file.ts';
 import { formerIdentity, MOVING_STATE, changeAddressIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
@@ -113,6 +120,7 @@ async function checkStart(
   checkNotExcluded(idFile);
   encryption.checkStillEncrypted(options, idFile);
   const startMode = startModeOf(options, isNew, idFile, info);
+  checkNewAddress(options, startMode, idFile);
   if (startMode === 'continue') {
     await changeAddressIfNeeded(options, host, logger, idFile, configurationOf(state));
     storedIdentity(options, idFile, info, configurationOf(state));

@@ -1,7 +1,7 @@
 /** Reads a node's options from `DQLITE_*` variables, for `embed` and the synchronous driver. `Node.start` reads none. */
 
 import type { Protection } from '../../base/host/index.ts';
-import { readEnvAddresses, readEnvOptional, readEnvStrict, type Environment } from '../../base/lib/environment.ts';
+import { readEnvJoin, readEnvOptional, readEnvStrict, type Environment } from '../../base/lib/environment.ts';
 import type { NodeOptions } from '../options.ts';
 
 /** The options that decide which data a node uses. */
@@ -12,7 +12,7 @@ export function memberIdentityOf(explicit: MemberIdentity, env: Environment): Me
   return {
     address: explicit.address ?? readEnvStrict(env, 'DQLITE_ADDRESS'),
     directory: explicit.directory ?? readEnvStrict(env, 'DQLITE_DIRECTORY'),
-    join: explicit.join ?? readEnvAddresses(env, 'DQLITE_JOIN'),
+    join: explicit.join ?? readEnvJoin(env),
   };
 }
 

@@ -5,7 +5,6 @@ import { absolutePath, type Protection } from '../../base/host/index.ts';
 import { readEnvAddresses, readEnvOptional, readEnvStrict, withConfigErrors } from '../../base/lib/environment.ts';
 import type { Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { withoutQuotes } from '../../base/lib/user-text.ts';
 import { checkServers } from '../../client/options.ts';
 import { memberIdentityOf, protectionOf, type MemberIdentity } from './environment.ts';
 import { normalizeOptions, type NodeOptions } from '../options.ts';
@@ -55,7 +54,6 @@ function memberSettings(explicit: EmbedNodeOptions, member: MemberIdentity, env:
       "set the node's address, the addresses of all members and the data directory. To use separate servers, set only DQLITE_SERVERS",
     );
   }
-  if (explicit.join === undefined) checkNoEmptyMember(env['DQLITE_JOIN']!);
   checkAbsolute('DQLITE_DIRECTORY (node.directory)', directory);
   const protection =
     protectionOf(explicit, env) ??
@@ -66,20 +64,6 @@ function memberSettings(explicit: EmbedNodeOptions, member: MemberIdentity, env:
   const [archive, http] = [archiveOf(explicit, env), httpOf(explicit, env)];
   const node = normalizeOptions({ ...explicit, address, directory, join, ...protection, archive, http } as NodeOptions);
   return { mode: 'member', node, protection, servers: [...new Set([...node.join!, node.address])] };
-}
-
-/** If `$PEERS` is unset in `$SELF,$PEERS`, each machine would bootstrap its own empty cluster. */
-function checkNoEmptyMember(list: string): void {
-  if (
-    withoutQuotes(list)
-      .split(',')
-      .every(address => address.trim() !== '')
-  )
-    return;
-  throwConfigurationError(
-    `DQLITE_JOIN has an empty entry: ${JSON.stringify(list)}`,
-    'add the missing address, or remove the extra comma',
-  );
 }
 
 /** A relative path would lie inside the release, which the next deployment replaces. */

@@ -74,7 +74,7 @@ test('the node:sqlite limits option applies in memory and is rejected for a clus
 test('environment variables are stripped of quotes and whitespace, and the error for an invalid variable names it', () => {
   const env = {
     DQLITE_ADDRESS: '"a:1"\r',
-    DQLITE_JOIN: `'a:1', "b:1",`,
+    DQLITE_JOIN: `'a:1', "b:1"`,
     DQLITE_DIRECTORY: " 'my data' ",
     DQLITE_SECRET: '',
     DQLITE_SECRET_FILE: '"key" ',
@@ -89,6 +89,7 @@ test('environment variables are stripped of quotes and whitespace, and the error
   assert.equal(readModeOf({}, {}), 'confirmed');
   assert.equal(readModeOf({ reads: 'confirmed' }, { DQLITE_READS: 'local' }), 'confirmed');
   assert.equal(readModeOf({}, { DQLITE_READS: '"leader" ' }), 'leader');
+  assert.throws(() => withEnvironmentDefaults({}, { ...env, DQLITE_JOIN: 'a:1,' }), /DQLITE_JOIN has an empty entry/);
   for (const name of ['DQLITE_ADDRESS', 'DQLITE_JOIN', 'DQLITE_DIRECTORY']) {
     for (const value of ['', '""', '"a', 'a # the node', '~/a', '${HOME}/a']) {
       assert.throws(() => withEnvironmentDefaults({}, { ...env, [name]: value }), new RegExp(name), value);

@@ -89,6 +89,23 @@ test('nodes and clients discover the cluster through an SRV record', async t => 
   );
 });
 
+test('a node does not bootstrap through a shared name that lists no other node', async t => {
+  const address = `127.0.0.1:${await freePort()}`;
+  await serveNames(t, [address]);
+  await using node = await Node.start({
+    address,
+    directory: temporaryDirectory(t),
+    thread: false,
+    join: [SERVICE],
+    stderrLevel: 'silent',
+  });
+  await assert.rejects(
+    administer({ servers: [address], acquireTimeoutMs: 1000 }).bootstrap(),
+    /leads only to this node/,
+  );
+  assert.equal(node.role, undefined);
+});
+
 test('server discovery resolves a host name to its addresses and leaves literal addresses unchanged', async t => {
   const { serversAt } = nodejsHost();
   for (const itself of ['127.0.0.1:9001', '[::1]:9001', 'localhost:9001', '@name']) {
