@@ -35,7 +35,7 @@ export const embedded: Benchmark = {
   defaults: { rounds: 5 },
   async measure(directory, { rounds }) {
     const address = `127.0.0.1:${await freePort()}`;
-    const node = await Node.start({ address, directory: path.join(directory, '1') });
+    const node = await Node.start({ id: 1n, address, directory: path.join(directory, '1') });
     for (const id of [2n, 3n]) await startNode(path.join(directory, String(id)), ['--join', address], id);
     await untilVoters(address, 3);
     const mix = (): Promise<LoadResult> => load({ address }, 'mix', 16, LOAD_SECONDS);

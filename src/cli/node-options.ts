@@ -36,7 +36,7 @@ const NODE_SECTION = section('Node', {
   join: repeated('HOST:PORT,...')`addresses of the cluster's nodes, which may include this one. Pass it at every start,
     so that a node with a lost or damaged directory rejoins and copies the data. A host name or an SRV record
     (_dqlite._tcp.NAME) can resolve to several nodes. Without --join, a node with an empty directory bootstraps a
-    single-node cluster`,
+    single-node cluster, which accepts no members unless it has an --id`,
   bind: text('ADDRESS')`address to listen on: host:port or @abstract-name (default: --address). Port 0 or a bare @
     selects an unused address`,
   id: uint64Option(1n)`node id (default: the id stored in the directory; a new node generates one)`,

@@ -8,6 +8,7 @@ import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { surveyCluster } from '../client/cluster/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
 import { NO_SETUP, recordVotingOnly } from '../drivers/register/index.ts';
+import { checkHasJoinList } from '../node/bootstrap/single-node.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { runningNodeOf } from '../node/node.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
@@ -61,6 +62,7 @@ export async function run(args: string[]): Promise<number> {
   const baseOptions = nodeOptionsOf(values, logger);
   const application = parseApplicationOptions(values, baseOptions.address, baseOptions.join !== undefined);
   const options = supervisedOptionsOf(values, baseOptions, application.application);
+  await checkHasJoinList(options, nodejsHost().files);
   const protection = protectionOf(values);
   const reservedPaths = reservedPathsOf(options, protection);
   const files = await FileReplication.open(values, { command, directory: options.directory, reservedPaths });

@@ -9,6 +9,7 @@ import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
 import { findServer, type Raft } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
+import { admissionObstacle } from './bootstrap/single-node.ts';
 import { rejectConnection } from './connection-set.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import type { HttpEndpoint } from './http-endpoint.ts';
@@ -107,6 +108,7 @@ export function asGatewayNode(
         ),
       ];
     },
+    admissionObstacle: () => admissionObstacle(options),
     freezeObstacle: () => freezeObstacle(raft),
     quotaObstacle: () => quotaObstacle(raft),
     erasureRequests: replica.erasureRequests,

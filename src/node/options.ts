@@ -29,7 +29,8 @@ export interface NodeOptions extends Protection {
   /**
    * The addresses of the cluster's nodes, which may include this one. A host name can resolve to several IP addresses,
    * and an SRV name (`_dqlite._tcp.db.example.com`) expands to its targets. A node with an empty directory joins as a
-   * new member, even if it was a member before. Without this option, it bootstraps a new cluster.
+   * new member, even if it was a member before. Without this option, it bootstraps a new cluster. A node that lists
+   * no other node, and has no `id`, cannot be one of several members.
    */
   readonly join?: readonly string[] | undefined;
   /**

@@ -104,7 +104,10 @@ test('recover restores several members from copies of one directory, each starte
     refused.stderr,
     /it belongs to node 1 .*\n {2}hint: .* after "dqlite-node recover", add --id 2 for the first start/,
   );
-  for (const id of [['--id', '2'], []]) {
+  for (const id of [
+    ['--id', '2'],
+    ['--join', `${first},${address}`],
+  ]) {
     const child = new Child(t, process.execPath, [MAIN, ...command, ...id]);
     await child.line(/^ready /, 20_000);
     child.signal('SIGTERM');

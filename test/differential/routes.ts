@@ -180,9 +180,9 @@ const clusterRoute: Route = {
     const addresses: string[] = [];
     for (const name of ['leader', 'second', 'third']) {
       const address = await freeAddress();
-      const join = addresses.length === 0 ? undefined : addresses.slice(0, 1);
+      const member = addresses.length === 0 ? { id: 1n } : { join: addresses.slice(0, 1) };
       // With this latency, a busy machine causes no election.
-      const options = { address, directory: path.join(directory, name), join, engine: INLINE, latencyMs: 500 };
+      const options = { address, directory: path.join(directory, name), ...member, engine: INLINE, latencyMs: 500 };
       const node = await Node.start(options);
       scope.after(() => node.close());
       addresses.push(address);

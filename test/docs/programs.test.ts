@@ -49,13 +49,13 @@ test('the example with two members behind their own HTTPS servers works', async 
   const addresses = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const file = program(t, 'member.mjs');
   const pem = (name: string): string => readFileSync(path.join(ROOT, `test/fixtures/certificates/${name}.pem`), 'utf8');
-  for (const [position, cwd] of folders.entries()) {
+  const members = folders.map((cwd, position) => {
     for (const name of ['node.crt', 'node.key']) writeFileSync(path.join(cwd, name), pem('node'));
     writeFileSync(path.join(cwd, 'ca.crt'), pem('root'));
-    const join = position === 0 ? {} : { JOIN: addresses[0]! };
-    const env = { ...process.env, NODE_ADDRESS: addresses[position]!, ...join };
-    await new Child(t, process.execPath, [file], { cwd, env }).line(/^\{ answer: 'it works' \}$/, DEADLINE_MS);
-  }
+    const env = { ...process.env, NODE_ADDRESS: addresses[position]!, JOIN: addresses.join() };
+    return new Child(t, process.execPath, [file], { cwd, env });
+  });
+  for (const member of members) await member.line(/^\{ answer: 'it works' \}$/, DEADLINE_MS);
 });
 
 /** The example service of releases up to 1.0.0-rc.3 uses `Node.start`. */

@@ -50,7 +50,7 @@ function start(
     return new Child(t, process.execPath, [script, address, directory, CERTIFICATE, AUTHORITY, ...servers]);
   }
   const options = ['--tls-cert', CERTIFICATE, '--tls-key', CERTIFICATE, '--tls-ca', AUTHORITY];
-  const join = servers.length === 0 ? [] : ['--join', servers.join()];
+  const join = servers.length === 0 ? ['--id', '1'] : ['--join', servers.join()];
   return new Child(t, process.execPath, [MAIN, 'serve', '--address', address, '--dir', directory, ...options, ...join]);
 }
 

@@ -64,7 +64,7 @@ async function main([address, directory, certificate, authority, ...join]: reado
   const node = await Node.start({
     address: address!,
     directory: directory!,
-    join: join.length === 0 ? undefined : join,
+    ...(join.length === 0 ? { id: 1n } : { join }),
     dial: dialAs(certified),
     onFailure: error => console.error(error),
   });

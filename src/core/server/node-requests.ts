@@ -116,8 +116,11 @@ function dispatchRequest(
       const { id, address } = node.leader() ?? { id: 0n, address: '' };
       return respond(legacy ? { kind: 'legacyServer', address } : { kind: 'server', id, address });
     }
-    case 'add':
+    case 'add': {
+      const obstacle = node.admissionObstacle?.();
+      if (obstacle !== undefined) return respond({ code: SQLITE_ERROR, message: obstacle });
       return node.changeMembership({ kind: 'add', id: request.id, address: request.address }, finished);
+    }
     case 'assign': {
       const role = request.role === undefined ? 'voter' : ROLES[request.role];
       // Reject unknown role numbers. C dqlite treats them as standby.

@@ -176,9 +176,9 @@ function addressChangeHint(
     : `if the address of this node has changed, run "${recover}" and start the node again. Its data is preserved`;
 }
 
-/** Warns if a restart with these options and an empty directory would bootstrap a second cluster. */
+/** Warns if an empty directory would bootstrap a second cluster. Like C dqlite, a node with an explicit id is allowed to. */
 export function warnOfSecondCluster({ id, join }: NodeOptions, { servers }: Configuration, logger: Logger): void {
-  const mayBootstrap = join === undefined && (id === undefined || BOOTSTRAP_IDS.includes(id));
+  const mayBootstrap = join === undefined && id !== undefined && BOOTSTRAP_IDS.includes(id);
   if (!mayBootstrap || servers.length < 2) return;
   logger.warn(
     { join: servers.map(({ address }) => address).join(',') },

@@ -12,6 +12,7 @@ import { Raft, type Configuration, type LoadedState } from '../../core/raft/inde
 import { checkNotExcluded, readBinding, newClusterId } from '../../core/replica/index.ts';
 import { sqliteEnvironmentOf } from '../../recovery/directory/replay.ts';
 import { restoreSingleNode, restoreContextOf } from '../bootstrap/auto-restore.ts';
+import { checkCanRejoin } from '../bootstrap/single-node.ts';
 import { rejectConnection } from '../connection-set.ts';
 import type { ConnectionSecurity } from '../encryption.ts';
 import { checkHttpStart } from '../http-endpoint.ts';
@@ -124,6 +125,7 @@ async function checkStart(
   if (startMode === 'continue') {
     await changeAddressIfNeeded(options, host, logger, idFile, configurationOf(state));
     storedIdentity(options, idFile, info, configurationOf(state));
+    checkCanRejoin(options, configurationOf(state));
   } else {
     await encryption.checkNotExposed(options);
   }

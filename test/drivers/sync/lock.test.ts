@@ -43,7 +43,7 @@ test('a lock callback that never yields still detects that its lock is lost', as
 
 test("a lock callback sees the previous owner's writes to any database, even if the local replica lags", async t => {
   const [first, address, bind] = [await freeAddress(), await freeAddress(), await freeAddress()];
-  const leader = await Node.start({ address: first, directory: temporaryDirectory(t) });
+  const leader = await Node.start({ id: 1n, address: first, directory: temporaryDirectory(t) });
   const [db, other] = [await leader.connect('app.db'), await leader.connect('other.db')];
   t.after(() => leader.close());
   for (const client of [db, other]) await client.exec('CREATE TABLE t (a)');

@@ -79,7 +79,7 @@ async function serveThree(t: Scope, thread: boolean): Promise<void> {
       latencyMs: 200,
       dial: dialAs('member'),
       thread,
-      ...(position === 0 ? {} : { join: servers }),
+      ...(position === 0 ? { id: 1n } : { join: servers }),
     });
   }
   const nodes = applications.map(({ node }) => node!);
@@ -146,7 +146,7 @@ test("a node that shares an HTTPS server's port accepts only traffic from other 
   const misused = (options: object, pattern: RegExp) => assert.rejects(Node.start({ ...common, ...options }), pattern);
   await misused({}, /the "server" option requires "tls"/);
   await misused({ tls: CREDENTIALS, bind: '127.0.0.1:1' }, /the options "server" and "bind" are mutually exclusive/);
-  const node = await Node.start({ ...common, tls: CREDENTIALS });
+  const node = await Node.start({ ...common, id: 1n, tls: CREDENTIALS });
   t.after(() => node.close());
 
   const stranger = await askForDatabase(address, {});

@@ -184,7 +184,8 @@ test('the leader serves reads while the replica receives no entries, and user fu
 
 test('a single node sees the writes of its clients, and confirms its reads once it has other voters', async t => {
   const machine = await newMachine(t);
-  const reader = await Reader.start(t, machine);
+  await (await serve(t, machine)).stop();
+  const reader = await Reader.start(t, { ...machine, join: [machine.address, await freeAddress()] });
   const db = await clientOf(t, machine);
   await assertSeesLogins(reader, db);
   for (const id of [2n, 3n]) await serve(t, { ...(await newMachine(t)), id, args: ['--join', machine.address] });

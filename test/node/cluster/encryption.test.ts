@@ -72,7 +72,7 @@ class Nodes {
       directory: path.join(this.#folder, String(position)),
       latencyMs: LATENCY_MS,
       logger,
-      ...(position === 0 ? {} : { join: this.addresses }),
+      ...(position === 0 ? { id: 1n } : { join: this.addresses }),
       ...options,
     });
   }

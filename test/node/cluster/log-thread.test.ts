@@ -26,7 +26,7 @@ test('an embedded leader and its followers commit while the thread pool is full'
   );
   // A statement must not move to a runner, whose start needs the pool.
   const options = { logger, latencyMs: 1000, engine: { maxFastWriteMs: 60_000 } };
-  const leader = await start(t, options);
+  const leader = await start(t, { ...options, id: 1n });
   const join = [leader.address];
   const nodes = [leader, await start(t, { ...options, join }), await start(t, { ...options, join })];
   await until(() => nodes.every(({ role }) => role === 'voter') && readyThreads === 3, 'three voters with log threads');

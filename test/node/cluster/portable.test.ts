@@ -120,7 +120,7 @@ test('three nodes survive a killed leader, and a node stops gracefully on the me
   const servers = [0, 1, 2].map(i => `127.0.0.1:${port + i}`);
   const directories = servers.map(() => temporaryDirectory(t));
   const start = (i: number): Promise<ChildProcess> =>
-    serve(t, servers[i]!, directories[i]!, ...(i === 0 ? [] : ['--join', servers.join()]));
+    serve(t, servers[i]!, directories[i]!, ...(i === 0 ? ['--id', '1'] : ['--join', servers.join()]));
   const nodes = [await start(0), ...(await Promise.all([start(1), start(2)]))];
   const db = await clientOf(t, servers);
   const voters = async (): Promise<number> =>

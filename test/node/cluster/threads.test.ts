@@ -34,7 +34,7 @@ async function start(scope: Scope, options: Partial<NodeOptions> = {}): Promise<
 }
 
 test("the cluster keeps working while the application's main thread is blocked", async t => {
-  const first = await start(t, { latencyMs: 1000 });
+  const first = await start(t, { id: 1n, latencyMs: 1000 });
   const join = [first.address];
   const nodes = [first, await start(t, { latencyMs: 1000, join }), await start(t, { latencyMs: 1000, join })];
   await until(() => nodes.every(({ role }) => role === 'voter'), 'three voters', LONG_MS);
@@ -186,7 +186,7 @@ test('a call that times out while the event loop is blocked names that cause', a
 });
 
 test('a removed node has no role', async t => {
-  const first = await start(t);
+  const first = await start(t, { id: 1n });
   const second = await start(t, { join: [first.address], stderrLevel: 'silent' });
   await until(() => second.role !== undefined, 'it has joined', LONG_MS);
   await (await first.connect('app.db')).cluster.remove(second.id);

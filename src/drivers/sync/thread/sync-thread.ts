@@ -20,6 +20,7 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
 import { withAutomaticBootstrapHint } from '../../../node/bootstrap/automatic.ts';
+import { checkHasJoinList } from '../../../node/bootstrap/single-node.ts';
 import { Node } from '../../../node/index.ts';
 import { printNotice } from '../print.ts';
 import { takeActiveHandles } from '../replicated/activity.ts';
@@ -179,6 +180,7 @@ class SyncThread implements NodeAccess {
       printNotice(`the node has stopped ${inspect(error)}`);
       process.exit(1);
     };
+    await checkHasJoinList(this.#options, nodejsHost().files);
     try {
       const logger = withAutomaticBootstrapHint(stderrLogger(this.#options.stderrLevel ?? 'warn', 'dqlite-node'));
       this.#node = await Node.start({ ...this.#options, logger, thread: false, dedicatedThread: true, onFailure });

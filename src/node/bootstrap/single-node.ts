@@ -1,0 +1,53 @@
+/**
+ * A node whose options name no other node bootstraps a new cluster whenever its directory is empty. It therefore cannot be one of
+ * several members (design rules, "Bootstrap"). These checks use only the text of the options, because DNS may be down at startup.
+ */
+
+import { isLoopback, type Files } from '../../base/host/index.ts';
+import { isSameAddress } from '../../base/lib/address-text.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { Configuration } from '../../core/raft/index.ts';
+import { ID_FILE } from '../../core/replica/id-file.ts';
+import type { NodeOptions } from '../options.ts';
+
+const RISK = 'would bootstrap a second cluster if it lost its directory';
+
+/** A node with an explicit id is exempt: as in C dqlite, its application manages the members. */
+const bootstrapsAlone = ({ id, address, join = [] }: NodeOptions): boolean =>
+  id === undefined && join.every(server => isSameAddress(server, address));
+
+/** Returns why this node accepts no further member, or undefined. */
+export function admissionObstacle(options: NodeOptions): string | undefined {
+  if (!bootstrapsAlone(options)) return undefined;
+  return `${options.address} accepts no members, because it ${RISK}: restart it with the addresses of all nodes in --join (DQLITE_JOIN)`;
+}
+
+/** Throws DqliteError CONFIGURATION if a node that bootstraps alone belongs to a larger cluster. */
+export function checkCanRejoin(options: NodeOptions, { servers }: Configuration): void {
+  if (servers.length < 2 || !bootstrapsAlone(options)) return;
+  const members = servers.map(({ address }) => address).join();
+  throw new DqliteError(
+    'CONFIGURATION',
+    `${options.directory}: this node is one of ${servers.length} members, but ${RISK}`,
+    {
+      hint: `start it with --join ${members} (join, DQLITE_JOIN). If an application such as LXD manages the members, pass its --id instead`,
+    },
+  );
+}
+
+/**
+ * For a node that runs beside each instance of an application. Rejects with DqliteError CONFIGURATION if a new node off loopback has no
+ * join list, because each machine would then serve its own data.
+ */
+export async function checkHasJoinList({ address, directory, join }: NodeOptions, files: Files): Promise<void> {
+  if (join !== undefined || isLoopback(address)) return;
+  const names = await files.list(directory).catch((): string[] => []);
+  if (names.includes(ID_FILE)) return;
+  throw new DqliteError(
+    'CONFIGURATION',
+    `the new node at ${address} has no join list, so it would bootstrap its own cluster`,
+    {
+      hint: `set DQLITE_JOIN to the addresses of all nodes. For a single node, set it to ${address}`,
+    },
+  );
+}
