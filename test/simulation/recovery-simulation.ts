@@ -203,11 +203,7 @@ class RecoverySimulation {
   async #turmoil(): Promise<void> {
     const [world, random] = [this.#world, this.#random];
     this.#hasFaults = true;
-    // Without `autoRestore`, a node that cannot read the archive bootstraps with a warning.
-    this.#objects.faults = {
-      failureRate: this.#autoRestore ? random.pick([0, 0, 0.01, 0.1]) : 0,
-      listLagMs: LIST_LAG_MS,
-    };
+    this.#objects.faults = { failureRate: random.pick([0, 0, 0.01, 0.1]), listLagMs: LIST_LAG_MS };
     if (random.chance(0.5)) for (const member of world.members) this.#start(member);
     await world.sleep(1);
     for (let step = random.pick([5, 20, 40]); step > 0; step--) {
