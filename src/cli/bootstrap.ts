@@ -14,7 +14,7 @@ First start every node with the same --join list, which names all of them. Then 
 in LIST becomes the first member, and the others join it. The command waits up to 60s for nodes that are still starting.
 
 If a node in LIST already belongs to a cluster, the command changes nothing and exits with 0. It fails if the nodes'
-archive holds data from an earlier cluster (docs/operations/disaster-recovery.md).
+archive cannot be read, or holds data from any other cluster (docs/operations/disaster-recovery.md).
 
 ${optionsHelp(CONNECTION_OPTIONS)}`;
 

@@ -69,7 +69,7 @@ const BACKUP_SECTION = section('Backup (use the same options on all nodes; see d
   archive: text('LOCATION')`archive every commit to a directory or s3://bucket/path, for point-in-time recovery`,
   'archive-days': duration(...NODE_OPTION_RANGES.archiveDays)`how long to keep restore points (default: 30d)`,
   'auto-restore': flag`if all nodes are empty and the archive holds their data, restore it. Without this option, the
-    nodes refuse to bootstrap in that case. The later writes of an old node that still runs are lost
+    nodes refuse to bootstrap in that case. With it, writes that an old node accepts after the restore are lost
     (docs/operations/disaster-recovery.md)`,
   'archive-ignore': text('ID,...')`archived clusters to ignore: they do not block a bootstrap and are not restored`,
 });

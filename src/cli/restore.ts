@@ -1,7 +1,7 @@
 /** `dqlite-node restore`: restores a cluster's databases from its archive to a point in time. */
 
 import { statSync } from 'node:fs';
-import { nodejsHost } from '../base/host/index.ts';
+import { isWildcard, nodejsHost } from '../base/host/index.ts';
 import { commandText } from '../base/lib/command-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
@@ -119,7 +119,8 @@ function outputPath(dir: string | undefined, address: string | undefined, positi
   }
   if (positionals.length > 0) throw new UsageError('--dir cannot be combined with an output file');
   if (address === undefined) throw new UsageError('--dir requires --address, the address of the restored node');
-  addressOption(address, '--address');
+  if (isWildcard(addressOption(address, '--address')))
+    throw new UsageError(`--address must be one that others can connect to, not ${address}`);
   return dir;
 }
 

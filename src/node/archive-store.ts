@@ -1,13 +1,8 @@
 /** Opens the archive of a node (design rules, "Bootstrap"). */
 
-import { isLoopback, type Host, type ObjectStore } from '../base/host/index.ts';
-import { HOST_AND_PORT } from '../base/lib/address-text.ts';
+import { isLoopbackMember, type Host, type ObjectStore } from '../base/host/index.ts';
 import { openArchiveLocation, type PlaceOptions } from '../recovery/archive/index.ts';
 import type { NodeOptions } from './options.ts';
-
-/** With `dial`, an address can be any text. */
-const isLocal = (address: string): boolean =>
-  (address.startsWith('@') || HOST_AND_PORT.test(address)) && isLoopback(address);
 
 /**
  * A missing directory may be an unmounted disk, so it neither counts as empty nor is created. The exception is a node on loopback,
@@ -19,7 +14,7 @@ export async function openNodeArchive(
   { address, bind = address }: Pick<NodeOptions, 'address' | 'bind'>,
 ): Promise<ObjectStore> {
   const objects = await openArchiveLocation(host, place);
-  if (isLocal(address) && isLocal(bind)) return objects;
+  if (isLoopbackMember(address) && isLoopbackMember(bind)) return objects;
   return {
     name: objects.name,
     list: (directory, options) => objects.list(directory, { ...options, needsRoot: true }),

@@ -9,7 +9,7 @@
  * has its databases in the page file.
  */
 
-import { readFileSync } from 'node:fs';
+import { mkdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { clusterStatus, type ClusterStatus } from '../../src/client/cluster/index.ts';
 import { surveyCluster } from '../../src/client/cluster/survey.ts';
@@ -108,6 +108,7 @@ export class Chaos extends CheckedCluster {
     const { nodes, isMixed, hasCMember, folder } = this.#options;
     const names = Array.from({ length: nodes }, (_, number) => `n${number + 1}`);
     const lan = await Lan.create(hasCMember ? [...names, C_NAME] : names);
+    mkdirSync(this.#archive, { recursive: true });
     const paged = pagedMain();
     for (const [i, name] of names.entries()) {
       const unpaged = isMixed && i === 1 ? mainOf(lastReleaseDirectory()) : MAIN;

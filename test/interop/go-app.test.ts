@@ -117,7 +117,7 @@ describe('clusters with go-dqlite and dqlite-node members', { concurrency: true 
       '--tls-member-ca',
       AUTHORITY,
     ];
-    const own = ['serve', '--address', ours, '--dir', path.join(folder, 'ours'), ...tls];
+    const own = ['serve', '--id', '1', '--address', ours, '--dir', path.join(folder, 'ours'), ...tls];
     await new Child(t, process.execPath, [MAIN, ...own]).line(/^ready/, START_MS);
     await start(t, 'tls', 'go', go, path.join(folder, 'go'), [ours]).line(/^ready/, START_MS);
     const reason = new RegExp(`${go} does not enforce them, because it runs C dqlite`);

@@ -64,6 +64,10 @@ export function isLoopback(address: string): boolean {
   return parsed.kind === 'abstract' || LOOPBACK.test(canonicalHost(parsed.host));
 }
 
+/** Like `isLoopback`, for a member's address. With a custom `dial`, that can be any text. */
+export const isLoopbackMember = (address: string): boolean =>
+  (address.startsWith('@') || HOST_AND_PORT.test(address)) && isLoopback(address);
+
 const LOOPBACK = /^(?:localhost|127(?:\.\d+){3}|\[::1\]|\[::ffff:7f[\da-f]{2}:[\da-f]+\])$/;
 
 /** Returns whether the host is a name for other machines to use: neither an IP address nor `localhost`. Never throws. */
@@ -74,6 +78,7 @@ export function hasMachineName(address: string): boolean {
 
 /** Returns whether the address stands for all interfaces. It can be listened on, but not connected to. */
 export function isWildcard(address: string): boolean {
+  if (!HOST_AND_PORT.test(address)) return false;
   const parsed = parseAddress(address);
   return parsed.kind === 'tcp' && /^(?:0+\.0+\.0+\.0+|[0:]+)$/.test(parsed.host);
 }

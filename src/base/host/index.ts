@@ -3,6 +3,7 @@ export {
   hasMachineName,
   hostOf,
   isLoopback,
+  isLoopbackMember,
   isSrvName,
   isWildcard,
   listenHost,

@@ -5,7 +5,7 @@
  * while idle, so at most one node gets everyone's consent.
  */
 
-import { hasMachineName, type Logger } from '../../base/host/index.ts';
+import { isLoopbackMember, type Logger } from '../../base/host/index.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
@@ -116,7 +116,7 @@ export class Bootstrap {
     try {
       return await archive.check(servers, CONSENT_ARCHIVE_TIMEOUT_MS);
     } catch (error) {
-      if (isBootstrapForbidden(error) && !this.isActive) this.#endAttempt(error);
+      if (!this.isActive) this.#endAttempt(error);
       throw error;
     }
   }
@@ -170,7 +170,7 @@ export class Bootstrap {
   /** For a join list that leads only to this node. DNS may show each machine only itself, and each would bootstrap a cluster. */
   #checkNoSharedName(): void {
     const { servers, address } = this.#options;
-    const name = servers.find(server => hasMachineName(server) && !isSameAddress(server, address));
+    const name = servers.find(server => !isLoopbackMember(server) && !isSameAddress(server, address));
     if (name === undefined) return;
     throw new DqliteError('IO', `${name} leads only to this node, so DNS may not list the other nodes yet`, {
       hint: `list the address of each node in --join (DQLITE_JOIN). For a single node, list ${address}`,

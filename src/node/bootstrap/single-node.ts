@@ -3,13 +3,15 @@
  * several members (design rules, "Bootstrap"). These checks use only the text of the options, because DNS may be down at startup.
  */
 
-import { isLoopback, type Files } from '../../base/host/index.ts';
+import { isLoopback, isWildcard, type Files } from '../../base/host/index.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Configuration } from '../../core/raft/index.ts';
 import { ID_FILE } from '../../core/replica/id-file.ts';
 import type { NodeOptions } from '../options.ts';
 
+/** A directory of C dqlite has no id file. */
+const USED_DIRECTORY_FILES = [ID_FILE, 'metadata1', 'info.yaml'];
 const RISK = 'would bootstrap a second cluster if it lost its directory';
 
 /** A node with an explicit id is exempt: as in C dqlite, its application manages the members. */
@@ -18,6 +20,8 @@ const bootstrapsAlone = ({ id, address, join = [] }: NodeOptions): boolean =>
 
 /** Returns why this node accepts no further member, or undefined. */
 export function admissionObstacle(options: NodeOptions): string | undefined {
+  if (isWildcard(options.address))
+    return `${options.address} accepts no members, because they cannot connect to that address: restart it with its machine's own`;
   if (!bootstrapsAlone(options)) return undefined;
   return `${options.address} accepts no members, because it ${RISK}: restart it with the addresses of all nodes in --join (DQLITE_JOIN)`;
 }
@@ -30,7 +34,7 @@ export function checkCanRejoin(options: NodeOptions, { servers }: Configuration)
     'CONFIGURATION',
     `${options.directory}: this node is one of ${servers.length} members, but ${RISK}`,
     {
-      hint: `start it with --join ${members} (join, DQLITE_JOIN). If an application such as LXD manages the members, pass its --id instead`,
+      hint: `start it with --join ${members} (join, DQLITE_JOIN, or -s for import). If an application such as LXD manages the members, pass its --id instead`,
     },
   );
 }
@@ -42,7 +46,7 @@ export function checkCanRejoin(options: NodeOptions, { servers }: Configuration)
 export async function checkHasJoinList({ address, directory, join }: NodeOptions, files: Files): Promise<void> {
   if (join !== undefined || isLoopback(address)) return;
   const names = await files.list(directory).catch((): string[] => []);
-  if (names.includes(ID_FILE)) return;
+  if (USED_DIRECTORY_FILES.some(name => names.includes(name))) return;
   throw new DqliteError(
     'CONFIGURATION',
     `the new node at ${address} has no join list, so it would bootstrap its own cluster`,

@@ -100,6 +100,7 @@ test('warns if the startup options could later bootstrap a second cluster', () =
     return lines;
   };
   assert.deepEqual(warnings({ id: 1n }, [1n, 2n]), [{ join: 'n1:1,n2:1' }]);
+  assert.deepEqual(warnings({ id: 2n, join: ['n1:1'] }, [1n, 2n]), [{ join: 'n1:1,n2:1' }]);
   assert.deepEqual(warnings({ id: 1n }, [1n]), []);
   assert.deepEqual(warnings({ id: 2n }, [1n, 2n]), [], 'it refuses to start on an empty directory');
   assert.deepEqual(warnings({ id: 1n, join: ['n2:1'] }, [1n, 2n]), []);

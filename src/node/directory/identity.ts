@@ -7,7 +7,7 @@
  */
 
 import { isWildcard, type Logger, type Random } from '../../base/host/index.ts';
-import { HOST_AND_PORT, isSameAddress, knownSpelling } from '../../base/lib/address-text.ts';
+import { isSameAddress, knownSpelling } from '../../base/lib/address-text.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { commandText } from '../../base/lib/command-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -68,10 +68,10 @@ export function startModeOf(
   });
 }
 
-/** Throws DqliteError CONFIGURATION if a node takes an address that the others cannot dial. A node that has one keeps it. */
+/** Throws DqliteError CONFIGURATION if a node takes an address that the others cannot dial. An existing node keeps its wildcard address. */
 export function checkNewAddress({ address }: NodeOptions, startMode: StartMode, idFile: IdFile): void {
   const isKept = startMode === 'continue' && isSameAddress(idFile.self?.address ?? address, address);
-  if (isKept || !HOST_AND_PORT.test(address) || !isWildcard(address)) return;
+  if (isKept || !isWildcard(address)) return;
   throw new DqliteError('CONFIGURATION', `${address} cannot be a node's address, because others cannot connect to it`, {
     hint: 'use the IP address or name of this machine. To listen on all interfaces, also set --bind (bind)',
   });
@@ -177,11 +177,16 @@ function addressChangeHint(
 }
 
 /** Warns if an empty directory would bootstrap a second cluster. Like C dqlite, a node with an explicit id is allowed to. */
-export function warnOfSecondCluster({ id, join }: NodeOptions, { servers }: Configuration, logger: Logger): void {
-  const mayBootstrap = join === undefined && id !== undefined && BOOTSTRAP_IDS.includes(id);
+export function warnOfSecondCluster(
+  { id, address, join }: NodeOptions,
+  { servers }: Configuration,
+  logger: Logger,
+): void {
+  if (id === undefined) return;
+  const mayBootstrap = join?.every(server => isSameAddress(server, address)) ?? BOOTSTRAP_IDS.includes(id);
   if (!mayBootstrap || servers.length < 2) return;
   logger.warn(
-    { join: servers.map(({ address }) => address).join(',') },
+    { join: servers.map(server => server.address).join(',') },
     'start this node with --join and these addresses, or it bootstraps a second cluster if it loses its directory. ' +
       'If an application such as LXD manages the members, omit --join, and never restart this node with an empty directory',
   );

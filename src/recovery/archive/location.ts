@@ -14,7 +14,8 @@ export interface ArchiveOptions extends PlaceOptions {
   readonly days?: number | undefined;
   /**
    * Restore automatically if all nodes start with empty directories and the archive has their data. Default false: the
-   * nodes then refuse to bootstrap. The later writes of an old node that still runs are lost (docs/operations/disaster-recovery.md).
+   * nodes then refuse to bootstrap. If it is true, writes that an old node accepts after the restore are lost
+   * (docs/operations/disaster-recovery.md).
    */
   readonly autoRestore?: boolean | undefined;
   /** IDs (at least 8 hex digits each) of archived clusters to ignore when bootstrapping or restoring automatically. */
