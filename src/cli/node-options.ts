@@ -3,10 +3,9 @@
 import { readCredentialFile, isSrvName, LOG_LEVELS, parseAddress } from '../base/host/index.ts';
 import type { CredentialReader, Logger, LogLevel } from '../base/host/index.ts';
 import { hasEmptyEntry } from '../base/lib/environment.ts';
-import { DqliteError } from '../base/lib/errors.ts';
-import { parseValueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
-import { isClusterPrefix, isHttpToken, NODE_OPTION_RANGES } from '../node/options.ts';
+import { isClusterPrefix, NODE_OPTION_RANGES } from '../node/options.ts';
+import { readTokens } from '../node/token-file.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { addressOption, checkMemberAddress, serversOption, TLS_OPTIONS } from './connection-options.ts';
 import type { CredentialValues } from './connection-options.ts';
@@ -58,7 +57,7 @@ const SECURITY_SECTION = section('Security (see docs/operations/security.md)', {
 const HTTP_SECTION = section('HTTP (see docs/reference/http-api.md)', {
   http: text('HOST:PORT')`serve the HTTP API (JSON and libSQL), the web console, health checks and metrics`,
   'http-token-file': text('FILE')`accepted bearer tokens, one per line, at least 16 characters each. Without
-    authentication, --http must be a loopback address`,
+    authentication, --http must be a loopback address, and a node with a secret serves only health checks and metrics`,
   'http-cert': text('FILE')`serve HTTPS with this PEM certificate`,
   'http-key': text('FILE')`private key for --http-cert`,
   'http-client-ca': text('FILE')`accept client certificates issued by this CA instead of a token`,
@@ -230,19 +229,6 @@ export function httpOptionsOf(given: NodeValues, readFile: CredentialReader = re
     clientCa: read(values['http-client-ca']),
     url: values['http-url'],
   };
-}
-
-/** Reads one token per line. Throws DqliteError CONFIGURATION with the line number, but never the token. */
-function readTokens(file: string, read: CredentialReader): string[] {
-  const lines = parseValueLines(read(file));
-  if (lines.length === 0) throw new DqliteError('CONFIGURATION', `${file} contains no tokens`);
-  return lines.flatMap(({ text, line }) => {
-    const token = withoutQuotes(text);
-    // Also accept the quoted form, because scripts that read the same file send the line verbatim.
-    if (isHttpToken(token)) return token === text ? [token] : [token, text];
-    const message = `${file}, line ${line}: a token must have at least 16 characters and no spaces`;
-    throw new DqliteError('CONFIGURATION', message);
-  });
 }
 
 function archiveOptionsOf(values: AllValues): NodeOptions['archive'] {

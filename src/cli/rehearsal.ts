@@ -1,11 +1,11 @@
 /** Rehearses the part of a start that precedes the node: loading the program, its certificates and its tokens. */
 
 import { createRequire } from 'node:module';
-import { reloadCredentials, watchReadable } from '../base/host/index.ts';
-import type { MonitoredTask, CredentialReader, Logger, Protection } from '../base/host/index.ts';
+import { watchReadable } from '../base/host/index.ts';
+import type { MonitoredTask, Logger, Protection } from '../base/host/index.ts';
 import type { HttpOptions, Node } from '../node/index.ts';
 import { runningNodeOf } from '../node/node.ts';
-import { startTask } from '../node/rehearsal/start-task.ts';
+import { reloadOnChange } from '../node/rehearsal/reload.ts';
 import { protectionOf } from './connection-options.ts';
 import { httpOptionsOf, type NodeValues } from './node-options.ts';
 
@@ -36,31 +36,22 @@ export function rehearseCommand(node: Node, values: NodeValues, loaded: LoadedCr
   const running = runningNodeOf(node);
   running.repeat(PROGRAM_TASK, watchReadable(programFiles()));
 
-  function reloadOnChange<T>(
-    subject: string,
-    first: T,
-    load: (read: CredentialReader) => T,
-    renew: (next: T) => void,
-  ): void {
-    let applied = JSON.stringify(first);
-    const logMessage = 'the certificates or tokens have changed, but cannot be used';
-    running.repeat({ ...startTask(subject), logMessage }, async () => {
-      const current = await reloadCredentials(load);
-      if (current === undefined || JSON.stringify(current) === applied) return;
-      renew(current);
-      applied = JSON.stringify(current);
-      logger.info({}, 'the certificates or tokens have changed: new connections use them');
-    });
-  }
-
   // The node reloads a secret file itself.
   if (loaded.protection.tls !== undefined) {
-    const load = (read: CredentialReader): Protection => protectionOf(values, read);
-    reloadOnChange('its certificates', loaded.protection, load, protection => node.renew(protection));
+    reloadOnChange(running, logger, {
+      subject: 'its certificates',
+      first: loaded.protection,
+      load: read => protectionOf(values, read),
+      renew: protection => node.renew(protection),
+    });
   }
   if (loaded.http !== undefined) {
-    const load = (read: CredentialReader): HttpOptions => httpOptionsOf(values, read)!;
-    reloadOnChange('its HTTP tokens or certificates', loaded.http, load, http => node.renewHttp(http));
+    reloadOnChange(running, logger, {
+      subject: 'its HTTP tokens or certificates',
+      first: loaded.http,
+      load: read => httpOptionsOf(values, read)!,
+      renew: http => node.renewHttp(http),
+    });
   }
 }
 

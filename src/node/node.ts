@@ -62,6 +62,7 @@ export class Node {
     if (given.host === undefined) checkSyncAllowed();
     const checked = {
       ...given,
+      ...(given.http && { http: { ...given.http, requiresAuthentication: isProtected(given) } }),
       logger: given.logger === undefined ? stderrLogger(stderrLevel, 'dqlite-node') : withErrField(given.logger),
       onFailure: given.onFailure ?? publishUnhandledFailure,
     };
@@ -229,4 +230,9 @@ function withAbsolutePaths(options: NodeOptions): NodeOptions {
   if (host !== undefined) return options;
   const absolute = { ...options, directory: absolutePath(directory) };
   return secretFile === undefined ? absolute : { ...absolute, secretFile: absolutePath(secretFile) };
+}
+
+/** Whether clients need the node's credentials. `dial` does not count, because the application protects those streams. */
+function isProtected({ secret, secretFile, tls, insecure }: NodeOptions): boolean {
+  return (secret ?? secretFile ?? tls) !== undefined && insecure !== true;
 }

@@ -6,7 +6,7 @@ import { DqliteError, type Client } from '../../src/client/index.ts';
 import { drizzle } from '../../src/drivers/drizzle/index.ts';
 import { ask, execute } from '../support/http/http.ts';
 import { HranaClient, SocketClosed } from '../support/http/websocket.ts';
-import { DATABASE, LONG_DEADLINE_MS, type Deployment } from './deployment.ts';
+import { DATABASE, HTTP_TOKEN, LONG_DEADLINE_MS, type Deployment } from './deployment.ts';
 import { insertChild, insertTicket, selectTicket, type Committed, type Ticket } from './tickets.ts';
 
 export interface Caller {
@@ -103,7 +103,8 @@ function orm(client: Client): Calls {
 function jsonApi(deployment: Deployment): Calls {
   const post = async (endpoint: string, request: object): Promise<unknown> => {
     const body = JSON.stringify(request);
-    const response = await deployment.balance(address => ask(address, `/${DATABASE}/${endpoint}`, { body }));
+    const headers = { authorization: `Bearer ${HTTP_TOKEN}` };
+    const response = await deployment.balance(address => ask(address, `/${DATABASE}/${endpoint}`, { body, headers }));
     if (response.status !== 200) throw new HttpError(JSON.parse(response.text) as Failure);
     return JSON.parse(response.text);
   };
@@ -122,7 +123,7 @@ function hranaSocket(deployment: Deployment): (statement: string) => Promise<rea
   let streamCount = 0;
   const open = async (address: string): Promise<HranaClient> => {
     const client = new HranaClient(deployment.scope, address);
-    await client.send({ type: 'hello', jwt: null });
+    await client.send({ type: 'hello', jwt: HTTP_TOKEN });
     const { error } = await client.next();
     if (error !== undefined) throw new HttpError(error);
     return client;

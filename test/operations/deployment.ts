@@ -14,6 +14,8 @@ import { until, within } from '../support/wait.ts';
 
 export const DATABASE = 'app';
 export const CLUSTER_SECRET = 'cluster.secret';
+export const HTTP_TOKEN = 'a-token-of-this-deployment';
+const TOKEN_FILE = 'http.token';
 const CLIENT_SECRET = 'web.secret';
 /** For steps whose time grows with the size of the database. */
 export const LONG_DEADLINE_MS = 900_000;
@@ -48,6 +50,7 @@ export class Deployment {
       CLIENT_SECRET,
       await deployment.succeed('secret', '--client', '--name', 'web', CLUSTER_SECRET),
     );
+    deployment.writeFile(TOKEN_FILE, HTTP_TOKEN);
     await Promise.all(members.map(member => deployment.serve(member)));
     await deployment.succeed('bootstrap');
     await deployment.untilHealthy();
@@ -124,7 +127,7 @@ export class Deployment {
     const { name, address, httpAddress } = member;
     const args = [
       ...['serve', '--dir', name, '--address', address, '--http', httpAddress, '--join', this.#servers.join()],
-      ...['--secret-file', CLUSTER_SECRET, '--archive', this.pathOf('archive')],
+      ...['--secret-file', CLUSTER_SECRET, '--http-token-file', TOKEN_FILE, '--archive', this.pathOf('archive')],
     ];
     const child = new Child(this.scope, process.execPath, [MAIN, ...args], { cwd: this.#directory });
     child.process.stderr.pipe(createWriteStream(this.pathOf(`${name}.log`), { flags: 'a' }));

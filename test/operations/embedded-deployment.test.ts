@@ -146,6 +146,7 @@ test('a bad release stops at the first instance and is rolled back, while two in
   mkdirSync(path.join(root, 'node_modules'));
   symlinkSync(ROOT, path.join(root, 'node_modules/dqlite-node'));
   for (const directory of ['.', ...HOSTS]) write(path.join(root, directory, 'cluster.secret'), secret);
+  for (const host of HOSTS) write(path.join(root, host, 'http.token'), 'a-token-of-this-test');
   machines.push(...HOSTS.map(host => new Machine(t, host, path.join(root, host))));
 
   // The recipe reaches the service managers through these replacements for ssh and systemctl.

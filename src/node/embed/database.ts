@@ -134,6 +134,7 @@ export class DatabaseStartup {
     }
     const node = await this.#managed.start({
       options: target.node,
+      httpTokenFile: target.httpTokenFile,
       isDevelopment: target.mode === 'development',
       logger,
       onFailure: error => (this.options.node?.onFailure ?? exitProcess)(error),

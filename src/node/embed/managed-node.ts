@@ -2,13 +2,16 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { isMainThread, realClock, sleep, stopNodeAtExit, type Logger, type WaitCheck } from '../../base/host/index.ts';
+import { isMainThread, readCredentialFile, realClock, sleep, stopNodeAtExit } from '../../base/host/index.ts';
+import type { CredentialReader, Logger, WaitCheck } from '../../base/host/index.ts';
 import { errorCodeOf } from '../../base/host/system-text.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { withAutomaticBootstrapHint } from '../bootstrap/automatic.ts';
 import { Node, runningNodeOf } from '../node.ts';
 import type { NodeOptions } from '../options.ts';
+import { reloadOnChange } from '../rehearsal/reload.ts';
 import type { RemoteNode } from '../thread/remote-node.ts';
+import { readTokens } from '../token-file.ts';
 
 /** A development server starts its new worker while the old one still finishes requests, which Nuxt allows for 10 s. */
 const LOCK_WAIT_MS = 15_000;
@@ -16,6 +19,8 @@ const LOCK_POLL_MS = 200;
 
 export interface NodeStart {
   readonly options: NodeOptions;
+  /** Supplies the tokens for `options.http`. */
+  readonly httpTokenFile: string | undefined;
   readonly isDevelopment: boolean;
   readonly logger: Logger;
   readonly onFailure: (error: unknown) => void;
@@ -34,9 +39,12 @@ export class ManagedNode {
     return this.node ?? (this.#starting ??= this.#start(start).finally(() => (this.#starting = undefined)));
   }
 
-  async #start({ options, isDevelopment, logger, onFailure, signal }: NodeStart): Promise<Node> {
+  async #start({ options, httpTokenFile, isDevelopment, logger, onFailure, signal }: NodeStart): Promise<Node> {
+    const loadHttp = (read: CredentialReader): NodeOptions['http'] =>
+      httpTokenFile === undefined ? options.http : { ...options.http!, tokens: readTokens(httpTokenFile, read) };
     const complete: NodeOptions = {
       ...options,
+      http: loadHttp(readCredentialFile),
       logger: withAutomaticBootstrapHint(logger),
       onFailure: error => {
         this.node = undefined;
@@ -47,6 +55,14 @@ export class ManagedNode {
     const node = await retryWhileLocked(() => startOnce(complete), signal);
     if (this.#latest === undefined) stopNodeAtExit(check => closeOrKill(this.#latest!, check, logger));
     this.node = this.#latest = node;
+    if (httpTokenFile !== undefined) {
+      reloadOnChange(runningNodeOf(node), logger, {
+        subject: 'its HTTP tokens',
+        first: complete.http,
+        load: loadHttp,
+        renew: http => node.renewHttp(http!),
+      });
+    }
     if (isDevelopment) {
       const fields = { address: node.boundAddress, directory: options.directory };
       logger.warn(fields, 'running a single node for development, without an archive');

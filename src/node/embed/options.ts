@@ -15,7 +15,10 @@ export interface EmbedNodeOptions extends Optional<
 > {
   /** Default: `DQLITE_ARCHIVE`, which is also the default for `to`. */
   readonly archive?: string | Optional<ArchiveOptions> | undefined;
-  /** `address` defaults to `DQLITE_HTTP`. Without an address, the node serves no HTTP. */
+  /**
+   * `address` defaults to `DQLITE_HTTP`, and `tokens` to the lines of the file in `DQLITE_HTTP_TOKEN_FILE`. Without an
+   * address, the node serves no HTTP.
+   */
   readonly http?: Optional<HttpOptions> | undefined;
 }
 

@@ -15,7 +15,7 @@ const DEVELOPMENT_DIRECTORY = '.dqlite';
 const MEMBER_VARIABLES = { address: 'DQLITE_ADDRESS', join: 'DQLITE_JOIN', directory: 'DQLITE_DIRECTORY' } as const;
 
 export type EmbedSettings = { readonly servers: readonly string[]; readonly protection: Protection } & (
-  | { readonly mode: 'member' | 'development'; readonly node: NodeOptions }
+  | { readonly mode: 'member' | 'development'; readonly node: NodeOptions; readonly httpTokenFile: string | undefined }
   | { readonly mode: 'client' }
 );
 
@@ -63,7 +63,8 @@ function memberSettings(explicit: EmbedNodeOptions, member: MemberIdentity, env:
     );
   const [archive, http] = [archiveOf(explicit, env), httpOf(explicit, env)];
   const node = normalizeOptions({ ...explicit, address, directory, join, ...protection, archive, http } as NodeOptions);
-  return { mode: 'member', node, protection, servers: [...new Set([...node.join!, node.address])] };
+  const servers = [...new Set([...node.join!, node.address])];
+  return { mode: 'member', node, protection, servers, httpTokenFile: httpTokenFileOf(node, env) };
 }
 
 /** A relative path would lie inside the release, which the next deployment replaces. */
@@ -90,6 +91,12 @@ function httpOf({ http }: EmbedNodeOptions, env: Environment): EmbedNodeOptions[
   return address === undefined ? undefined : { ...http, address };
 }
 
+function httpTokenFileOf({ http }: NodeOptions, env: Environment): string | undefined {
+  if (http === undefined || http.tokens !== undefined) return undefined;
+  const file = readEnvOptional(env, 'DQLITE_HTTP_TOKEN_FILE');
+  return file && absolutePath(file);
+}
+
 /** The options in the code also serve production, so those that would reach its cluster or its archive are left out. */
 function developmentSettings(explicit: EmbedNodeOptions, env: Environment): EmbedSettings {
   const variable = ['DQLITE_SECRET', 'DQLITE_SECRET_FILE', 'DQLITE_ARCHIVE'].find(name => readEnvOptional(env, name));
@@ -107,5 +114,11 @@ function developmentSettings(explicit: EmbedNodeOptions, env: Environment): Embe
     directory: absolutePath(DEVELOPMENT_DIRECTORY),
     http: httpOf(explicit, env),
   } as NodeOptions);
-  return { mode: 'development', node, protection: {}, servers: [node.address] };
+  return {
+    mode: 'development',
+    node,
+    protection: {},
+    servers: [node.address],
+    httpTokenFile: httpTokenFileOf(node, env),
+  };
 }

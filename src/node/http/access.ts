@@ -1,4 +1,4 @@
-/** Authenticates HTTP clients by token or certificate. If no tokens are configured, only local applications and the console have access. */
+/** Authenticates HTTP clients by token or certificate. Only an unprotected node serves its data to local clients without either. */
 
 import { createHash, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
@@ -9,6 +9,11 @@ import { HttpFailure } from './failure.ts';
 import type { HttpOptions } from './options.ts';
 
 const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/i;
+
+const NO_TOKENS_MESSAGE =
+  'this node has a secret or certificates, so HTTP requires a token, but none is configured: create one with ' +
+  '"openssl rand -hex 32 > http.token", and restart the node with --http-token-file, DQLITE_HTTP_TOKEN_FILE for embed(), ' +
+  'or the http.tokens option';
 
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
 
@@ -56,15 +61,22 @@ function classifySender(headers: IncomingMessage['headers']): 'program' | 'ownPa
   return site === 'same-origin' && !isCrossOrigin(headers) ? 'ownPage' : 'otherPage';
 }
 
+/** A WebSocket handshake with this path would open the database `metrics`. */
+const isMetricsRequest = ({ method, url = '/', headers }: IncomingMessage): boolean =>
+  method === 'GET' && url.split('?', 1)[0] === '/metrics' && headers.upgrade?.toLowerCase() !== 'websocket';
+
 export class HttpAuthenticator {
   /** Whether `insecure` is set. Without tokens, it lets non-browser requests use any Host header. */
   readonly #isInsecure: boolean;
+  /** `renew` cannot change this, so removing all tokens does not open the node. */
+  readonly #requiresAuthentication: boolean;
   #tokens: readonly Buffer[] = [];
   /** Whether clients without a token must present a certificate. */
   #needsCertificate = false;
 
   constructor(options: HttpOptions, isInsecure: boolean) {
     this.#isInsecure = isInsecure;
+    this.#requiresAuthentication = options.requiresAuthentication === true;
     this.renew(options);
   }
 
@@ -123,6 +135,8 @@ export class HttpAuthenticator {
       const message = 'a client certificate is required; cross-origin browser requests require a token';
       throw new HttpFailure('UNAUTHORIZED', message, 401);
     }
+    if (this.#requiresAuthentication && !isMetricsRequest(request))
+      throw new HttpFailure('FORBIDDEN', NO_TOKENS_MESSAGE, 403);
     this.#checkBrowserRequest(headers);
     return EVERYBODY;
   }

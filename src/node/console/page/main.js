@@ -130,7 +130,7 @@ function askForToken() {
       'form.token',
       { onsubmit: submitToken },
       h('h1', {}, 'Sign in'),
-      h('p', {}, 'This node requires a token. Enter one from its --http-token-file.'),
+      h('p', {}, 'This node requires a token. Enter one from its token file.'),
       h('label', { for: 'token' }, 'Token'),
       h('input', { id: 'token', name: 'token', type: 'password', required: true, autocomplete: 'current-password' }),
       h('button', {}, 'Continue'),
