@@ -8,7 +8,7 @@ import { importDatabase, MAX_SINGLE_TRANSACTION_BYTES, SourceDatabase } from '..
 import type { ImportResult, DatabaseImportOptions } from '../recovery/index.ts';
 import { openSource, type SourceFiles } from '../recovery/source/index.ts';
 import { addressOption, clusterTargetOf, CONNECTION_OPTIONS, clientProtectionOf } from './connection-options.ts';
-import { flag, text, optionsHelp, parseArguments } from './options.ts';
+import { checkDependentOptions, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { printLine } from './print.ts';
 import { startTemporaryNode } from './temporary-node.ts';
 import { withProgress } from './progress.ts';
@@ -22,6 +22,7 @@ const OPTIONS = {
   dir: text('DIR')`import into the embedded node of a stopped application. The command starts the node with this data
     directory, and stops it afterwards`,
   address: text('HOST:PORT')`with --dir, the address of that node`,
+  insecure: flag`with --dir, start that node without a secret, even on a non-loopback address`,
   ...CONNECTION_OPTIONS,
 };
 
@@ -62,11 +63,12 @@ export async function run(args: string[]): Promise<number> {
   if ((directory === undefined) !== (address === undefined)) {
     throw new UsageError('--dir and --address must be used together');
   }
+  checkDependentOptions(values, 'dir', ['insecure']);
   const files = openSource(file);
   let stopNode: (() => Promise<void>) | undefined;
   try {
     if (directory !== undefined) {
-      const nodeOptions = { directory, address: addressOption(address!, '--address') };
+      const nodeOptions = { directory, address: addressOption(address!, '--address'), insecure: values.insecure };
       stopNode = await startTemporaryNode({ ...clientProtectionOf(values), ...nodeOptions, servers });
     }
     const target = { host, servers, database };

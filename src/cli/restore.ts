@@ -1,7 +1,7 @@
 /** `dqlite-node restore`: restores a cluster's databases from its archive to a point in time. */
 
 import { statSync } from 'node:fs';
-import { isWildcard, nodejsHost } from '../base/host/index.ts';
+import { isLoopback, isWildcard, nodejsHost, type Protection } from '../base/host/index.ts';
 import { commandText } from '../base/lib/command-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
@@ -65,7 +65,7 @@ export async function run(args: string[]): Promise<number> {
       await warnOfErasures(options, past);
       await withRestoreProgress(past, () => past.saveDirectory(dir, address!));
       printLine(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
-      printText(startInstructions(dir, address!, options.secretFile));
+      printText(startInstructions(dir, address!, options));
       return 0;
     }
     if (database !== undefined) await withRestoreProgress(past, () => past.save(database, target, { force }));
@@ -104,9 +104,13 @@ function databasesText(names: readonly string[]): string {
 }
 
 /** Returns instructions for starting the restored node. Their --join prevents a second bootstrap after a disk loss. */
-function startInstructions(dir: string, address: string, secretFile: string | undefined): string {
-  const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
-  return `Start the node: ${commandText(['serve', ...secret, '--join', address, '--dir', dir, '--address', address])}
+function startInstructions(dir: string, address: string, { secret, secretFile }: Protection): string {
+  const flags = secretFile === undefined ? [] : ['--secret-file', secretFile];
+  const isExposed = (secret ?? secretFile) === undefined && !isLoopback(address);
+  const choice = isExposed
+    ? '\nOther machines can reach that address, so add --secret-file or your certificates, or accept the risk with --insecure.'
+    : '';
+  return `Start the node: ${commandText(['serve', ...flags, '--join', address, '--dir', dir, '--address', address])}${choice}
 To replace a lost cluster, add the options that its nodes had, such as --archive, and list all nodes in --join.
 Then start the other nodes with the same options and empty directories. Never start a node of the lost cluster again.`;
 }

@@ -18,6 +18,7 @@ const RETRY_DELAY_MS = 100;
 export interface TemporaryNodeOptions extends Protection {
   readonly address: string;
   readonly directory: string;
+  readonly insecure: boolean | undefined;
   /** The cluster's servers, in the same order as on the other nodes. */
   readonly servers: readonly string[];
 }

@@ -179,24 +179,17 @@ export class ConnectionSecurity {
     });
   }
 
-  /** Rejects with DqliteError CONFIGURATION if a new node would be reachable unencrypted, unless its cluster is unencrypted too. */
-  async checkNotExposed({ bind, address, insecure, join = [] }: NodeOptions): Promise<void> {
+  /** Throws DqliteError CONFIGURATION if other machines could connect without credentials. It needs neither DNS nor a peer. */
+  checkNotExposed({ bind, address, insecure }: NodeOptions): void {
     const exposed = bind ?? address;
     if (this.isOn || insecure === true || isLoopback(exposed)) return;
-    if (join.length > 0) {
-      const { anyKnowsLeader } = await import('../client/cluster/index.ts');
-      if (await anyKnowsLeader(this.host, join)) return;
-    }
-    const where = join.length > 0 ? `, and no unencrypted cluster with a leader was found at ${join.join(', ')}` : '';
-    throw new DqliteError(
-      'CONFIGURATION',
-      `anyone who can reach ${exposed} could read and write all databases${where}`,
-      {
-        hint:
-          'run "dqlite-node secret > cluster.secret" once, and give the file to every node with --secret-file, ' +
-          'the secretFile option, or DQLITE_SECRET_FILE for dqlite-node/sync. Or accept the risk with --insecure',
-      },
-    );
+    throw new DqliteError('CONFIGURATION', `anyone who can reach ${exposed} could read and write all databases`, {
+      hint:
+        'run "dqlite-node secret > cluster.secret" once, and give the file to every node with --secret-file, ' +
+        'the secretFile option, or DQLITE_SECRET_FILE for dqlite-node/sync. If the cluster is running without a secret, ' +
+        'add --plain-text-until (docs/operations/security.md). Or accept the risk with --insecure, the insecure option, ' +
+        'or DQLITE_INSECURE=1 for dqlite-node/sync',
+    });
   }
 
   /** Throws DqliteError CONFIGURATION if a previously encrypted node starts without encryption, which would expose its data. */

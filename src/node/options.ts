@@ -85,7 +85,7 @@ export interface NodeOptions extends Protection {
    */
   readonly plainTextUntil?: Date | undefined;
   /**
-   * Allows a new node without a secret or certificates to listen on a non-loopback address, and a previously encrypted
+   * Allows a node without a secret or certificates to listen on a non-loopback address, and a previously encrypted
    * node to start without encryption. Anyone who can reach the node can then read and write all databases.
    */
   readonly insecure?: boolean | undefined;

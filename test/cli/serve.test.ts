@@ -65,12 +65,12 @@ test('serve logs in logfmt to stderr, filtered by the requested level', async t 
   for (const one of lines) assert.match(one, LOGFMT);
   assert.match(lines[0]!, / level=info msg="role changed" role=leader term=1$/);
 
-  const silent = await serve(t, { directory, args: ['--log-level', 'silent', '--bind', '0.0.0.0:0'] });
+  const silent = await serve(t, { directory, args: ['--log-level', 'silent', '--bind', '0.0.0.0:0', '--insecure'] });
   await silent.stop();
   assert.equal(silent.child.stderr, '');
 });
 
-test('a new node listens on an external address only with a secret, or with an explicit option and a warning', async t => {
+test('a node listens on an external address only with a secret, or with an explicit option and a warning', async t => {
   const directory = temporaryDirectory(t);
   const bind = '0.0.0.0:0';
   const { code, stderr } = await serveAndFail(t, { directory, bind });
@@ -82,8 +82,7 @@ test('a new node listens on an external address only with a secret, or with an e
     20_000,
   );
   await node.stop();
-  // An existing directory starts as before.
-  await (await serve(t, { directory, bind })).stop();
+  assert.match((await serveAndFail(t, { directory, bind })).stderr, /anyone who can reach 0\.0\.0\.0:0/);
   const local = await serve(t, { directory: temporaryDirectory(t) });
   await local.stop();
   assert.doesNotMatch(local.child.stderr, /level=warn/);

@@ -2,10 +2,10 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { hasReason } from '../../protocol/wire/index.ts';
-import { resolveServers, type ClientHost } from '../host.ts';
+import type { ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
 import { WireConnection, isDqliteNode, negotiateExtensions } from '../transport/connection.ts';
-import { requestLeaderAddress, requestMembers } from '../transport/leader.ts';
+import { requestMembers } from '../transport/leader.ts';
 import type { RoleMember } from './roles.ts';
 
 const CONNECT_TIMEOUT_MS = 5000;
@@ -52,13 +52,6 @@ export function probeShrinking(host: ClientHost, address: string): Promise<boole
       return hasReason(error, 'nothingToDump');
     }
   });
-}
-
-/** Resolves with whether one of these servers knows a leader. */
-export async function anyKnowsLeader(host: ClientHost, servers: readonly string[]): Promise<boolean> {
-  const all = await resolveServers(host, servers);
-  const leaders = await Promise.all(all.map(server => tryWithConnection(host, server, requestLeaderAddress)));
-  return leaders.some(leader => leader !== undefined && leader !== '');
 }
 
 /** Resolves with a leader's confirmed commit index, or undefined if it does not respond or no longer leads. */

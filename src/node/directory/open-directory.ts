@@ -122,12 +122,11 @@ async function checkStart(
   encryption.checkStillEncrypted(options, idFile);
   const startMode = startModeOf(options, isNew, idFile, info);
   checkNewAddress(options, startMode, idFile);
+  encryption.checkNotExposed(options);
   if (startMode === 'continue') {
     await changeAddressIfNeeded(options, host, logger, idFile, configurationOf(state));
     storedIdentity(options, idFile, info, configurationOf(state));
     checkCanRejoin(options, configurationOf(state));
-  } else {
-    await encryption.checkNotExposed(options);
   }
   await checkCanListen(host, options.bind ?? options.address);
   await checkHttpStart(options.http, options.insecure === true);

@@ -112,6 +112,12 @@ export async function tryArchive(
     assert.ok(stdout.startsWith(`entry ${last}: 2 databases written to`), stdout);
     const [, start] = /^Start the node: dqlite-node serve (.*)$/m.exec(stdout)!;
     assert.equal(start, `--join ${nextAddress} --dir ${next} --address ${nextAddress}`);
+    assert.doesNotMatch(stdout, /--insecure/);
+    const exposed = ['--dir', path.join(folder, 'exposed'), '--address', 'node.test:9001'];
+    assert.match(
+      (await command('restore', '--from', place, ...exposed, ...args)).stdout,
+      /add --secret-file.*--insecure/,
+    );
     // If the restore had been interrupted, its directory would look like an empty cluster.
     const unfinished = path.join(next, 'dqlite-node-unfinished');
     writeFileSync(unfinished, '');

@@ -104,13 +104,28 @@ export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, en
         'docs/guides/synchronous-driver.md)',
     );
   }
-  return { ...explicit, address, directory, ...(join && { join }), ...protectionOf(explicit, env) };
+  const insecure = explicit.insecure ?? isInsecure(env);
+  return {
+    ...explicit,
+    address,
+    directory,
+    ...(join && { join }),
+    ...(insecure && { insecure }),
+    ...protectionOf(explicit, env),
+  };
+}
+
+function isInsecure(env: Environment): boolean {
+  const text = readEnvOptional(env, 'DQLITE_INSECURE') ?? '0';
+  if (text === '0' || text === '1') return text === '1';
+  throw new TypeError(`DQLITE_INSECURE must be 0 or 1, not "${text}"`);
 }
 
 /** Returns the command that imports a file. It omits the secret, which the command reads from the environment. */
 export function importCommandOf(options: ThreadNodeOptions, database: string, file: string): string {
   const { address, directory, join = [address], secretFile } = options;
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
-  const words = ['--dir', directory, '--address', address, '-s', join.join(), ...secret, database, file];
+  const insecure = options.insecure === true ? ['--insecure'] : [];
+  const words = ['--dir', directory, '--address', address, '-s', join.join(), ...secret, ...insecure, database, file];
   return commandText(['import', ...words]);
 }
