@@ -44,7 +44,7 @@ export const RUN_OPTIONS: OptionTable<
 type RunValues = OptionValues<typeof RUN_OPTIONS>;
 type ApplicationOptions = Omit<
   MachineOptions,
-  'host' | 'logger' | 'command' | 'env' | 'times' | 'instancesDirectory' | 'isWaiting' | 'review'
+  'host' | 'logger' | 'command' | 'env' | 'times' | 'instancesDirectory' | 'isWaiting' | 'review' | 'clusterId'
 >;
 
 /** Validates the options that describe the application. `address` is the node's address. Throws UsageError. */

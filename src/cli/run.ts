@@ -71,8 +71,10 @@ export async function run(args: string[]): Promise<number> {
   const env = { ...applicationEnvOf(options, protection), ...files?.env };
   if (files === undefined)
     logger.warn({}, "without --replicate, only databases of dqlite-node's own drivers are replicated");
+  let started: StartedNode | undefined;
   const machine = new Machine({
     ...{ ...application, host, logger, command, env, times },
+    clusterId: () => started?.node.clusterId,
     files: files?.digest,
     setup: () => ({ ...(files?.setup.report ?? NO_SETUP), port: application.to?.port }),
     review: (machines, isRunning) => files?.setup.concerns(machines, isRunning) ?? [],
@@ -80,7 +82,6 @@ export async function run(args: string[]): Promise<number> {
     isRepairing: () => files?.isRepairing === true,
     isWaiting: () => files?.awaitsFirstImport === true,
   });
-  let started: StartedNode | undefined;
   let failure: { readonly error: unknown } | undefined;
   const fail = (error: unknown): void => {
     failure ??= { error };

@@ -13,6 +13,8 @@ export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & 
   readonly clusterId?: string | undefined;
   /** Set if the credentials or other settings are loaded on first use. Each call starts with it. Throws DqliteError CONFIGURATION. */
   readonly loadCredentials?: () => void;
+  /** Returns the epoch for a connection of a client that has no `epoch` option. */
+  readonly defaultEpoch?: (clusterId: string | undefined) => string | undefined;
   /** The address of the embedded node. Streams try it first. */
   readonly embeddedAddress?: string | undefined;
   /** The address of a node in this thread. Connections to it need no system calls, so they are not multiplexed. */

@@ -7,11 +7,14 @@
  */
 
 import '../base/host/missing-globals.ts';
-import { createClientHost, createLazyClientHost, nodejsHost, type Dial, type Protection } from '../base/host/index.ts';
+import { applicationEnv, createClientHost, createLazyClientHost, nodejsHost } from '../base/host/index.ts';
+import type { Dial, Protection } from '../base/host/index.ts';
 import { Cluster } from './admin/cluster.ts';
 import { Client } from './client.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
 import { checkServers, resolveSettings, throwUsageError } from './options.ts';
+import type { ClientHost } from './host.ts';
+import { instanceEpochOf } from './transport/fencing.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import type { ConnectOptions } from './types.ts';
 
@@ -98,7 +101,7 @@ export type {
  * no leader is found within `acquireTimeoutMs`. A NO_LEADER message lists each server's response.
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
-  const client = await Client.connect(options, createClientHost(nodejsHost(), options));
+  const client = await Client.connect(options, withFencing(createClientHost(nodejsHost(), options), options));
   releaseHotReloadedClient(options, client);
   return client;
 }
@@ -115,7 +118,8 @@ export function createClient(options: ConnectOptions): Client {
   if (typeof options !== 'object' || options === null)
     throwUsageError('createClient() requires an options object', 'pass { servers, database }');
   const { servers } = resolveSettings(options, true);
-  const client = Client.create({ ...options, servers }, createLazyClientHost(nodejsHost(), options));
+  const host = withFencing(createLazyClientHost(nodejsHost(), options), options);
+  const client = Client.create({ ...options, servers }, host);
   releaseHotReloadedClient(options, client);
   return client;
 }
@@ -130,7 +134,7 @@ export function createClient(options: ConnectOptions): Client {
 export async function connectMany(options: ConnectManyOptions): Promise<Databases> {
   if (typeof options !== 'object' || options === null)
     throwUsageError('connectMany() requires an options object', 'pass { servers }');
-  const databases = new Databases(options, createClientHost(nodejsHost(), options), true);
+  const databases = new Databases(options, withFencing(createClientHost(nodejsHost(), options), options), true);
   await databases.cluster.leader();
   releaseHotReloadedClient({ ...options, database: '' }, databases);
   return databases;
@@ -157,6 +161,13 @@ export function administer({
   return new Cluster(host, finder, { connectTimeoutMs, acquireTimeoutMs });
 }
 export type { ArchiveVerification, Server, ServerRole } from '../protocol/report.ts';
+
+/** Ties an application's client to its instance under `dqlite-node run`. */
+function withFencing(host: ClientHost, options: Pick<ConnectOptions, 'servers'>): ClientHost {
+  // The client validates the list before it connects. Copy it, because the application may change its options.
+  const servers: readonly string[] = Array.isArray(options?.servers) ? [...options.servers] : [];
+  return { ...host, defaultEpoch: clusterId => instanceEpochOf(applicationEnv(), servers, clusterId) };
+}
 
 interface ReplaceableClient {
   releaseIdle(): void;

@@ -18,7 +18,7 @@ export { CollectingCall } from './transport/call.ts';
 export { Cancellation } from './transport/cancellation.ts';
 export { expectKind, WireConnection } from './transport/connection.ts';
 export { isBusy, withOutcome } from './transport/failure.ts';
-export { fencingOptions, requireFencing, sendEpoch } from './transport/fencing.ts';
+export { fencingOptions, instanceEpochOf, requireFencing, sendEpoch } from './transport/fencing.ts';
 export { ROLES } from './transport/leader.ts';
 export { LeaderAccess } from './admin/leader-access.ts';
 export { plainSql, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED_FORMAT, type LeaderSession } from './transport/session.ts';

@@ -163,8 +163,8 @@ export interface ConnectOptions extends PoolOptions, Protection {
    */
   readonly optimistic?: boolean | undefined;
   /**
-   * For an application under `dqlite-node run`: pass `process.env.DQLITE_EPOCH`. Once another instance has replaced this
-   * one, all calls that need the leader fail with SQLITE_PERM_FENCED.
+   * Ties the client to one instance of an application under `dqlite-node run`. Once another instance has replaced it, all
+   * calls that need the leader fail with SQLITE_PERM_FENCED. Default: `DQLITE_EPOCH`, unless the client uses another cluster.
    */
   readonly epoch?: string | undefined;
   /** Called when the leader rejects `epoch`. The application should exit. */

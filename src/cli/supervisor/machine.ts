@@ -20,6 +20,8 @@ export interface MachineOptions extends Pick<
   readonly logger: Logger;
   readonly command: readonly string[];
   readonly env: NodeJS.ProcessEnv;
+  /** Returns the id of the cluster that assigns the epochs, if it has one. */
+  readonly clusterId: () => string | undefined;
   /** The application's version. By default it is read from package.json. */
   readonly version: string | undefined;
   /** The parent directory of the per-instance directories. */
@@ -170,7 +172,10 @@ export class Machine {
       version: isRunning => this.#readVersion(isRunning ? Infinity : VERSION_REFRESH_MS),
       start: epoch => {
         this.#readVersion(0);
-        const launch = { cwd: this.#cwd, env: { ...env, DQLITE_EPOCH: epoch } };
+        const launch = {
+          cwd: this.#cwd,
+          env: { ...env, DQLITE_EPOCH: epoch, DQLITE_EPOCH_CLUSTER: options.clusterId() },
+        };
         return (this.#process = new ApplicationProcess({ ...options, ...launch, guard, prepare }));
       },
       onChange: () => {

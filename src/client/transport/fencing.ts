@@ -1,6 +1,7 @@
 /** Ties connections to the epoch of a supervised application (design rules, "Fencing"). */
 
 import { terminate } from '../../base/host/index.ts';
+import { isSameAddress } from '../../base/lib/address-text.ts';
 import { readEnvOptional, type Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
@@ -14,6 +15,22 @@ export function fencingOptions(env: Environment): FencingOptions {
   const epoch = readEnvOptional(env, 'DQLITE_EPOCH');
   // Terminate the process when it is fenced, because applications often catch database errors and continue.
   return epoch === undefined ? {} : { epoch, onFenced: ({ message }) => terminate(`dqlite-node: ${message}`) };
+}
+
+/**
+ * Returns the epoch of the instance that `dqlite-node run` has started, unless the client uses another cluster, which would
+ * reject it. The id recognizes other names for the servers. The addresses recognize a cluster that has no id, or a new one.
+ */
+export function instanceEpochOf(
+  env: Environment,
+  servers: readonly string[],
+  clusterId: string | undefined,
+): string | undefined {
+  const epoch = readEnvOptional(env, 'DQLITE_EPOCH');
+  if (epoch === undefined) return undefined;
+  if (clusterId !== undefined && clusterId === readEnvOptional(env, 'DQLITE_EPOCH_CLUSTER')) return epoch;
+  const members = ['DQLITE_ADDRESS', 'DQLITE_JOIN'].flatMap(name => readEnvOptional(env, name)?.split(',') ?? []);
+  return servers.some(server => members.some(member => isSameAddress(server, member.trim()))) ? epoch : undefined;
 }
 
 /** Rejects with DqliteError UNSUPPORTED unless the server answers EPOCH and LEASE. */

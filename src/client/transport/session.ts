@@ -120,7 +120,8 @@ export class LeaderSession {
     const message = `${connection.address} did not open the database in time`;
     const timer = connection.closeAfter(options.host.clock, options.connectTimeoutMs, message);
     try {
-      if (options.epoch !== undefined && options.readsLocally !== true) await sendEpoch(connection, options.epoch);
+      const epoch = options.epoch ?? options.host.defaultEpoch?.(connection.clusterId);
+      if (epoch !== undefined && options.readsLocally !== true) await sendEpoch(connection, epoch);
       const features =
         feature.storedValues |
         feature.session |

@@ -4,6 +4,7 @@ import { applicationEnv, createLazyClientHost, nodejsHost, stderrLogger, waitAtM
 import { withErrField, withNet, type Host, type Logger, type Net } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { Client } from '../../client/client.ts';
+import { instanceEpochOf } from '../../client/internal.ts';
 import { clientNetOf, type Node } from '../node.ts';
 import type { ManagedNode } from './managed-node.ts';
 import type { EmbedOptions } from './options.ts';
@@ -39,7 +40,11 @@ export class DatabaseStartup {
     };
     const host: Host = withNet(nodejsHost(), net);
     const clientHost = Object.defineProperty(
-      { ...host, loadCredentials: () => this.#checkUsable() },
+      {
+        ...host,
+        loadCredentials: () => this.#checkUsable(),
+        defaultEpoch: (id: string | undefined) => instanceEpochOf(applicationEnv(), this.#target.servers, id),
+      },
       'embeddedAddress',
       {
         get: () => managed.node?.address,
