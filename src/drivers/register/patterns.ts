@@ -3,6 +3,7 @@
 import { INTERNAL_PREFIX } from '../../base/lib/internal-databases.ts';
 import { canonicalPath } from '../../recovery/source/canonical-path.ts';
 import { readdirSync, statSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 
 /** Matches files that are never replicated: SQLite's side files, and files that were moved aside after an import or a deletion. */
@@ -185,6 +186,13 @@ export class ReplicatedFiles {
   isUnlisted(given: string): boolean {
     const file = canonicalPath(path.resolve(given));
     return this.nameOf(file) === undefined && !this.#isLocal(file);
+  }
+
+  /** Whether a file is in the temporary directory. That directory does not count if it also has replicated files. */
+  isTemporary(given: string): boolean {
+    const prefix = directoryPrefixOf(tmpdir());
+    const isInside = (file: string): boolean => directoryPrefixOf(file).startsWith(prefix);
+    return isInside(given) && !this.#patterns.some(({ root }) => isInside(root));
   }
 
   /** The entries for DQLITE_LOCAL, which are valid in any working directory. */

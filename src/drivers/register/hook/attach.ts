@@ -1,4 +1,4 @@
-/** Keeps the SQL of a local database from writing to a replicated path, through ATTACH or VACUUM INTO. */
+/** Keeps the SQL of a local database from writing to a replicated path through ATTACH or VACUUM INTO, or from attaching an unlisted one. */
 
 import { splitStatements, wordsOf, type Word } from '../../../base/sql/words.ts';
 import { parseLocation } from '../../sync/location.ts';
@@ -14,10 +14,12 @@ type FileNameCheck = (name: string) => string;
 const SQL_METHODS = ['exec', 'prepare', 'run', 'get', 'all', 'each'];
 const PARAMETER_METHODS = ['bind', 'run', 'get', 'all', 'each', 'iterate'];
 
-function nameCheckFor(manager: DatabaseFileManager, verb: string): FileNameCheck {
+/** `isFileName` is false if the check also gets other strings, such as the schema name in `ATTACH ? AS ?`. */
+function nameCheckFor(manager: DatabaseFileManager, verb: string, isFileName: boolean): FileNameCheck {
   return name =>
     manager.unguarded(() => {
-      const { file } = parseLocation(name);
+      const { file, isReadOnly } = parseLocation(name);
+      if (verb === 'attach' && isFileName && file !== undefined && isReadOnly !== true) manager.checkMayWrite(file);
       const dbFile = file === undefined || !manager.files.mayMatch(file) ? undefined : manager.files.find(file);
       if (dbFile === undefined) return name;
       if (verb === 'attach') return manager.readOnlyCopyOf(dbFile) ?? name;
@@ -48,7 +50,10 @@ function checkSql(manager: DatabaseFileManager, sql: string): CheckedSql {
     const words = /\b(?:attach|vacuum)\b/i.test(text) ? wordsOf(text) : [];
     const word = fileNameTokenOf(words);
     if (word === undefined) continue;
-    const check = nameCheckFor(manager, words[0]!.keyword);
+    const isWholeName = words[words.indexOf(word) + 1]?.keyword === 'as';
+    const isOnlyParameter = (): boolean => wordsOf(sql).filter(({ kind }) => kind === 'variable').length === 1;
+    const isFileName = isWholeName && (word.kind === 'variable' ? isOnlyParameter() : /^['"]/.test(word.text));
+    const check = nameCheckFor(manager, words[0]!.keyword, isFileName);
     const [, quote, quoted] = /^(['"])(.*)\1$/s.exec(word.text) ?? [];
     const name = quoted?.replaceAll(quote! + quote!, quote!);
     const other = name === undefined ? undefined : check(name);

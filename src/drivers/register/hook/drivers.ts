@@ -12,6 +12,7 @@ import { guardSql } from './attach.ts';
 import { combineClasses, implementationOf, unionClass, type Class } from './combine-classes.ts';
 import { importAfterWrite, interceptPath, pathOf } from './file-guard.ts';
 import { loadModule, type DatabaseFileManager } from './file-manager.ts';
+import { isReadOnlyMode } from './native-guard.ts';
 
 type Exports = Readonly<Record<string, unknown>>;
 /** The real driver's exports, or the error from loading it. */
@@ -24,6 +25,7 @@ interface DriverAdapter {
   /** Returns the file name from the constructor's first argument, or undefined if that argument is not a file name. */
   nameOf(first: unknown): string | undefined;
   mayCreate(values: readonly unknown[]): boolean;
+  isReadOnly(values: readonly unknown[]): boolean;
   /** Converts the application's constructor arguments to the arguments for our class. */
   toOurArguments(values: readonly unknown[], options: ClusterOptions): unknown[];
 }
@@ -45,7 +47,7 @@ function createRedirectingClass(manager: DatabaseFileManager, api: DriverAdapter
         cause: real,
       });
     }
-    manager.onUnreplicatedOpen(file);
+    manager.onUnreplicatedOpen(file, isReadOnly === true || api.isReadOnly(values));
     return [Real, values];
   };
   const Database = combineClasses(Ours, Real, choose, work => manager.unguarded(work));
@@ -84,6 +86,7 @@ export function betterSqlite3(manager: DatabaseFileManager, real: RealModule): u
     nameOf: first => (typeof first === 'string' ? first.trim() : undefined),
     mayCreate: values =>
       optionsArgumentOf(values)['readonly'] !== true && optionsArgumentOf(values)['fileMustExist'] !== true,
+    isReadOnly: values => optionsArgumentOf(values)['readonly'] === true,
     toOurArguments: withKnownOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
   });
   const { backup } = Database.prototype as { backup: (...values: unknown[]) => unknown };
@@ -102,6 +105,7 @@ export function libsql(manager: DatabaseFileManager, real: RealModule): unknown 
     ...{ Ours, Real: real as unknown as Class, real },
     nameOf: first => (typeof first === 'string' && !/^(?:libsql|https?|wss?):/.test(first) ? first : undefined),
     mayCreate: () => true,
+    isReadOnly: () => false,
     toOurArguments: (values, { database }) => [
       values[0],
       { ...optionsArgumentOf(values), database, SqliteError: real['SqliteError'] },
@@ -131,6 +135,7 @@ export function nodeSqlite(manager: DatabaseFileManager, real: RealModule): unkn
       ...{ Ours, Real, real },
       nameOf: first => (first instanceof URL ? first.href : pathOf(first)),
       mayCreate: values => optionsArgumentOf(values)['readOnly'] !== true,
+      isReadOnly: values => optionsArgumentOf(values)['readOnly'] === true,
       toOurArguments: withKnownOptions(NODE_SQLITE_OPTIONS),
     }),
     StatementSync: unionClass(StatementSync, native?.['StatementSync'] as Class | undefined),
@@ -165,6 +170,7 @@ export function sqlite3(manager: DatabaseFileManager, real: RealModule): unknown
     ...{ Ours: ours.Database, Real: native?.Database, real },
     nameOf: first => (typeof first === 'string' ? first : undefined),
     mayCreate: values => ((modeOf(values) ?? constants.OPEN_CREATE) & constants.OPEN_CREATE) !== 0,
+    isReadOnly: values => isReadOnlyMode(modeOf(values)),
     toOurArguments: (values, ours) => [
       values[0],
       { mode: modeOf(values), ...ours },

@@ -43,6 +43,12 @@ const abortOnExitOrTimeout =
     if (hasExited || waitedMs >= limitMs) throw new Error("dqlite-node's file thread has exited");
   };
 
+/** Prints the message too, because the application may swallow the exception. */
+export function rejectOpen(message: string): never {
+  print(`dqlite-node: ${message}`);
+  throw new Error(message);
+}
+
 export class DatabaseFileManager {
   readonly files: ReplicatedFiles;
   readonly mayDelete: boolean;
@@ -112,24 +118,45 @@ export class DatabaseFileManager {
     return true;
   }
 
-  /** Must be called when a native driver opens a file that is not replicated. Throws if it is an outdated copy. */
-  onUnreplicatedOpen(given: string): void {
+  /**
+   * Must be called when a native driver opens a file that is not replicated. Throws if it is an outdated copy, or if a
+   * failover would lose its writes.
+   */
+  onUnreplicatedOpen(given: string, isReadOnly: boolean): void {
     const file = path.resolve(given);
-    if (this.#unlistedFiles.has(file) || this.#unlistedFiles.size >= MAX_UNLISTED_FILES) return;
+    const isNew = !this.#unlistedFiles.has(file) && this.#unlistedFiles.size < MAX_UNLISTED_FILES;
+    if (isNew) this.unguarded(() => this.#checkNotOutdated(file));
+    if (!isReadOnly) this.checkMayWrite(file);
+    if (!isNew || !this.unguarded(() => this.files.isUnlisted(file))) return;
+    this.unguarded(() => this.#options.hookReports?.recordUnlisted(file));
+    this.#unlistedFiles.add(file);
+    print(`dqlite-node: ${file} is not in DQLITE_REPLICATE, so it stays on this machine`);
+  }
+
+  /** Throws if an instance under `run --replicate` must not write to a database, because nobody has said where it belongs. */
+  checkMayWrite(given: string): void {
+    const { hookReports, isSupervised } = this.#options;
+    // A command under `exec` has no reports. It does not fail over, and may export a database.
+    if (!isSupervised || hookReports === undefined || this.files.entries.length === 0) return;
+    const file = path.resolve(given);
     this.unguarded(() => {
-      if (!this.files.isUnlisted(file)) return;
-      this.#options.hookReports?.recordUnlisted(file);
-      const database = existsSync(file) ? formerDatabaseAt(this.#options.directory, realpathSync(file)) : undefined;
-      const listed = database && this.files.fileOf(database);
-      if (listed) {
-        const message = `${file} is an outdated copy of the database ${database}, which is now replicated at ${listed}: correct the list of replicated files, or declare this file as local`;
-        // Print the message too, because the application may swallow the exception.
-        print(`dqlite-node: ${message}`);
-        throw new Error(message);
-      }
-      this.#unlistedFiles.add(file);
-      print(`dqlite-node: ${file} is not in DQLITE_REPLICATE, so it stays on this machine`);
+      if (!this.files.isUnlisted(file) || this.files.isTemporary(file)) return;
+      hookReports.recordUnlisted(file);
+      rejectOpen(
+        `cannot open ${file} for writing, because it is not replicated and a failover would lose its data: correct the application's path, add the file to --replicate, or declare it with --local`,
+      );
     });
+  }
+
+  #checkNotOutdated(file: string): void {
+    if (!this.files.isUnlisted(file) || !existsSync(file)) return;
+    const database = formerDatabaseAt(this.#options.directory, realpathSync(file));
+    const listed = database && this.files.fileOf(database);
+    if (!listed) return;
+    this.#options.hookReports?.recordUnlisted(file);
+    rejectOpen(
+      `${file} is an outdated copy of the database ${database}, which is now replicated at ${listed}: correct the list of replicated files, or declare this file as local`,
+    );
   }
 
   get hasCopies(): boolean {

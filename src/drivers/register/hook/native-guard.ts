@@ -5,8 +5,8 @@
 
 import path from 'node:path';
 import { parseLocation } from '../../sync/location.ts';
-import type { DatabaseFileManager } from './file-manager.ts';
-import { print } from './print.ts';
+import { OPEN_READWRITE } from '../../sync/sqlite3/constants.ts';
+import { rejectOpen, type DatabaseFileManager } from './file-manager.ts';
 
 type Constructor = new (...values: unknown[]) => object;
 
@@ -15,15 +15,16 @@ const DRIVER_ADVICE =
   'mark it as external. If it is a fork of sqlite3, add its package name to DQLITE_SQLITE3_PACKAGES';
 const PRISMA_ADVICE = "Prisma's native engine. Use a driver adapter, such as @prisma/adapter-better-sqlite3";
 
-function rejectIfReplicated(manager: DatabaseFileManager, name: unknown, advice = DRIVER_ADVICE): void {
+/** Whether the second argument of sqlite3's `Database` is a mode that does not allow writes. */
+export const isReadOnlyMode = (mode: unknown): boolean => typeof mode === 'number' && (mode & OPEN_READWRITE) === 0;
+
+function checkOpen(manager: DatabaseFileManager, name: unknown, isReadOnly: boolean, advice = DRIVER_ADVICE): void {
   if (typeof name !== 'string') return;
-  const { file } = parseLocation(name);
+  const { file, isReadOnly: isReadOnlyUri = false } = parseLocation(name);
   if (file === undefined) return;
-  if (manager.unguarded(() => manager.files.find(file)) === undefined) return manager.onUnreplicatedOpen(file);
-  const message = `${file} would not be replicated, because the application opens it with ${advice}`;
-  // Print the message too, because the application may swallow the exception.
-  print(`dqlite-node: ${message}`);
-  throw new Error(message);
+  if (manager.unguarded(() => manager.files.find(file)) === undefined)
+    return manager.onUnreplicatedOpen(file, isReadOnly || isReadOnlyUri);
+  rejectOpen(`${file} would not be replicated, because the application opens it with ${advice}`);
 }
 
 interface PrismaOptions {
@@ -62,17 +63,21 @@ export function guardAddons(manager: DatabaseFileManager): void {
         const open = exports?.[name];
         if (typeof open !== 'function') continue;
         const apply = (_open: unknown, self: unknown, given: unknown[]): unknown => {
-          if (!/^(?:libsql|https?|wss?):/.test(String(given[0]))) rejectIfReplicated(manager, given[0]);
+          if (!/^(?:libsql|https?|wss?):/.test(String(given[0]))) checkOpen(manager, given[0], false);
           return Reflect.apply(open, self, given);
         };
         Reflect.set(exports!, name, new Proxy(open, { apply }));
       }
-      if (typeof exports?.['Database'] === 'function' && typeof exports['Statement'] === 'function')
-        guardClass(exports, 'Database', ([name]) => rejectIfReplicated(manager, name));
+      if (typeof exports?.['Database'] === 'function' && typeof exports['Statement'] === 'function') {
+        // The addon of better-sqlite3 takes `readonly` as its fourth argument.
+        guardClass(exports, 'Database', ([name, mode, , readonly]) =>
+          checkOpen(manager, name, readonly === true || isReadOnlyMode(mode)),
+        );
+      }
       if (typeof exports?.['QueryEngine'] !== 'function') return;
       // With a driver adapter, Prisma's engine does not open the file itself.
       guardClass(exports, 'QueryEngine', ([options, , adapter]) => {
-        if (!adapter) rejectIfReplicated(manager, prismaFileOf(options ?? {}), PRISMA_ADVICE);
+        if (!adapter) checkOpen(manager, prismaFileOf(options ?? {}), false, PRISMA_ADVICE);
       });
     },
   });
