@@ -29,7 +29,7 @@ export { retryWhileBusySync } from './busy-files.ts';
 export { absolutePath } from './nodejs-files.ts';
 export { readExactly, readSmallFile, removeIfExists, writeAndClose, type ReadableFile } from './file-operations.ts';
 export { KEEP_ALIVE_MS } from './nodejs-net.ts';
-export { socketLookup } from './name-lookup.ts';
+export { lookUpHost, socketLookup } from './name-lookup.ts';
 export { nodejsHost, sameBytes } from './node.ts';
 export { loadCredentials, splitKeySource } from './s3/credentials.ts';
 export { parseS3Url } from './s3/address.ts';

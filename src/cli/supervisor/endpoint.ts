@@ -12,7 +12,7 @@ export interface Endpoint {
 }
 
 const CONNECT_TIMEOUT_MS = 1000;
-const LOOKUP_TIMEOUT_MS = 5000;
+export const LOOKUP_TIMEOUT_MS = 5000;
 
 /** Parses `host:port`, `[ipv6]:port`, `:port` or `port`. Returns undefined if the text is invalid. */
 export function parseEndpoint(text: string): Endpoint | undefined {
@@ -24,11 +24,17 @@ export function parseEndpoint(text: string): Endpoint | undefined {
 export const addressText = ({ host = '', port }: Endpoint): string =>
   `${host.includes(':') ? `[${host}]` : host}:${port}`;
 
+export interface Source {
+  readonly localAddress: string;
+  readonly localPort?: number;
+}
+
 /** Opens a TCP connection that allows each direction to be closed separately. */
-export const connectTo = ({ host = 'localhost', port }: Endpoint): net.Socket =>
+export const connectTo = ({ host = 'localhost', port }: Endpoint, source?: Source): net.Socket =>
   net.connect({
     host,
     port,
+    ...source,
     allowHalfOpen: true,
     noDelay: true,
     lookup: socketLookup({ timeoutMs: LOOKUP_TIMEOUT_MS }),

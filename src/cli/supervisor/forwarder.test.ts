@@ -6,13 +6,14 @@ import { buffer } from 'node:stream/consumers';
 import { test, type TestContext } from 'node:test';
 import { freePort } from '../../../test/support/ports.ts';
 import { within } from '../../../test/support/wait.ts';
+import { silentLogger } from '../../base/host/index.ts';
 import { connectTo, parseEndpoint, type Endpoint } from './endpoint.ts';
 import { Forwarder } from './forwarder.ts';
 
 const local = async (): Promise<Endpoint> => ({ host: '127.0.0.1', port: await freePort() });
 
 async function forwarding(t: TestContext, holdMs = 60_000): Promise<{ forwarder: Forwarder; client: net.Socket }> {
-  const [forwarder, listen] = [new Forwarder(holdMs), await local()];
+  const [forwarder, listen] = [new Forwarder(holdMs, silentLogger), await local()];
   await forwarder.listen(listen);
   t.after(() => forwarder.close());
   const client = connectTo(listen);

@@ -1,7 +1,10 @@
 /** Forwards TCP connections of any protocol to the application. New connections are held while no application accepts them. */
 
 import net from 'node:net';
-import { connectTo, listenOn, type Endpoint } from './endpoint.ts';
+import type { Logger } from '../../base/host/index.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { addressText, connectTo, listenOn, type Endpoint } from './endpoint.ts';
+import { routesFor, type ForwardRoute } from './source-address.ts';
 
 export interface ForwardTarget {
   /** The address of the node on the target machine, which identifies that machine. */
@@ -12,6 +15,7 @@ export interface ForwardTarget {
 /** The connection limit, including held connections. Connections above it are closed immediately. */
 const MAX_CONNECTIONS = 10_000;
 const RETRY_MS = 50;
+const WARNING_INTERVAL_MS = 60_000;
 /** The idle time before TCP keepalive probes start. They detect clients that have vanished. */
 const KEEP_ALIVE_MS = 60_000;
 
@@ -20,6 +24,8 @@ interface Tunnel {
   /** Closes the client unless it is forwarded in time. */
   readonly holdTimer: NodeJS.Timeout;
   retryTimer: NodeJS.Timeout | undefined;
+  /** Counts the attempts to connect, so that a slow name lookup does not continue an outdated one. */
+  attempt: number;
   upstream: net.Socket | undefined;
   /** The machine that the client is connected to. Undefined while the client is held. */
   machine: string | undefined;
@@ -28,11 +34,14 @@ interface Tunnel {
 export class Forwarder {
   readonly #server: net.Server;
   readonly #holdMs: number;
+  readonly #logger: Logger;
   readonly #tunnels = new Set<Tunnel>();
   #target: ForwardTarget | undefined = undefined;
+  #nextWarningMs = 0;
 
-  constructor(holdMs: number) {
+  constructor(holdMs: number, logger: Logger) {
     this.#holdMs = holdMs;
+    this.#logger = logger;
     const keepAlive = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
     const options = { allowHalfOpen: true, pauseOnConnect: true, noDelay: true, ...keepAlive };
     this.#server = net.createServer(options, client => this.#onConnection(client));
@@ -68,7 +77,14 @@ export class Forwarder {
 
   #onConnection(client: net.Socket): void {
     const holdTimer = setTimeout(() => client.destroy(), this.#holdMs);
-    const link: Tunnel = { client, holdTimer, retryTimer: undefined, upstream: undefined, machine: undefined };
+    const link: Tunnel = {
+      client,
+      holdTimer,
+      retryTimer: undefined,
+      attempt: 0,
+      upstream: undefined,
+      machine: undefined,
+    };
     this.#tunnels.add(link);
     client.on('error', () => {});
     client.once('close', hadError => {
@@ -87,19 +103,43 @@ export class Forwarder {
     clearTimeout(link.retryTimer);
     link.upstream?.destroy();
     link.upstream = undefined;
+    const attempt = ++link.attempt;
     const target = this.#target;
+    if (target === undefined || link.client.destroyed) return;
+    const isCurrent = (): boolean => attempt === link.attempt && !link.client.destroyed;
+    routesFor(link.client, target.endpoint).then(
+      routes => isCurrent() && this.#tryRoutes(link, target, routes),
+      (error: unknown) => isCurrent() && this.#retry(link, target, error),
+    );
+  }
+
+  #tryRoutes(link: Tunnel, target: ForwardTarget, [route, ...others]: readonly ForwardRoute[]): void {
     const { client } = link;
-    if (target === undefined || client.destroyed) return;
-    const upstream = (link.upstream = connectTo(target.endpoint));
-    upstream.on('error', () => {
-      if (link.machine !== undefined) resetSocket(client);
-      else if (link.upstream === upstream) link.retryTimer = setTimeout(() => this.#connect(link), RETRY_MS);
+    const { endpoint, source } = route!;
+    const upstream = (link.upstream = connectTo(endpoint, source));
+    upstream.on('error', error => {
+      if (link.machine !== undefined) return resetSocket(client);
+      if (link.upstream !== upstream || client.destroyed) return;
+      if (others.length > 0) this.#tryRoutes(link, target, others);
+      else this.#retry(link, target, source === undefined ? undefined : error);
     });
     upstream.once('connect', () => {
       clearTimeout(link.holdTimer);
       link.machine = target.machine;
       client.pipe(upstream).pipe(client);
     });
+  }
+
+  /** Logs `error`, if any. The application may be reachable for local clients and health checks, so nothing else reports it. */
+  #retry(link: Tunnel, { endpoint }: ForwardTarget, error: unknown): void {
+    link.retryTimer = setTimeout(() => this.#connect(link), RETRY_MS);
+    if (error === undefined || performance.now() < this.#nextWarningMs) return;
+    this.#nextWarningMs = performance.now() + WARNING_INTERVAL_MS;
+    const hint = 'if this persists, let the application listen on 127.0.0.1, and name that address in --to';
+    this.#logger.warn(
+      { to: addressText(endpoint), reason: messageOf(error), hint },
+      'cannot forward a remote client yet',
+    );
   }
 }
 

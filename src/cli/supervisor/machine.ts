@@ -58,7 +58,7 @@ export class Machine {
 
   constructor(options: MachineOptions) {
     this.#options = options;
-    this.#forwarder = new Forwarder(options.holdMs);
+    this.#forwarder = new Forwarder(options.holdMs, options.logger);
   }
 
   /** Aborted when the machine has been asked to stop. */
