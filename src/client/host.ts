@@ -3,7 +3,7 @@
 import { waitAtMost } from '../base/host/index.ts';
 import type { Host } from '../base/host/types.ts';
 
-export { isSrvName, sleep, waitAtMost } from '../base/host/index.ts';
+export { isLoopbackMember, isSrvName, sleep, waitAtMost } from '../base/host/index.ts';
 
 /** Long enough for the host to fall back to a name's last good answer. */
 const PROMPT_LOOKUP_MS = 300;

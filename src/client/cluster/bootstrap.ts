@@ -5,12 +5,12 @@
  * while idle, so at most one node gets everyone's consent.
  */
 
-import { isLoopbackMember, type Logger } from '../../base/host/index.ts';
+import type { Logger } from '../../base/host/types.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { resolveServers, type ClientHost } from '../host.ts';
+import { isLoopbackMember, resolveServers, type ClientHost } from '../host.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { withConnection } from './dial.ts';
 
