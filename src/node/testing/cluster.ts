@@ -80,10 +80,10 @@ class InProcessCluster implements TestCluster {
     for (let id = 1n; id <= size; id++) {
       const port: TestPort = await openPort(connection => machine.accept(connection));
       const { address } = port;
-      const machine: TestMachine = new TestMachine(address, this.#findMachine);
+      const machine: TestMachine = new TestMachine(id, address, this.#findMachine);
       this.#ports.push(port);
       this.#machines.set(address, machine);
-      await machine.start(id === 1n ? {} : { id, new: true });
+      await machine.start({ new: id > 1n });
       if (id > 1n) await this.#leaderAccess().cluster.add({ id, address, role: 'voter' });
       this.servers.push(address);
     }

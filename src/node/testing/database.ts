@@ -36,7 +36,7 @@ export interface TestDatabase extends Client {
 /** A placeholder address. The shared node does not listen; each database opens its own port. */
 const ADDRESS = '127.0.0.1:0';
 
-const machine = new TestMachine(ADDRESS);
+const machine = new TestMachine(1n, ADDRESS);
 let started: Promise<void> | undefined;
 /** How often the node had crashed when it was last started. */
 let crashesAtStart = 0;

@@ -26,13 +26,19 @@ export class TestMachine {
   readonly address: string;
   /** An error for each time that the node has stopped by itself. */
   readonly crashes: DqliteError[] = [];
+  readonly #id: bigint;
   readonly #findMachine: (address: string) => TestMachine | undefined;
   readonly #files = new AnonymousFiles();
   #run: NodeRun | undefined = undefined;
   #killing: Promise<void> = Promise.resolve();
 
   /** `findMachine` returns the machine at an address, so that this node can connect to other members. */
-  constructor(address: string, findMachine: (address: string) => TestMachine | undefined = () => undefined) {
+  constructor(
+    id: bigint,
+    address: string,
+    findMachine: (address: string) => TestMachine | undefined = () => undefined,
+  ) {
+    this.#id = id;
     this.address = address;
     this.#findMachine = findMachine;
   }
@@ -41,7 +47,7 @@ export class TestMachine {
     return this.#run?.accept !== undefined;
   }
 
-  async start(options: Pick<NodeOptions, 'id' | 'new'> = {}): Promise<void> {
+  async start(options: Pick<NodeOptions, 'new'> = {}): Promise<void> {
     await this.#killing;
     if (this.#run !== undefined) return;
     const run = (this.#run = new NodeRun());
@@ -49,6 +55,7 @@ export class TestMachine {
     const host = this.#hostOf(run);
     await LocalNode.start({
       ...options,
+      id: this.#id,
       address: this.address,
       directory: '/data',
       host,
