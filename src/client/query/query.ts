@@ -56,7 +56,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   with(options: QueryOptions & { readonly rows: 'array' }): Query<Value[]>;
   with(options: QueryOptions & { readonly rows: 'object' }): Query<R extends readonly Value[] ? Row : R>;
   with(options: QueryOptions & { readonly rows?: undefined }): Query<R>;
-  with(options: QueryOptions): Query<unknown> {
+  with(options: QueryOptions = {}): Query<unknown> {
     checkCallOptions(options);
     const copy = new Query(this.#backend, this.#bound, { ...this.#options, ...options });
     copy.#original = this;
