@@ -76,8 +76,11 @@ test('serve rejects a wildcard as the address of a new node', async t => {
 });
 
 test('serve rejects a join list with an empty entry', async t => {
-  const message = await refusal({ directory: temporaryDirectory(t), args: ['--join', '127.0.0.1:1,'] });
-  assert.match(message, /--join has an empty entry/);
+  const { code, stderr } = await commandLine.run(
+    serveArguments({ directory: temporaryDirectory(t), args: ['--join', '127.0.0.1:1,'] }),
+  );
+  assert.equal(code, 2);
+  assert.match(stderr, /--join has an empty entry/);
 });
 
 test('serve warns that an address without a port means port 8080', async t => {

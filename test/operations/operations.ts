@@ -24,7 +24,7 @@ export const PROCEDURES: readonly Procedure[] = [
   { name: 'import in one transaction', listedAs: BULK_WRITE, run: data.importCsv },
   { name: 'add a column', listedAs: MIGRATION, run: data.addColumn },
   { name: 'add an index', listedAs: MIGRATION, run: data.addIndex },
-  { name: 'add indexes online', listedAs: 'migrate --online', run: data.addIndexesOnline },
+  { name: 'add indexes online', listedAs: 'migrate, with a file of only indexes', run: data.addIndexesOnline },
   { name: 'rebuild the large table', listedAs: MIGRATION, run: data.rebuildEvents },
   { name: 'rebuild the written table', listedAs: MIGRATION, run: data.rebuildTickets },
   { name: 'delete in batches', listedAs: BATCHES, run: data.deleteInBatches },
