@@ -1,7 +1,7 @@
 /** The programs in docs/guides/embedding.md and docs/reference/custom-transports.md work as printed. */
 
 import assert from 'node:assert/strict';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -23,8 +23,7 @@ const END_OF_HEAD = '\r\n\r\n';
 
 /** GUIDES is the directory of the last release, whose programs are run then (test/stress/compatibility-programs.test.ts). */
 const GUIDES = process.env['GUIDES'] ?? ROOT;
-const programs = ['guides/lxd.md', 'guides/embedding.md', 'reference/custom-transports.md', 'HTTPS.md', 'EMBEDDING.md']
-  .filter(name => existsSync(path.join(GUIDES, 'docs', name)))
+const programs = ['guides/lxd.md', 'guides/embedding.md', 'reference/custom-transports.md']
   .flatMap(name => blocksOf(`docs/${name}`, GUIDES))
   .filter(({ language }) => language === 'js');
 
@@ -61,33 +60,27 @@ test('the example with two members behind their own HTTPS servers works', async 
   for (const member of members) await member.line(/^\{ answer: 'it works' \}$/, DEADLINE_MS);
 });
 
-/** The example service of releases up to 1.0.0-rc.3 uses `Node.start`. */
-const HAS_EMBED = programs.some(({ text }) => text.includes('import { embed }'));
-
 const withJoinList = (addresses: readonly string[]): Record<string, string> => ({
   "'10.0.0.1:9001', '10.0.0.2:9001', '10.0.0.3:9001'": addresses.map(to => `'${to}'`).join(', '),
 });
 
-if (HAS_EMBED) {
-  test('the example that starts a node itself works', async t => {
-    const cwd = temporaryDirectory(t);
-    writeFileSync(path.join(cwd, 'cluster.secret'), createSecret(), { mode: 0o600 });
-    const address = `127.0.0.1:${await freePort()}`;
-    const file = program(t, 'node.mjs', withJoinList([address]));
-    await new Child(t, process.execPath, [file], { cwd, env: { ...process.env, NODE_ADDRESS: address } }).line(
-      /it works/,
-      DEADLINE_MS,
-    );
-  });
-}
+test('the example that starts a node itself works', async t => {
+  const cwd = temporaryDirectory(t);
+  writeFileSync(path.join(cwd, 'cluster.secret'), createSecret(), { mode: 0o600 });
+  const address = `127.0.0.1:${await freePort()}`;
+  const file = program(t, 'node.mjs', withJoinList([address]));
+  await new Child(t, process.execPath, [file], { cwd, env: { ...process.env, NODE_ADDRESS: address } }).line(
+    /it works/,
+    DEADLINE_MS,
+  );
+});
 
 const isVoter = ({ role }: Server): boolean => role === 'voter';
 
 test('the example service with three embedded nodes bootstraps and survives a rolling restart', async t => {
   const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
   const ports = [await freePort(), await freePort(), await freePort()];
-  const replaced = HAS_EMBED ? {} : withJoinList(addresses);
-  const file = program(t, 'service.mjs', { ...replaced, 'server.listen(8080);': 'server.listen(process.env.PORT);' });
+  const file = program(t, 'service.mjs', { 'server.listen(8080);': 'server.listen(process.env.PORT);' });
   mkdirSync(path.join(path.dirname(file), 'migrations'));
   writeFileSync(path.join(path.dirname(file), 'migrations/1_visit.sql'), 'CREATE TABLE visit (path TEXT)');
   const secret = createSecret();
@@ -96,7 +89,7 @@ test('the example service with three embedded nodes bootstraps and survives a ro
       cwd,
       env: {
         ...process.env,
-        [HAS_EMBED ? 'DQLITE_ADDRESS' : 'NODE_ADDRESS']: addresses[position]!,
+        DQLITE_ADDRESS: addresses[position]!,
         DQLITE_JOIN: addresses.join(),
         DQLITE_DIRECTORY: path.join(cwd, 'data'),
         DQLITE_SECRET_FILE: 'cluster.secret',
