@@ -26,6 +26,8 @@ import { until, within } from '../support/wait.ts';
 const STATUS_MS = 250;
 /** Three nodes and the application start at the same time. */
 const START_MS = 180_000;
+const TOKEN = 'the-token-of-the-operator';
+const AUTHORIZED = { authorization: `Bearer ${TOKEN}` };
 
 /** Opens a WebSocket by hand, sends "hi", and resolves with the socket and the reply. */
 async function webSocket(address: string): Promise<{ socket: net.Socket; reply: string }> {
@@ -42,14 +44,16 @@ test('three machines run exactly one instance of an application across moves, ki
   const root = temporaryDirectory(t);
   const secretFile = path.join(root, 'cluster.secret');
   writeFileSync(secretFile, createSecret(), { mode: 0o600 });
+  writeFileSync(path.join(root, 'http.token'), TOKEN, { mode: 0o600 });
+  const args = ['--secret-file', '../cluster.secret', '--http-token-file', '../http.token'];
   const machines: SupervisedMachine[] = [];
   for (const name of ['a', 'b', 'c']) {
     const setting = { name, directory: path.join(root, name), host: '127.0.0.1', port: await freePorts(5) };
-    machines.push(new SupervisedMachine(t, { ...setting, args: ['--secret-file', '../cluster.secret'] }));
+    machines.push(new SupervisedMachine(t, { ...setting, args }));
   }
   const servers = machines.map(({ address }) => address);
-  const command = (...args: string[]): ReturnType<typeof run> =>
-    run(t, process.execPath, [MAIN, ...args, '-s', servers.join(), '--secret-file', secretFile]);
+  const command = (...words: string[]): ReturnType<typeof run> =>
+    run(t, process.execPath, [MAIN, ...words, '-s', servers.join(), '--secret-file', secretFile]);
   const acknowledged: number[] = [];
   const add = async (machine: SupervisedMachine): Promise<CounterAnswer> => {
     const answer = await machine.ask('/add');
@@ -67,7 +71,9 @@ test('three machines run exactly one instance of an application across moves, ki
     const isSettled = async (): Promise<boolean> => {
       // Each request makes the node query all members.
       await sleep(STATUS_MS);
-      const response = await fetch(`http://${machines[0]!.http}/status`).catch(() => undefined);
+      const response = await fetch(`http://${machines[0]!.http}/status`, { headers: AUTHORIZED }).catch(
+        () => undefined,
+      );
       const status = (await response?.json()) as ClusterStatus | undefined;
       const [application] = status?.applications ?? [];
       active = application?.active;
@@ -111,7 +117,7 @@ test('three machines run exactly one instance of an application across moves, ki
     const post = (move: string): Promise<Response> =>
       fetch(`http://${first.http}/applications`, {
         method: 'POST',
-        headers: { 'content-type': 'application/json' },
+        headers: { ...AUTHORIZED, 'content-type': 'application/json' },
         body: JSON.stringify({ move }),
       });
     await settled();
@@ -120,7 +126,9 @@ test('three machines run exactly one instance of an application across moves, ki
     assert.equal((await post(third.address)).status, 202);
     await until(() => third.starts.length > before, 'the second move');
     assert.equal((await settled())[0], third);
-    const listed = (await (await fetch(`http://${first.http}/applications`)).json()) as { active: string }[];
+    const listed = (await (await fetch(`http://${first.http}/applications`, { headers: AUTHORIZED })).json()) as {
+      active: string;
+    }[];
     assert.equal(listed[0]!.active, third.address);
   });
 

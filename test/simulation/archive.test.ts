@@ -37,7 +37,6 @@ interface Written {
 async function write(seed: number): Promise<Written> {
   const random = randomStreamFor(seed, 'archive');
   const objects = new SimulatedObjectStore(random);
-  objects.faults = { failureRate: 0.15, listLagMs: LIST_LAG_MS };
   const world = new ClusterWorld(
     {
       ...{ seed, nodes: 3, snapshotThreshold: 30, snapshotTrailing: random.pick([0, 1000]) },
@@ -50,6 +49,8 @@ async function write(seed: number): Promise<Written> {
     Promise.race([
       (async () => {
         await world.found();
+        // A bootstrap needs a readable archive.
+        objects.faults = { failureRate: 0.15, listLagMs: LIST_LAG_MS };
         const db = await Client.connect({ servers: world.addresses, database: 'x.db' }, world.clientHost);
         await db.exec('CREATE TABLE t (n INTEGER PRIMARY KEY, filling)');
         for (let life = 0; life <= KILLS; life++) {
