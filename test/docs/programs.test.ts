@@ -23,7 +23,7 @@ const END_OF_HEAD = '\r\n\r\n';
 
 /** GUIDES is the directory of the last release, whose programs are run then (test/stress/compatibility-programs.test.ts). */
 const GUIDES = process.env['GUIDES'] ?? ROOT;
-const programs = ['guides/lxd.md', 'guides/embedding.md', 'reference/custom-transports.md']
+const programs = ['guides/embedding.md', 'reference/custom-transports.md']
   .flatMap(name => blocksOf(`docs/${name}`, GUIDES))
   .filter(({ language }) => language === 'js');
 

@@ -178,9 +178,11 @@ scenario(
     world.members = world.machines;
     await third.start();
     await world.protected();
-    for (const machine of world.members) machine.end('kill');
+    for (const machine of world.members) {
+      [machine.joins, machine.id] = [false, machine.node!.id];
+      machine.end('kill');
+    }
     await follower.recover([{ id: 9n, address: 'n9.example:9001', role: 'voter' }]);
-    for (const machine of world.members) machine.joins = false;
     await Promise.all([leader.start(), third.start()]);
     await world.until(() => world.leader !== undefined, 'the excluded nodes elect a leader');
     await follower.start();
@@ -206,11 +208,11 @@ scenario(
     await follower.recover();
     await follower.start();
     await addMachine(world, 'n4', id);
-    leader.joins = false;
+    [leader.joins, leader.id] = [false, id];
     await leader.start();
     await world.until(() => count('a peer was refused') > 0, 'the rejection', 5000);
     leader.end('kill');
-    leader.joins = true;
+    [leader.joins, leader.id] = [true, undefined];
     await leader.start();
     await world.until(() => !leader.isRunning, 'the excluded node stops', 5000);
   },
@@ -244,7 +246,7 @@ async function startRestored(
   members: readonly Machine[],
 ): Promise<void> {
   machine.replaceDisk(undefined);
-  [machine.joins, machine.hasOption] = [false, false];
+  [machine.joins, machine.hasOption, machine.id] = [false, false, 1n];
   world.forgetLeaders();
   await machine.start();
   await machine.close();

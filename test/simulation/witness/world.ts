@@ -65,7 +65,7 @@ export class Machine {
   isOldVersion = false;
   /** Whether the next process has the `witness` option. */
   hasOption: boolean;
-  /** Whether the next process has the `join` option. */
+  /** Whether the next process has the `join` option. Without it, a member of a larger cluster needs an `id`. */
   joins = true;
   /** The `id` option of the next process. */
   id: bigint | undefined = undefined;
