@@ -1,7 +1,7 @@
 /** Starts the embedded node of a stopped application, so that a command can use its databases. */
 
 import { nodejsHost, sleep, type Protection } from '../base/host/index.ts';
-import { isSameAddress } from '../base/lib/address-text.ts';
+import { listsOnly } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { Node } from '../node/index.ts';
 import { printErrorText } from './print.ts';
@@ -25,7 +25,7 @@ export interface TemporaryNodeOptions extends Protection {
 
 /** Starts the node, waits for a leader, and returns a function that stops the node. Does nothing if it already runs. */
 export async function startTemporaryNode({ servers, ...options }: TemporaryNodeOptions): Promise<() => Promise<void>> {
-  const isAlone = servers.every(server => isSameAddress(server, options.address));
+  const isAlone = listsOnly(servers, options.address);
   const start = async (): Promise<Node> =>
     Node.start({ ...options, ...(isAlone ? {} : { join: servers }), thread: false, stderrLevel: 'error' });
   const node = await startWhenUnlocked(options.directory, start);

@@ -184,7 +184,7 @@ export interface ListedObject {
 }
 
 interface RootOptions {
-  /** Makes a directory store fail if its root directory is missing. By default, it is empty, and a write creates it. */
+  /** Makes a directory store fail if its root directory is missing. By default, a missing root counts as empty, and a write creates it. */
   readonly needsRoot?: boolean | undefined;
 }
 

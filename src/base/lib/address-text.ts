@@ -20,6 +20,11 @@ export function isSameAddress(a: string, b: string): boolean {
   return canonical !== undefined && canonical === canonicalAddress(b);
 }
 
+/** Returns whether a list names no server other than `address`. Names are not resolved. */
+export function listsOnly(servers: readonly string[], address: string): boolean {
+  return servers.every(server => isSameAddress(server, address));
+}
+
 /** Returns the normalized `host:port` of a TCP address, or undefined for any other address. */
 function canonicalAddress(address: string): string | undefined {
   const [, ipv6, name = ipv6, port = DEFAULT_PORT] = HOST_AND_PORT.exec(address) ?? [];

@@ -40,7 +40,7 @@ export function readEnvAddresses(env: Environment, name: string): string[] | und
   return (addresses.length > 0 ? addresses : ['']).map(text => readEnvStrict({ [name]: text }, name)!);
 }
 
-/** Whether a comma-separated list lacks an entry. If `$PEERS` is unset in `$SELF,$PEERS`, each machine would bootstrap alone. */
+/** Whether a comma-separated list has an empty entry. If `$PEERS` is unset in `$SELF,$PEERS`, each machine would bootstrap alone. */
 export const hasEmptyEntry = (list: string): boolean =>
   withoutQuotes(list)
     .split(',')

@@ -167,7 +167,10 @@ export class Bootstrap {
     throw this.lastFailure;
   }
 
-  /** For a join list that leads only to this node. DNS may show each machine only itself, and each would bootstrap a cluster. */
+  /**
+   * Call this if no other node has answered. Throws if the join list has a shared name, because DNS may resolve it to a
+   * different machine on each node, and each node would then bootstrap its own cluster.
+   */
   #checkNoSharedName(): void {
     const { servers, address } = this.#options;
     const name = servers.find(server => !isLoopbackMember(server) && !isSameAddress(server, address));

@@ -1,7 +1,7 @@
 /**
  * The lock table. Each held lock is a row with its owner and a renewal counter.
  *
- * Existing databases store this table, and a client may lack the permission to add a column to it. The lease
+ * Existing databases store this table, and a client may have no permission to add a column to it. The lease
  * duration is therefore part of the owner id. The silence (the time since the last renewal, as measured by waiters) is
  * stored in a second row, whose name is a BLOB and so cannot collide with a lock name.
  */

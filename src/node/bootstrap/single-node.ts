@@ -4,7 +4,7 @@
  */
 
 import { isLoopback, isWildcard, type Files } from '../../base/host/index.ts';
-import { isSameAddress } from '../../base/lib/address-text.ts';
+import { listsOnly } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Configuration } from '../../core/raft/index.ts';
 import { ID_FILE } from '../../core/replica/id-file.ts';
@@ -16,12 +16,12 @@ const RISK = 'would bootstrap a second cluster if it lost its directory';
 
 /** A node with an explicit id is exempt: as in C dqlite, its application manages the members. */
 const bootstrapsAlone = ({ id, address, join = [] }: NodeOptions): boolean =>
-  id === undefined && join.every(server => isSameAddress(server, address));
+  id === undefined && listsOnly(join, address);
 
 /** Returns why this node accepts no further member, or undefined. */
 export function admissionObstacle(options: NodeOptions): string | undefined {
   if (isWildcard(options.address))
-    return `${options.address} accepts no members, because they cannot connect to that address: restart it with its machine's own`;
+    return `${options.address} accepts no members, because they cannot connect to that address: use an address of its machine`;
   if (!bootstrapsAlone(options)) return undefined;
   return `${options.address} accepts no members, because it ${RISK}: restart it with the addresses of all nodes in --join (DQLITE_JOIN)`;
 }

@@ -7,7 +7,7 @@
  */
 
 import { isWildcard, type Logger, type Random } from '../../base/host/index.ts';
-import { isSameAddress, knownSpelling } from '../../base/lib/address-text.ts';
+import { isSameAddress, knownSpelling, listsOnly } from '../../base/lib/address-text.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { commandText } from '../../base/lib/command-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -183,7 +183,7 @@ export function warnOfSecondCluster(
   logger: Logger,
 ): void {
   if (id === undefined) return;
-  const mayBootstrap = join?.every(server => isSameAddress(server, address)) ?? BOOTSTRAP_IDS.includes(id);
+  const mayBootstrap = join === undefined ? BOOTSTRAP_IDS.includes(id) : listsOnly(join, address);
   if (!mayBootstrap || servers.length < 2) return;
   logger.warn(
     { join: servers.map(server => server.address).join(',') },
