@@ -87,8 +87,8 @@ function createBootstrapArchive(parts: NodeParts, replica: Replica): BootstrapAr
   };
   return {
     autoRestore: context.archive.autoRestore === true,
-    check: async (servers, reachMs) => {
-      const source = await checkArchive(context, [self.address, ...servers], reachMs);
+    check: async servers => {
+      const source = await checkArchive(context, [self.address, ...servers]);
       if (source !== undefined && replica.identity.id !== undefined) {
         throw new DqliteError(
           'CONFIGURATION',

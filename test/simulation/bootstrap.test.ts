@@ -12,6 +12,7 @@ import type { Host } from '../../src/base/host/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import { randomStreamFor, simulatedHost, SimulatedObjectStore } from '../../src/base/simulation/index.ts';
 import type { SimulatedHost } from '../../src/base/simulation/index.ts';
+import type { Cluster } from '../../src/client/index.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
 import { Node } from '../../src/node/index.ts';
 import { seeds } from '../support/seeds.ts';
@@ -27,6 +28,7 @@ const SHARED_NAME = '_dqlite._tcp.db.example';
 const POLL_MS = 1000;
 /** Long enough for every node to try to bootstrap several times, and for the archive to get all commits. */
 const SETTLE_MS = 30_000;
+const SLOW_ARCHIVE_MS = 8000;
 
 const LISTS = ['complete', 'a shared name', 'missing on the first node', 'only itself on the first node'] as const;
 const DISASTERS = [
@@ -89,6 +91,22 @@ class BootstrapWorld extends World {
       void this.sleep(random.float() * random.pick([10, 10_000])).then(() => this.#runInstance(machine));
   }
 
+  async startWithoutBootstrap(): Promise<void> {
+    for (const machine of this.machines) machine.node = await this.#startNode(machine);
+  }
+
+  clusterOf({ host }: Machine): Cluster {
+    const servers = this.machines.map(({ address }) => address);
+    return new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: POLL_MS }).cluster;
+  }
+
+  #startNode(machine: Machine): Promise<Node> {
+    const { host, address } = machine;
+    const archive = this.#deployment.hasArchive ? '/archive' : undefined;
+    const options = { address, directory: DIRECTORY, join: this.#joinListOf(machine), archive, insecure: true };
+    return Node.start({ ...options, host, logger: this.logger(address) });
+  }
+
   #joinListOf(machine: Machine): string[] | undefined {
     const { list } = this.#deployment;
     if (list === 'a shared name') return [SHARED_NAME];
@@ -107,11 +125,9 @@ class BootstrapWorld extends World {
     const { host, address } = machine;
     (host as Host).serversAt = name => this.#resolve(name, machine);
     const { cluster } = new LeaderAccess(host, [address], false, undefined, { acquireTimeoutMs: POLL_MS });
-    const archive = this.#deployment.hasArchive ? '/archive' : undefined;
-    const options = { address, directory: DIRECTORY, join: this.#joinListOf(machine), archive, insecure: true };
     while (machine.host === host && machine.node?.role === undefined) {
       try {
-        machine.node ??= await Node.start({ ...options, host, logger: this.logger(address) });
+        machine.node ??= await this.#startNode(machine);
         await cluster.bootstrap();
       } catch (error) {
         if (!(error instanceof DqliteError)) this.crashed(address, error);
@@ -194,3 +210,29 @@ for (const seed of seeds(LISTS.length * DISASTERS.length)) {
     return world.scheduler.run(play(world, deployment, disaster));
   });
 }
+
+test('a cluster is bootstrapped if each node needs several seconds to reach the archive', () => {
+  const world = new BootstrapWorld(1, { size: 3, list: 'complete', hasArchive: true });
+  world.archive.delayMs = () => SLOW_ARCHIVE_MS;
+  return world.scheduler.run(
+    (async () => {
+      await world.startWithoutBootstrap();
+      const results = await Promise.all(world.machines.map(machine => world.clusterOf(machine).bootstrap()));
+      assert.deepEqual(results.toSorted(), [false, false, true]);
+    })(),
+  );
+});
+
+test('all callers of bootstrap() learn why it failed', () => {
+  const world = new BootstrapWorld(1, { size: 3, list: 'complete', hasArchive: true });
+  world.archive.delayMs = () => SLOW_ARCHIVE_MS;
+  world.archive.faults = { failureRate: 1, listLagMs: 0 };
+  return world.scheduler.run(
+    (async () => {
+      await world.startWithoutBootstrap();
+      await Promise.all(
+        world.machines.map(machine => assert.rejects(world.clusterOf(machine).bootstrap(), /cannot determine whether/)),
+      );
+    })(),
+  );
+});

@@ -125,7 +125,11 @@ export class Cluster {
         }
         // Extend the deadline during a restore. If the caller gave up and restarted its process, the restore would start over.
         if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
-        else if (clock.monotonicMs() >= endMs) throw withBindHint(error);
+        else if (clock.monotonicMs() >= endMs) {
+          // The request may have waited for another caller's attempt, which succeeded.
+          if (error.code === 'SQLITE' && (await this.#belongsToCluster(servers[0]!, options))) return false;
+          throw withBindHint(error);
+        }
         options?.onWait?.(withBindHint(error));
         await sleep(clock, BOOTSTRAP_RETRY_MS + (random.uint32() % BOOTSTRAP_RETRY_MS), true);
       }

@@ -19,9 +19,9 @@ export interface BootstrapArchive {
   readonly autoRestore: boolean;
   /**
    * Resolves with what to restore, or with undefined if an empty cluster may be bootstrapped. Rejects with DqliteError if
-   * neither is allowed. `reachMs` is the timeout for reaching the archive location.
+   * neither is allowed.
    */
-  check(servers: readonly string[], reachMs?: number): Promise<RestorePlan | undefined>;
+  check(servers: readonly string[]): Promise<RestorePlan | undefined>;
 }
 
 export interface RestorePlan {
@@ -49,8 +49,8 @@ type Consent = 'self' | 'empty';
 /** The values of FOUND's `isQuestion` field that ask for consent. 0 starts a bootstrap (wire spec section 3.17). */
 const CONSENT_REQUEST = 1;
 const CONSENT_REQUEST_WITH_ARCHIVE = 2;
-/** The timeout for reaching the archive during a consent request. It is shorter than the requester's timeout. */
-const CONSENT_ARCHIVE_TIMEOUT_MS = 3000;
+/** The timeout of a consent request that makes the other node read its archive. That node allows the archive 10 s. */
+const ARCHIVE_CONSENT_TIMEOUT_MS = 15_000;
 /** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
 const BACKOFF = { firstMs: 1000, maxMs: 60_000 };
 
@@ -67,6 +67,7 @@ export class Bootstrap {
   readonly #options: BootstrapConfig;
   readonly #stopController = new AbortController();
   #state: 'idle' | 'asking' | 'restoring' = 'idle';
+  #latestAttempt: Promise<void> = Promise.resolve();
   #restoreDone: Promise<void> = Promise.resolve();
   #archiveCheckCount = 0;
   #nextAttemptMs = 0;
@@ -84,8 +85,10 @@ export class Bootstrap {
   async handleRequest(question: number): Promise<void> {
     const { host, servers, archive } = this.#options;
     try {
+      // Every instance of an application asks the same node. They share an attempt, so that each learns why it failed.
+      while (question === 0 && this.#state === 'asking') await this.#latestAttempt;
       this.#checkIdle();
-      if (question === 0) return await this.#attemptBootstrap(true);
+      if (question === 0) return await (this.#latestAttempt = this.#attemptBootstrap(true));
       if (question !== CONSENT_REQUEST || archive === undefined) return;
       // Check the archive for the requester: it has no archive, has found it empty, or wants this node to see the error too.
       const resolved = await resolveServers(host, servers, { mustBeCurrent: true });
@@ -103,7 +106,9 @@ export class Bootstrap {
   async restoreIfDue(): Promise<void> {
     const { host, archive, ineligibleReason } = this.#options;
     if (archive?.autoRestore !== true || this.isActive || ineligibleReason() !== undefined) return;
-    if (host.clock.monotonicMs() >= this.#nextAttemptMs) await this.#attemptBootstrap(false).catch(() => {});
+    if (host.clock.monotonicMs() < this.#nextAttemptMs) return;
+    this.#latestAttempt = this.#attemptBootstrap(false);
+    await this.#latestAttempt.catch(() => {});
   }
 
   /** Cancels a running restore, and resolves when it has ended. */
@@ -114,7 +119,7 @@ export class Bootstrap {
 
   async #checkArchiveForPeer(archive: BootstrapArchive, servers: readonly string[]): Promise<RestorePlan | undefined> {
     try {
-      return await archive.check(servers, CONSENT_ARCHIVE_TIMEOUT_MS);
+      return await archive.check(servers);
     } catch (error) {
       if (!this.isActive) this.#endAttempt(error);
       throw error;
@@ -211,12 +216,14 @@ export class Bootstrap {
 
   async #requestConsent(server: string, isQuestion: number): Promise<DqliteError | Consent> {
     const { host, isSelf } = this.#options;
+    const timeoutMs = isQuestion === CONSENT_REQUEST ? ARCHIVE_CONSENT_TIMEOUT_MS : undefined;
+    const ask = async (connection: WireConnection): Promise<Consent> => {
+      if (await isSelf(connection)) return 'self';
+      await connection.call({ kind: 'found', isQuestion });
+      return 'empty';
+    };
     try {
-      return await withConnection(host, server, async connection => {
-        if (await isSelf(connection)) return 'self';
-        await connection.call({ kind: 'found', isQuestion });
-        return 'empty';
-      });
+      return await withConnection(host, server, ask, timeoutMs);
     } catch (error) {
       const code = [SQLITE_BUSY, SQLITE_CANTOPEN].find(
         candidate => error instanceof DqliteError && error.sqliteCode === candidate,

@@ -24,20 +24,18 @@ export interface ArchiveCheckContext {
 export async function checkArchive(
   context: ArchiveCheckContext,
   addresses: readonly string[],
-  reachMs: number = REACHABILITY_TIMEOUT_MS,
 ): Promise<ArchivedCluster | undefined> {
   const objects = await openNodeArchive(context.host, context.archive, context.options);
   // Close the store, because a request that timed out would keep the process alive.
-  return checkArchiveContents(context, objects, addresses, reachMs).finally(() => objects.close?.());
+  return checkArchiveContents(context, objects, addresses).finally(() => objects.close?.());
 }
 
 async function checkArchiveContents(
   { host, archive }: ArchiveCheckContext,
   objects: ObjectStore,
   addresses: readonly string[],
-  reachMs: number,
 ): Promise<ArchivedCluster | undefined> {
-  const all = await readClusters(host, objects, reachMs).catch((error: unknown) => {
+  const all = await readClusters(host, objects).catch((error: unknown) => {
     throw new DqliteError(
       'IO',
       `cannot determine whether ${objects.name} has this cluster's data: ${messageOf(error)}`,
@@ -56,9 +54,9 @@ async function checkArchiveContents(
 }
 
 /** Only the first request has a timeout, because the others take longer with each cluster. */
-async function readClusters({ clock }: Host, objects: ObjectStore, reachMs: number): Promise<ArchivedCluster[]> {
-  const ids = await waitAtMost(clock, reachMs, listClusterIds(objects));
-  if (ids === undefined) throw new DqliteError('TIMEOUT', `no response within ${reachMs} ms`);
+async function readClusters({ clock }: Host, objects: ObjectStore): Promise<ArchivedCluster[]> {
+  const ids = await waitAtMost(clock, REACHABILITY_TIMEOUT_MS, listClusterIds(objects));
+  if (ids === undefined) throw new DqliteError('TIMEOUT', `no response within ${REACHABILITY_TIMEOUT_MS} ms`);
   return ids.length === 0 ? [] : listClusters(objects);
 }
 
