@@ -37,6 +37,7 @@ const PLATFORM = [
   'node/http',
   'node/console',
   'node/embed',
+  'node/startup',
   'node/testing',
   'drivers',
   'cli',

@@ -139,6 +139,9 @@ export async function runTestProcess({ label, args, env, limitMs }: TestProcess)
     env: {
       NODE_COMPILE_CACHE: COMPILE_CACHE,
       ...process.env,
+      // A developer's settings must not give every test cluster an archive or a secret.
+      DQLITE_ARCHIVE: undefined,
+      DQLITE_SECRET_FILE: undefined,
       ...env,
       NODE_TEST_CONTEXT: undefined,
       SUMMARY_FILE: undefined,

@@ -1,8 +1,8 @@
 /** The S3 options of the archive and the witness. */
 
 import type { S3Options } from '../base/host/index.ts';
-import { readEnvOptional } from '../base/lib/environment.ts';
-import { nonEmptyVariable } from './environment.ts';
+import { withConfigErrors } from '../base/lib/environment.ts';
+import { withS3Variables } from '../node/startup/environment.ts';
 import { section, text, type OptionTable } from './options.ts';
 
 type S3OptionName =
@@ -30,33 +30,19 @@ export const S3_OPTIONS: OptionTable<S3Values> = section(S3_HEADING, {
   's3-sts-endpoint': text('URL')`STS server that accepts the token (or AWS_ENDPOINT_URL_STS; default: AWS STS)`,
 });
 
-/** The flags of the two authentication methods. A flag for one method disables the other's environment variables. */
-const ACCESS_KEY_FLAGS = ['s3-keys-file', 's3-profile'] as const;
-const WEB_IDENTITY_FLAGS = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
-
 /** Adds the S3 options to `to`. A `--s3-*` flag defaults to its `DQLITE_S3_*` variable. Throws CONFIGURATION. */
 export function archiveLocationOf<To extends string | undefined>(to: To, values: S3Values): { to: To } & S3Options {
-  const isGiven = (name: keyof S3Values): boolean => values[name] !== undefined;
-  const overridden: readonly string[] = ACCESS_KEY_FLAGS.some(isGiven)
-    ? WEB_IDENTITY_FLAGS
-    : WEB_IDENTITY_FLAGS.some(isGiven)
-      ? ACCESS_KEY_FLAGS
-      : [];
-  const setting = (name: keyof S3Values): string | undefined =>
-    values[name] ??
-    (overridden.includes(name)
-      ? undefined
-      : readEnvOptional(process.env, `DQLITE_${name.toUpperCase().replaceAll('-', '_')}`));
-  return {
+  const place = {
     to,
-    endpoint: values['s3-endpoint'] ?? nonEmptyVariable('DQLITE_S3_ENDPOINT'),
-    region: setting('s3-region'),
+    endpoint: values['s3-endpoint'],
+    region: values['s3-region'],
     // The value is validated when the bucket is opened.
-    addressing: setting('s3-addressing') as S3Options['addressing'],
-    keysFile: setting('s3-keys-file'),
-    profile: setting('s3-profile'),
-    tokenFile: setting('s3-token-file'),
-    role: setting('s3-role'),
-    stsEndpoint: setting('s3-sts-endpoint'),
+    addressing: values['s3-addressing'] as S3Options['addressing'],
+    keysFile: values['s3-keys-file'],
+    profile: values['s3-profile'],
+    tokenFile: values['s3-token-file'],
+    role: values['s3-role'],
+    stsEndpoint: values['s3-sts-endpoint'],
   };
+  return withConfigErrors(() => withS3Variables(place, process.env));
 }

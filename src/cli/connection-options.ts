@@ -73,7 +73,7 @@ export function protectionOf(
   return { secret: secret === '' ? undefined : secret };
 }
 
-/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. `serve` ignores it, as it would change who can connect. */
+/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. */
 export function clientProtectionOf(values: ClientValues): Protection {
   const protection = protectionOf(values);
   if (Object.values(protection).some(value => value !== undefined)) return protection;

@@ -1,6 +1,8 @@
 /** Defaults for options from `DQLITE_*` variables. An option on the command line always takes precedence. */
 
 import { readEnvAddresses, readEnvStrict, readEnvOptional, withConfigErrors } from '../base/lib/environment.ts';
+import type { Environment } from '../base/lib/environment.ts';
+import { withUsageErrors } from './usage.ts';
 
 /** The synchronous driver's address variables. Commands read them too, so that they work in an application's environment. */
 const DRIVER_SERVER_VARIABLES = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
@@ -8,6 +10,10 @@ const DRIVER_SERVER_VARIABLES = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
 /** Reads a variable that selects the data to operate on. Throws DqliteError CONFIGURATION if it is empty. */
 export const nonEmptyVariable = (name: string): string | undefined =>
   withConfigErrors(() => readEnvStrict(process.env, name));
+
+/** Reads variables of a node. Throws UsageError for a malformed one, so that a service manager does not restart the node. */
+export const readVariables = <T>(read: (env: Environment) => T): T =>
+  withUsageErrors(() => withConfigErrors(() => read(process.env)));
 
 /** Returns the first variable that lists servers, with its addresses. Throws DqliteError CONFIGURATION. */
 export function serversVariable(): { readonly name: string; readonly servers: readonly string[] } | undefined {

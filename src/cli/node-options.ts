@@ -5,10 +5,12 @@ import type { CredentialReader, Logger, LogLevel } from '../base/host/index.ts';
 import { hasEmptyEntry } from '../base/lib/environment.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { isClusterPrefix, NODE_OPTION_RANGES } from '../node/options.ts';
+import { archiveVariableOf, protectionOf } from '../node/startup/environment.ts';
 import { readTokens } from '../node/token-file.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { addressOption, checkMemberAddress, serversOption, TLS_OPTIONS } from './connection-options.ts';
 import type { CredentialValues } from './connection-options.ts';
+import { readVariables } from './environment.ts';
 import {
   checkDependentOptions,
   choice,
@@ -45,7 +47,7 @@ const NODE_SECTION = section('Node', {
 
 const SECURITY_SECTION = section('Security (see docs/operations/security.md)', {
   'secret-file': text('FILE')`cluster secret from "dqlite-node secret": encrypts all connections and authenticates nodes
-    and clients (or put the contents in DQLITE_SECRET)`,
+    and clients (or DQLITE_SECRET_FILE; DQLITE_SECRET holds the contents instead of a path)`,
   ...TLS_OPTIONS,
   'tls-member-ca': text('FILE')`CA that issues node certificates (default: any accepted certificate can act as a node)`,
   'plain-text-until': customOption('TIME', timeOption)`also accept unencrypted connections until this time
@@ -65,7 +67,9 @@ const HTTP_SECTION = section('HTTP (see docs/reference/http-api.md)', {
 });
 
 const BACKUP_SECTION = section('Backup (use the same options on all nodes; see docs/operations/backup.md)', {
-  archive: text('LOCATION')`archive every commit to a directory or s3://bucket/path, for point-in-time recovery`,
+  archive: text('LOCATION')`archive every commit to a directory or s3://bucket/path, for point-in-time recovery (or
+    DQLITE_ARCHIVE)`,
+  'no-archive': flag`ignore DQLITE_ARCHIVE. Use it for a restored or copied directory while the original cluster exists`,
   'archive-days': duration(...NODE_OPTION_RANGES.archiveDays)`how long to keep restore points (default: 30d)`,
   'auto-restore': flag`if all nodes are empty and the archive holds their data, restore it. Without this option, the
     nodes refuse to bootstrap in that case. With it, writes that an old node accepts after the restore are lost
@@ -160,6 +164,17 @@ export interface NodeValues extends CredentialValues {
 
 export const NODE_OPTIONS: OptionTable<NodeValues> = ALL_OPTIONS;
 
+/** Fills in the secret file and the archive from the environment. Throws UsageError. */
+export function withNodeVariables<Values extends NodeValues>(given: Values): Values {
+  const values: AllValues = given;
+  const hasCertificates = Object.keys(values).some(name => name.startsWith('tls-'));
+  const { secretFile } = protectionOf({ secretFile: values['secret-file'] }, hasCertificates ? {} : process.env) ?? {};
+  if (values['no-archive'] && values.archive !== undefined)
+    throw new UsageError('--no-archive cannot be combined with --archive');
+  const archive = values['no-archive'] ? undefined : (values.archive ?? readVariables(archiveVariableOf));
+  return { ...given, 'secret-file': secretFile, archive };
+}
+
 /** Returns the node options, except for the secret and certificates. Throws UsageError. */
 export function nodeOptionsOf(given: NodeValues, logger: Logger): NodeOptions {
   const values: AllValues = given;
@@ -236,7 +251,9 @@ function archiveOptionsOf(values: AllValues): NodeOptions['archive'] {
   checkDependentOptions(
     values,
     'archive',
-    Object.keys({ ...BACKUP_SECTION, ...(values.witness === undefined && S3_OPTIONS) }),
+    Object.keys({ ...BACKUP_SECTION, ...(values.witness === undefined && S3_OPTIONS) }).filter(
+      name => name !== 'no-archive',
+    ),
   );
   if (values.archive === undefined) return undefined;
   const ignore = values['archive-ignore']?.split(',').map(id => id.trim().toLowerCase());

@@ -110,8 +110,8 @@ function startInstructions(dir: string, address: string, { secret, secretFile }:
   const choice = isExposed
     ? '\nOther machines can reach that address, so add --secret-file or your certificates, or accept the risk with --insecure.'
     : '';
-  return `Start the node: ${commandText(['serve', ...flags, '--join', address, '--dir', dir, '--address', address])}${choice}
-To replace a lost cluster, add the options that its nodes had, such as --archive, and list all nodes in --join.
+  return `Start the node: ${commandText(['serve', ...flags, '--join', address, '--dir', dir, '--address', address, '--no-archive'])}${choice}
+To replace a lost cluster, use the options that its nodes had instead of --no-archive, and list all nodes in --join.
 Then start the other nodes with the same options and empty directories. Never start a node of the lost cluster again.`;
 }
 

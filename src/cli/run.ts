@@ -1,10 +1,9 @@
 /** `dqlite-node run`: runs a node, and an application on the machine that holds its lease. */
 
 import path from 'node:path';
-import { createClientHost, nodejsHost, sleep, stderrLogger } from '../base/host/index.ts';
+import { createClientHost, nodejsHost, stderrLogger } from '../base/host/index.ts';
 import type { Host, Logger, Protection } from '../base/host/index.ts';
-import { readEnvJoin, readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
-import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { messageOf } from '../base/lib/errors.ts';
 import { surveyCluster } from '../client/cluster/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
 import { NO_SETUP, recordVotingOnly } from '../drivers/register/index.ts';
@@ -12,10 +11,13 @@ import { checkHasJoinList } from '../node/bootstrap/single-node.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { runningNodeOf } from '../node/node.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
+import { memberIdentityOf } from '../node/startup/environment.ts';
+import { waitForCluster } from '../node/startup/wait.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
 import { protectionOf } from './connection-options.ts';
+import { readVariables } from './environment.ts';
 import { writeExecSettings } from './exec.ts';
-import { NODE_OPTIONS, nodeOptionsOf } from './node-options.ts';
+import { NODE_OPTIONS, nodeOptionsOf, withNodeVariables } from './node-options.ts';
 import { optionsHelp, parseArguments, type OptionValues } from './options.ts';
 import { prepareWithoutFiles, FileReplication } from './run-files.ts';
 import { parseApplicationOptions, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
@@ -50,9 +52,6 @@ const OPTIONS = { ...NODE_OPTIONS, ...RUN_OPTIONS };
 type RunValues = OptionValues<typeof OPTIONS>;
 type PrepareInstance = Parameters<Machine['run']>[1];
 
-/** How long one attempt to bootstrap the cluster waits for the other nodes. */
-const BOOTSTRAP_TIMEOUT_MS = 3000;
-const POLL_MS = 50;
 /** How often a spare asks the other members for the leader's address. */
 const SPARE_LEADER_POLL_MS = 1000;
 
@@ -148,19 +147,9 @@ function parseCommandLine(args: string[]): { readonly values: RunValues; readonl
       `--replicate needs a Node.js that can require() ES modules, and ${process.version} cannot: use 20.19, or 22.12 or newer`,
     );
   }
-  const { env } = process;
-  try {
-    const hasSecret = readEnvOptional(env, 'DQLITE_SECRET') !== undefined;
-    const filled = {
-      address: values.address ?? readEnvStrict(env, 'DQLITE_ADDRESS'),
-      join: values.join ?? readEnvJoin(env),
-      dir: values.dir ?? readEnvStrict(env, 'DQLITE_DIRECTORY') ?? 'dqlite-data',
-      'secret-file': values['secret-file'] ?? (hasSecret ? undefined : readEnvOptional(env, 'DQLITE_SECRET_FILE')),
-    };
-    return { values: { ...values, ...filled }, command };
-  } catch (error) {
-    throw error instanceof TypeError ? new UsageError(error.message) : error;
-  }
+  const explicit = { address: values.address, directory: values.dir, join: values.join };
+  const { address, directory: dir = 'dqlite-data', join } = readVariables(env => memberIdentityOf(explicit, env));
+  return { values: withNodeVariables({ ...values, address, dir, join: join && [...join] }), command };
 }
 
 /** Returns the application's environment. Its children may change their working directory, so paths are absolute. */
@@ -187,22 +176,19 @@ async function joinCluster(
   logger: Logger,
   signal: AbortSignal,
 ): Promise<void> {
-  const cluster =
-    join && new LeaderAccess(host, join, false, undefined, { acquireTimeoutMs: BOOTSTRAP_TIMEOUT_MS }).cluster;
-  let reported = '';
-  let isNew = false;
-  while (node.role === undefined && !signal.aborted) {
-    try {
-      if ((await cluster?.bootstrap({ signal })) === true) isNew = true;
-    } catch (error) {
-      if (!(error instanceof DqliteError) || error.code === 'CONFIGURATION') throw error;
-      const reason = [messageOf(error), error.hint].filter(Boolean).join(': ');
-      if (reason !== reported && !signal.aborted) logger.warn({ reason }, 'waiting for the other machines');
-      reported = reason;
-    }
-    await sleep(host.clock, POLL_MS, true);
+  if (join === undefined) return;
+  try {
+    const isNew = await waitForCluster({
+      ...{ clock: host.clock, timeoutMs: Infinity, signal, servers: join },
+      connect: async acquireTimeoutMs => new LeaderAccess(host, join, false, undefined, { acquireTimeoutMs }),
+      mayBootstrap: () => true,
+      isReady: () => node.role !== undefined,
+      report: (text, hint) => logger.warn({ hint }, text),
+    });
+    if (isNew) await recordVotingOnlyNodes(node, join, host, logger);
+  } catch (error) {
+    if (!signal.aborted) throw error;
   }
-  if (isNew && !signal.aborted) await recordVotingOnlyNodes(node, join!, host, logger);
 }
 
 /** Records which nodes of a new cluster run no application, so that the first import does not wait for them. Never rejects. */

@@ -5,7 +5,7 @@ import type { Logger, Protection } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
 import { worldReadableKeyFiles, protectionOf } from './connection-options.ts';
-import { NODE_OPTIONS, nodeOptionsOf, type NodeValues } from './node-options.ts';
+import { NODE_OPTIONS, nodeOptionsOf, withNodeVariables, type NodeValues } from './node-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
 import { printText } from './print.ts';
 import { rehearseCommand } from './rehearsal.ts';
@@ -31,12 +31,9 @@ option's name. The node prints "ready <address>" once it accepts connections. Wi
 const SHUTDOWN_TIMEOUT_MS = 60_000;
 
 export async function run(args: string[]): Promise<number> {
-  const values = parseOptions(args, NODE_OPTIONS);
+  const values = withNodeVariables(parseOptions(args, NODE_OPTIONS));
   const logger = stderrLogger(values['log-level'] ?? 'info');
   const options = nodeOptionsOf(values, logger);
-  if (process.env['DQLITE_SECRET_FILE'] && Object.values(protectionOf(values)).every(value => value === undefined)) {
-    logger.warn({}, 'serve ignores DQLITE_SECRET_FILE: pass --secret-file to encrypt connections');
-  }
   const stopped = waitForStopSignal();
   void stopped.then(startShutdownTimer);
   const { node, failed, close } = await startNode(values, { ...options, isStandalone: true }, logger);

@@ -228,15 +228,10 @@ export class Client extends Executor implements AsyncDisposable {
     return this.#pool.hasOverlookedCall;
   }
 
-  /** Makes later calls open a new socket. Connections in use are closed when their calls end. @internal */
-  retireConnections(): void {
-    this.#streamContext.finder.forgetLeader();
-    this.#pool.retireIdle();
-  }
-
   /** Closes the idle connections. See `releaseHotReloadedClient` in `index.ts`. @internal */
   releaseIdle(): void {
     this.#pool.releaseIdle();
+    for (const lockClient of this.#lockClients) lockClient.releaseIdle();
   }
 
   /**

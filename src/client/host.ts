@@ -8,11 +8,21 @@ export { isLoopbackMember, isSrvName, sleep, waitAtMost } from '../base/host/ind
 /** Long enough for the host to fall back to a name's last good answer. */
 const PROMPT_LOOKUP_MS = 300;
 
+/** Holds a client's calls back until its database has started (design rules, "Embedded databases"). */
+export interface CallGate {
+  /** While this is true, no call gets a connection, and no stream starts. Calls that have a connection continue. */
+  readonly isClosed: boolean;
+  /** Resolves when a call may continue, or rejects with the error for that call. Undefined if the gate stays open. */
+  opening(): Promise<void> | undefined;
+}
+
 export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & {
   /** The only cluster that clients accept. By default, each client accepts the first cluster that it finds. */
   readonly clusterId?: string | undefined;
   /** Set if the credentials or other settings are loaded on first use. Each call starts with it. Throws DqliteError CONFIGURATION. */
   readonly loadCredentials?: () => void;
+  /** Set for the client of an embedded database. */
+  readonly gate?: CallGate;
   /** Returns the epoch for a connection of a client that has no `epoch` option. */
   readonly defaultEpoch?: (clusterId: string | undefined) => string | undefined;
   /** The address of the embedded node. Streams try it first. */

@@ -185,10 +185,9 @@ export class ConnectionSecurity {
     if (this.isOn || insecure === true || isLoopback(exposed)) return;
     throw new DqliteError('CONFIGURATION', `anyone who can reach ${exposed} could read and write all databases`, {
       hint:
-        'run "dqlite-node secret > cluster.secret" once, and give the file to every node with --secret-file, ' +
-        'the secretFile option, or DQLITE_SECRET_FILE for dqlite-node/sync. If the cluster is running without a secret, ' +
-        'add --plain-text-until (docs/operations/security.md). Or accept the risk with --insecure, the insecure option, ' +
-        'or DQLITE_INSECURE=1 for dqlite-node/sync',
+        'run "dqlite-node secret > cluster.secret" once, and give the file to every node with --secret-file (secretFile). ' +
+        'If the cluster is running without a secret, add --plain-text-until (docs/operations/security.md). ' +
+        'Or accept the risk with --insecure (insecure: true)',
     });
   }
 
@@ -199,7 +198,7 @@ export class ConnectionSecurity {
       'CONFIGURATION',
       `${directory}: its node was encrypted, but is now being started without a secret`,
       {
-        hint: 'start the node with --secret-file (or its certificates) as before, or pass --insecure to disable encryption',
+        hint: 'start the node with --secret-file or its certificates as before, or pass --insecure to disable encryption',
       },
     );
   }

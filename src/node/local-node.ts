@@ -22,6 +22,7 @@ import { EventJournal } from './report/journal.ts';
 import { LoggedFailures } from './report/logged-failures.ts';
 import type { NodeIdAndAddresses, NodeState, RunningNode } from './running-node.ts';
 import { createAppliedWaiters, closeAfterFailedStart, createServices, type Services } from './services.ts';
+import { JoinProgress } from './startup/join-progress.ts';
 
 /** A stopping leader hands over only if it has heard from another voter within this time. */
 const MAX_SUCCESSOR_SILENCE_MS = 1000;
@@ -42,6 +43,7 @@ export class LocalNode implements RunningNode {
   #joined: Promise<void> = Promise.resolve();
   /** A removed member does not receive the configuration that omits it, so this one is outdated. */
   #configurationAtRemoval: Configuration | undefined = undefined;
+  readonly #joinProgress: JoinProgress | undefined;
   #roleManager: RoleManager | undefined = undefined;
   #leaseExpiryTimer: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error. It then does not transfer leadership. */
@@ -123,6 +125,7 @@ export class LocalNode implements RunningNode {
     this.#parts = parts;
     this.#services = services;
     this.#appliedWaiters = createAppliedWaiters(services.replica);
+    this.#joinProgress = services.joiner && new JoinProgress(services.replica, services.joiner);
     this.self = self;
   }
 
@@ -145,6 +148,8 @@ export class LocalNode implements RunningNode {
       role,
       clusterId: this.#services.replica.identity.id,
       configuration,
+      joinProgress: this.#joinProgress?.value,
+      joinObstacle: this.#services.joiner?.failureReason,
     };
   }
 

@@ -24,6 +24,10 @@ export interface NodeState {
   readonly role: ServerRole | undefined;
   readonly clusterId: string | undefined;
   readonly configuration: Configuration;
+  /** See `JoinProgress.value`. */
+  readonly joinProgress: number | undefined;
+  /** Why the last attempt to join failed. */
+  readonly joinObstacle: string | undefined;
 }
 
 export interface RunningNode {

@@ -580,14 +580,3 @@ test('a transaction with retries runs again if leadership is lost before its COM
   await db.transaction(tx => tx.exec('DELETE FROM t'), { retries: 1 });
   assert.equal(sent, 2);
 });
-
-test('the pool returns to minConnections after its connections are retired', async () => {
-  const simulated = await SimulatedServers.start(1);
-  const db = await simulated.run(simulated.connect({ minConnections: 3 }));
-  await simulated.run(simulated.sleep(1000));
-  db.retireConnections();
-  assert.equal(db.pool.idle, 0);
-  await simulated.run(Promise.resolve(db.sql`SELECT 1 AS x`));
-  await simulated.run(simulated.sleep(10_000));
-  assert.equal(db.pool.idle, 3);
-});

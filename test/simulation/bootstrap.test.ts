@@ -1,6 +1,7 @@
 /**
  * Starts generated deployments, and then cuts their power or destroys their disks. No second cluster may accept a write while the
- * archive or a machine has the first one's data, and a correct deployment must serve.
+ * archive or a machine has the first one's data, and a correct deployment must serve. The nodes bootstrap with the code of `run`,
+ * `embed` and the drivers, or by an operator's command.
  *
  * These cases are excluded, because no node could detect them: nodes with explicit ids, join lists or DNS answers that form
  * disjoint groups, an empty mount point on every machine, and commits that were not archived yet.
@@ -15,6 +16,8 @@ import type { SimulatedHost } from '../../src/base/simulation/index.ts';
 import type { Cluster } from '../../src/client/index.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
 import { Node } from '../../src/node/index.ts';
+import { runningNodeOf } from '../../src/node/node.ts';
+import { waitForCluster, waitUntilJoined } from '../../src/node/startup/wait.ts';
 import { seeds } from '../support/seeds.ts';
 import { DIRECTORY } from './node-world.ts';
 import { SimulatedClient } from './simulated-client.ts';
@@ -29,8 +32,10 @@ const POLL_MS = 1000;
 /** Long enough for every node to try to bootstrap several times, and for the archive to get all commits. */
 const SETTLE_MS = 30_000;
 const SLOW_ARCHIVE_MS = 8000;
+const APPLICATION_WAIT_MS = 10_000;
 
 const LISTS = ['complete', 'a shared name', 'missing on the first node', 'only itself on the first node'] as const;
+const WAYS = ['serve', 'run', 'an application'] as const;
 const DISASTERS = [
   'a power cut',
   'the loss of the first disk',
@@ -44,6 +49,7 @@ interface Deployment {
   readonly size: number;
   readonly list: (typeof LISTS)[number];
   readonly hasArchive: boolean;
+  readonly way: (typeof WAYS)[number];
 }
 
 class Machine {
@@ -88,7 +94,7 @@ class BootstrapWorld extends World {
   startAll(): void {
     const random = randomStreamFor(this.seed + this.nextDisk, 'starts');
     for (const machine of this.machines.filter(({ node }) => node === undefined))
-      void this.sleep(random.float() * random.pick([10, 10_000])).then(() => this.#runInstance(machine));
+      void this.sleep(random.float() * random.pick([10, 10_000])).then(() => this.runInstance(machine));
   }
 
   async startWithoutBootstrap(): Promise<void> {
@@ -120,21 +126,39 @@ class BootstrapWorld extends World {
     return Promise.resolve(visible[this.dns].map(({ address }) => address));
   }
 
-  /** Starts the node and asks it to bootstrap until it is a member. Retries after a refusal, like a service manager. */
-  async #runInstance(machine: Machine): Promise<void> {
+  /** Resolves when the instance has started. Retries after a refusal, like a service manager. */
+  async runInstance(machine: Machine): Promise<void> {
     const { host, address } = machine;
     (host as Host).serversAt = name => this.#resolve(name, machine);
-    const { cluster } = new LeaderAccess(host, [address], false, undefined, { acquireTimeoutMs: POLL_MS });
-    while (machine.host === host && machine.node?.role === undefined) {
+    while (machine.host === host) {
       try {
         machine.node ??= await this.#startNode(machine);
-        await cluster.bootstrap();
+        if (await this.#awaitCluster(machine, machine.node)) break;
       } catch (error) {
         if (!(error instanceof DqliteError)) this.crashed(address, error);
       }
       await this.sleep(POLL_MS * (1 + (host.random.uint32() % 100) / 100));
     }
-    machine.hasBeenMember = true;
+  }
+
+  async #awaitCluster(machine: Machine, node: Node): Promise<boolean> {
+    const { host, address } = machine;
+    const { way, list } = this.#deployment;
+    // With a shared name, the operator bootstraps in every case.
+    if (way === 'serve' || list === 'a shared name') {
+      await new LeaderAccess(host, [address], false, undefined, { acquireTimeoutMs: POLL_MS }).cluster.bootstrap();
+      if (way === 'serve') return node.role !== undefined;
+    }
+    const servers = this.#joinListOf(machine) ?? [address];
+    const wait = { clock: host.clock, timeoutMs: way === 'run' ? Infinity : APPLICATION_WAIT_MS, report: () => {} };
+    await waitForCluster({
+      ...{ ...wait, servers },
+      connect: async acquireTimeoutMs => new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs }),
+      mayBootstrap: () => node.role === undefined,
+      ...(way === 'run' && { isReady: () => node.role !== undefined }),
+    });
+    if (way !== 'run') await waitUntilJoined(() => runningNodeOf(node).state, wait);
+    return true;
   }
 
   /** Lets the nodes run, and then writes a row on each leader. Returns how many rows each of them has. */
@@ -148,6 +172,7 @@ class BootstrapWorld extends World {
       client.close();
     }
     await this.sleep(SETTLE_MS / 3);
+    for (const machine of this.machines) machine.hasBeenMember ||= machine.node?.role !== undefined;
     return counts;
   }
 
@@ -203,16 +228,43 @@ for (const seed of seeds(LISTS.length * DISASTERS.length)) {
   const disaster = DISASTERS[Math.floor(seed / LISTS.length) % DISASTERS.length]!;
   const size = random.pick(list === 'a shared name' ? [2, 3] : [1, 2, 3, 3]);
   const hasArchive = disaster.startsWith('new') || random.chance(0.5);
-  const nodes = `a deployment of ${size} ${hasArchive ? 'with' : 'without'} an archive, whose join list is ${list}`;
+  const way = random.pick(WAYS);
+  const nodes = `a deployment of ${size} under ${way} ${hasArchive ? 'with' : 'without'} an archive, whose join list is ${list}`;
   test(`seed ${seed}: ${nodes}, starts no empty cluster after ${disaster}`, () => {
-    const deployment = { size, list, hasArchive };
+    const deployment = { size, list, hasArchive, way };
     const world = new BootstrapWorld(seed, deployment);
     return world.scheduler.run(play(world, deployment, disaster));
   });
 }
 
+/** Replaces each disk as soon as the previous instance has started. Some instances lose power once while they join. */
+async function rollOut(world: BootstrapWorld): Promise<void> {
+  const random = randomStreamFor(world.seed, 'rollout');
+  world.dns = 'complete';
+  await Promise.all(world.machines.map(machine => world.runInstance(machine)));
+  assert.deepEqual(await world.settleAndWrite(), [1n]);
+  for (const position of world.machines.keys()) {
+    world.replace(position);
+    const machine = world.machines[position]!;
+    if (random.chance(0.5)) {
+      void world.runInstance(machine);
+      await world.sleep(random.float() * random.pick([200, 8000]));
+      machine.cutPower();
+    }
+    await world.answered(world.runInstance(machine), 'the start of an instance', SETTLE_MS * 4);
+  }
+  assert.deepEqual(await world.settleAndWrite(), [2n], 'the cluster serves its data');
+}
+
+for (const seed of seeds(6)) {
+  test(`seed ${seed}: a rollout that replaces every disk keeps the quorum and the data`, () => {
+    const world = new BootstrapWorld(seed, { size: 3, list: 'complete', hasArchive: false, way: 'an application' });
+    return world.scheduler.run(rollOut(world));
+  });
+}
+
 test('a cluster is bootstrapped if each node needs several seconds to reach the archive', () => {
-  const world = new BootstrapWorld(1, { size: 3, list: 'complete', hasArchive: true });
+  const world = new BootstrapWorld(1, { size: 3, list: 'complete', hasArchive: true, way: 'serve' });
   world.archive.delayMs = () => SLOW_ARCHIVE_MS;
   return world.scheduler.run(
     (async () => {
@@ -224,7 +276,7 @@ test('a cluster is bootstrapped if each node needs several seconds to reach the 
 });
 
 test('all callers of bootstrap() learn why it failed', () => {
-  const world = new BootstrapWorld(1, { size: 3, list: 'complete', hasArchive: true });
+  const world = new BootstrapWorld(1, { size: 3, list: 'complete', hasArchive: true, way: 'serve' });
   world.archive.delayMs = () => SLOW_ARCHIVE_MS;
   world.archive.faults = { failureRate: 1, listLagMs: 0 };
   return world.scheduler.run(

@@ -39,6 +39,7 @@ export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { StreamProxy, StreamForwarder, type StreamMessage } from './shared-stream.ts';
 export { createTemporaryDirectory, temporaryDirectory } from './temporary-file.ts';
 export { Rpc, type RpcMessage } from './rpc.ts';
+export { onHandledStopSignal } from './stop-signal.ts';
 export { stopNodeAtExit, type WaitCheck } from './process-exit.ts';
 export { lazyImport } from './installation.ts';
 export { runThread } from './run-thread.ts';

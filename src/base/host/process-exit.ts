@@ -1,5 +1,8 @@
 /** Stops a node while its process exits. The event loop no longer runs then, so the exiting thread must block. */
 
+import { isMainThread } from 'node:worker_threads';
+import { terminate } from './terminate.ts';
+
 /** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
 const STOP_TIMEOUT_MS = 10_000;
 
@@ -7,28 +10,48 @@ const STOP_TIMEOUT_MS = 10_000;
 export type WaitCheck = (waitedMs: number, hasExited: boolean) => void;
 
 const checkStopTimeout: WaitCheck = (waitedMs, hasExited) => {
-  if (hasExited || waitedMs >= STOP_TIMEOUT_MS) throw new Error('the node did not stop');
+  if (!hasExited && waitedMs < STOP_TIMEOUT_MS) return;
+  // Node.js joins its threads at exit, so it would wait forever for one that hangs in a system call.
+  if (!hasExited && isMainThread) {
+    terminate(
+      `dqlite-node: killing the process, because its node did not close within ${STOP_TIMEOUT_MS / 1000} s: check the disk`,
+    );
+  }
+  throw new Error('the node did not stop');
 };
 
 /**
- * Calls `stop` after all 'exit' handlers, even those added later, because they may still write. Node.js has no event for this.
- * `stop` must pass `check` to its blocking call.
+ * Calls `stop` once, after all 'exit' handlers, even those added later, because they may still write. Node.js has no event for
+ * this. `stop` must pass `check` to its blocking call.
  */
 export function stopNodeAtExit(stop: (check: WaitCheck) => void): void {
-  const emit = process.emit.bind(process) as (...event: unknown[]) => boolean;
+  const original = process as NodeJS.Process & { reallyExit(code: number): never };
+  const emit = original.emit.bind(process) as (...event: unknown[]) => boolean;
+  const reallyExit = original.reallyExit.bind(process);
   let isExiting = false;
+  let hasStopped = false;
+  const stopOnce = (): void => {
+    if (hasStopped) return;
+    hasStopped = true;
+    tryStop(stop);
+  };
   const emitAndStop = (...event: unknown[]): boolean => {
     if (event[0] === 'exit') isExiting = true;
     try {
       return emit(...event);
     } finally {
-      if (event[0] === 'exit') tryStop(stop);
+      if (event[0] === 'exit') stopOnce();
     }
   };
-  Object.assign(process, { emit: emitAndStop });
+  // If an 'exit' handler calls `process.exit`, `emit` never returns.
+  const stopAndExit = (code: number): never => {
+    stopOnce();
+    return reallyExit(code);
+  };
+  Object.assign(process, { emit: emitAndStop, reallyExit: stopAndExit });
   // A library can restore an earlier `process.emit`, as signal-exit does.
   addLastExitListener(() => {
-    if (!isExiting) tryStop(stop);
+    if (!isExiting) stopOnce();
   });
 }
 

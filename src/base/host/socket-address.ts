@@ -14,7 +14,7 @@ const LISTEN_HINTS: Readonly<Record<string, string>> = {
   EADDRINUSE: 'choose another address, or stop the process that is using this one',
   EADDRNOTAVAIL:
     'this address does not belong to this machine: choose a local address. If other nodes must connect to this ' +
-    'address, set the listen address separately with serve --bind',
+    'address, set the listen address separately with --bind (bind)',
   ENOTFOUND: 'this host name cannot be resolved: correct it, or use the IP address',
   EACCES: 'ports below 1024 require root: choose a higher port',
 };

@@ -1,6 +1,7 @@
 /** Ends the whole process from any thread. */
 
 import { writeSync } from 'node:fs';
+import { isMainThread } from 'node:worker_threads';
 import { escapeControls } from '../lib/terminal-text.ts';
 
 /** Prints a line and kills the process. No handler of the application runs. */
@@ -10,5 +11,7 @@ export function terminate(message: string): void {
     writeSync(2, `${escapeControls(message)}\n`);
   } finally {
     process.kill(process.pid, 'SIGKILL');
+    // Linux ignores that signal in process 1 of a container. This is the last resort, because it can write a core dump.
+    if (process.pid === 1 && isMainThread) process.abort();
   }
 }

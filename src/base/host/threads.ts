@@ -106,6 +106,7 @@ export class NodejsThreads implements Threads {
     return {
       id: worker.threadId,
       post: (message, transferred) => port.postMessage(message, transferred as readonly TransferListItem[]),
+      setKeepsProcess: keeps => (keeps ? worker.ref() : worker.unref()),
       stop: () => {
         stopSharing?.();
         void worker.terminate();

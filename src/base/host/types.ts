@@ -436,6 +436,8 @@ export interface Thread extends ThreadPort {
   computedMs(): number;
   /** Lowers the thread's priority for good. Returns false if it is still starting, or the system has no such priorities. */
   lowerPriority(): boolean;
+  /** Changes `ThreadProgram.keepsProcess`. */
+  setKeepsProcess?(keepsProcess: boolean): void;
   /** Terminates the thread even if it is busy. `ended` is called once it has exited. */
   stop(): void;
 }

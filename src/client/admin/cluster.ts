@@ -509,6 +509,6 @@ function withBindHint(error: DqliteError): DqliteError {
   if (error.hint !== undefined || address === undefined || !hasMachineName(address)) return error;
   const hint =
     `if ${address} is running, its own machine may resolve that name to a loopback address, as Debian and Ubuntu do: ` +
-    'start that node with --bind 0.0.0.0:PORT (the bind option) to listen on all interfaces, or correct its /etc/hosts';
+    'start that node with --bind (the bind option) set to 0.0.0.0:PORT to listen on all interfaces, or correct its /etc/hosts';
   return new DqliteError(code, message, { sqliteCode, committed, cause, hint });
 }

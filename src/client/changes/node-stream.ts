@@ -7,6 +7,8 @@ import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { decodeResponse, encodeRequest, type Frame, type WireRequest } from '../../protocol/wire/index.ts';
 import { resolvePromptly, sleep, type ClientHost } from '../host.ts';
+import { waitAtGate } from '../pool/gate.ts';
+import { WaitBudget } from '../pool/wait-budget.ts';
 import { negotiateExtensions, WireConnection, type WireReply } from '../transport/connection.ts';
 import { errorFromFailure } from '../transport/failure.ts';
 import type { LeaderFinder } from '../transport/leader.ts';
@@ -196,6 +198,11 @@ export class NodeStream {
 
   async #beginRound(): Promise<void> {
     const { host, settings, finder } = this.#context;
+    const opening = host.gate?.opening();
+    if (opening !== undefined)
+      await (this.#options.resume
+        ? opening
+        : waitAtGate(opening, new WaitBudget(host.clock, settings.acquireTimeoutMs)));
     if (this.#alternativeSearch === 'looking') this.#alternativeSearch = 'exhausted';
     if (this.#searchRounds++ > 0) {
       const errors = [...this.#errors.values()];

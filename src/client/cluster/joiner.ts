@@ -13,7 +13,7 @@ import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { NodeReport, Recovery } from '../../protocol/report.ts';
 import { resolveServers, sleep, type ClientHost } from '../host.ts';
-import type { Server } from '../index.ts';
+import type { Server, ServerRole } from '../index.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { LeaderAccess } from '../admin/leader-access.ts';
 import { fetchClusterId } from '../transport/leader.ts';
@@ -89,7 +89,7 @@ export class Joiner {
   #lastReportMs = -Infinity;
   /** A fatal error, which ends the retries. */
   #fatalError: DqliteError | undefined = undefined;
-  #isDone = false;
+  #role: ServerRole | undefined = undefined;
 
   /** Throws DqliteError USAGE if `servers` is not a list of addresses. */
   constructor(options: JoinerOptions) {
@@ -123,7 +123,7 @@ export class Joiner {
         const role = await this.#advanceJoin(signal);
         [this.#lastFailure, this.#isLeaderless] = [undefined, false];
         if (role !== undefined) {
-          this.#isDone = true;
+          this.#role = role;
           logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
           void this.#reportForeignServers(signal);
           this.#watchForRemoval(signal, onRemoved);
@@ -148,7 +148,12 @@ export class Joiner {
 
   /** Whether the node is a member, and requests no further role. */
   get isDone(): boolean {
-    return this.#isDone;
+    return this.#role !== undefined;
+  }
+
+  /** The role with which the join has ended; undefined until then. */
+  get role(): ServerRole | undefined {
+    return this.#role;
   }
 
   /** Why the last attempt failed; undefined if it succeeded. */
@@ -172,7 +177,7 @@ export class Joiner {
   }
 
   /** Makes the next membership change. Resolves with the node's role when no change is left. */
-  async #advanceJoin(signal: AbortSignal): Promise<string | undefined> {
+  async #advanceJoin(signal: AbortSignal): Promise<ServerRole | undefined> {
     const { node } = this.#options;
     const options = { signal, timeoutMs: CHANGE_TIMEOUT_MS };
     const members = await this.#leaderAccess.cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });

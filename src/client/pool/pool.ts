@@ -18,6 +18,7 @@ import { withOutcome } from '../transport/failure.ts';
 import { isAtConnectionLimit, type ServerFinder } from '../transport/leader.ts';
 import { Admission, type ConnectionUse } from './admission.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
+import { waitAtGate } from './gate.ts';
 import { HealthChecks } from './health-checks.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
 import { SharedSocket, type Connector } from './shared-socket.ts';
@@ -167,6 +168,7 @@ export class Pool implements LimitedPool {
   }
 
   takeIdle(use: ConnectionUse): PooledSession | undefined {
+    if (this.#settings.host.gate?.isClosed === true) return undefined;
     const session = this.#admission.admits(use) ? this.#idleSessions.pop() : undefined;
     if (session !== undefined) this.#lend(session, use);
     return session;
@@ -193,7 +195,7 @@ export class Pool implements LimitedPool {
 
   /** Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already waiting. */
   takeShared(): PooledSession | undefined {
-    if (this.#admission.nextBesideReads !== undefined) return undefined;
+    if (this.#admission.nextBesideReads !== undefined || this.#settings.host.gate?.isClosed === true) return undefined;
     const shared = this.#readSharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
     if (shared !== undefined || this.#idleSessions.at(-1)?.isDqliteNode !== true) return shared;
     const session = this.takeIdle('read');
@@ -215,6 +217,17 @@ export class Pool implements LimitedPool {
     cancellation?: Cancellation,
     budget: WaitBudget = this.createWaitBudget(),
     canShare = false,
+  ): Promise<PooledSession> {
+    const opening = this.#settings.host.gate?.opening();
+    if (opening === undefined) return this.#enqueue(use, cancellation, budget, canShare);
+    return waitAtGate(opening, budget, cancellation).then(() => this.#enqueue(use, cancellation, budget, canShare));
+  }
+
+  #enqueue(
+    use: ConnectionUse,
+    cancellation: Cancellation | undefined,
+    budget: WaitBudget,
+    canShare: boolean,
   ): Promise<PooledSession> {
     return new Promise((resolve, reject) => {
       if (this.#phase === 'closed') throw closedError();
@@ -402,16 +415,10 @@ export class Pool implements LimitedPool {
     return session !== undefined && this.#settings.singleCaller?.holdsTempObjects(session) === true;
   }
 
-  /** Like `retireIdle`, but also sets `minConnections` to 0. */
+  /** Closes the idle connections, except those with temporary tables or settings, and sets `minConnections` to 0. */
   releaseIdle(): void {
     if (this.hasConnectionState) return;
     this.#settings = { ...this.#settings, minConnections: 0 };
-    this.retireIdle();
-  }
-
-  /** Closes the idle connections, except those with temporary tables or settings. */
-  retireIdle(): void {
-    if (this.hasConnectionState) return;
     this.#removeIdle(session => !this.#holdsTemporaryObjects(session));
   }
 

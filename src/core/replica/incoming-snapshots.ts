@@ -20,6 +20,8 @@ interface SnapshotKey {
 }
 
 export class IncomingSnapshots {
+  /** The total since the node started. */
+  receivedBytes = 0;
   readonly #loop: RaftLoop;
   readonly #warnings: PeerWarnings;
   readonly #receivedSnapshots: ReceivedSnapshot[] = [];
@@ -96,6 +98,7 @@ export class IncomingSnapshots {
       push: async bytes => {
         if (isOver || bytes.length === 0) return;
         try {
+          this.receivedBytes += bytes.length;
           await (await fileFor(bytes)).push(bytes);
           if (!isOver) this.#loop.guardedStep({ kind: 'snapshotProgress', from });
         } catch (error) {

@@ -279,6 +279,10 @@ export class Replica implements Replicator, RaftLoop {
     );
   }
 
+  get receivedSnapshotBytes(): number {
+    return this.#incomingSnapshots.receivedBytes;
+  }
+
   get deltaMetrics(): Peers['deltaMetrics'] {
     return this.#peers.deltaMetrics;
   }

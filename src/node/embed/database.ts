@@ -1,32 +1,39 @@
 /** One database of `embed`: its client, and the startup that this client's calls wait for (design rules, "Embedded databases"). */
 
-import { applicationEnv, createLazyClientHost, nodejsHost, stderrLogger, waitAtMost } from '../../base/host/index.ts';
+import { applicationEnv, createLazyClientHost, nodejsHost, stderrLogger } from '../../base/host/index.ts';
 import { withErrField, withNet, type Host, type Logger, type Net } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { Client } from '../../client/client.ts';
-import { instanceEpochOf } from '../../client/internal.ts';
-import { clientNetOf, type Node } from '../node.ts';
+import type { CallGate } from '../../client/host.ts';
+import { instanceEpochOf, type ClientHost } from '../../client/internal.ts';
+import { clientNetOf, runningNodeOf, type Node } from '../node.ts';
+import { EMBED_SETTINGS, errorWithSettingNames, loggerWithSettingNames } from '../startup/hints.ts';
+import { waitForCluster, waitUntilJoined, type StartupWait } from '../startup/wait.ts';
+import { runningAddressOf } from './development.ts';
 import type { ManagedNode } from './managed-node.ts';
 import type { EmbedOptions } from './options.ts';
 import { resolveEmbedSettings, type EmbedSettings } from './settings.ts';
 
 /** How long `start` waits for the other members. Their machines may be deployed or rebooted one after the other. */
 const MEMBER_WAIT_MS = 600_000;
-/** A connection attempt waits this long for `start`. The client then retries it within the call's own timeouts. */
-const START_POLL_MS = 200;
 
 type Target = EmbedSettings & { readonly host: ReturnType<typeof createLazyClientHost> };
+type NodeTarget = Exclude<Target, { readonly mode: 'client' }>;
 
-export class DatabaseStartup {
+export class DatabaseStartup implements CallGate {
   readonly client: Client;
   /** Those of the latest `embed` call, so that a hot reload replaces the callbacks. */
   options: EmbedOptions;
   readonly #managed: ManagedNode;
+  /** The host of the clients that `start` itself uses, which must not wait for it. */
+  readonly #ungatedHost: ClientHost;
   #resolved: Target | undefined = undefined;
   #isStarted = false;
   #starting: Promise<void> | undefined = undefined;
   /** Why the database has not started, until the next attempt. */
   #failure: { readonly cause: unknown } | undefined = undefined;
+  /** Set while another process runs the development node. It starts the node here if that process has exited. */
+  #takeOver: (() => Promise<Node | undefined>) | undefined = undefined;
 
   /** Throws DqliteError USAGE for invalid client options. */
   constructor(options: EmbedOptions, managed: ManagedNode) {
@@ -39,10 +46,12 @@ export class DatabaseStartup {
       flush: () => {},
     };
     const host: Host = withNet(nodejsHost(), net);
+    this.#ungatedHost = host;
     const clientHost = Object.defineProperty(
       {
         ...host,
-        loadCredentials: () => this.#checkUsable(),
+        gate: this,
+        loadCredentials: () => this.#loadSettings(),
         defaultEpoch: (id: string | undefined) => instanceEpochOf(applicationEnv(), this.#target.servers, id),
       },
       'embeddedAddress',
@@ -56,7 +65,8 @@ export class DatabaseStartup {
 
   get #logger(): Logger {
     const { logger, stderrLevel = 'warn' } = this.options.node ?? {};
-    return logger === undefined ? stderrLogger(stderrLevel, 'dqlite-node') : withErrField(logger);
+    const given = logger === undefined ? stderrLogger(stderrLevel, 'dqlite-node') : withErrField(logger);
+    return loggerWithSettingNames(given, EMBED_SETTINGS);
   }
 
   /** Reads the settings on first use, because a build has none. Throws DqliteError CONFIGURATION or USAGE. */
@@ -66,37 +76,57 @@ export class DatabaseStartup {
     return (this.#resolved = { ...settings, host: createLazyClientHost(nodejsHost(), settings.protection) });
   }
 
-  get #mustWait(): boolean {
-    return !this.#isStarted && this.#starting !== undefined;
+  /** Throws DqliteError CONFIGURATION or USAGE. A running node has its own credentials. */
+  #loadSettings(): void {
+    const { host } = this.#target;
+    if (this.#managed.node === undefined) host.loadCredentials?.();
   }
 
-  /** Runs at the start of each call. Throws DqliteError CONFIGURATION or USAGE. */
-  #checkUsable(): void {
-    const { host } = this.#target;
-    if (this.#failure !== undefined) {
-      const { cause } = this.#failure;
-      const hint = 'fix the cause, and call start() again';
-      const message = `the database ${this.options.database} has not started: ${messageOf(cause)}`;
-      throw new DqliteError('CONFIGURATION', message, { cause, hint, committed: false });
-    }
-    if (this.#managed.node === undefined) host.loadCredentials?.();
-    // Only opening a socket waits, so this call must not use one that an earlier call has opened.
-    if (this.#mustWait) this.client.retireConnections();
+  get isClosed(): boolean {
+    return !this.#isStarted && (this.#starting ?? this.#failure) !== undefined;
+  }
+
+  opening(): Promise<void> | undefined {
+    return this.#isStarted ? undefined : this.#awaitStart();
+  }
+
+  async #awaitStart(): Promise<void> {
+    // A call also waits for a `start` that directly follows it.
+    await Promise.resolve();
+    await this.#starting?.catch(() => {
+      if (this.#failure === undefined) throw new DqliteError('CLOSED', 'the client was closed', { committed: false });
+    });
+    if (this.#failure === undefined) return;
+    const { cause } = this.#failure;
+    const hint = 'fix the cause, and call start() again';
+    const message = `the database ${this.options.database} has not started: ${messageOf(cause)}`;
+    throw new DqliteError('CONFIGURATION', message, { cause, hint, committed: false });
   }
 
   async #connect(address: string, timeoutMs: number): ReturnType<Net['connect']> {
-    // A call also waits for a `start` that directly follows it.
-    await Promise.resolve();
-    const { mode, host } = this.#target;
-    if (this.#mustWait) {
-      await waitAtMost(host.clock, START_POLL_MS, this.#starting!).catch(() => {});
-      if (!this.#isStarted) throw stillStartingError();
-    }
+    const target = this.#target;
+    if (target.mode === 'development') return this.#connectInDevelopment(target, timeoutMs);
     const { node } = this.#managed;
-    if (node !== undefined && mode !== 'client') return clientNetOf(node).connect(address, timeoutMs);
-    // The development address may belong to another project's node.
-    if (mode === 'development') throw notStartedError();
-    return host.net.connect(address, timeoutMs);
+    return (node === undefined || target.mode === 'client' ? target.host.net : clientNetOf(node)).connect(
+      address,
+      timeoutMs,
+    );
+  }
+
+  /** Ignores the address that the client asks for, because that one may belong to another project's node. */
+  async #connectInDevelopment(
+    { host, node: { directory } }: NodeTarget,
+    timeoutMs: number,
+  ): ReturnType<Net['connect']> {
+    let { node } = this.#managed;
+    if (node === undefined) {
+      const address = runningAddressOf(directory);
+      const open = address && (await host.net.connect(address, timeoutMs).catch(() => undefined));
+      if (open) return open;
+      node = await this.#takeOver?.();
+    }
+    if (node === undefined) throw notRunningError(directory);
+    return clientNetOf(node).connect(node.address, timeoutMs);
   }
 
   /** `stopped` resolves when an earlier `stop` has finished. Calls that overlap share one attempt. */
@@ -119,7 +149,7 @@ export class DatabaseStartup {
       signal.throwIfAborted();
       this.#isStarted = true;
     } catch (error) {
-      const cause: unknown = signal.aborted ? signal.reason : error;
+      const cause: unknown = signal.aborted ? signal.reason : errorWithSettingNames(error, EMBED_SETTINGS);
       if (!signal.aborted && !this.#isStarted) this.#failure = { cause };
       throw cause;
     } finally {
@@ -137,34 +167,53 @@ export class DatabaseStartup {
       const hint = `apply them with: dqlite-node migrate ${database} ${migrations}`;
       return logger.warn({ database, hint }, 'skipping the migrations, because this process embeds no node');
     }
-    const node = await this.#managed.start({
-      options: target.node,
-      httpTokenFile: target.httpTokenFile,
-      isDevelopment: target.mode === 'development',
-      logger,
+    const node = await this.#startNode(target, signal);
+    this.#takeOver = node === undefined ? () => this.#startNode(target, signal) : undefined;
+    if (node === undefined && !this.#isStarted)
+      logger.warn({ directory: target.node.directory }, 'using the development node of another process');
+    const cancel = this.options.migrate?.signal;
+    const wait: StartupWait = {
+      clock: target.host.clock,
+      timeoutMs: MEMBER_WAIT_MS,
+      signal: cancel === undefined ? signal : AbortSignal.any([signal, cancel]),
+      report: (text, hint) => logger.warn({ hint }, text),
+    };
+    await waitForCluster({
+      ...wait,
+      servers: target.servers,
+      connect: async waitMs => this.#createSetupClient(waitMs),
+      mayBootstrap: () => target.mode === 'member' && node?.role === undefined,
+    });
+    await waitUntilJoined(() => this.#managed.node && runningNodeOf(this.#managed.node).state, wait);
+    if (migrations === undefined) return;
+    await using setup = this.#createSetupClient(MEMBER_WAIT_MS);
+    await setup.migrate(migrations, { ...this.options.migrate, signal: wait.signal });
+  }
+
+  #startNode({ mode, node, httpTokenFile }: NodeTarget, signal: AbortSignal): Promise<Node | undefined> {
+    return this.#managed.start({
+      options: node,
+      httpTokenFile,
+      isDevelopment: mode === 'development',
+      logger: this.#logger,
       onFailure: error => (this.options.node?.onFailure ?? exitProcess)(error),
       signal,
     });
-    await this.#migrate(node, signal);
   }
 
-  async #migrate(node: Node, stopSignal: AbortSignal): Promise<void> {
-    const { database, migrations, migrate, client: { doubleQuotedStrings } = {} } = this.options;
-    const signal = migrate?.signal === undefined ? stopSignal : AbortSignal.any([stopSignal, migrate.signal]);
-    const setup = await node.connect(database, { acquireTimeoutMs: MEMBER_WAIT_MS, doubleQuotedStrings });
-    try {
-      await setup.cluster.bootstrap({ signal });
-      await setup.cluster.leader({ signal });
-      if (migrations !== undefined) await setup.migrate(migrations, { ...migrate, signal });
-    } finally {
-      await setup.close();
-    }
+  #createSetupClient(acquireTimeoutMs: number): Client {
+    const { database, client: { doubleQuotedStrings } = {} } = this.options;
+    // The join list comes first, because `cluster.bootstrap` depends on its order.
+    const members = this.#managed.node?.configuration.servers.map(({ address }) => address) ?? [];
+    const servers = [...new Set([...this.#target.servers, ...members])];
+    return Client.create({ servers, database, acquireTimeoutMs, doubleQuotedStrings }, this.#ungatedHost);
   }
 
   /** The caller must first abort the signal of a running start. Resolves when that start and the running calls have ended. */
   async stop(timeoutMs: number): Promise<void> {
     const starting = this.#starting;
     this.#starting = undefined;
+    this.#takeOver = undefined;
     await Promise.all([starting?.catch(() => {}), this.client.close({ timeoutMs })]);
     this.#isStarted = false;
   }
@@ -175,12 +224,7 @@ function exitProcess(): never {
   process.exit(1);
 }
 
-const stillStartingError = (): DqliteError =>
-  new DqliteError('CONNECTION', 'the database is still starting', {
-    hint: 'start() waits for the other members and applies the migrations: await it before you serve requests',
-  });
-
-const notStartedError = (): DqliteError =>
-  new DqliteError('CONNECTION', 'the development node is not running in this thread', {
-    hint: "call start() in your framework's startup hook. From another process, set DQLITE_SERVERS to the address that the node logs",
+const notRunningError = (directory: string): DqliteError =>
+  new DqliteError('CONNECTION', `the development node is not running in ${directory}`, {
+    hint: "call start() in your framework's startup hook, or at the beginning of your script",
   });

@@ -1,5 +1,6 @@
 /** `embed`: a node, its migrations and a client for an application in one call. */
 
+import { onHandledStopSignal, realClock, type Timer } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Client } from '../../client/index.ts';
 import { CLOSE_TIMEOUT_MS } from '../clients.ts';
@@ -14,11 +15,12 @@ export type { EmbedClientOptions, EmbedNodeOptions, EmbedOptions } from './optio
 export interface EmbeddedDatabase {
   /** Connects on first use. While `start` is running for the first time, calls wait for it within their own timeouts. */
   readonly client: Client;
-  /** The running node, for `status()` and `metrics()`. Undefined before `start`, after `stop`, and with separate servers. */
+  /** The running node, for `status()` and `metrics()`. Undefined before `start`, after `stop`, and if another process runs it. */
   readonly node: Node | undefined;
   /**
    * Starts the node, bootstraps the cluster if necessary, and applies the migrations. Waits up to ten minutes for the other members,
-   * and 15 s for a locked directory. A later call applies new migrations, or repeats a failed start. Rejects with DqliteError.
+   * and 15 s for a locked directory. A new member also waits for its role and its data. A later call applies new migrations, or
+   * repeats a failed start. Rejects with DqliteError.
    */
   readonly start: () => Promise<void>;
   /**
@@ -28,6 +30,9 @@ export interface EmbeddedDatabase {
   readonly stop: () => Promise<void>;
 }
 
+/** How often a process that has handled a stop signal closes its idle connections. */
+const RELEASE_INTERVAL_MS = 250;
+
 /** The embedded databases of a thread. */
 class Embedding {
   readonly #managed = new ManagedNode();
@@ -35,6 +40,8 @@ class Embedding {
   /** Aborts the starts since the last `stop`. */
   #starts = new AbortController();
   #stopping: Promise<void> = Promise.resolve();
+  #endSignalObservation: (() => void) | undefined = undefined;
+  #releaseTimer: Timer | undefined = undefined;
 
   embed(options: EmbedOptions): EmbeddedDatabase {
     checkEmbedOptions(options);
@@ -51,7 +58,10 @@ class Embedding {
       get node() {
         return managed.node;
       },
-      start: () => startup.start(this.#stopped, this.#starts.signal),
+      start: () => {
+        this.#endSignalObservation ??= onHandledStopSignal(() => this.#releaseProcess());
+        return startup.start(this.#stopped, this.#starts.signal);
+      },
       stop: () => (this.#stopping = this.#stop()),
     };
     this.#databases.set(options.database, { startup, result });
@@ -63,7 +73,17 @@ class Embedding {
     return this.#stopping.catch(() => {});
   }
 
+  /** Leaves only running calls and subscriptions to keep the process alive. The stop at exit then closes the node. */
+  #releaseProcess(): void {
+    this.#managed.unref();
+    for (const { startup } of this.#databases.values()) startup.client.releaseIdle();
+    this.#releaseTimer = realClock.setTimer(RELEASE_INTERVAL_MS, () => this.#releaseProcess());
+  }
+
   async #stop(): Promise<void> {
+    this.#endSignalObservation?.();
+    this.#endSignalObservation = undefined;
+    this.#releaseTimer?.cancel();
     this.#starts.abort(new DqliteError('CLOSED', 'stop() was called while the database was starting'));
     this.#starts = new AbortController();
     const closing = [...this.#databases.values()].map(({ startup }) => startup.stop(CLOSE_TIMEOUT_MS));

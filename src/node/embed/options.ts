@@ -40,7 +40,8 @@ export interface EmbedOptions {
   readonly development?: boolean | undefined;
   /**
    * The node's options. The defaults come from `DQLITE_ADDRESS`, `DQLITE_JOIN`, `DQLITE_DIRECTORY`, `DQLITE_SECRET`,
-   * `DQLITE_SECRET_FILE`, `DQLITE_ARCHIVE` and `DQLITE_HTTP`. Without `onFailure`, the process exits with 1 if the node fails.
+   * `DQLITE_SECRET_FILE`, `DQLITE_ARCHIVE`, `DQLITE_S3_*` and `DQLITE_HTTP`. Without `onFailure`, the process exits with 1 if the
+   * node fails.
    */
   readonly node?: EmbedNodeOptions | undefined;
   readonly client?: EmbedClientOptions | undefined;

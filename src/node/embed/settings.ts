@@ -2,12 +2,12 @@
 
 import path from 'node:path';
 import { absolutePath, type Protection } from '../../base/host/index.ts';
-import { readEnvAddresses, readEnvOptional, readEnvStrict, withConfigErrors } from '../../base/lib/environment.ts';
+import { readEnvAddresses, readEnvOptional, withConfigErrors } from '../../base/lib/environment.ts';
 import type { Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { checkServers } from '../../client/options.ts';
-import { memberIdentityOf, protectionOf, type MemberIdentity } from './environment.ts';
-import { normalizeOptions, type NodeOptions } from '../options.ts';
+import { archiveOf, normalizeOptions, type NodeOptions } from '../options.ts';
+import { memberIdentityOf, protectionOf, storesOf, type MemberIdentity } from '../startup/environment.ts';
 import type { EmbedNodeOptions, EmbedOptions } from './options.ts';
 
 const DEVELOPMENT_ADDRESS = '127.0.0.1:9019';
@@ -59,10 +59,12 @@ function memberSettings(explicit: EmbedNodeOptions, member: MemberIdentity, env:
     protectionOf(explicit, env) ??
     throwConfigurationError(
       'an embedded node needs a secret: set DQLITE_SECRET_FILE (node.secretFile)',
-      'create the file once with "npx dqlite-node secret", and copy it to every machine',
+      'create the file once with "npx dqlite-node secret", outside the project, and copy it to every machine',
     );
-  const [archive, http] = [archiveOf(explicit, env), httpOf(explicit, env)];
-  const node = normalizeOptions({ ...explicit, address, directory, join, ...protection, archive, http } as NodeOptions);
+  const [stores, http] = [storesOf(explicit, env), httpOf(explicit, env)];
+  const node = normalizeOptions({ ...explicit, ...member, ...protection, ...stores, http } as NodeOptions);
+  const archive = archiveOf(node)?.to;
+  if (archive?.includes('://') === false) checkAbsolute('node.archive', archive);
   const servers = [...new Set([...node.join!, node.address])];
   return { mode: 'member', node, protection, servers, httpTokenFile: httpTokenFileOf(node, env) };
 }
@@ -74,15 +76,6 @@ function checkAbsolute(name: string, directory: unknown): void {
     `${name} must be an absolute path, not "${directory}"`,
     'choose a directory outside the project and the release, such as /srv/app/data',
   );
-}
-
-function archiveOf({ archive }: EmbedNodeOptions, env: Environment): EmbedNodeOptions['archive'] {
-  const explicit = typeof archive === 'string' ? archive : archive?.to;
-  const to = explicit ?? readEnvStrict(env, 'DQLITE_ARCHIVE');
-  if (typeof to === 'string' && !to.includes('://'))
-    checkAbsolute(explicit === undefined ? 'DQLITE_ARCHIVE' : 'node.archive', to);
-  if (typeof archive === 'string') return archive;
-  return archive === undefined ? to : { ...archive, to };
 }
 
 function httpOf({ http }: EmbedNodeOptions, env: Environment): EmbedNodeOptions['http'] {

@@ -63,6 +63,8 @@ export class RemoteNode implements RunningNode {
   #localReaderCount = 0;
   #lastStreamId = 0;
   #hasStarted = false;
+  #keepsIdleProcess = true;
+  #isClosing = false;
   /** Set once the node has stopped. `error` is the reason, or undefined after a clean stop. */
   #stopResult: { readonly error: unknown } | undefined = undefined;
   #hasEnded = false;
@@ -124,11 +126,11 @@ export class RemoteNode implements RunningNode {
   }
 
   async handover(): Promise<boolean> {
-    return this.#liveRpc.call('handover');
+    return this.#keepProcessDuring(this.#liveRpc.call('handover'));
   }
 
   async status(): Promise<ClusterStatus> {
-    return this.#liveRpc.call('status');
+    return this.#keepProcessDuring(this.#liveRpc.call('status'));
   }
 
   renew(protection: Protection): void {
@@ -171,7 +173,7 @@ export class RemoteNode implements RunningNode {
   }
 
   async reach(index: number, timeoutMs: number): Promise<ReplicaPosition> {
-    return this.#liveRpc.call('reach', index, timeoutMs);
+    return this.#keepProcessDuring(this.#liveRpc.call('reach', index, timeoutMs));
   }
 
   addLocalReader(): () => void {
@@ -186,7 +188,25 @@ export class RemoteNode implements RunningNode {
   /** Not supported. Only the synchronous driver pins versions, and it runs its node without this proxy. */
   pinVersion(): undefined {}
 
+  /** From now on, the node keeps the process alive only while this thread has a connection to it, or waits for it. */
+  unref(): void {
+    this.#keepsIdleProcess = false;
+    this.#updateKeepsProcess();
+  }
+
+  #updateKeepsProcess(): void {
+    const isInUse = this.#isClosing || this.#streams.size > 0 || this.#rpc.pendingCount > 0;
+    if (!this.#keepsIdleProcess) this.#thread.setKeepsProcess!(isInUse);
+  }
+
+  #keepProcessDuring<T>(call: Promise<T>): Promise<T> {
+    this.#updateKeepsProcess();
+    return call.finally(() => this.#updateKeepsProcess());
+  }
+
   close(): Promise<void> {
+    this.#isClosing = true;
+    this.#updateKeepsProcess();
     this.#rpc.send('close');
     return this.#ended;
   }
@@ -224,6 +244,7 @@ export class RemoteNode implements RunningNode {
 
   #stopThread(error: unknown): void {
     this.#stopResult = { error };
+    this.#isClosing = true;
     this.#thread.stop();
   }
 
@@ -245,8 +266,12 @@ export class RemoteNode implements RunningNode {
   }
 
   #forwardStream(id: number, stream: ByteStream): StreamForwarder {
-    const lent = new StreamForwarder(id, stream, this.#thread, () => this.#streams.delete(id));
+    const lent = new StreamForwarder(id, stream, this.#thread, () => {
+      this.#streams.delete(id);
+      this.#updateKeepsProcess();
+    });
     this.#streams.set(id, lent);
+    this.#updateKeepsProcess();
     return lent;
   }
 

@@ -1,6 +1,6 @@
 /** An application in a child process, which runs the functions that a test sends to it. `embed` keeps its state per thread. */
 
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { createSecret } from '../../../src/base/host/index.ts';
@@ -67,6 +67,10 @@ export class Application extends Child {
     return this.run(({ database }, text: string) => database.client.query(text), sql);
   }
 }
+
+/** A node that was closed has no open log segment. */
+export const hasOpenSegment = (directory: string): boolean =>
+  readdirSync(directory).some(name => name.startsWith('open-'));
 
 export function addMigration(project: string, name: string, sql: string): void {
   mkdirSync(path.join(project, 'migrations'), { recursive: true });

@@ -1,8 +1,7 @@
-/** `embed` in real processes: startup, development mode, `stop`, and the exit of the process. */
+/** `embed` in real processes: startup, the calls that wait for it, and `stop`. */
 
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
@@ -10,13 +9,10 @@ import { administer, type DqliteError } from '../../../src/client/index.ts';
 import { dqliteNode } from '../../support/cluster/serve.ts';
 import { ROOT } from '../../support/paths.ts';
 import { until } from '../../support/wait.ts';
-import { addMigration, Application, createProject } from './application.ts';
+import { addMigration, Application, createProject, hasOpenSegment } from './application.ts';
 
 const DEVELOPMENT = { development: true };
 const NOTES = 'SELECT text FROM note';
-
-/** A node that was closed has no open log segment. */
-const hasOpenSegment = (directory: string): boolean => readdirSync(directory).some(name => name.startsWith('open-'));
 
 test('a process that does not call start needs no settings, starts no node, and exits by itself', async t => {
   const { project, members } = await createProject(t);
@@ -36,25 +32,6 @@ test('settings are checked at start and at the first call, and may be corrected'
   await app.run((_, variables) => void Object.assign(process.env, variables), members[0]);
   await app.start();
   assert.deepEqual(await app.query(NOTES), []);
-});
-
-test('two development nodes run side by side, and keep their data out of git', async t => {
-  const projects = [(await createProject(t)).project, (await createProject(t)).project];
-  const apps = projects.map(project => new Application(t, project, {}, DEVELOPMENT));
-  for (const [i, app] of apps.entries()) {
-    await app.start();
-    await app.query(`INSERT INTO note VALUES (${i})`);
-  }
-  const address = /address=(\S+)/.exec(await apps[1]!.line(/single node for development, without an archive/))![1]!;
-  assert.match((await dqliteNode(t, 'sql', '-s', address, 'app.db', NOTES)).stdout, /\b1\b/);
-  assert.equal(readFileSync(path.join(projects[0]!, '.dqlite/.gitignore'), 'utf8'), '*\n');
-  await apps[1]!.stop();
-
-  const unstarted = new Application(t, projects[1]!, {}, { ...DEVELOPMENT, client: { acquireTimeoutMs: 300 } });
-  await assert.rejects(unstarted.query(NOTES), { message: /development node is not running/ });
-  await apps[0]!.stop();
-  await unstarted.start();
-  assert.deepEqual(await unstarted.query(NOTES), [{ text: 1 }]);
 });
 
 test('copies of the package share one node and one client per database, and conflicting options throw', async t => {
@@ -162,64 +139,6 @@ test('start reopens a client that is still closing, and a call directly after it
   await app.run(({ database: { client, start } }) => Promise.all([start(), client.listen('channel').ready]));
 });
 
-test('the node closes at exit, after the exit handlers, even if a library has restored process.emit', async t => {
-  const { project, members } = await createProject(t);
-  const app = new Application(t, project, members[0]!);
-  const directory = members[0]!['DQLITE_DIRECTORY']!;
-  await app.run(async ({ database }, data: string) => {
-    // The package signal-exit saves and restores the function like this.
-    const { emit } = process;
-    await database.start();
-    process.emit = emit;
-    const fs = await import('node:fs');
-    process.on('exit', () => fs.writeSync(1, `at exit: ${fs.readdirSync(data).join()}\n`));
-  }, directory);
-  app.run(() => process.exit(3)).catch(() => {});
-  assert.equal((await app.end(10_000)).code, 3);
-  assert.match(app.stdout, /at exit: .*open-/);
-  assert.ok(!hasOpenSegment(directory));
-});
-
-test(
-  'an exiting process ends although its node hangs in a system call',
-  { skip: process.platform === 'win32' },
-  async t => {
-    const { project, members } = await createProject(t);
-    const preload = path.join(project, 'hang.cjs');
-    writeFileSync(
-      preload,
-      `if (require('node:worker_threads').threadId === 1) {
-      const channel = new BroadcastChannel('hang');
-      channel.unref();
-      channel.onmessage = () => require('node:fs').readFileSync('fifo');
-    }`,
-    );
-    execFileSync('mkfifo', [path.join(project, 'fifo')]);
-    const app = new Application(t, project, members[0]!, {}, true);
-    await app.run(async ({ database }, file: string) => {
-      const { default: threads } = await import('node:worker_threads');
-      const { Worker: Original } = threads;
-      const Worker = class extends Original {
-        constructor(url: string | URL, options: object) {
-          super(url, { ...options, execArgv: ['--require', file] });
-        }
-      };
-      Object.assign(threads, { Worker });
-      (await import('node:module')).syncBuiltinESMExports();
-      await database.start();
-    }, preload);
-    app
-      .run(async () => {
-        new BroadcastChannel('hang').postMessage(null);
-        // This returns once the node's thread has opened the pipe, in which it then waits for data.
-        (await import('node:fs')).openSync('fifo', 'w');
-        process.exit(3);
-      })
-      .catch(() => {});
-    assert.equal((await app.end(15_000)).signal, 'SIGKILL');
-  },
-);
-
 test('calls wait for start within their own timeouts, and stop ends a start that waits for members', async t => {
   const { project, members } = await createProject(t, 3);
   const app = new Application(t, project, members[0]!, { client: { acquireTimeoutMs: 1500 } });
@@ -235,8 +154,8 @@ test('calls wait for start within their own timeouts, and stop ends a start that
 });
 
 test('start waits for a directory that another process is about to release', async t => {
-  const { project } = await createProject(t);
-  const [old, next] = [1, 2].map(() => new Application(t, project, {}, DEVELOPMENT));
+  const { project, members } = await createProject(t);
+  const [old, next] = [1, 2].map(() => new Application(t, project, members[0]!));
   await old!.start();
   await old!.query('INSERT INTO note VALUES (1)');
   const starting = next!.start();
@@ -271,7 +190,8 @@ test('the process exits with 1 if its node fails, unless onFailure is set', asyn
 test('three instances', async t => {
   const { project, members, servers, secretFile } = await createProject(t, 3);
   const archive = path.join(project, 'archive');
-  const open = (i: number): Application => new Application(t, project, { ...members[i], DQLITE_ARCHIVE: archive });
+  const variablesOf = (i: number) => ({ ...members[i], DQLITE_ARCHIVE: archive });
+  const open = (i: number): Application => new Application(t, project, variablesOf(i));
   const apps = [0, 1, 2].map(open);
   await Promise.all(apps.map(app => app.start()));
   const cluster = administer({ servers, secretFile });
@@ -288,20 +208,36 @@ test('three instances', async t => {
     assert.equal(await plain.run(({ database }) => database.node === undefined), true);
   });
 
+  await t.test('a call waits for start even if its connection has state, and so does a live query', async () => {
+    await apps[0]!.stop();
+    addMigration(project, '2_tag.sql', 'CREATE TABLE tag (name); CREATE TABLE topic (name);');
+    apps[0] = new Application(t, project, variablesOf(0), { client: { maxConnections: 1 } });
+    const rows = await apps[0].run(async ({ database: { client, start } }) => {
+      await client.exec('PRAGMA foreign_keys = ON');
+      const starting = start();
+      const live = client.query('SELECT * FROM topic').live();
+      const [read, { value }] = await Promise.all([client.query('SELECT * FROM topic'), live.next(), starting]);
+      return [read, value];
+    });
+    assert.deepEqual(rows, [[], []]);
+    await until(hasThreeVoters, 'all members are voters');
+  });
+
   await t.test('a call waits for start even if earlier calls have left connections open', async () => {
     await apps[0]!.stop();
+    addMigration(project, '3_team.sql', 'CREATE TABLE team (name);');
     apps[0] = open(0);
     const rows = await apps[0].run(async ({ database: { client, start } }) => {
       const [kept, released] = [await client.reserve(), await client.reserve()];
       await client.query('SELECT 1');
       const starting = start();
       await released.release();
-      const results = await Promise.all([1, 2, 3].map(() => client.query('SELECT * FROM tag')));
+      const results = await Promise.all([1, 2, 3].map(() => client.query('SELECT * FROM team')));
       await Promise.all([kept.release(), starting]);
       return results.flat();
     });
     assert.deepEqual(rows, []);
-    addMigration(project, '3_label.sql', 'CREATE TABLE label (name);');
+    addMigration(project, '4_label.sql', 'CREATE TABLE label (name);');
     await until(hasThreeVoters, 'all members are voters');
   });
 

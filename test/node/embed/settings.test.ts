@@ -32,7 +32,7 @@ test('the variables are defaults for the options of the node', () => {
   assert.deepEqual(nodeOf(env, { development: true }), {
     ...member,
     secretFile: 'cluster.secret',
-    archive: ARCHIVE,
+    archive: { to: ARCHIVE },
     http: { address: '127.0.0.1:8081' },
   });
   assert.deepEqual(resolve(env).servers, member.join);
@@ -44,6 +44,20 @@ test('the variables are defaults for the options of the node', () => {
     archive: { to: ARCHIVE, autoRestore: true },
     http: { address: '127.0.0.1:8081', tokens },
   });
+});
+
+test('the S3 variables apply to the archive and the witness, unless the code has other settings', () => {
+  const variables = { DQLITE_S3_ENDPOINT: 'http://127.0.0.1:1', DQLITE_S3_KEYS_FILE: 'keys', DQLITE_S3_ROLE: 'role' };
+  const storesOf = (node: EmbedOptions['node']) => {
+    const { archive, witness } = nodeOf({ ...MEMBER, ...variables }, { node });
+    return [archive, witness];
+  };
+  const settings = { endpoint: 'http://127.0.0.1:1', keysFile: 'keys', role: 'role' };
+  assert.deepEqual(storesOf({ archive: 's3://b/a' })[0], { to: 's3://b/a', ...settings });
+  assert.deepEqual(storesOf({ witness: 's3://b/w' }), [undefined, { to: 's3://b/w', ...settings }]);
+  const archive = { to: 's3://b/a', endpoint: 'http://127.0.0.1:2', keys: { id: 'id', secret: 'secret' } };
+  // The witness inherits the archive's settings.
+  assert.deepEqual(storesOf({ archive, witness: 's3://b/w' }), [archive, { to: 's3://b/w' }]);
 });
 
 for (const development of [false, true]) {

@@ -111,7 +111,7 @@ export async function tryArchive(
     const { stdout } = await command('restore', '--from', place, '--dir', next, '--address', nextAddress, ...args);
     assert.ok(stdout.startsWith(`entry ${last}: 2 databases written to`), stdout);
     const [, start] = /^Start the node: dqlite-node serve (.*)$/m.exec(stdout)!;
-    assert.equal(start, `--join ${nextAddress} --dir ${next} --address ${nextAddress}`);
+    assert.equal(start, `--join ${nextAddress} --dir ${next} --address ${nextAddress} --no-archive`);
     assert.doesNotMatch(stdout, /--insecure/);
     const exposed = ['--dir', path.join(folder, 'exposed'), '--address', 'node.test:9001'];
     assert.match(

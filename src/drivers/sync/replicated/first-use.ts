@@ -18,7 +18,7 @@ import type { ReplicatedConnection, OpenSettings } from './connection.ts';
 import { runningNodeOptions } from './node.ts';
 import { getDriverMetadata } from './metadata.ts';
 import { importCommandOf } from './options.ts';
-import { STARTUP_TIMEOUT_MS } from '../thread/start.ts';
+import { STARTUP_TIMEOUT_MS } from './options.ts';
 
 const RECORD_OPEN_SQL = 'INSERT OR REPLACE INTO opening VALUES (?, ?, ?)';
 const SELECT_OPENS_SQL = 'SELECT address, file FROM opening WHERE database = ?';

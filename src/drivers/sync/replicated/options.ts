@@ -2,10 +2,14 @@
 
 import { commandText } from '../../../base/lib/command-text.ts';
 import { readEnvOptional, readEnvStrict, type Environment } from '../../../base/lib/environment.ts';
-import { memberIdentityOf, protectionOf } from '../../../node/embed/environment.ts';
 import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
+import { memberIdentityOf, protectionOf } from '../../../node/startup/environment.ts';
 
 const DEFAULT_DIRECTORY = 'dqlite-data';
+/** How long the application waits at startup for the other nodes. */
+export const STARTUP_TIMEOUT_MS = 60_000;
+/** The database of clients that run no statements. It is never created. */
+export const PLACEHOLDER_DATABASE = 'dqlite-node-sync';
 
 /** The node options that can be sent to another thread. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
@@ -95,7 +99,7 @@ export function readModeOf({ reads }: ClusterOptions, env: Environment): ReadMod
 export const directoryOf = (explicit: Partial<ThreadNodeOptions>, env: Environment): string =>
   explicit.directory ?? readEnvStrict(env, 'DQLITE_DIRECTORY') ?? DEFAULT_DIRECTORY;
 
-/** Fills in omitted options from the environment. Throws TypeError if there is no address. */
+/** Fills in omitted options from the environment. The node's thread adds the archive. Throws TypeError if there is no address. */
 export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
   const { address, directory = DEFAULT_DIRECTORY, join } = memberIdentityOf(explicit, env);
   if (address === undefined) {

@@ -27,7 +27,7 @@ import type { PinnedReplicaVersion, DriverReplica } from './driver-replica.ts';
 import { ReadConfirmer } from './read-confirmer.ts';
 import { SoleVoterMonitor } from './sole-voter.ts';
 import { DriverSession, sendTimeZone, type CallEffects, type SessionHost } from './session.ts';
-import { STARTUP_TIMEOUT_MS } from './start.ts';
+import { STARTUP_TIMEOUT_MS } from '../replicated/options.ts';
 
 const RETRY_MS = 50;
 /** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */

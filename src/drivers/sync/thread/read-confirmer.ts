@@ -14,7 +14,7 @@ import type { DriverReplica } from './driver-replica.ts';
 import type { ReplicaSource } from './replicas.ts';
 import { REPORT_WAIT_AFTER_MS, type SessionHost } from './session.ts';
 import { requestReadIndex } from './shipped-transactions.ts';
-import { PLACEHOLDER_DATABASE } from './start.ts';
+import { PLACEHOLDER_DATABASE } from '../replicated/options.ts';
 
 /** The timeout of the first request. A hung leader causes no socket error, so each retry looks for the leader again. */
 const FIRST_ATTEMPT_MS = 1000;

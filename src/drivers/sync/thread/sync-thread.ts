@@ -11,29 +11,38 @@ import {
   nodejsHost,
   Rpc,
   stderrLogger,
+  waitAtMost,
   type ThreadHost,
   type ThreadPort,
 } from '../../../base/host/index.ts';
 import { backoffDelayMs } from '../../../base/lib/backoff.ts';
-import { readEnvOptional } from '../../../base/lib/environment.ts';
+import { readEnvOptional, withConfigErrors } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
-import { withAutomaticBootstrapHint } from '../../../node/bootstrap/automatic.ts';
 import { checkHasJoinList } from '../../../node/bootstrap/single-node.ts';
 import { Node } from '../../../node/index.ts';
+import { runningNodeOf } from '../../../node/node.ts';
+import { storesOf } from '../../../node/startup/environment.ts';
+import {
+  DRIVER_SETTINGS,
+  errorWithSettingNames,
+  loggerWithSettingNames,
+  renameSettings,
+} from '../../../node/startup/hints.ts';
+import { waitForCluster, waitUntilJoined } from '../../../node/startup/wait.ts';
 import { printNotice } from '../print.ts';
 import { takeActiveHandles } from '../replicated/activity.ts';
 import { HEARTBEAT_SLOT, SOLE_VOTER_SLOT } from '../replicated/messages.ts';
 import type { DriverArguments, DriverMethod, ThreadMethods, ThreadCallbacks } from '../replicated/messages.ts';
-import type { ThreadNodeOptions } from '../replicated/options.ts';
+import { PLACEHOLDER_DATABASE, STARTUP_TIMEOUT_MS, type ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { MirrorStream, type MirrorReceiver, type MirrorRequest } from './mirror-stream.ts';
-import { PLACEHOLDER_DATABASE, waitForLeader } from './start.ts';
 
 const loadRecovery = lazyImport(() => import('../../../recovery/index.ts'));
 
 const HEARTBEAT_MS = 500;
+const CLOSE_DATABASES_MS = 2000;
 const EXPORT_STALL_MS = 15_000;
 /** How often an active transaction sends a keepalive. Without it, the leader would end the transaction as idle. */
 const KEEP_ALIVE_MS = 5000;
@@ -46,7 +55,9 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
   return application.serve<ThreadMethods>({
     start(options, threadStatus) {
       thread = new SyncThread(options, threadStatus, application, host);
-      return thread.databases.respond(() => thread.start());
+      return thread.databases.respond(() =>
+        thread.start().catch((error: unknown) => Promise.reject(errorWithSettingNames(error, DRIVER_SETTINGS))),
+      );
     },
     open: request => thread.databases.respond(() => thread.databases.open(request)),
     call: (id, method, ...values) => thread.databases.call(id, method, ...(values as DriverArguments<DriverMethod>)),
@@ -109,13 +120,19 @@ class SyncThread implements NodeAccess {
       return this.connect(PLACEHOLDER_DATABASE, { acquireTimeoutMs });
     };
     const { join, address } = this.#options;
-    const bootstrapNode = join === undefined || this.#isSupervised ? undefined : (join[0] ?? address);
-    const servers = join ?? [address];
-    await waitForLeader({ clock: this.clock, connect, bootstrapNode, servers, report: text => this.report(text) });
+    const wait = {
+      clock: this.clock,
+      timeoutMs: STARTUP_TIMEOUT_MS,
+      report: (text: string) => this.report(`dqlite-node is ${renameSettings(text, DRIVER_SETTINGS)}`),
+    };
+    const mayBootstrap = (): boolean => join !== undefined && !this.#isSupervised && this.#node?.role === undefined;
+    await waitForCluster({ ...wait, servers: join ?? [address], connect, mayBootstrap });
+    await waitUntilJoined(() => this.#node && runningNodeOf(this.#node).state, wait);
   }
 
   async end(): Promise<void> {
-    await this.databases.close();
+    // Without a leader, releasing locks and transactions would use up the time that the node has to close.
+    await waitAtMost(this.clock, CLOSE_DATABASES_MS, this.databases.close());
     await this.#node?.close();
   }
 
@@ -180,10 +197,21 @@ class SyncThread implements NodeAccess {
       printNotice(`the node has stopped ${inspect(error)}`);
       process.exit(1);
     };
+    const stores = withConfigErrors(() => storesOf(this.#options, applicationEnv()));
     await checkHasJoinList(this.#options, nodejsHost().files);
     try {
-      const logger = withAutomaticBootstrapHint(stderrLogger(this.#options.stderrLevel ?? 'warn', 'dqlite-node'));
-      this.#node = await Node.start({ ...this.#options, logger, thread: false, dedicatedThread: true, onFailure });
+      const logger = loggerWithSettingNames(
+        stderrLogger(this.#options.stderrLevel ?? 'warn', 'dqlite-node'),
+        DRIVER_SETTINGS,
+      );
+      this.#node = await Node.start({
+        ...this.#options,
+        ...stores,
+        logger,
+        thread: false,
+        dedicatedThread: true,
+        onFailure,
+      });
       return true;
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'LOCKED') return false;

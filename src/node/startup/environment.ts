@@ -1,0 +1,81 @@
+/** Reads a node's options from `DQLITE_*` variables, for `serve`, `run`, `embed` and the drop-in drivers. `Node.start` reads none. */
+
+import path from 'node:path';
+import type { Protection, S3Options } from '../../base/host/index.ts';
+import { readEnvJoin, readEnvOptional, readEnvStrict, type Environment } from '../../base/lib/environment.ts';
+import type { ArchiveOptions } from '../../recovery/archive/index.ts';
+import { witnessOf, type NodeOptions } from '../options.ts';
+
+/** The options that decide which data a node uses. */
+export type MemberIdentity = { readonly [Name in 'address' | 'directory' | 'join']?: NodeOptions[Name] | undefined };
+
+interface GivenStores {
+  readonly archive?: string | (Omit<ArchiveOptions, 'to'> & { readonly to?: string | undefined }) | undefined;
+  readonly witness?: NodeOptions['witness'];
+}
+
+/** The variables of the two ways to authenticate to S3. An option for one way disables the variables of the other. */
+const ACCESS_KEY_VARIABLES = { keysFile: 'DQLITE_S3_KEYS_FILE', profile: 'DQLITE_S3_PROFILE' };
+const WEB_IDENTITY_VARIABLES = {
+  tokenFile: 'DQLITE_S3_TOKEN_FILE',
+  role: 'DQLITE_S3_ROLE',
+  stsEndpoint: 'DQLITE_S3_STS_ENDPOINT',
+};
+const SERVER_VARIABLES = { region: 'DQLITE_S3_REGION', addressing: 'DQLITE_S3_ADDRESSING' };
+
+/** Fills in omitted options from the environment, without fallback values. Throws TypeError for a malformed variable. */
+export function memberIdentityOf(explicit: MemberIdentity, env: Environment): MemberIdentity {
+  return {
+    address: explicit.address ?? readEnvStrict(env, 'DQLITE_ADDRESS'),
+    directory: explicit.directory ?? readEnvStrict(env, 'DQLITE_DIRECTORY'),
+    join: explicit.join ?? readEnvJoin(env),
+  };
+}
+
+/** Returns the explicit secret or certificates, or else the secret in the environment. Undefined if there is none. */
+export function protectionOf({ secret, secretFile, tls }: Protection, env: Environment): Protection | undefined {
+  const explicit = Object.entries({ secret, secretFile, tls }).filter(([, value]) => value !== undefined);
+  if (explicit.length > 0) return Object.fromEntries(explicit);
+  if (readEnvOptional(env, 'DQLITE_SECRET') !== undefined) return { secret: env['DQLITE_SECRET'] };
+  const file = readEnvOptional(env, 'DQLITE_SECRET_FILE');
+  return file === undefined ? undefined : { secretFile: file };
+}
+
+/** Throws TypeError for a relative path, because the processes that share the variable may have different working directories. */
+export function archiveVariableOf(env: Environment): string | undefined {
+  const to = readEnvStrict(env, 'DQLITE_ARCHIVE');
+  if (to === undefined || to.includes('://') || path.isAbsolute(to)) return to;
+  throw new TypeError(`DQLITE_ARCHIVE must be an absolute path or an s3:// URL, not "${to}"`);
+}
+
+/** Fills in omitted S3 options from the environment. Throws TypeError for a malformed endpoint. */
+export function withS3Variables<Place extends S3Options>(place: Place, env: Environment): Place {
+  const hasAny = (variables: object): boolean =>
+    Object.keys(variables).some(name => place[name as keyof S3Options] !== undefined);
+  const variables = {
+    ...SERVER_VARIABLES,
+    ...(place.keys === undefined && !hasAny(WEB_IDENTITY_VARIABLES) && ACCESS_KEY_VARIABLES),
+    ...(place.keys === undefined && !hasAny(ACCESS_KEY_VARIABLES) && WEB_IDENTITY_VARIABLES),
+  };
+  const settings = Object.entries(variables).map(([name, variable]) => [
+    name,
+    place[name as keyof S3Options] ?? readEnvOptional(env, variable),
+  ]);
+  const endpoint = place.endpoint ?? readEnvStrict(env, 'DQLITE_S3_ENDPOINT');
+  return { ...place, ...Object.fromEntries(settings), endpoint };
+}
+
+/** Fills in the archive's location, and the S3 options of the archive and the witness. Throws TypeError. */
+export function storesOf(explicit: GivenStores, env: Environment): Pick<NodeOptions, 'archive' | 'witness'> {
+  const given = typeof explicit.archive === 'string' ? { to: explicit.archive } : explicit.archive;
+  const to = given?.to ?? archiveVariableOf(env);
+  // `Node.start` rejects archive options without a location.
+  const archive = (given ?? to) === undefined ? undefined : ({ ...given, to } as ArchiveOptions);
+  const witness = witnessOf(explicit);
+  // A witness without S3 options of its own uses those of the archive.
+  const inherits = archive !== undefined && Object.values(witness ?? {}).filter(Boolean).length === 1;
+  return {
+    archive: archive && withS3Variables(archive, env),
+    witness: witness && (inherits ? witness : withS3Variables(witness, env)),
+  };
+}
