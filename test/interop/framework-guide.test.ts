@@ -1,10 +1,11 @@
 /** Builds and deploys an application of each framework with the code and the commands of docs/guides/frameworks.md. */
 
 import assert from 'node:assert/strict';
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { administer, connect } from '../../src/client/index.ts';
+import { hasOpenSegment } from '../node/embed/application.ts';
 import { CLIENTS } from '../support/builds/packages.ts';
 import { Child, run } from '../support/child.ts';
 import {
@@ -141,9 +142,6 @@ async function createDeployment(scope: Scope, project: string, framework: Framew
 
 const visited = (count: number) => ({ count, matches: 1, isDrizzleError: true });
 
-/** A node that was closed has no open log segment. */
-const hasOpenSegment = (directory: string): boolean => readdirSync(directory).some(name => name.startsWith('open-'));
-
 async function checkDeployment(t: TestContext, scope: Scope, project: string, framework: Framework): Promise<void> {
   const deployment = await createDeployment(scope, project, framework);
   const { build, start, count, servers, secretFile, nodeVariables, cluster } = deployment;
@@ -187,8 +185,7 @@ async function checkDeployment(t: TestContext, scope: Scope, project: string, fr
     async () => {
       const leader = await findLeader();
       const [stopping, other] = [instances[leader]!, instances[(leader + 1) % 3]!];
-      const writesLater = framework === NEXT || framework === NEST;
-      if (writesLater) await stopping.visit('later');
+      await stopping.visit('later');
       const running = stopping.visit();
       await until(async () => (await count('visit')) === 5, 'the request has begun');
       const stopped = stopping.stop();
@@ -204,7 +201,7 @@ async function checkDeployment(t: TestContext, scope: Scope, project: string, fr
       assert.ok(!hasOpenSegment(nodeVariables[leader]!.DQLITE_DIRECTORY));
       assert.deepEqual(await running, visited(5));
       assert.equal(await count('event', "action = 'write'"), writes);
-      assert.equal(await count('event', "action = 'late'"), writesLater ? 1 : 0);
+      assert.equal(await count('event', "action = 'late'"), 1);
     },
   );
 

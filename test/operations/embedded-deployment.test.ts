@@ -1,8 +1,8 @@
-/** Runs the embedding guide's deployment recipe on three instances under load: a good release, one that crashes, and the rollback. */
+/** Runs the embedding guide's deployment recipe on three instances under load: a good release, two bad ones, and the rollback. */
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { mkdirSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -29,7 +29,7 @@ function fileOfGuide(firstLine: string): string {
     .replaceAll('10.0.0.', '127.0.0.')
     .replace(/9001|8080/g, port => String(port === '9001' ? NODE_PORT : HTTP_PORT))
     .replace(`listen(${HTTP_PORT})`, `listen(${HTTP_PORT}, process.env.HOST)`)
-    .replace('npx dqlite-node', `${process.execPath} ${MAIN}`);
+    .replaceAll('npx dqlite-node', `${process.execPath} ${MAIN}`);
 }
 
 const SERVICE = fileOfGuide('// service.mjs');
@@ -38,6 +38,7 @@ const SECOND = { ...FIRST, '20270310_index.sql': 'CREATE INDEX by_path ON visit 
 const RELEASES = {
   first: { service: SERVICE, migrations: FIRST },
   good: { service: SERVICE, migrations: SECOND },
+  unmigratable: { service: SERVICE, migrations: { ...SECOND, '20270311_twice.sql': 'CREATE TABLE visit (path)' } },
   // It applies a migration from a merged branch, and serves for a moment before it crashes.
   bad: {
     service: `${SERVICE}\nawait setTimeout(2000);\nthrow new Error('a dependency is missing');`,
@@ -75,10 +76,12 @@ class Machine {
   }
 
   start(): void {
-    const unit = fileOfGuide('[Unit]')
+    const unit = readFileSync(path.join(ROOT, 'deploy/app.service'), 'utf8')
       .replaceAll('/srv/app', this.directory)
-      .replace('/mnt', path.dirname(this.directory));
-    const variables = [...unit.matchAll(/\b([A-Z_]+)=(\S+)/g)].map(([, name, value]) => [name, value]);
+      .replaceAll('/mnt', path.dirname(this.directory));
+    const variables = [...`${unit}${fileOfGuide('DQLITE_ADDRESS=')}`.matchAll(/\b([A-Z_]+)=(\S+)/g)].map(
+      ([, name, value]) => [name, value],
+    );
     const own = { DQLITE_ADDRESS: `${this.#host}:${NODE_PORT}`, DQLITE_HTTP: '127.0.0.1:0', HOST: this.#host };
     const env = { ...process.env, ...Object.fromEntries(variables), ...own };
     const options = { cwd: /^WorkingDirectory=(.*)/m.exec(unit)![1]!, env, mayCrash: this.release === 'bad' };
@@ -145,7 +148,7 @@ test('a bad release stops at the first instance and is rolled back, while two in
   const secret = createSecret();
   mkdirSync(path.join(root, 'node_modules'));
   symlinkSync(ROOT, path.join(root, 'node_modules/dqlite-node'));
-  for (const directory of ['.', ...HOSTS]) write(path.join(root, directory, 'cluster.secret'), secret);
+  for (const directory of ['.config/app', ...HOSTS]) write(path.join(root, directory, 'cluster.secret'), secret);
   for (const host of HOSTS) write(path.join(root, host, 'http.token'), 'a-token-of-this-test');
   machines.push(...HOSTS.map(host => new Machine(t, host, path.join(root, host))));
 
@@ -164,6 +167,7 @@ test('a bad release stops at the first instance and is rolled back, while two in
     const env = {
       ...process.env,
       PATH: `${root}/bin:${process.env['PATH']}`,
+      HOME: root,
       no_proxy: '*',
       SETTLE_SECONDS: '1',
       ...variables,
@@ -177,15 +181,19 @@ test('a bad release stops at the first instance and is rolled back, while two in
   const load = new Load();
   t.after(() => load.stop());
 
-  const good = await deploy(['good']);
+  const good = await deploy(['deploy', 'good']);
   assert.deepEqual([good.code, releases()], [0, ['good', 'good', 'good']], good.stdout + good.stderr);
 
-  const bad = await deploy(['bad'], { WAIT_SECONDS: '10', SETTLE_SECONDS: '8' });
+  const unmigratable = await deploy(['deploy', 'unmigratable']);
+  assert.deepEqual([unmigratable.code, releases()], [1, ['good', 'good', 'good']]);
+  assert.match(unmigratable.stderr, /table visit already exists/);
+
+  const bad = await deploy(['deploy', 'bad'], { WAIT_SECONDS: '10', SETTLE_SECONDS: '8' });
   assert.deepEqual([bad.code, releases()], [1, ['bad', 'good', 'good']], bad.stdout + bad.stderr);
   assert.match(bad.stderr, /Restarted so far: 127\.0\.0\.1\./);
   await until(() => machines[0]!.crashes > 0, 'the bad release has crashed', DEADLINE_MS);
 
-  assert.equal((await deploy(['good', HOSTS[0]!])).code, 0);
+  assert.equal((await deploy(['rollback', 'good', HOSTS[0]!])).code, 0);
   await until(areHealthy, 'the previous release serves again', DEADLINE_MS);
   assert.deepEqual(releases(), ['good', 'good', 'good']);
 

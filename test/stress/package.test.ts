@@ -96,6 +96,7 @@ import { drizzle, type DqliteDatabase } from 'dqlite-node/drizzle';
 import { createAdapter } from 'dqlite-node/socket.io';
 import { integer, sqliteTable } from 'drizzle-orm/sqlite-core';
 const seat = sqliteTable('seat', { number: integer().primaryKey() });
+export const open = (client: Client) => drizzle(client);
 export async function main(client: Client): Promise<number | undefined> {
   createAdapter(client, { heartbeatInterval: 1000 });
   const db: DqliteDatabase<{ seat: typeof seat }> = drizzle(client, { schema: { seat } });
@@ -261,7 +262,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
   test("the package's types work with every supported compiler", async t => {
     for (const [name, options] of Object.entries(COMPILERS)) {
       await compile(t, name, PROGRAM, { skipLibCheck: false, ...options });
-      await compile(t, `${name}, Drizzle`, DRIZZLE_PROGRAM, { skipLibCheck: true, ...options });
+      await compile(t, `${name}, Drizzle`, DRIZZLE_PROGRAM, { declaration: true, skipLibCheck: true, ...options });
     }
   });
 

@@ -9,6 +9,9 @@ import { Database1 } from './database-1.ts';
 import { MAJOR_VERSION } from './installed.ts';
 import type * as v1 from './types-1.ts';
 
+// TypeScript must be able to name these in the declarations of an application that exports its database.
+export type { Database0 } from './database-0.ts';
+export type { Database1 } from './types-1.ts';
 export type { TransactionConfig } from './executor.ts';
 export { live, type DrizzleLiveOptions } from './live.ts';
 

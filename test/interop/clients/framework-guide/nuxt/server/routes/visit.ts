@@ -1,4 +1,9 @@
-import { respond } from '../utils/visit';
+import { respond, writeLater } from '../utils/visit';
 
 // oxlint-disable-next-line import/no-default-export -- Nuxt requires it
-export default defineEventHandler(event => respond(getRequestURL(event).searchParams.get('action')));
+export default defineEventHandler(event => {
+  const action = getRequestURL(event).searchParams.get('action');
+  if (action !== 'later') return respond(action);
+  useNitroApp().hooks.hook('close', writeLater);
+  return {};
+});

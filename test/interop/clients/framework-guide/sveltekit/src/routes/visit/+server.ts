@@ -1,5 +1,8 @@
-import { respond } from '../../lib/server/visit';
+import { respond, writeLater } from '../../lib/server/visit';
 
 export async function GET({ url }: { url: URL }) {
-  return Response.json(await respond(url.searchParams.get('action')));
+  const action = url.searchParams.get('action');
+  if (action !== 'later') return Response.json(await respond(action));
+  process.once('sveltekit:shutdown', writeLater);
+  return Response.json({});
 }
