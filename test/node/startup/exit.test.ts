@@ -49,7 +49,7 @@ async function exitWithHungNode(t: TestContext, startNode: string, prefix: strin
 }
 
 for (const [way, startNode] of Object.entries(APPLICATIONS)) {
-  describe(way, { skip, concurrency: true }, () => {
+  describe(way, { skip }, () => {
     test('the node closes after the exit handlers, even if a library has restored process.emit', async t => {
       const variables = await singleNodeVariables(t);
       // The package signal-exit saves and restores the function like this.
@@ -87,17 +87,22 @@ for (const [way, startNode] of Object.entries(APPLICATIONS)) {
       app.signal('SIGTERM');
       assert.deepEqual(await app.end(), { code: 0, signal: null });
     });
+  });
+}
 
-    test('the process ends although its node hangs in a system call', async t => {
+// Each of these waits for the 10 s limit.
+describe('a hung node', { skip, concurrency: true }, () => {
+  for (const [way, startNode] of Object.entries(APPLICATIONS)) {
+    test(`${way} ends the process`, async t => {
       const app = await exitWithHungNode(t, startNode, []);
       await app.line(/killing the process, because its node did not close/, 60_000);
       assert.equal((await app.end()).signal, 'SIGKILL');
     });
 
-    test('it also ends as process 1, which cannot send itself SIGKILL', { skip: !canBeProcess1 }, async t => {
+    test(`${way} also ends process 1, which cannot send itself SIGKILL`, { skip: !canBeProcess1 }, async t => {
       const app = await exitWithHungNode(t, startNode, ['sh', '-c', 'ulimit -c 0; exec "$@"', 'sh', ...AS_PROCESS_1]);
       await app.line(/killing the process/, 60_000);
       assert.notEqual((await app.end()).code, 0);
     });
-  });
-}
+  }
+});

@@ -20,7 +20,7 @@ export const APPLICATIONS = {
 };
 export const WAYS = ['serve', 'run', 'embed', 'driver'] as const;
 
-const SERVE = `console.log('ready'); process.on('SIGTERM', () => process.exit()); setInterval(() => {}, 1000);`;
+const SERVE = `process.on('SIGTERM', () => process.exit()); console.log('ready'); setInterval(() => {}, 1000);`;
 
 /** Returns the variables of a single node. */
 export async function singleNodeVariables(scope: Scope): Promise<Variables> {
