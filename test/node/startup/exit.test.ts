@@ -12,8 +12,9 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 import { hasOpenSegment } from '../embed/application.ts';
 import { APPLICATIONS, moduleArguments, singleNodeVariables, start, type Variables } from './ways.ts';
 
-const AS_PROCESS_1 = ['unshare', '--user', '--map-root-user', '--pid', '--mount-proc', '--kill-child'];
-const canBeProcess1 = spawnSync(AS_PROCESS_1[0]!, [...AS_PROCESS_1.slice(1), 'true']).status === 0;
+const AS_PROCESS_1 = [[], ['--user', '--map-root-user']]
+  .map(user => ['unshare', ...user, '--pid', '--fork', '--kill-child', '--mount-proc'])
+  .find(([program, ...args]) => spawnSync(program!, [...args, 'true']).status === 0);
 const skip = process.platform === 'win32';
 
 function run(t: TestContext, variables: Variables, source: string, cwd = temporaryDirectory(t), prefix: string[] = []) {
@@ -99,10 +100,20 @@ describe('a hung node', { skip, concurrency: true }, () => {
       assert.equal((await app.end()).signal, 'SIGKILL');
     });
 
-    test(`${way} also ends process 1, which cannot send itself SIGKILL`, { skip: !canBeProcess1 }, async t => {
-      const app = await exitWithHungNode(t, startNode, ['sh', '-c', 'ulimit -c 0; exec "$@"', 'sh', ...AS_PROCESS_1]);
-      await app.line(/killing the process/, 60_000);
-      assert.notEqual((await app.end()).code, 0);
-    });
+    test(
+      `${way} also ends process 1, which cannot send itself SIGKILL`,
+      { skip: AS_PROCESS_1 === undefined },
+      async t => {
+        const app = await exitWithHungNode(t, startNode, [
+          'sh',
+          '-c',
+          'ulimit -c 0; exec "$@"',
+          'sh',
+          ...AS_PROCESS_1!,
+        ]);
+        await app.line(/killing the process/, 60_000);
+        assert.notEqual((await app.end()).code, 0);
+      },
+    );
   }
 });
