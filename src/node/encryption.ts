@@ -20,7 +20,7 @@ import {
   type Timer,
 } from '../base/host/index.ts';
 import type { EncryptionReport } from '../client/cluster/index.ts';
-import { EVERYBODY, MEMBER_IDENTITY } from '../core/engine/index.ts';
+import { EVERYBODY, MEMBER_IDENTITY, UNVERIFIED_IDENTITY } from '../core/engine/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
 import type { IdFile, Identity } from '../core/replica/id-file.ts';
@@ -43,6 +43,7 @@ export class ConnectionSecurity {
   /** Called after the secret or the certificates have been replaced. */
   onRenewed: () => void = () => {};
   readonly #hasDial: boolean;
+  readonly #serverLacksMemberCa: boolean;
   readonly #net: EncryptedNet | undefined;
   readonly #plainTextUntilMs: number;
   readonly #plaintextNet: PlaintextDeadlineNet | undefined;
@@ -66,6 +67,7 @@ export class ConnectionSecurity {
     this.#address = options.address;
     this.#plainTextUntilMs = options.plainTextUntil?.getTime() ?? 0;
     this.#hasDial = options.dial !== undefined;
+    this.#serverLacksMemberCa = options.serverLacksMemberCa === true;
     this.channels = new ChannelNet(options.dial ?? rejectDial, host.clock);
     if (this.#credentials !== undefined) {
       this.#credentials.server();
@@ -101,7 +103,7 @@ export class ConnectionSecurity {
     return {
       isOn: this.isOn,
       expires: expiresMs === undefined ? undefined : new Date(expiresMs).toISOString(),
-      isOpenToMembers: tls !== undefined && tls.memberCa === undefined,
+      isOpenToMembers: tls === undefined ? this.#serverLacksMemberCa : tls.memberCa === undefined,
       plainTextUntil: this.isOn && this.#allowsPlaintext ? new Date(this.#plainTextUntilMs).toISOString() : undefined,
     };
   }
@@ -135,6 +137,7 @@ export class ConnectionSecurity {
 
   /** Returns the identity of a connection's client. A client with member credentials has all permissions. */
   userOf({ kind, client }: Connection): string {
+    if (kind === 'unverified') return UNVERIFIED_IDENTITY;
     return kind === 'client' ? (client ?? EVERYBODY) : MEMBER_IDENTITY;
   }
 

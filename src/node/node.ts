@@ -69,7 +69,10 @@ export class Node {
     const { server, tls, ...others } = checked;
     if (server === undefined) return Node.#start(checked, undefined);
     const port = new HttpsPort(server, tls!, checked.logger);
-    const node = await Node.#start({ ...others, dial: port.dial }, port);
+    const node = await Node.#start(
+      { ...others, dial: port.dial, serverLacksMemberCa: tls!.memberCa === undefined },
+      port,
+    );
     port.serve((stream, head, from) => node.accept(stream, head, from));
     return node;
   }

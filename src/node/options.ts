@@ -157,6 +157,8 @@ export interface NodeOptions extends Protection {
   readonly supervisedApplication?: string | undefined;
   /** Set by `dqlite-node serve`, whose process runs no application. @internal */
   readonly isStandalone?: boolean | undefined;
+  /** Set if `server` was given without `tls.memberCa`. @internal */
+  readonly serverLacksMemberCa?: boolean | undefined;
 
   // --- Tests ---------------------------------------------------------------------------------------------------------
 
@@ -266,6 +268,7 @@ const OPTION_CHECKS: Readonly<Record<keyof NodeOptions, OptionCheck>> = {
   snapshotTrailing: rangeCheck(0, MAX_INTEGER),
   supervisedApplication: typeCheck('string'),
   isStandalone: typeCheck('boolean'),
+  serverLacksMemberCa: typeCheck('boolean'),
   host: typeCheck('object'),
 };
 

@@ -14,6 +14,7 @@ import { Peers } from '../core/peers/index.ts';
 import { ClusterIdentity, ExcludedPeers, FollowerMonitor, Replica } from '../core/replica/index.ts';
 import type { ReplicaEvent, ReplicaOptions } from '../core/replica/index.ts';
 import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '../core/server/index.ts';
+import { watchMemberCa } from './member-ca.ts';
 import { makeJoiner } from './membership.ts';
 import { startArchiver } from './archive.ts';
 import { replacesOrigin, restoredFrom } from '../recovery/directory/restored-identity.ts';
@@ -133,6 +134,7 @@ export async function createServices(
   const gateway = Object.assign(asGatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = createAcceptor(parts, gateway);
   rehearseRestart(tasks, parts, http);
+  watchMemberCa(tasks, parts, replica, reporter);
   leadership.start(archiver);
   const services = { replica, httpReadWaiters, feeds, acceptor, events, followers, joiner, reporter, storage, http };
   return { ...services, tasks, archiver, history, historyThread };

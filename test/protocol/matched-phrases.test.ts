@@ -69,6 +69,11 @@ test('every wire message keeps its text and is recognized', () => {
       'needsAdmin',
     ],
     [
+      FAILURES.noMemberCa.text,
+      'permissions are on, but this node cannot tell clients from members: set its --tls-member-ca (tls.memberCa), if necessary to the same file as --tls-ca',
+      'noMemberCa',
+    ],
+    [
       FAILURES.writeQueue.text('5 s', 3, 2),
       'this write waited 5 s in a queue, while 3 writers ahead of it held the lock in turn (2 more waiting)',
       'writeQueue',

@@ -5,8 +5,11 @@
 
 import type { BlockingFile, OpenBlockingFile } from '../lib/blocking-file.ts';
 
-/** The authenticated role of a connection's peer. */
-export type PeerKind = 'member' | 'client';
+/**
+ * The authenticated role of a connection's peer. An `unverified` peer has a trusted certificate, but no member CA says which
+ * role it has. It acts as a member, except that it has no access as a client while permissions are on.
+ */
+export type PeerKind = 'member' | 'client' | 'unverified';
 
 export interface Timer {
   cancel(): void;

@@ -71,7 +71,8 @@ const FROZEN_HINT =
   'if it has moved, connect to its new cluster. Otherwise an administrator can run: dqlite-node cluster unfreeze DATABASE';
 
 /** Returns the command that grants a missing permission. `admin` is cluster-wide, so it takes no database name. */
-function missingPermissionHint(failure: WireFailure): string {
+function missingPermissionHint(failure: WireFailure): string | undefined {
+  if (hasReason(failure, 'noMemberCa')) return undefined;
   const words = hasReason(failure, 'needsAdmin') ? 'admin' : 'RIGHT DATABASE';
   return `an administrator can grant the permission: dqlite-node cluster grant CLIENT ${words}`;
 }

@@ -27,6 +27,7 @@ import {
   reportStatistics,
   SqlError,
   MEMBER_IDENTITY,
+  UNVERIFIED_IDENTITY,
 } from '../engine/index.ts';
 import type { RaftEntry, RaftErrorCode } from '../raft/index.ts';
 import { decodeCommand, framesSize } from '../disk-format/index.ts';
@@ -90,13 +91,14 @@ export function handleNodeRequest(
   if (!isAdminRequest(request)) return dispatchRequest(request, node, requester, legacy, respond);
   // A new leader must first learn which permissions are committed.
   return node.engine.whenReady(() => {
-    const isRefused = !node.engine.permissions.mayAdminister(requester.user);
+    const rejection = node.engine.permissions.refusal(requester.user, '', 'admin');
+    const isRefused = rejection !== undefined;
     // Skip logging frequent requests. Clients retry FOUND until all nodes are running, so it is logged only on bootstrap.
     // Supervisors send LEASE ten times per second, so `handleLease` logs only moves.
     const isToBeLogged = request.kind === 'rights' ? request.change !== '' : !['found', 'lease'].includes(request.kind);
     if (isRefused || isToBeLogged) node.logAdminRequest(requester, request, isRefused);
     if (!isRefused) return dispatchRequest(request, node, requester, legacy, respond);
-    return respond(accessDenied('', 'admin'));
+    return respond(rejection);
   });
 }
 
@@ -360,7 +362,8 @@ export function setWitness(
 
 /** Handles WITNESSSYNC (wire spec section 3.51). */
 function handleWitnessSync({ witness }: WitnessNode, json: string, { user }: Requester, respond: Respond): void {
-  if (user !== MEMBER_IDENTITY) return respond({ code: SQLITE_PERM, message: 'only members can send WITNESSSYNC' });
+  if (user !== MEMBER_IDENTITY && user !== UNVERIFIED_IDENTITY)
+    return respond({ code: SQLITE_PERM, message: 'only members can send WITNESSSYNC' });
   if (witness === undefined) return respond(NO_WITNESS_SUPPORT);
   void witness.answer(json).then(answer => respond({ kind: 'report', json: answer }));
 }

@@ -3,9 +3,10 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { TLSSocket } from 'node:tls';
-import { EVERYBODY } from '../../core/engine/index.ts';
+import { EVERYBODY, UNVERIFIED_IDENTITY, type Permissions } from '../../core/engine/index.ts';
 import { clientIdOfCertificate } from '../../base/host/index.ts';
 import { HttpFailure } from './failure.ts';
+import { ConnectionStream } from './forwarding/connection-stream.ts';
 import type { HttpOptions } from './options.ts';
 
 const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/i;
@@ -35,7 +36,9 @@ const userOfTokenHash = (hash: Buffer): string => `token:${hash.toString('hex')}
 export const CLIENT_HEADER = 'dqlite-node-client';
 
 /** Returns the client's identity in a forwarded request. It defaults to `everybody`. */
-export function forwardedUser({ headers }: IncomingMessage): string {
+export function forwardedUser({ headers, socket }: IncomingMessage, { state }: Permissions): string {
+  // Without a member CA, the sender may be a client that claims to be another one.
+  if (state.isOn && socket instanceof ConnectionStream && socket.peerKind === 'unverified') return UNVERIFIED_IDENTITY;
   const user = headers[CLIENT_HEADER];
   return typeof user === 'string' && /^(?:key|token):[0-9a-f]{64}$/.test(user) ? user : EVERYBODY;
 }

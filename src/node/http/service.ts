@@ -124,13 +124,14 @@ export class HttpService {
       },
     };
     this.#forwardedServer = http.createServer({ requestTimeout: 0 }, (request, response) => {
-      void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
+      void this.serve({ request, response, user: forwardedUser(request, node.engine.permissions), isForwarded: true });
     });
     this.#forwardedServer.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
     this.sockets = new HranaSocketServer({
       ...this.#sqlHost,
       memory: this.#memory,
       net: node.net,
+      engine: node.engine,
       logInternalError: error => node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed'),
     });
     node.engine.stepDownListeners.add(this.sockets.closeServed);

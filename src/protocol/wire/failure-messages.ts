@@ -44,6 +44,10 @@ export const FAILURES = {
       'you would no longer be able to administer the cluster: use the cluster secret, or grant yourself the "admin" permission first',
     pattern: 'administer the cluster',
   },
+  noMemberCa: {
+    text: 'permissions are on, but this node cannot tell clients from members: set its --tls-member-ca (tls.memberCa), if necessary to the same file as --tls-ca',
+    pattern: 'cannot tell clients from members',
+  },
   writeQueue: {
     text: (wait: string, ahead: number, waiting: number): string =>
       `this write waited ${wait} in a queue, while ${ahead} writers ahead of it held the lock in turn (${waiting} more waiting)`,

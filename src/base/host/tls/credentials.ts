@@ -175,7 +175,7 @@ export class CertificateCredentials implements Credentials {
       const code = String(socket.authorizationError);
       throw new Error(certificateErrorText(code) ?? `its certificate was rejected: ${code}`);
     }
-    if (this.#memberAuthorities === undefined) return { kind: 'member' };
+    if (this.#memberAuthorities === undefined) return { kind: 'unverified' };
     // Walk up the chain by verifying signatures, because issuer names can be forged.
     const seen = new Set<string>();
     while (certificate !== undefined && !seen.has(certificate.fingerprint256)) {

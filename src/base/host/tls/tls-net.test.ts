@@ -122,19 +122,19 @@ test('with custom certificates, TLS verifies chains and host names and distingui
   assert.match(await server.meets(certified('client', 'root', 'clients')), /it presented a client certificate/);
   assert.equal(
     await (await Server.start(certified('node'))).meets(certified('client')),
-    'member',
+    'unverified',
     'without --tls-member-ca',
   );
 
   const elsewhere = await Server.start(certified('elsewhere'));
   assert.match(await elsewhere.meets(certified('client')), /does not match certificate's altnames/);
   assert.match(elsewhere.hint!, /connect to an address listed in the server's certificate/);
-  assert.equal(await elsewhere.meets(certified('elsewhere')), 'member', 'the first name of its own certificate');
+  assert.equal(await elsewhere.meets(certified('elsewhere')), 'unverified', 'the first name of its own certificate');
 });
 
 test('all members can share one certificate, as in go-dqlite', async () => {
   const server = await Server.start(oneForAll(1));
-  assert.equal(await server.meets(oneForAll(1)), 'member');
+  assert.equal(await server.meets(oneForAll(1)), 'unverified');
   assert.match(await server.meets(oneForAll(2)), /the server: its certificate was issued by an untrusted CA/);
 });
 

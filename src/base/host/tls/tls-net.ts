@@ -149,7 +149,7 @@ export class TlsNet implements EncryptedNet {
       });
       socket.once('secureConnect', () => {
         try {
-          if (credentials.identify(socket).kind !== 'member')
+          if (credentials.identify(socket).kind === 'client')
             throw new Error('it presented a client certificate instead of a member certificate');
         } catch (error) {
           // Close gracefully, so that the server receives this side's certificate and can log the reason too.

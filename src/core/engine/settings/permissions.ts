@@ -22,6 +22,8 @@ export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DA
 
 /** The identity of anyone who authenticates as a member. It has all permissions. */
 export const MEMBER_IDENTITY = 'member';
+/** The identity of every peer of a node without a member CA. It has all permissions if they are off, and none if they are on. */
+export const UNVERIFIED_IDENTITY = 'unverified';
 /** A grant to this name applies to all clients. It also identifies clients that present neither a key nor a token. */
 export const EVERYBODY = 'everybody';
 /** The identity with which this node itself changes grants and epochs. */
@@ -111,6 +113,7 @@ export class Permissions {
   /** Returns a client's `PERMISSION_LEVEL` on a database. `key` is the database name as a byte string. */
   levelOf(client: string, key: string): number {
     if (client === NODE_IDENTITY) return PERMISSION_LEVEL.admin;
+    if (this.#isLockedOut(client)) return PERMISSION_LEVEL.none;
     const isUnrestricted = !this.#state.isOn || client === MEMBER_IDENTITY;
     const level = isUnrestricted
       ? PERMISSION_LEVEL.admin
@@ -118,6 +121,10 @@ export class Permissions {
     if (level < PERMISSION_LEVEL.owner && key.startsWith(FILES_PREFIX)) return PERMISSION_LEVEL.none;
     if (!isSystemDatabase(key)) return level;
     return level === PERMISSION_LEVEL.admin ? PERMISSION_LEVEL.read : PERMISSION_LEVEL.none;
+  }
+
+  #isLockedOut(client: string): boolean {
+    return client === UNVERIFIED_IDENTITY && this.#state.isOn;
   }
 
   #grantedLevel(client: string, key: string): number {
@@ -137,7 +144,8 @@ export class Permissions {
 
   /** Returns the error for a client that lacks a permission on a database, or undefined. */
   refusal(client: string, key: string, right: PermissionLevel): SqlError | undefined {
-    return this.levelOf(client, key) >= PERMISSION_LEVEL[right] ? undefined : accessDenied(key, right);
+    if (this.levelOf(client, key) >= PERMISSION_LEVEL[right]) return undefined;
+    return this.#isLockedOut(client) ? new SqlError(SQLITE_PERM, FAILURES.noMemberCa.text) : accessDenied(key, right);
   }
 
   /** Throws SqlError if the client lacks a permission on a database. */

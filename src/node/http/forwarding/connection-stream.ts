@@ -26,6 +26,10 @@ export class ConnectionStream extends Duplex {
     closed: error => this.destroy(error ?? (this.#hasEnded ? undefined : new Error('the connection was closed'))),
   };
 
+  get peerKind(): Connection['kind'] {
+    return this.#connection?.kind;
+  }
+
   /** Must be called once, before the stream is used. */
   attach(connection: Connection): void {
     this.#connection = connection;

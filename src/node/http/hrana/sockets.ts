@@ -6,6 +6,7 @@ import { WebSocket, WebSocketServer } from 'ws';
 import { UnreadResponse } from '../../../core/engine/index.ts';
 import type { Net } from '../../../base/host/types.ts';
 import type { RaftPeer } from '../../../core/raft/index.ts';
+import type { Engine } from '../../../core/engine/index.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type HttpAuthenticator } from '../access.ts';
 import { RequestReservation, MAX_BODY_BYTES, type HttpMemoryBudget } from '../body.ts';
 import { HttpFailure, failureOf, HttpUnsupported } from '../failure.ts';
@@ -21,6 +22,7 @@ import { MemberAgent } from '../forwarding/member-agent.ts';
 import { requireObject, type JsonFields } from '../shape.ts';
 
 export interface SocketServerNode extends Omit<SocketHost, 'database' | 'user' | 'version'> {
+  readonly engine: Engine;
   readonly net: Net;
 }
 
@@ -147,7 +149,9 @@ export class HranaSocketServer {
       if (message?.['type'] !== 'hello') return inbox.close(CLOSE_PROTOCOL_ERROR, 'the first message must be a hello');
       let user: string;
       try {
-        user = access?.authenticateWebSocket(request, message['jwt']) ?? forwardedUser(request);
+        user =
+          access?.authenticateWebSocket(request, message['jwt']) ??
+          forwardedUser(request, this.#node.engine.permissions);
       } catch (error) {
         const { message: text, code } = failureOf(error);
         client.send(JSON.stringify({ type: 'hello_error', error: { message: text, code } }), { binary: false });
