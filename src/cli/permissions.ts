@@ -82,8 +82,11 @@ export function permissionsTable({ grants }: ClusterPermissions): TextTable {
   };
 }
 
-export function enforcementText({ isOn }: ClusterPermissions): string {
-  return isOn
-    ? 'Permissions are enforced. The cluster secret always gives full access.'
-    : 'Permissions are not enforced: all clients have full access. Run "cluster permissions on" to enforce them.';
+export function enforcementText({ isOn, limited, grants }: ClusterPermissions): string {
+  if (isOn) return 'Permissions are enforced. The cluster secret always gives full access.';
+  if (limited === undefined)
+    return 'Permissions are not enforced: all clients have full access. Run "cluster permissions on" to enforce them.';
+  const names = new Map(grants.map(({ client, name }) => [client, name]));
+  const list = limited.map(client => names.get(client) ?? client).join(', ');
+  return `Permissions are enforced only for ${list}. All other clients have full access until you run "cluster permissions on".`;
 }

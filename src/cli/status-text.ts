@@ -191,9 +191,10 @@ function encryptionText(members: readonly MemberStatus[]): string {
   return parts.join('; ');
 }
 
-function permissionsText({ rights: { isOn, obstacles }, members }: ClusterStatus): string {
+function permissionsText({ rights: { isOn, hasLimitedClients, obstacles }, members }: ClusterStatus): string {
   const [obstacle] = obstacles;
   if (isOn) return obstacle === undefined ? 'enforced' : `enforced, but not secure: ${obstacle}`;
+  if (hasLimitedClients === true) return 'enforced for some clients: all others have full access';
   // An unencrypted cluster cannot enforce permissions, so do not report its obstacles.
   const isPlain = members.some(({ encryption }) => encryption?.isOn === false);
   return obstacle === undefined || isPlain ? 'not enforced: all clients have full access' : `unavailable: ${obstacle}`;

@@ -79,8 +79,18 @@ export interface NodeReport {
   /** The node's role management settings, or undefined if it does not manage roles. */
   readonly roles?: RoleOptions | undefined;
   readonly encryption: EncryptionReport;
-  /** Whether permissions are enforced, and whether quotas or frozen databases exist. */
-  readonly rights?: { readonly isOn: boolean; readonly hasQuotas?: boolean; readonly hasFrozen?: boolean } | undefined;
+  /**
+   * Whether permissions are enforced for all clients, and whether limited clients, quotas or frozen databases exist.
+   * 1.0.0-rc.4 omits `hasLimitedClients`, and does not limit them.
+   */
+  readonly rights?:
+    | {
+        readonly isOn: boolean;
+        readonly hasLimitedClients?: boolean;
+        readonly hasQuotas?: boolean;
+        readonly hasFrozen?: boolean;
+      }
+    | undefined;
   /** Undefined if the node has no archive. */
   readonly archive?: ArchiveReport | undefined;
   /** Always 2. Members that run 1.0.0-rc.4 need it to merge the archive and to choose a deputy. */

@@ -292,7 +292,10 @@ export class Cluster {
     return this.#requestPermissions(undefined, options);
   }
 
-  /** Grants a permission, replacing the client's previous one for the same scope (one database, or all). */
+  /**
+   * Grants a permission, replacing the client's previous one for the same scope (one database, or all). A new grant to a key or
+   * token limits that client to its grants, even if permissions are off.
+   */
   async grant({ client, name, database, right }: Grant, options?: CallOptions): Promise<ClusterPermissions> {
     if (database === '')
       throw new DqliteError('USAGE', 'the database name is empty: omit it to grant the permission on all databases');
@@ -307,7 +310,7 @@ export class Cluster {
     return this.#requestPermissions({ kind: 'revoke', client, database }, options);
   }
 
-  /** Turns permission checks on or off. Nodes and holders of the cluster secret always have full access. */
+  /** Turns permission checks on or off for all clients. Nodes and holders of the cluster secret always have full access. */
   enforcePermissions(isOn: boolean, options?: CallOptions): Promise<ClusterPermissions> {
     return this.#requestPermissions({ kind: 'enforce', isOn }, options);
   }

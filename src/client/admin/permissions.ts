@@ -25,15 +25,18 @@ export interface Grant {
 }
 
 export interface ClusterPermissions {
-  /** Whether permissions are enforced. If not, every client has full access. */
+  /** Whether permissions are enforced for all clients. If not, every client that is not `limited` has full access. */
   readonly isOn: boolean;
+  /** The clients that a grant has limited although `isOn` is false. Omitted if there are none. */
+  readonly limited?: readonly string[];
   readonly grants: readonly Grant[];
 }
 
 /** Parses the response to RIGHTS. Throws DqliteError PROTOCOL. */
 export function parsePermissions(json: string): ClusterPermissions {
-  return parseJsonReply(json, 'permissions', ({ isOn, grants }: ClusterPermissions) => ({
+  return parseJsonReply(json, 'permissions', ({ isOn, limited = [], grants }: ClusterPermissions) => ({
     isOn,
+    ...(isOn || limited.length === 0 ? {} : { limited }),
     grants: grants.map(({ client, name, database, right }) => ({
       client,
       right,

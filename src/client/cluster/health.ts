@@ -47,8 +47,21 @@ function restartBlocker(kind: string, address: string, message: string, problem?
   return { kind, severity: 'unsafe-restart', message, address, problem };
 }
 
+/** A grant is allowed in any cluster, so its obstacles are only warnings until permissions are on. */
+function permissionIssues({ rights, replies }: HealthInputs): HealthIssue[] {
+  if (!rights.isOn && rights.hasLimitedClients !== true) return [];
+  const outdated = replies.flatMap(({ report }) =>
+    !rights.isOn && report?.rights !== undefined && report.rights.hasLimitedClients === undefined
+      ? `${report.address} runs ${report.version}, which enforces grants only after "cluster permissions on"`
+      : [],
+  );
+  const obstacles = new Set([...rights.obstacles, ...outdated]);
+  const messages = [...obstacles].map(obstacle => `client permissions do not protect the databases: ${obstacle}`);
+  return issuesOf('permissions-ineffective', rights.isOn ? 'problem' : 'warning', messages);
+}
+
 export function assessHealth(inputs: HealthInputs): Health {
-  const { replies, leaderReply, members, others, hasAnyMember, rights, archive, applications = [] } = inputs;
+  const { replies, leaderReply, members, others, hasAnyMember, archive, applications = [] } = inputs;
   const issues = [
     ...(leaderReply === undefined
       ? noLeaderIssues(inputs)
@@ -58,13 +71,7 @@ export function assessHealth(inputs: HealthInputs): Health {
         ]),
     ...witnessIssues(inputs),
     ...members.flatMap(member => memberIssues(member, inputs)),
-    ...issuesOf(
-      'permissions-ineffective',
-      'problem',
-      rights.isOn
-        ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
-        : [],
-    ),
+    ...permissionIssues(inputs),
     ...cLeaderIssues(inputs),
     ...archiveIssues(archive),
     ...members.flatMap(member => successorIssues(member, inputs)),

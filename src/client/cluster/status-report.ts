@@ -66,8 +66,10 @@ export interface WitnessStatus {
 }
 
 export interface PermissionsStatus {
-  /** Whether permissions are enforced. If not, every client has full access. */
+  /** Whether permissions are enforced for all clients. */
   readonly isOn: boolean;
+  /** Set if permissions are off, but some clients are limited to their grants. */
+  readonly hasLimitedClients?: true;
   /** Reasons why permissions would not protect the databases, one sentence each. Unreachable members are not checked. */
   readonly obstacles: readonly string[];
 }

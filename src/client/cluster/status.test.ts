@@ -340,6 +340,18 @@ function pairStatus(leader: Partial<NodeReport>, follower: Partial<NodeReport>) 
   ]);
 }
 
+test('warns of a member that does not enforce the grants of limited clients', () => {
+  const encryption = { isOn: true };
+  const current = { encryption, rights: { isOn: false, hasLimitedClients: true } };
+  assert.deepEqual(pairStatus(current, current).warnings, []);
+  assert.match(
+    pairStatus(current, { encryption, rights: { isOn: false } }).warnings.join(),
+    /n2:1 runs 1, which enforces/,
+  );
+  const { warnings, problems } = pairStatus(current, { ...current, encryption: { isOn: true, isOpenToMembers: true } });
+  assert.deepEqual([warnings.length, problems], [1, []]);
+});
+
 test("timing options that differ from the leader's are warnings", () => {
   const leader = { timing: { electionTimeoutMs: 3000, leases: false }, roles: {} };
   assert.deepEqual(pairStatus(leader, { ...leader, roles: { replaceAfterMs: 60_000 } }).warnings, []);

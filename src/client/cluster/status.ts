@@ -78,6 +78,8 @@ function archiveStatus(
 
 function permissionsStatus(members: readonly MemberStatus[], replies: readonly SurveyReply[]): PermissionsStatus {
   const reports = members.map(member => reportOf(replies, member));
+  const isEnforced = reports.some(report => report?.rights?.isOn === true);
+  const hasLimitedClients = !isEnforced && reports.some(report => report?.rights?.hasLimitedClients === true);
   const obstacles = members.flatMap(({ address, hasAnswered, encryption }, position) => {
     if (!hasAnswered) return [];
     if (reports[position]?.rights === undefined) {
@@ -89,7 +91,7 @@ function permissionsStatus(members: readonly MemberStatus[], replies: readonly S
       return [`${address} accepts any trusted certificate as a member's: set --tls-member-ca`];
     return plainTextUntil === undefined ? [] : [`${address} accepts unencrypted connections until ${plainTextUntil}`];
   });
-  return { isOn: reports.some(report => report?.rights?.isOn === true), obstacles };
+  return { isOn: isEnforced, ...(hasLimitedClients && { hasLimitedClients }), obstacles };
 }
 
 /** Sorts the best-informed servers first: leaders, then other members. Ties are broken by term, then by log length. */

@@ -565,7 +565,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     }
     for (const { key } of this.catalog.sizes()) if (!keys.has(key)) this.catalog.dropDormant(key);
     // The snapshot may have skipped a deletion, after which a name belongs to another tenant.
-    if (this.permissions.state.isOn) this.statistics.reset();
+    if (this.permissions.limitsAnyClient) this.statistics.reset();
     for (const key of this.statistics.databases.keys()) if (!keys.has(key)) this.statistics.drop(key);
   }
 

@@ -26,7 +26,7 @@ export { main as indexMain } from './online-index/index-program.ts';
 export { main as runnerMain } from './runners/read-program.ts';
 export { main as writerMain } from './runners/write-program.ts';
 export { runFreezeCommand, FREEZE_KINDS, type FreezeChange } from './admin/freeze.ts';
-export { changePermissions, type PermissionChange } from './admin/permission-change.ts';
+export { changePermissions, limitsClient, type PermissionChange } from './admin/permission-change.ts';
 export * from './settings/permissions.ts';
 export { Session, type HandshakeOptions } from './session/session.ts';
 export { reportStatistics } from './statistics/report.ts';

@@ -13,6 +13,7 @@ import {
   type QuotaChange,
   EVERYBODY,
   FREEZE_KINDS,
+  limitsClient,
   MEMBER_IDENTITY,
   nameError,
   PERMISSIONS,
@@ -155,20 +156,24 @@ function withExistingName(change: PermissionChange, { grants }: PermissionState)
 
 function permissionChangeError(
   change: PermissionChange,
-  { isOn, grants }: PermissionState,
+  state: PermissionState,
   user: string,
 ): RequestFailure | undefined {
+  const { isOn, limited, grants } = state;
   const next = grantsAfter(grants, change);
   if (change.kind === 'revoke' && next.length === grants.length) {
     return { code: SQLITE_ERROR, message: 'the specified client does not have that permission: nothing was changed' };
   }
   if (next.length > MAX_GRANTS)
     return { code: SQLITE_ERROR, message: `at most ${MAX_GRANTS} permissions can be granted` };
-  const willBeOn = change.kind === 'enforce' ? change.isOn : isOn;
+  const willBeLimited =
+    change.kind === 'enforce'
+      ? change.isOn
+      : isOn || limited.includes(user) || (change.client === user && limitsClient(change, state));
   const isAdministrator = next.some(
     ({ client, right }) => right === 'admin' && (client === user || client === EVERYBODY),
   );
-  if (!willBeOn || user === MEMBER_IDENTITY || isAdministrator) return undefined;
+  if (!willBeLimited || user === MEMBER_IDENTITY || isAdministrator) return undefined;
   return { code: SQLITE_PERM, message: FAILURES.needsAdmin.lockoutText };
 }
 

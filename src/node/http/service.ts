@@ -77,7 +77,8 @@ export interface HttpNode extends AdminNode, FollowerNode, ProbedNode, CheckedNo
 const HRANA_VERSIONS = ['v2', 'v3'];
 
 /** Whether the cluster is known not to enforce permissions. */
-const isUnrestricted = ({ leader, rights }: ClusterStatus): boolean => leader !== undefined && !rights.isOn;
+const isUnrestricted = ({ leader, rights }: ClusterStatus): boolean =>
+  leader !== undefined && !rights.isOn && rights.hasLimitedClients !== true;
 
 export class HttpService {
   readonly sockets: HranaSocketServer;
@@ -323,7 +324,7 @@ export class HttpService {
         const found = await this.#streams.redeemBaton(
           baton,
           database,
-          engine.permissions.state.isOn ? user : undefined,
+          engine.permissions.limitsAnyClient ? user : undefined,
         );
         if (found instanceof HranaStream) {
           try {

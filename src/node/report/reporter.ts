@@ -61,7 +61,12 @@ export class Reporter {
       servers: options.join ?? [],
       roles: rolesOf(options),
       encryption: encryption.report,
-      rights: { isOn: state.isOn, hasQuotas: quotas.rules.length > 0, hasFrozen: frozen.length > 0 },
+      rights: {
+        isOn: state.isOn,
+        hasLimitedClients: state.limited.length > 0,
+        hasQuotas: quotas.rules.length > 0,
+        hasFrozen: frozen.length > 0,
+      },
       archive: archiver?.report,
       archiveFormat: ARCHIVE_FORMAT,
       witness: replica.witness.state,

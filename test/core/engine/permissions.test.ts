@@ -262,6 +262,48 @@ test('an administrator cannot revoke its own admin permission, and invalid chang
   world.close();
 });
 
+test('a grant limits its client before permissions are on, also after a revocation, until they are turned off', async () => {
+  const world = await EngineWorld.create();
+  const mayWrite = (user: string, name = 'x'): boolean => !world.engine.permissions.refusal(user, name, 'write');
+  world.exec(world.connect('x'), 'CREATE TABLE t (a)');
+  const open = world.connect('x', ANN);
+  const before = world.engine.permissions.fingerprintOf(ANN);
+  for (const client of [ANN, 'shared', 'everybody']) await grant(world, client, 'read', 'x');
+  assert.ok(isRefused(world.exec(open, 'DELETE FROM t')));
+  assert.deepEqual(world.query(open, 'SELECT a FROM t'), []);
+  assert.notEqual(world.engine.permissions.fingerprintOf(ANN), before);
+  assert.deepEqual(
+    [mayWrite(ANN, 'other'), ...[BOB, 'shared', 'everybody'].map(user => mayWrite(user))],
+    [false, true, true, true],
+  );
+  await change(world, { kind: 'revoke', client: ANN });
+  assert.equal(mayWrite(ANN), false);
+  assert.ok(isRefused(await change(world, { kind: 'enforce', isOn: false }, ANN)));
+  await change(world, { kind: 'enforce', isOn: false });
+  assert.equal(mayWrite(ANN), true);
+  world.close();
+});
+
+test('a grant that an earlier version has stored limits its client only once it is changed', async () => {
+  const world = await EngineWorld.create();
+  await grant(world, ANN, 'read', 'x');
+  assert.equal(world.exec(world.connect('dqlite-node-rights', NODE_IDENTITY), 'DROP TABLE limited').kind, 'result');
+  await grant(world, ANN, 'read', 'x');
+  assert.ok(world.engine.permissions.mayAdminister(ANN));
+  await grant(world, ANN, 'write', 'x');
+  assert.ok(!world.engine.permissions.mayAdminister(ANN));
+  world.close();
+});
+
+test('a client cannot lock itself out with a grant or a revocation while permissions are off', async () => {
+  const world = await EngineWorld.create();
+  assert.ok(isRefused(await change(world, { kind: 'grant', client: ANN, right: 'read' }, ANN)));
+  assert.equal((await change(world, { kind: 'grant', client: ANN, right: 'admin' }, ANN)).kind, 'other');
+  assert.ok(isRefused(await change(world, { kind: 'revoke', client: ANN }, ANN)));
+  assert.ok(world.engine.permissions.mayAdminister(ANN));
+  world.close();
+});
+
 test('followers load permissions from the log and snapshots, and admit only members if the permissions are unreadable', async () => {
   const [leader, follower] = [await limited(), await EngineWorld.following()];
   await grant(leader, ANN, 'read', 'x');

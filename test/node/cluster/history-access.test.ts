@@ -141,3 +141,15 @@ fullTest('concurrent requests for different restore points all succeed', async t
   assert.match(undone, /"result"/);
   assert.match(read, /"rows":\[\["item"\]\]/);
 });
+
+test('a limited client gets no history from a spare, and no transaction of another client, while permissions are off', async t => {
+  const cluster = await tenantCluster(t);
+  await cluster.admin.enforcePermissions(false);
+  await (await cluster.client('shop')).exec('CREATE TABLE t (a)');
+  const [limited, other] = [await new Tenant(cluster, 'former').grant('read', 'own'), new Tenant(cluster, 'next')];
+  const pipeline = (sql: string, baton?: string): object => ({ baton, requests: [{ type: 'execute', stmt: { sql } }] });
+  const [, baton] = /"baton":"([^"]+)"/.exec(await other.http('/shop/v2/pipeline', pipeline('BEGIN')))!;
+  assert.match(await limited.http('/shop/v2/pipeline', pipeline('SELECT a FROM t', baton)), /^403 [^]*another client/);
+  limited.member = await cluster.join('spare');
+  assert.match(await limited.http('/shop/past', { do: 'changes' }), /^503 [^]*a spare cannot check permissions/);
+});

@@ -57,6 +57,9 @@ test('the CLI issues a client key, grants and revokes permissions, and the key s
     await run('shared.secret', 'cluster', 'grant', 'http.token', 'write'),
     /^token:[0-9a-f]{64}\|\|\(all\)\|write$/m,
   );
+  assert.match(await run(secretFile, 'cluster', 'permissions'), /^Permissions are enforced only for reports, token:/m);
+  assert.match(await run('reports.secret', 'status'), /^permissions +enforced for some clients/m);
+  assert.match(await sql('reports.secret', 'DELETE FROM t'), /no right to write/);
   assert.match(await run(secretFile, 'cluster', 'permissions', 'on'), /^Permissions are enforced\./m);
 
   assert.equal(await sql('reports.secret', 'SELECT a FROM t'), '7\n');

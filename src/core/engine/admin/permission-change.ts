@@ -5,7 +5,7 @@ import { quoteText } from '../../../base/sql/quote.ts';
 import type { Engine } from '../engine.ts';
 import { recordGrantSql } from '../settings/grant-indexes.ts';
 import type { DoneCallback } from '../interfaces.ts';
-import { type PermissionGrant } from '../settings/permissions.ts';
+import { EVERYBODY, type PermissionGrant, type PermissionState } from '../settings/permissions.ts';
 import { createTablesSql } from '../settings/system-database.ts';
 import { writeAsNode } from './system-write.ts';
 
@@ -15,18 +15,32 @@ export type PermissionChange =
   | { readonly kind: 'revoke'; readonly client: string; readonly database: string | undefined }
   | { readonly kind: 'enforce'; readonly isOn: boolean };
 
-/** Calls `finished` when the change is committed and in force on this node, or with an error. Names must not contain NUL. */
-export function changePermissions(engine: Engine, change: PermissionChange, finished: DoneCallback): void {
-  const sql = `${createTablesSql(PERMISSIONS_DATABASE, 'grant_indexes')} ${statementsOf(change, engine.appliedIndex)}`;
-  writeAsNode(engine, PERMISSIONS_DATABASE, sql, finished);
+/**
+ * Whether a change makes grants apply to its client while permissions are off. `shared` and `everybody` stand for clients that
+ * the administrator has not named. A repeated grant, as from a provisioning script, changes nothing.
+ */
+export function limitsClient(change: PermissionChange, { isOn, grants }: PermissionState): boolean {
+  if (change.kind !== 'grant' || isOn || change.client === 'shared' || change.client === EVERYBODY) return false;
+  return !grants.some(
+    ({ client, database, right }) => client === change.client && database === change.database && right === change.right,
+  );
 }
 
-function statementsOf(change: PermissionChange, index: number): string {
+/** Calls `finished` when the change is committed and in force on this node, or with an error. Names must not contain NUL. */
+export function changePermissions(engine: Engine, change: PermissionChange, finished: DoneCallback): void {
+  const tables = createTablesSql(PERMISSIONS_DATABASE, 'grant_indexes', 'limited');
+  writeAsNode(engine, PERMISSIONS_DATABASE, `${tables} ${statementsOf(change, engine)}`, finished);
+}
+
+function statementsOf(change: PermissionChange, { appliedIndex, permissions }: Engine): string {
   switch (change.kind) {
     case 'grant': {
       const { client, database, right, name } = change;
       const values = [client, database, right, name].map(quoteText).join(', ');
-      return `${recordGrantSql(client, database, index)} REPLACE INTO grants VALUES (${values})`;
+      const limit = limitsClient(change, permissions.state)
+        ? `REPLACE INTO limited VALUES (${quoteText(client)});`
+        : '';
+      return `${limit} ${recordGrantSql(client, database, appliedIndex)} REPLACE INTO grants VALUES (${values})`;
     }
     case 'revoke': {
       const { client, database } = change;
@@ -35,6 +49,6 @@ function statementsOf(change: PermissionChange, index: number): string {
       return `DELETE FROM grants ${where}; DELETE FROM grant_indexes ${where}`;
     }
     case 'enforce':
-      return change.isOn ? 'REPLACE INTO enforced VALUES (1)' : 'DELETE FROM enforced';
+      return `DELETE FROM limited; ${change.isOn ? 'REPLACE INTO enforced VALUES (1)' : 'DELETE FROM enforced'}`;
   }
 }

@@ -52,14 +52,16 @@ export interface PermissionGrant {
 }
 
 export interface PermissionState {
-  /** Whether grants are enforced. If not, every client has all permissions. */
+  /** Whether grants are enforced for all clients. If not, every client that is not `limited` has all permissions. */
   readonly isOn: boolean;
+  /** The clients for which grants are enforced even if `isOn` is false. */
+  readonly limited: readonly string[];
   readonly grants: readonly PermissionGrant[];
 }
 
-const NOT_ENFORCED: PermissionState = { isOn: false, grants: [] };
+const NOT_ENFORCED: PermissionState = { isOn: false, limited: [], grants: [] };
 /** The fallback state if the grants cannot be read: only cluster members have access. */
-const MEMBERS_ONLY: PermissionState = { isOn: true, grants: [] };
+const MEMBERS_ONLY: PermissionState = { isOn: true, limited: [], grants: [] };
 
 export class Permissions {
   readonly quotas: Quotas = new Quotas();
@@ -69,6 +71,7 @@ export class Permissions {
   #state = NOT_ENFORCED;
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
+  #limitedClients: ReadonlySet<string> = new Set();
   #grantIndexes: GrantIndexes = new Map();
   readonly #fingerprints = new Map<string, string>();
   #frozenKeys: ReadonlySet<string> = new Set();
@@ -81,6 +84,11 @@ export class Permissions {
 
   get state(): PermissionState {
     return this.#state;
+  }
+
+  /** Whether grants are enforced for any client. */
+  get limitsAnyClient(): boolean {
+    return this.#state.isOn || this.#limitedClients.size > 0;
   }
 
   /** The names of the frozen databases, sorted. */
@@ -114,13 +122,16 @@ export class Permissions {
   levelOf(client: string, key: string): number {
     if (client === NODE_IDENTITY) return PERMISSION_LEVEL.admin;
     if (this.#isLockedOut(client)) return PERMISSION_LEVEL.none;
-    const isUnrestricted = !this.#state.isOn || client === MEMBER_IDENTITY;
-    const level = isUnrestricted
-      ? PERMISSION_LEVEL.admin
-      : Math.max(this.#grantedLevel(client, key), this.#grantedLevel(EVERYBODY, key));
+    const level = this.#isLimited(client)
+      ? Math.max(this.#grantedLevel(client, key), this.#grantedLevel(EVERYBODY, key))
+      : PERMISSION_LEVEL.admin;
     if (level < PERMISSION_LEVEL.owner && key.startsWith(FILES_PREFIX)) return PERMISSION_LEVEL.none;
     if (!isSystemDatabase(key)) return level;
     return level === PERMISSION_LEVEL.admin ? PERMISSION_LEVEL.read : PERMISSION_LEVEL.none;
+  }
+
+  #isLimited(client: string): boolean {
+    return this.#state.isOn ? client !== MEMBER_IDENTITY : this.#limitedClients.has(client);
   }
 
   #isLockedOut(client: string): boolean {
@@ -164,7 +175,7 @@ export class Permissions {
 
   /** Returns a string that changes whenever the client's permissions change. */
   fingerprintOf(client: string): string {
-    if (!this.#state.isOn) return '';
+    if (!this.#isLimited(client)) return '';
     let fingerprint = this.#fingerprints.get(client);
     if (fingerprint === undefined) {
       fingerprint = JSON.stringify([client, EVERYBODY].map(one => [...(this.#levels.get(one) ?? [])]));
@@ -196,6 +207,7 @@ export class Permissions {
 
   #setState(state: PermissionState): void {
     this.#state = state;
+    this.#limitedClients = new Set(state.limited);
     this.#levels = new Map();
     this.#fingerprints.clear();
     for (const { client, database, right } of state.grants) {
@@ -215,6 +227,7 @@ function readGrants(database: SystemDatabase): PermissionState {
   const rows = database.rowsOf('grants', 'client, name, database, level', 'name, client, database');
   return {
     isOn,
+    limited: database.rowsOf('limited', 'client', 'client').flat(),
     grants: rows.flatMap(([client, name, database, text]) => {
       const right = PERMISSIONS.find(known => known === text);
       return right === undefined ? [] : [{ client: client!, name: name!, database: database!, right }];

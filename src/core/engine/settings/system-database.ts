@@ -12,6 +12,7 @@ const TABLES = {
     client TEXT NOT NULL, database TEXT NOT NULL, level TEXT NOT NULL, name TEXT NOT NULL, PRIMARY KEY (client, database)
   ) WITHOUT ROWID`,
   enforced: '(yes INTEGER PRIMARY KEY)',
+  limited: '(client TEXT PRIMARY KEY) WITHOUT ROWID',
   grant_indexes: `(
     client TEXT NOT NULL, database TEXT NOT NULL, read_index INTEGER NOT NULL, owner_index INTEGER NOT NULL,
     PRIMARY KEY (client, database)

@@ -181,10 +181,17 @@ function clusterDetails(status, page) {
   const rows = [
     ...(versions.size === 1 ? [['Version', ...versions]] : []),
     ['Encryption', isEncrypted ? 'on' : 'off'],
-    ['Permissions', rights.isOn ? 'enforced' : 'not enforced: all clients have full access'],
+    ['Permissions', permissionsText(rights)],
     ...(witness !== undefined || all.length === 2 ? [['Witness', witnessDetail(status, page)]] : []),
     ['Cluster', cluster ?? 'no ID'],
     ...others.map(({ address, reason }) => [address, reason]),
   ];
   return factList(rows);
+}
+
+function permissionsText({ isOn, hasLimitedClients }) {
+  if (isOn) return 'enforced';
+  return hasLimitedClients
+    ? 'enforced for some clients: all others have full access'
+    : 'not enforced: all clients have full access';
 }
