@@ -3,8 +3,7 @@
 import type { Clock } from '../base/host/types.ts';
 import { formatBytes } from '../base/lib/bytes-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
-import type { Cluster } from '../client/index.ts';
+import { SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
 import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
@@ -15,15 +14,16 @@ import { SqlSession } from './shell/session.ts';
 import { positionalArguments } from './usage.ts';
 
 const OPTIONS = {
-  erase: flag`also revoke its grants, and remove its data from the members' files`,
+  erase: flag`also remove its data from the members' files`,
   yes: flag`do not ask for confirmation`,
   ...CONNECTION_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [--erase] [--yes]
 
-Deletes a database from all nodes, after asking for confirmation. Clients that are still connected see an empty database,
-and their next write recreates it. If the cluster has an archive, the data stays restorable for the retention period.
+Deletes a database from all nodes and ends its grants, after asking for confirmation. Clients that still have access see
+an empty database, and their next write recreates it. If the cluster has an archive, the data stays restorable for the
+retention period, and an undo also restores the grants.
 The name of a frozen database stays frozen, so no client can recreate it.
 
 --erase needs the admin permission, and closes the database's history to all other clients. It waits until no log, snapshot
@@ -71,19 +71,6 @@ async function deleteDatabase(access: LeaderAccess, clock: Clock, database: stri
     session.close();
   }
   printLine(`Deleted ${database}.`);
-  await mentionGrants(access.cluster, database);
-}
-
-async function mentionGrants(cluster: Cluster, database: string): Promise<void> {
-  const notice = 'The grants on this name remain, and apply to its next database';
-  try {
-    const grants = (await cluster.permissions()).grants.filter(grant => grant.database === database);
-    const list = grants.map(({ client, name = client, right }) => `${name} (${right})`).join(', ');
-    if (grants.length > 0) printNotice(`${notice}: ${list}. Remove them with "cluster revoke", or with --erase.`);
-  } catch (error) {
-    // The deletion has succeeded. C dqlite has no grants, and only administrators can list them.
-    if (error instanceof DqliteError && error.sqliteCode === SQLITE_PERM) printNotice(`${notice}.`);
-  }
 }
 
 /** Throws if the database still has a schema. Older versions of C dqlite silently ignore `PRAGMA delete_database`. */

@@ -26,7 +26,7 @@ test('delete removes one database, and only after confirmation', async t => {
   await until(async () => (await names()) === 'keep ', 'only the other database is listed');
 });
 
-test('delete mentions the grants that remain, and --erase revokes them and names the archive', async t => {
+test('delete ends the grants, and --erase removes the data and names the archive', async t => {
   const { dqliteNode } = new CommandLine(t);
   const cluster = await TestCluster.start(t, 1, { archive: { to: temporaryDirectory(t), days: 7 } });
   const { address, directory } = cluster.members[0]!;
@@ -34,8 +34,9 @@ test('delete mentions the grants that remain, and --erase revokes them and names
   await cluster.admin.grant({ client: 'shared', name: 'ada', database: 'shop', right: 'read' });
 
   const deleted = await dqliteNode('delete', '-s', address, 'shop', '--yes');
-  assert.equal(deleted.stdout, 'Deleted shop.\n');
-  assert.match(deleted.stderr, /grants on this name remain.*: ada \(read\)/);
+  assert.deepEqual([deleted.stdout, deleted.stderr], ['Deleted shop.\n', '']);
+  await until(async () => (await cluster.admin.permissions()).grants.length === 0, 'the grant has ended');
+  await cluster.admin.grant({ client: 'shared', database: 'shop', right: 'read' });
   const unconfirmed = await dqliteNode('delete', '-s', address, 'shop', '--erase');
   assert.deepEqual([unconfirmed.code, (await cluster.admin.permissions()).grants.length], [1, 1]);
 

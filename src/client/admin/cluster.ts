@@ -310,6 +310,13 @@ export class Cluster {
     return this.#requestPermissions({ kind: 'revoke', client, database }, options);
   }
 
+  /** Restores the grants of a deleted database after an undo to `entry`. Resolves with whether none stays suspended. @internal */
+  async restoreGrants(database: string, entry: number): Promise<boolean> {
+    const change = { kind: 'restoreGrants', database, entry };
+    const json = await this.#requestSettings(change, 'does not support permissions', undefined);
+    return parseJsonReply(json, 'grants', ({ isComplete }: { isComplete: boolean }) => isComplete);
+  }
+
   /** Turns permission checks on or off for all clients. Nodes and holders of the cluster secret always have full access. */
   enforcePermissions(isOn: boolean, options?: CallOptions): Promise<ClusterPermissions> {
     return this.#requestPermissions({ kind: 'enforce', isOn }, options);

@@ -174,8 +174,8 @@ export class Databases implements AsyncDisposable {
   }
 
   /**
-   * Deletes a database. Without `erase`, its grants remain, its data stays in the members' files until they are compacted, and the
-   * call rejects with SQLITE_CANTOPEN if the database does not exist.
+   * Deletes a database, and ends its grants. Without `erase`, its data stays in the members' files until they are compacted, and
+   * the call rejects with SQLITE_CANTOPEN if the database does not exist.
    *
    *     const { unreached, archives } = await tenants.delete('tenant-42', { erase: true });
    */

@@ -51,6 +51,7 @@ import { isLastSlice, SplitTransactions } from './database/batch-slice.ts';
 import type { InProcessReaders } from './database/in-process-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
+import { GrantSuspension } from './admin/grant-suspension.ts';
 import { isSystemDatabase, Permissions } from './settings/permissions.ts';
 import { Epochs } from './settings/epochs.ts';
 import type { SpoolLimits } from './rows/row-size.ts';
@@ -118,6 +119,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
   isInstalling = false;
   readonly permissions: Permissions = new Permissions(this);
+  readonly grantSuspension: GrantSuspension = new GrantSuspension(this);
   readonly epochs: Epochs = new Epochs(this);
   readonly receipts: CommittedReceipts = new CommittedReceipts();
   readonly splitTransactions: SplitTransactions = new SplitTransactions();
@@ -229,6 +231,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Lets requests run, now that the entries of earlier terms are applied. */
   startLeading(): void {
     this.#state = 'leading';
+    this.grantSuspension.resume();
     this.#resumeWaiting();
   }
 
@@ -245,6 +248,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       for (const session of database.sessions) if (!session.isLocal) session.terminate(notLeader());
     }
     this.forks.failAll(proposed);
+    this.grantSuspension.stop();
     this.#resumeWaiting();
     for (const listener of this.stepDownListeners) listener();
   }
@@ -526,9 +530,14 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
         if (batch.shrinks && database.committedBytes === 0) this.#deletionCommitted(key);
       },
     });
-    if (key === PERMISSIONS_DATABASE) database.changes.listen({ committed: () => this.permissions.reload() });
+    if (key === PERMISSIONS_DATABASE) database.changes.listen({ committed: () => this.#reloadPermissions() });
     if (key === EPOCHS_DATABASE) database.changes.listen({ committed: () => this.epochs.reload() });
     return database;
+  }
+
+  #reloadPermissions(): void {
+    this.permissions.reload();
+    this.grantSuspension.resume();
   }
 
   #undo(proposed: () => SqlError, executed: () => SqlError, keepsParts: boolean): void {
@@ -603,7 +612,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       sqlite => {
         this.sqlite = sqlite;
         this.#isRestartingSqlite = false;
-        this.permissions.reload();
+        this.#reloadPermissions();
         this.epochs.reload();
         this.#resumeWaiting();
       },
@@ -650,6 +659,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       for (const session of database.sessions) session.terminate(notLeader());
       database.close();
     }
+    this.grantSuspension.stop();
     void this.writeRunners?.close();
   }
 }

@@ -225,6 +225,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
     isFrozen(key: string): boolean;
     deniedError(key: string, right: 'write' | 'owner'): SqlError;
   };
+  readonly grantSuspension: { beforeDeletion(key: string): void };
   readonly epochs: { fencingError(epoch: Epoch | undefined): SqlError | undefined };
   readonly statistics: StatisticsStore;
   readonly unread: UnreadResponses;

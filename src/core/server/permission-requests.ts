@@ -18,7 +18,9 @@ import {
   nameError,
   PERMISSIONS,
   SqlError,
+  type Engine,
   type FreezeChange,
+  type Permissions,
   type PermissionGrant,
   type PermissionChange,
   type PermissionState,
@@ -64,6 +66,7 @@ export function handlePermissions(
   try {
     const fields = (JSON.parse(text) ?? {}) as Record<string, unknown>;
     if (fields['kind'] === 'erase') return handleErasure(fields, node.erasureRequests, finished);
+    if (fields['kind'] === 'restoreGrants') return restoreGrants(fields, engine, finished);
     parsed = parseFreezeChange(fields) ?? parseQuotaChange(fields) ?? parsePermissionChange(fields);
   } catch (error) {
     return finished({ code: SQLITE_ERROR, message: FAILURES.invalidPermissionChange.text(messageOf(error)) });
@@ -72,7 +75,7 @@ export function handlePermissions(
   if ('pattern' in parsed) return changeQuota(engine, parsed, node.quotaObstacle?.(), changed);
   const change = parsed;
   const apply = (): void => {
-    const rejection = permissionChangeError(change, permissions.state, user);
+    const rejection = permissionChangeError(change, permissions, user);
     if (rejection !== undefined) return finished(rejection);
     return changePermissions(engine, withExistingName(change, permissions.state), changed);
   };
@@ -111,6 +114,20 @@ function handleErasure(
   requests.erase(bytesToKey(encodeUtf8(parseDatabaseName(database))), notBefore).then(
     entry => finished(JSON.stringify({ entry })),
     (error: unknown) => finished(error instanceof SqlError ? error : { code: SQLITE_ERROR, message: messageOf(error) }),
+  );
+}
+
+/** Restores the grants of a deleted database after an undo. Throws an Error if the request is invalid. */
+function restoreGrants(
+  { database: name, entry }: Record<string, unknown>,
+  { grantSuspension, permissions }: Engine,
+  finished: (answer: string | RequestFailure) => void,
+): void {
+  const database = parseDatabaseName(name);
+  if (typeof entry !== 'number' || !Number.isSafeInteger(entry) || entry < 1)
+    throw new Error('"entry" must be a log index');
+  grantSuspension.restore(database, entry, error =>
+    finished(error ?? JSON.stringify({ isComplete: !permissions.suspended.has({ database }) })),
   );
 }
 
@@ -156,12 +173,12 @@ function withExistingName(change: PermissionChange, { grants }: PermissionState)
 
 function permissionChangeError(
   change: PermissionChange,
-  state: PermissionState,
+  { state, suspended }: Permissions,
   user: string,
 ): RequestFailure | undefined {
   const { isOn, limited, grants } = state;
   const next = grantsAfter(grants, change);
-  if (change.kind === 'revoke' && next.length === grants.length) {
+  if (change.kind === 'revoke' && next.length === grants.length && !suspended.has(change)) {
     return { code: SQLITE_ERROR, message: 'the specified client does not have that permission: nothing was changed' };
   }
   if (next.length > MAX_GRANTS)

@@ -15,6 +15,7 @@ import {
   openRestoredState,
   RestoredSource,
   undo,
+  withRestoredGrants,
   writeDatabase,
   writeDatabases,
   writeDirectory,
@@ -187,7 +188,11 @@ export class Past implements AsyncDisposable {
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
     const target = this.#undoTargetFor(database);
     // Undoing a whole database uploads it, so fetch all its pages first.
-    return this.#withSource(database, options.tables === undefined, source => undo(source, target, options));
+    return this.#withSource(database, options.tables === undefined, source => {
+      const run = (): Promise<string[]> => undo(source, target, options);
+      // The indexes of an abandoned history cannot be compared with those of the grants.
+      return typeof this.at === 'number' ? withRestoredGrants(target, this.at, run) : run();
+    });
   }
 
   /** Copies a database to a new name in the running cluster. */

@@ -286,7 +286,7 @@ function constraintHint(
   return `the restored rows violate an index that was created after the restore point: drop ${newer.map(({ name }) => name).join(' or ')}, or use the "missing" option`;
 }
 
-function withOutcome(error: unknown, committed: false | 'unknown', hint?: string): unknown {
+export function withOutcome(error: unknown, committed: false | 'unknown', hint?: string): unknown {
   if (!(error instanceof DqliteError)) return error;
   const { code, message, sqliteCode } = error;
   const outcome = committed === false ? 'nothing was changed' : 'the outcome of the undo is unknown';

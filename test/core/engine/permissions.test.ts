@@ -398,3 +398,68 @@ test('a grant that an earlier version has stored keeps all history, even if it i
   assert.notEqual(historyLimitOf(world.engine, BOB, 'x', 'owner'), undefined);
   world.close();
 });
+
+const DELETE = 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT';
+const grantsOf = ({ engine }: EngineWorld): string[] =>
+  engine.permissions.state.grants.map(({ client, database }) => `${client} ${database}`);
+
+test('a deletion ends the grants on the name before anyone can create it again', async () => {
+  const world = await limited();
+  await grant(world, ANN, 'owner', 'x');
+  await grant(world, ANN, 'owner', 'unused');
+  await grant(world, BOB, 'read');
+  assert.equal(world.exec(world.connect('unused', ANN), DELETE).kind, 'result');
+  const [owner, waiting, next] = [world.connect('x', ANN), world.connect('x', ANN), world.connect('x')];
+  world.exec(owner, 'BEGIN IMMEDIATE; PRAGMA delete_database');
+  waiting.exec('CREATE TABLE planted (a)');
+  next.exec('CREATE TABLE secret (a)');
+  world.settle();
+  assert.equal(world.exec(owner, 'COMMIT').kind, 'result');
+  assert.ok(isRefused(waiting.take()));
+  assert.equal(next.take().kind, 'result');
+  assert.deepEqual(world.query(next, 'SELECT name FROM sqlite_schema'), [['secret']]);
+  assert.deepEqual(grantsOf(world), [`${ANN} unused`, `${BOB} `]);
+  world.close();
+});
+
+test('the script that deletes a database cannot create it again with the same grant', async () => {
+  const world = await limited();
+  await grant(world, ANN, 'owner', 'x');
+  assert.ok(isRefused(world.exec(world.connect('x', ANN), `${DELETE}; CREATE TABLE t (a)`)));
+  assert.equal(world.engine.catalog.exists('x'), false);
+  world.close();
+});
+
+test('a frozen name keeps its grants until it is unfrozen, and then only those that were made after the deletion', async () => {
+  const world = await limited();
+  for (const client of [ANN, BOB]) await grant(world, client, 'owner', 'x');
+  for (const kind of ['freeze', 'deleteFrozen'])
+    assert.equal((await change(world, { kind, frozen: 'x' })).kind, 'other');
+  const write = world.exec(world.connect('x', ANN), 'CREATE TABLE t (a)');
+  assert.ok(write.kind === 'failure' && /is frozen/.test(write.message));
+  await grant(world, BOB, 'owner', 'x');
+  await change(world, { kind: 'unfreeze', frozen: 'x' });
+  assert.deepEqual(grantsOf(world), [`${BOB} x`]);
+  world.close();
+});
+
+test('the grants of a deleted database can be restored only for it, and not after the next deletion', async () => {
+  const world = await limited();
+  const recreate = (): void =>
+    assert.equal(world.exec(world.connect('x'), `${DELETE}; CREATE TABLE t (a)`).kind, 'result');
+  const restore = async (entry: number): Promise<string[]> => {
+    assert.equal((await change(world, { kind: 'restoreGrants', database: 'x', entry })).kind, 'other');
+    return grantsOf(world);
+  };
+  const first = world.engine.appliedIndex;
+  recreate();
+  const second = world.engine.appliedIndex;
+  await grant(world, ANN, 'owner', 'x');
+  recreate();
+  assert.deepEqual([await restore(first), await restore(world.engine.appliedIndex)], [[], []]);
+  assert.deepEqual(await restore(second), [`${ANN} x`]);
+  recreate();
+  recreate();
+  assert.deepEqual(await restore(second), []);
+  world.close();
+});

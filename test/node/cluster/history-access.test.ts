@@ -11,6 +11,7 @@ import { requests } from '../../support/client/connection.ts';
 import type { TestCluster } from '../../support/cluster/cluster.ts';
 import { DELETE_DATABASE, Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
 import { fullTest } from '../../support/gate.ts';
+import { until } from '../../support/wait.ts';
 
 const CLOSED = /no right to read this part of the history/;
 const tagOf = (marker: string): { writer: bigint; sequence: number } => ({
@@ -72,8 +73,8 @@ test('a grant reaches the history of a database, but not of one that was deleted
   // A node discards its log up to a deletion within seconds, which would close the `log` route for everyone.
   t.mock.method(SnapshotManager.prototype, 'incompatibleEntryApplied', () => {});
   const cluster = await tenantCluster(t);
-  const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
-  const raised = await new Tenant(cluster, 'raised').grant('read', 'shop');
+  const former = await new Tenant(cluster, 'former').grant('owner');
+  const raised = await new Tenant(cluster, 'raised').grant('read');
   const old = await newLife(cluster, former, 'old_life');
   const current = await newLife(cluster, former, 'current_life');
   const next = await new Tenant(cluster, 'next').grant('owner', 'shop');
@@ -93,10 +94,37 @@ test('a grant reaches the history of a database, but not of one that was deleted
 
   // The node remembers only this deletion, so it must find the earlier one in the archive.
   await next.wire([...OPEN, requests.execSql(DELETE_DATABASE)]);
-  assert.deepEqual(await routesTo(cluster, next, old), []);
-  assert.deepEqual(await routesTo(cluster, next, current, ['feed', 'history']), ['feed', 'history']);
-  assert.match(await next.http('/shop/past', { do: 'undo', at: current.entry }), /"result"/);
+  assert.deepEqual(await routesTo(cluster, everywhere, old), []);
+  assert.deepEqual(await routesTo(cluster, everywhere, current, ['feed', 'history']), ['feed', 'history']);
+  const undo = { do: 'undo', at: current.entry };
+  await until(async () => /^403 /.test(await next.http('/shop/past', { do: 'changes' })), 'the grant has ended');
+  assert.match(await next.http('/shop/past', undo), /^403 /);
+  assert.match(await everywhere.http('/shop/past', undo), /"notes":\[\]/);
   assert.match(await next.http('/shop/read', { sql: 'SELECT a FROM current_life' }), /^200 [^]*current_life/);
+  assert.deepEqual(await routesTo(cluster, next, old, ['read', 'history']), []);
+});
+
+test('an undo restores no grant that was revoked, or that belongs to another database of the name', async t => {
+  const cluster = await tenantCluster(t);
+  const admin = await new Tenant(cluster, 'admin').grant('admin');
+  const undo = ({ entry }: Life): Promise<string> => admin.http('/shop/past', { do: 'undo', at: entry });
+  const granted = async (): Promise<number> =>
+    (await cluster.admin.permissions()).grants.filter(({ database }) => database === 'shop').length;
+  const deleteShop = (): Promise<string> => admin.wire([...OPEN, requests.execSql(DELETE_DATABASE)]);
+  const old = await newLife(cluster, admin, 'old_life');
+  const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
+  await deleteShop();
+  await until(async () => (await granted()) === 0, 'the grants have ended');
+  await former.revoke();
+  assert.match(await undo(old), /"notes":\[\]/);
+  assert.equal(await granted(), 0);
+
+  const current = await newLife(cluster, admin, 'current_life');
+  await new Tenant(cluster, 'next').grant('owner', 'shop');
+  await deleteShop();
+  assert.match(await undo(old), /may belong to a later database/);
+  assert.match(await undo(current), /"notes":\[\]/);
+  assert.equal(await granted(), 0, 'the name was in use');
 });
 
 test('an erasure closes the history even to an older grant, but not to administrators', async t => {
@@ -114,7 +142,7 @@ test('an erasure closes the history even to an older grant, but not to administr
 
 test('a restored cluster finds the deletion in the archive of its origin', async t => {
   const cluster = await tenantCluster(t);
-  const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
+  const former = await new Tenant(cluster, 'former').grant('owner');
   const old = await newLife(cluster, former, 'old_life');
   const current = await newLife(cluster, former, 'current_life');
   const { member } = former;
@@ -132,7 +160,7 @@ test('a restored cluster finds the deletion in the archive of its origin', async
 
 fullTest('concurrent requests for different restore points all succeed', async t => {
   const cluster = await tenantCluster(t);
-  const tenant = await new Tenant(cluster, 'former').grant('owner', 'shop');
+  const tenant = await new Tenant(cluster, 'former').grant('owner');
   const { entry } = await newLife(cluster, tenant, 'item');
   const [undone, read] = await Promise.all([
     tenant.http('/shop/past', { at: entry - 1, do: 'undo', tables: ['item'] }),

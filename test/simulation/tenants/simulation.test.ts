@@ -1,4 +1,4 @@
-/** A few runs of the tenant simulation, and failures at each step of an erasure. `npm run sim -- --kind tenants` runs more. */
+/** A few runs of the tenant simulation, and failures at each step of a deletion and an erasure. `npm run sim -- --kind tenants` runs more. */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
@@ -11,6 +11,7 @@ import {
   UPLOAD_CHUNK_BYTES,
   type SqlError,
 } from '../../../src/core/engine/index.ts';
+import { requests } from '../../support/client/connection.ts';
 import type { ClusterWorld } from '../cluster-world.ts';
 import { clientOf, feedWorld } from '../feed-simulation.ts';
 import { markerOf, markersOn } from './disk-search.ts';
@@ -57,6 +58,35 @@ for (const commits of [1, 2, 3]) {
       assert.deepEqual(await world.cluster.frozen(), []);
     });
   });
+}
+
+for (const commits of [0, 1, 2, 3]) {
+  for (const graceMs of [0, 1]) {
+    test(`a grant ends if and only if its database does, if the leader dies ${graceMs} ms after commit ${commits} of the deletion`, () => {
+      const world = feedWorld({});
+      return play(world, async () => {
+        await world.cluster.grant({ client: 'shared', database: 'app', right: 'read' });
+        const leader = world.leader()!;
+        const last = leader.node!.metrics().commitIndex + commits;
+        const connection = await new LeaderAccess(world.clientHost, world.servers).openSession('app');
+        const sql = 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT';
+        const deletion = connection.connection.call(requests.execSql(sql)).catch(() => {});
+        while (leader.node!.metrics().commitIndex < last) await world.sleep(0.05);
+        await world.sleep(graceMs);
+        leader.end('crash');
+        // This write waits for the election, so it is the first that the next leader runs.
+        const db = clientOf(world);
+        const create = (): Promise<unknown> => db.exec('CREATE TABLE IF NOT EXISTS next (a)').catch(create);
+        await create();
+        const { grants } = await world.cluster.permissions();
+        const hasSurvived = (await db.sql`SELECT 1 FROM sqlite_schema WHERE name = 't'`).length === 1;
+        assert.equal(grants.length, hasSurvived ? 1 : 0);
+        if (commits >= 2) assert.ok(!hasSurvived);
+        connection.connection.close();
+        await deletion;
+      });
+    });
+  }
 }
 
 test('an erasure waits for a member that restarts, which then needs no snapshot', () => {

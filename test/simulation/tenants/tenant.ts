@@ -32,6 +32,8 @@ export class TenantDatabase {
   readonly markers: Set<string> = new Set();
   isFrozen = false;
   isGranted = false;
+  /** Whether the grant belongs to a deleted database. It may stay in force only while nobody can create the name. */
+  hasEndingGrant = false;
   readonly #stage: TenantStage;
 
   constructor(stage: TenantStage, name: string) {
@@ -61,13 +63,15 @@ export class TenantDatabase {
     const [listed, frozen, { grants }] = await this.#stage.retried(() =>
       Promise.all([cluster.databases(), cluster.frozen(), cluster.permissions()]),
     );
+    const hasGrant = grants.some(({ database }) => database === this.name);
+    if (this.hasEndingGrant && !this.isFrozen && this.rows === undefined && hasGrant) {
+      await this.#stage.world.sleep(100);
+      return this.verify();
+    }
+    this.hasEndingGrant &&= this.isFrozen;
     assert.deepEqual(
-      [
-        listed.some(({ name }) => name === this.name),
-        frozen.includes(this.name),
-        grants.some(({ database }) => database === this.name),
-      ],
-      [this.rows !== undefined, this.isFrozen, this.isGranted],
+      [listed.some(({ name }) => name === this.name), frozen.includes(this.name), hasGrant],
+      [this.rows !== undefined, this.isFrozen, this.isGranted || this.hasEndingGrant],
       `the existence, freeze or grant of ${this.name} is wrong`,
     );
     if (this.rows !== undefined)
@@ -180,6 +184,8 @@ export class Tenant {
         .catch((error: DqliteError) => error.sqliteName === 'SQLITE_CANTOPEN' || Promise.reject(error)),
     );
     database.rows = undefined;
+    database.hasEndingGrant = database.isGranted;
+    database.isGranted = false;
   }
 
   async erase(database: TenantDatabase): Promise<void> {
@@ -187,7 +193,7 @@ export class Tenant {
     const held = [...database.markers];
     database.markers.clear();
     database.rows = undefined;
-    database.isGranted = false;
+    database.isGranted = database.hasEndingGrant = false;
     this.#stage.checkErased(
       held.filter(marker => !this.databases.some(({ markers }) => markers.has(marker))),
       erasure,

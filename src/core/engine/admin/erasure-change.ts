@@ -92,11 +92,12 @@ export class ErasureRequests {
 
 /** Without the trigger, an erasure that `unfreeze` cancels would resume at the next owner's freeze. */
 function beginningSql(name: string): string {
-  return `${createTablesSql(PERMISSIONS_DATABASE, 'frozen', 'erasing', 'erased', 'grant_indexes')}
+  return `${createTablesSql(PERMISSIONS_DATABASE, 'frozen', 'erasing', 'erased', 'grant_indexes', 'suspended')}
     CREATE TRIGGER IF NOT EXISTS cancel_erasure AFTER DELETE ON frozen
       BEGIN DELETE FROM erasing WHERE database = old.database; END;
     INSERT OR IGNORE INTO erasing VALUES (${name}, ${name} IN frozen);
     REPLACE INTO frozen VALUES (${name});
+    DELETE FROM suspended WHERE database = ${name};
     DELETE FROM grant_indexes WHERE database = ${name};
     DELETE FROM grants WHERE database = ${name}`;
 }

@@ -28,7 +28,7 @@ export function limitsClient(change: PermissionChange, { isOn, grants }: Permiss
 
 /** Calls `finished` when the change is committed and in force on this node, or with an error. Names must not contain NUL. */
 export function changePermissions(engine: Engine, change: PermissionChange, finished: DoneCallback): void {
-  const tables = createTablesSql(PERMISSIONS_DATABASE, 'grant_indexes', 'limited');
+  const tables = createTablesSql(PERMISSIONS_DATABASE, 'grant_indexes', 'limited', 'suspended');
   writeAsNode(engine, PERMISSIONS_DATABASE, `${tables} ${statementsOf(change, engine)}`, finished);
 }
 
@@ -40,13 +40,14 @@ function statementsOf(change: PermissionChange, { appliedIndex, permissions }: E
       const limit = limitsClient(change, permissions.state)
         ? `REPLACE INTO limited VALUES (${quoteText(client)});`
         : '';
-      return `${limit} ${recordGrantSql(client, database, appliedIndex)} REPLACE INTO grants VALUES (${values})`;
+      return `${limit} ${recordGrantSql(client, database, appliedIndex)} REPLACE INTO grants VALUES (${values});
+        DELETE FROM suspended WHERE database = ${quoteText(database)} AND client = ${quoteText(client)}`;
     }
     case 'revoke': {
       const { client, database } = change;
       const only = database === undefined ? '' : ` AND database = ${quoteText(database)}`;
       const where = `WHERE client = ${quoteText(client)}${only}`;
-      return `DELETE FROM grants ${where}; DELETE FROM grant_indexes ${where}`;
+      return `DELETE FROM grants ${where}; DELETE FROM grant_indexes ${where}; DELETE FROM suspended ${where}`;
     }
     case 'enforce':
       return `DELETE FROM limited; ${change.isOn ? 'REPLACE INTO enforced VALUES (1)' : 'DELETE FROM enforced'}`;

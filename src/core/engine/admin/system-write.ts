@@ -1,14 +1,18 @@
 /** Writes to the system databases, which hold permissions and epochs (`settings/system-database.ts`). */
 
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
-import type { Engine } from '../engine.ts';
 import { noDatabaseError } from '../failure.ts';
 import type { DoneCallback } from '../interfaces.ts';
 import { executionRequest } from '../request.ts';
+import type { HandshakeOptions, Session } from '../session/session.ts';
 import { NODE_IDENTITY } from '../settings/permissions.ts';
 
+export interface WritingEngine {
+  open(key: string, dialect: HandshakeOptions, user: string): Session;
+}
+
 /** Runs statements in one transaction. `finished` is called when it is committed, or with an error. */
-export function writeAsNode(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
+export function writeAsNode(engine: WritingEngine, key: string, sql: string, finished: DoneCallback): void {
   const session = engine.open(key, { storedValues: true, strictNames: true }, NODE_IDENTITY);
   const done: DoneCallback = error => {
     session.terminate(noDatabaseError());

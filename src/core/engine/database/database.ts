@@ -207,9 +207,14 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     return this.#bytesAt(this.store.committed);
   }
 
+  /** Like `committedBytes`, for the newest version. */
+  get newestBytes(): number {
+    return this.#bytesAt(this.store.newest);
+  }
+
   /** Whether a write that creates or deletes the database is not committed yet. */
   get isExistenceUncertain(): boolean {
-    return (this.committedBytes === 0) !== (this.#bytesAt(this.store.newest) === 0);
+    return (this.committedBytes === 0) !== (this.newestBytes === 0);
   }
 
   #bytesAt(version: number): number {

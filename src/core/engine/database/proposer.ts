@@ -35,6 +35,8 @@ export class Proposer {
   readonly #engine: ProposerEngine;
   /** Databases with changes to propose, in arrival order. */
   readonly #queuedDatabases = new Set<ReplicatedDatabase>();
+  /** Databases whose changes must follow another entry in the log. */
+  readonly #heldDatabases = new Set<ReplicatedDatabase>();
   /** The uncommitted proposals of the current term. */
   readonly #proposals = new Queue<Proposal>();
   #isAppending = false;
@@ -68,8 +70,19 @@ export class Proposer {
 
   /** Records that a database has something to propose. If no append is in progress, proposes it soon. */
   add(database: ReplicatedDatabase): void {
+    if (this.#heldDatabases.has(database)) return;
     this.#queuedDatabases.add(database);
     if (!this.#isAppending && !this.#delayAppend()) this.#proposeSoon();
+  }
+
+  /** Proposes nothing more for a database until `release` or `clear`. */
+  hold(database: ReplicatedDatabase): void {
+    this.#heldDatabases.add(database);
+    this.#queuedDatabases.delete(database);
+  }
+
+  release(database: ReplicatedDatabase): void {
+    if (this.#heldDatabases.delete(database)) this.add(database);
   }
 
   /** Delays the next append if every database in it expects more transactions. Returns whether the append is delayed. */
@@ -113,6 +126,7 @@ export class Proposer {
   clear(): void {
     this.#isAppending = false;
     this.#queuedDatabases.clear();
+    this.#heldDatabases.clear();
     this.#proposals.drain();
     this.#isPartInFlight = false;
     this.#endDelay();

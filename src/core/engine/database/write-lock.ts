@@ -39,8 +39,11 @@ export interface LockWaiter {
   expired(): void;
 }
 
-/** `backlog`: too many bytes are waiting for the log. `handover`: leadership is being transferred. */
-export type PauseReason = 'backlog' | 'handover';
+/**
+ * `backlog`: too many bytes are waiting for the log. `handover`: leadership is being transferred. `grants`: the database is being
+ * deleted, and its grants are still in force.
+ */
+export type PauseReason = 'backlog' | 'handover' | 'grants';
 
 export class WriteLock {
   readonly #clock: Clock;

@@ -182,9 +182,10 @@ function applyEffects(
   client.copyCounters(connection);
   client.finish(request.key, compiled);
   let version = connection.file.published;
-  if (failure === undefined && kind === 'commit' && client.transaction.deleteOnCommit)
+  if (failure === undefined && kind === 'commit' && client.transaction.deleteOnCommit) {
+    client.engine.grantSuspension.beforeDeletion(database.key);
     version = database.deleteContent();
-  else if (version > 0) database.changes.published();
+  } else if (version > 0) database.changes.published();
   if (version > 0) {
     response.published(version, tail, kind === 'other' && statement.isReadOnly);
     if (failure !== undefined) failure.keptRows = true;

@@ -14,6 +14,7 @@ import { Erasures } from './erasures.ts';
 import { noDatabaseError } from '../failure.ts';
 import { grantId, readGrantIndexes, type GrantIndexes, type HistoryPermission } from './grant-indexes.ts';
 import { Quotas, readQuotas } from './quotas.ts';
+import { SuspendedGrants } from './suspended-grants.ts';
 import { SystemDatabase, type SettingsEngine } from './system-database.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
 
@@ -66,6 +67,7 @@ const MEMBERS_ONLY: PermissionState = { isOn: true, limited: [], grants: [] };
 export class Permissions {
   readonly quotas: Quotas = new Quotas();
   readonly erasures: Erasures;
+  readonly suspended: SuspendedGrants;
   readonly #engine: SettingsEngine;
   readonly #database: SystemDatabase;
   #state = NOT_ENFORCED;
@@ -80,6 +82,7 @@ export class Permissions {
     this.#engine = engine;
     this.#database = new SystemDatabase(engine, PERMISSIONS_DATABASE);
     this.erasures = new Erasures(this.#database);
+    this.suspended = new SuspendedGrants(this.#database);
   }
 
   get state(): PermissionState {
@@ -194,6 +197,7 @@ export class Permissions {
     const error = database.read(() => {
       this.quotas.rules = readQuotas(database);
       this.erasures.reload();
+      this.suspended.reload();
       this.#frozenKeys = readFrozen(database);
       this.#grantIndexes = readGrantIndexes(database);
       const state = database.isEmpty ? NOT_ENFORCED : readGrants(database);

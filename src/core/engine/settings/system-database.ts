@@ -17,6 +17,11 @@ const TABLES = {
     client TEXT NOT NULL, database TEXT NOT NULL, read_index INTEGER NOT NULL, owner_index INTEGER NOT NULL,
     PRIMARY KEY (client, database)
   ) WITHOUT ROWID`,
+  suspended: `(
+    database TEXT NOT NULL, client TEXT NOT NULL, level TEXT NOT NULL, name TEXT NOT NULL,
+    read_index INTEGER NOT NULL, owner_index INTEGER NOT NULL, first_entry INTEGER NOT NULL, last_entry INTEGER NOT NULL,
+    PRIMARY KEY (database, client)
+  ) WITHOUT ROWID`,
   quotas: '(pattern TEXT PRIMARY KEY, bytes INTEGER NOT NULL) WITHOUT ROWID',
   frozen: '(database TEXT PRIMARY KEY) WITHOUT ROWID',
   erasing: '(database TEXT PRIMARY KEY, was_frozen INTEGER NOT NULL) WITHOUT ROWID',
