@@ -17,6 +17,46 @@ import { IDLE, Machine } from './files-machine.ts';
 
 const LIMIT = 16 * 2 ** 20;
 
+const OVERSIZED_WRITES = `(async () => {
+  const assert = require('node:assert');
+  const large = Buffer.alloc(${LIMIT + 1});
+  const at = name => 'data/size/' + name;
+  const tooLarge = { code: 'EFBIG', message: /16 MiB.*--local/ };
+  fs.mkdirSync(at(''));
+  for (const name of ['kept', 'descriptor', 'handle', 'stream', 'iterable']) fs.writeFileSync(at(name), 'old');
+  fs.mkdirSync('large');
+  fs.writeFileSync('large/kept', large);
+  for (const [name, ...values] of [
+    ['writeFile', at('kept'), large],
+    ['writeFile', at('kept'), large.subarray(3), { flag: 'a' }],
+    ['appendFile', at('kept'), 'é'.repeat(${LIMIT / 2 - 1})],
+    ['truncate', at('kept'), large.length],
+    ['copyFile', 'large/kept', at('kept')],
+    ['link', 'large/kept', at('new')],
+    ['rename', 'large/kept', at('kept')],
+    ['rename', 'large', at('new')],
+    ['cp', 'large', at(''), { recursive: true }],
+  ]) {
+    assert.throws(() => fs[name + 'Sync'](...values), tooLarge, name);
+    await assert.rejects(fs.promises[name](...values), tooLarge, name);
+    assert.deepEqual([fs.readFileSync(at('kept'), 'utf8'), fs.existsSync(at('new'))], ['old', false], name);
+  }
+  fs.rmSync('large', { recursive: true });
+
+  const descriptor = fs.openSync(at('descriptor'), 'w');
+  assert.throws(() => fs.writeFileSync(descriptor, large), tooLarge);
+  assert.throws(() => fs.closeSync(descriptor), tooLarge);
+  assert.throws(() => fs.fstatSync(descriptor), { code: 'EBADF' });
+  const handle = await fs.promises.open(at('handle'), 'w');
+  await handle.write(large);
+  await assert.rejects(handle.sync(), tooLarge);
+  await assert.rejects(handle.close(), tooLarge);
+  const chunks = ['beginning', large];
+  await assert.rejects(require('node:stream/promises').pipeline(chunks, fs.createWriteStream(at('stream'))), tooLarge);
+  await assert.rejects(fs.promises.writeFile(at('iterable'), chunks), tooLarge);
+  assert.throws(() => fs.renameSync(at('stream'), at('new')), tooLarge);
+})()`;
+
 test('random file operations behave as in plain node:fs, and each is committed before it returns', async t => {
   const seed = FIRST_SEED;
   t.diagnostic(`SEED=${seed}`);
@@ -67,9 +107,18 @@ test('file replication works on one machine', async t => {
     await until(async () => (await machine.stored('data/tool')) === undefined, 'the scan finds the deletion');
   });
 
+  await t.test('an oversized write fails, and the cluster keeps the previous version', async () => {
+    const { code, stderr } = await machine.exec(OVERSIZED_WRITES);
+    assert.equal(code, 0, stderr);
+    for (const name of ['kept', 'descriptor', 'handle', 'stream', 'iterable'])
+      assert.equal(await machine.stored(`data/size/${name}`), 'old', name);
+    assert.equal((await machine.exec("fs.rmSync('data/size', { recursive: true })")).code, 0);
+    await machine.shows(/^$/);
+  });
+
   await t.test('an oversized file and a symbolic link are reported until they are removed', async () => {
-    const script = `fs.writeFileSync('data/fits', Buffer.alloc(${LIMIT}, 'x')); fs.writeFileSync('data/big', Buffer.alloc(${LIMIT + 1}))`;
-    assert.equal((await machine.exec(script)).code, 0);
+    assert.equal((await machine.exec(`fs.writeFileSync('data/fits', Buffer.alloc(${LIMIT}, 'x'))`)).code, 0);
+    machine.write('data/big', Buffer.alloc(LIMIT + 1));
     assert.equal((await machine.stored('data/fits'))?.length, LIMIT);
     await machine.shows(/files over 16 MiB are not replicated.*data\/big/);
     fs.symlinkSync('a', machine.at('data/link'));

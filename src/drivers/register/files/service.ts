@@ -19,6 +19,7 @@ import { advanceImport, unmarkOtherGlobs, type FileImportOptions } from './first
 import type { FileGlobs, GlobSettings } from './globs.ts';
 import { RepairGate } from './repair.ts';
 import { FileSession, reportsUnreplicatedFiles, skippedFileConcerns } from './session.ts';
+import { findOversizedResult, oversizedError, type PlannedWrite } from './size-limit.ts';
 import { checkStandbyFiles, findStalePath, type ReadKind } from './staleness.ts';
 import { filesDatabaseOf } from './store.ts';
 import type { FileChange, PendingChange } from './uploader.ts';
@@ -51,6 +52,8 @@ export interface HookRequest extends FileChange {
   /** Set if the sender is not part of an instance. */
   readonly isTool?: boolean;
   readonly begun?: number | undefined;
+  /** Set in `begin` if the size of the result is known in advance. */
+  readonly write?: PlannedWrite | undefined;
 }
 
 export interface HookReply {
@@ -217,7 +220,7 @@ export class FileService {
     const enterRepair = (holdMs: number): Promise<void> =>
       this.repairs.enter(closed.signal, holdMs, () => this.#options?.seekLease() === true);
     let repairSession: FileSession | undefined;
-    const answer = async ({ id, step, begun = 0, paths, kind, isTool }: HookRequest): Promise<HookReply> => {
+    const answer = async ({ id, step, begun = 0, paths, kind, isTool, write }: HookRequest): Promise<HookReply> => {
       if (step === 'repair') {
         await enterRepair(Infinity);
         repairSession = this.#session;
@@ -229,6 +232,12 @@ export class FileService {
         closed.signal.throwIfAborted();
       }
       if (step !== 'begin' && step !== 'commit') return { id, ...(await this.#checkRead(paths[0]!, step)) };
+      if (write !== undefined && this.#session !== undefined) {
+        // If a path cannot be read, the call itself or its commit reports that.
+        const oversized = await findOversizedResult(this.#globs, write).catch(() => undefined);
+        if (oversized !== undefined) return { id, error: oversizedError(oversized) };
+        closed.signal.throwIfAborted();
+      }
       const held = holds.get(begun);
       holds.delete(begun);
       held?.session.uploader.release(held.hold);
@@ -238,7 +247,8 @@ export class FileService {
       try {
         if (step === 'begin') holds.set(id, { session, hold: session.uploader.beginChange({ paths, kind }) });
         else await session.uploader.commit({ paths, kind }, held?.hold);
-        return { id };
+        const oversized = paths.find(file => step === 'commit' && session.uploader.skippedPaths.get(file) === 'size');
+        return oversized === undefined ? { id } : { id, error: oversizedError(oversized) };
       } catch (error) {
         return { id, error: { code: 'EIO', message: messageOf(error) } };
       } finally {

@@ -7,6 +7,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { FileGlobs } from '../files/globs.ts';
 import type { HookReply, ServiceSettings } from '../files/service.ts';
+import type { PlannedWrite } from '../files/size-limit.ts';
 import type { ReadKind } from '../files/staleness.ts';
 import type { FileChange } from '../files/uploader.ts';
 import { canonicalPath } from '../../../recovery/source/canonical-path.ts';
@@ -71,7 +72,7 @@ interface FinishingStream {
   readonly autoClose: boolean;
 }
 
-const { O_WRONLY, O_RDWR, O_CREAT, O_TRUNC, O_SYNC, O_DSYNC } = fs.constants;
+const { O_WRONLY, O_RDWR, O_CREAT, O_TRUNC, O_APPEND, O_SYNC, O_DSYNC } = fs.constants;
 
 const hasWriteFlags = (flags: unknown): boolean =>
   typeof flags === 'number'
@@ -85,6 +86,24 @@ const hasSyncFlags = (flags: unknown): boolean =>
 function descriptorOf(value: unknown): number | undefined {
   const descriptor = typeof value === 'object' && value !== null && 'fd' in value ? value.fd : value;
   return typeof descriptor === 'number' ? descriptor : undefined;
+}
+
+/** Returns undefined for data whose size is unknown, such as a stream. `options` are those of `writeFile`. */
+function plannedContent(
+  target: string,
+  data: unknown,
+  options: unknown,
+  defaultFlag: string,
+): PlannedWrite | undefined {
+  if (typeof data !== 'string' && !ArrayBuffer.isView(data)) return undefined;
+  const { encoding, flag } = (typeof options === 'string' ? { encoding: options } : (options ?? {})) as {
+    encoding?: BufferEncoding;
+    flag?: unknown;
+  };
+  const bytes = typeof data === 'string' ? Buffer.byteLength(data, encoding) : data.byteLength;
+  const flags = flag || defaultFlag;
+  const isAppended = typeof flags === 'number' ? (flags & O_APPEND) !== 0 : String(flags).includes('a');
+  return { target, bytes, isAppended: isAppended && !hasTruncateFlag(flags) };
 }
 
 function fsErrorFromReply(
@@ -122,13 +141,10 @@ class FileCommitter {
       this.#patch(fs.promises, name, 'promise', plan, isRead);
     };
     for (const [name, [kind, ...types]] of Object.entries(CHANGES_BY_FUNCTION))
-      patch(name, values =>
-        this.#planChange(
-          name,
-          kind,
-          types.map((type, i) => type && this.#resolvePath(values[i], type)),
-        ),
-      );
+      patch(name, values => {
+        const files = types.map((type, i) => type && this.#resolvePath(values[i], type));
+        return this.#planChange(name, kind, files, () => this.#plannedWrite(name, files.at(-1), values));
+      });
     patch('mkdir', ([value]) => this.#planMkdir(this.#resolvePath(value, 'link')));
     patch('open', ([file, flags]) => this.#planOpen(file, flags));
     patch('mkstemp', () => ({ onSuccess: (result, isSync) => this.#trackTemporary(result, isSync) }));
@@ -201,16 +217,50 @@ class FileCommitter {
     throw error;
   }
 
-  /** Announces a change to the supervisor and returns the message id. Throws if this machine must not change the files. */
-  #announceChange(name: string, change: FileChange): number {
-    const reply = this.#supervisorLink.call({ ...change, step: 'begin', isTool: this.#isTool });
+  /** Announces a change to the supervisor and returns the message id. Throws if the call must not change the files. */
+  #announceChange(name: string, change: FileChange, write: PlannedWrite | undefined): number {
+    const reply = this.#supervisorLink.call({ ...change, step: 'begin', isTool: this.#isTool, write });
     if (reply.error !== undefined) throw fsErrorFromReply(reply, name, change)!;
     return reply.id;
   }
 
-  #planChange(name: string, kind: FileChange['kind'], files: readonly (string | undefined)[]): CommitPlan | undefined {
+  #planChange(
+    name: string,
+    kind: FileChange['kind'],
+    files: readonly (string | undefined)[],
+    write?: () => PlannedWrite | undefined,
+  ): CommitPlan | undefined {
     const change = this.#replicatedChange(kind, files);
-    return change && { change, begun: this.#announceChange(name, change) };
+    return change && { change, begun: this.#announceChange(name, change, write?.()) };
+  }
+
+  /**
+   * Describes what a call would put at `target`, if that is known. A write to a descriptor must not be rejected in advance:
+   * closing the descriptor would then commit the truncated file.
+   */
+  #plannedWrite(
+    name: string,
+    target: string | undefined,
+    [first, second, options]: unknown[],
+  ): PlannedWrite | undefined {
+    if (target === undefined || descriptorOf(first) !== undefined) return undefined;
+    switch (name) {
+      case 'writeFile':
+      case 'appendFile':
+        return plannedContent(target, second, options, name === 'appendFile' ? 'a' : 'w');
+      case 'truncate':
+        return typeof second === 'number' ? { target, bytes: second, isAppended: false } : undefined;
+      case 'copyFile':
+      case 'cp':
+      case 'link':
+      case 'rename': {
+        const source = this.#resolvePath(first, name === 'copyFile' ? 'target' : 'link');
+        // A filter may skip the large files.
+        return source === undefined || (options as fs.CopyOptions | undefined)?.filter ? undefined : { target, source };
+      }
+      default:
+        return undefined;
+    }
   }
 
   /** Commits nothing for an existing directory, because tools call `mkdir` just in case, even on a standby. */
