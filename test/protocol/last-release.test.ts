@@ -62,7 +62,7 @@ test('a server echoes each feature bit that a client requests, except unassigned
 test('a report has the archive format, and the fields whose absence marks a member as outdated', async () => {
   const report = await jsonOf({ kind: 'report' });
   assert.equal(report['archiveFormat'], 2);
-  assert.deepEqual(report['rights'], { isOn: false, hasQuotas: false, hasFrozen: false });
+  assert.deepEqual(report['rights'], { isOn: false, hasLimitedClients: false, hasQuotas: false, hasFrozen: false });
   assert.deepEqual(report['erasure'], { entry: 0, setAside: [] });
   for (const field of ['version', 'findings', 'uptimeMs', 'limits', 'timing']) assert.ok(field in report, field);
 });

@@ -36,9 +36,10 @@ const userOfTokenHash = (hash: Buffer): string => `token:${hash.toString('hex')}
 export const CLIENT_HEADER = 'dqlite-node-client';
 
 /** Returns the client's identity in a forwarded request. It defaults to `everybody`. */
-export function forwardedUser({ headers, socket }: IncomingMessage, { state }: Permissions): string {
+export function forwardedUser({ headers, socket }: IncomingMessage, permissions: Permissions): string {
   // Without a member CA, the sender may be a client that claims to be another one.
-  if (state.isOn && socket instanceof ConnectionStream && socket.peerKind === 'unverified') return UNVERIFIED_IDENTITY;
+  const isUnverified = socket instanceof ConnectionStream && socket.peerKind === 'unverified';
+  if (isUnverified && permissions.state.isOn) return UNVERIFIED_IDENTITY;
   const user = headers[CLIENT_HEADER];
   return typeof user === 'string' && /^(?:key|token):[0-9a-f]{64}$/.test(user) ? user : EVERYBODY;
 }
