@@ -133,15 +133,19 @@ export async function createServices(
   const reporter: Reporter = new Reporter({ ...parts, ...reported, connectionCount: () => acceptor.connectionCount });
   const gateway = Object.assign(asGatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = createAcceptor(parts, gateway);
-  rehearseRestart(tasks, parts, http);
-  watchMemberCa(tasks, parts, replica, reporter);
+  startChecks(parts, { tasks, http, replica, reporter });
   leadership.start(archiver);
   const services = { replica, httpReadWaiters, feeds, acceptor, events, followers, joiner, reporter, storage, http };
   return { ...services, tasks, archiver, history, historyThread };
 }
 
-function rehearseRestart(tasks: BackgroundTasks, parts: NodeParts, http: HttpEndpoint): void {
+/** Starts the periodic checks of the node's settings. */
+function startChecks(
+  parts: NodeParts,
+  { tasks, http, replica, reporter }: Pick<Services, 'tasks' | 'http' | 'replica' | 'reporter'>,
+): void {
   const { host } = parts;
+  watchMemberCa(tasks, parts, replica, reporter);
   rehearseStart(tasks, parts);
   rehearseCertificate(tasks, host.clock, 'its certificate', () => parts.encryption.protection.tls?.cert);
   rehearseCertificate(tasks, host.clock, 'its HTTP certificate', () => http.certificate);

@@ -97,7 +97,7 @@ test('a grant reaches the history of a database, but not of one that was deleted
   assert.deepEqual(await routesTo(cluster, everywhere, old), []);
   assert.deepEqual(await routesTo(cluster, everywhere, current, ['feed', 'history']), ['feed', 'history']);
   const undo = { do: 'undo', at: current.entry };
-  await until(async () => /^403 /.test(await next.http('/shop/past', { do: 'changes' })), 'the grant has ended');
+  await until(async () => (await next.http('/shop/past', { do: 'changes' })).startsWith('403'), 'the grant has ended');
   assert.match(await next.http('/shop/past', undo), /^403 /);
   assert.match(await everywhere.http('/shop/past', undo), /"notes":\[\]/);
   assert.match(await next.http('/shop/read', { sql: 'SELECT a FROM current_life' }), /^200 [^]*current_life/);

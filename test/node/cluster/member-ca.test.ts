@@ -77,7 +77,7 @@ test('such a node rejects forwarded HTTP requests, hands over leadership, and ke
   await first.stop();
   await first.start({ tls: WITHOUT_MEMBER_CA });
   // Two voters need each other for every commit.
-  const isCreated = async (): Promise<boolean> => /^200 /.test(await execute('CREATE TABLE IF NOT EXISTS t (a)'));
+  const isCreated = async (): Promise<boolean> => (await execute('CREATE TABLE IF NOT EXISTS t (a)')).startsWith('200');
   await until(isCreated, 'a commit', DEADLINE_MS);
 });
 

@@ -102,7 +102,8 @@ function plannedContent(
   };
   const bytes = typeof data === 'string' ? Buffer.byteLength(data, encoding) : data.byteLength;
   const flags = flag || defaultFlag;
-  const isAppended = typeof flags === 'number' ? (flags & O_APPEND) !== 0 : String(flags).includes('a');
+  const isAppended =
+    typeof flags === 'number' ? (flags & O_APPEND) !== 0 : typeof flags === 'string' && flags.includes('a');
   return { target, bytes, isAppended: isAppended && !hasTruncateFlag(flags) };
 }
 
