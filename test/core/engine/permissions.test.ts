@@ -422,6 +422,16 @@ test('a deletion ends the grants on the name before anyone can create it again',
   world.close();
 });
 
+test('a deletion commits only after its grants are marked, so that the next leader can end them', async () => {
+  const world = await limited();
+  await grant(world, ANN, 'read', 'x');
+  const marked: (readonly string[])[] = [];
+  world.database('x').changes.listen({ committed: () => marked.push(world.engine.permissions.suspended.markedKeys) });
+  assert.equal(world.exec(world.connect('x'), DELETE).kind, 'result');
+  assert.deepEqual(marked, [['x']]);
+  world.close();
+});
+
 test('the script that deletes a database cannot create it again with the same grant', async () => {
   const world = await limited();
   await grant(world, ANN, 'owner', 'x');
