@@ -6,7 +6,7 @@ import { ByteWriter } from '../base/lib/bytes.ts';
 import { messageOf, type DqliteError } from '../base/lib/errors.ts';
 import { toJson } from '../base/lib/json.ts';
 import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
-import { findServer, type Raft } from '../core/raft/index.ts';
+import { findServer, type Raft, type RaftPeer } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
 import { admissionObstacle } from './bootstrap/single-node.ts';
@@ -20,6 +20,14 @@ import type { Reporter } from './report/reporter.ts';
 /** Whether a node receives the Raft log, that is, whether it is a voter or a standby. */
 export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
+
+/**
+ * Only a voter names the leader, as in C dqlite. A bootstrapping node first stores its configuration: after a crash before that,
+ * clients and joining nodes would keep the id of a cluster that does not exist.
+ */
+function reportedLeader(raft: Raft): RaftPeer | undefined {
+  return raft.storedIndex > 0 && findServer(raft.configuration, raft.id)?.role === 'voter' ? raft.leader : undefined;
+}
 
 /** Returns the address of another voter or standby that runs C dqlite (false), or that has not responded yet (undefined). */
 function memberWith(raft: Raft, isDqliteNode: false | undefined): string | undefined {
@@ -60,7 +68,7 @@ export function asGatewayNode(
     engine,
     clock: host.clock,
     writer: new ByteWriter(64 * 1024),
-    leader: () => (findServer(raft.configuration, raft.id)?.role === 'voter' ? raft.leader : undefined),
+    leader: () => reportedLeader(raft),
     configuration: () => raft.committedConfiguration,
     commitIndex: () => raft.commitIndex,
     termAt: index => raft.log.termAt(index),

@@ -4,6 +4,7 @@ import { Joiner, RoleManager } from '../client/cluster/index.ts';
 import type { BootstrapArchive, JoiningNode, LeaderNode, FollowerState } from '../client/cluster/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { findServer, type MembershipChange, type ServerRole, type ServerId } from '../core/raft/index.ts';
+import { FOUNDING_STATE } from '../core/replica/id-file.ts';
 import { checkArchive } from './bootstrap/archive-check.ts';
 import { stageRestore, restoreContextOf, type StagedRestore } from './bootstrap/auto-restore.ts';
 import { formerIdentity } from './directory/moved-directory.ts';
@@ -11,6 +12,7 @@ import type { NodeParts } from './directory/open-directory.ts';
 import { rolesOf } from './options.ts';
 import {
   markExcluded,
+  newClusterId,
   readRecovery,
   writeRecovery,
   type FollowerMonitor,
@@ -27,7 +29,7 @@ export function makeJoiner(parts: NodeParts, replica: Replica): Joiner | undefin
 }
 
 /** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
-function asJoiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
+function asJoiningNode({ host, raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
   const self = { id: raft.id, address: raft.address };
   return {
     ...self,
@@ -56,12 +58,15 @@ function asJoiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): J
     exclude: async () => replica.fail(await markExcluded(idFile, self)),
     async onAdmitted(clusterId) {
       if (clusterId !== undefined) replica.identity.learn(clusterId);
-      await idFile.write(self, { state: undefined, former: undefined });
+      // Overwrite the id of a bootstrap that this process could not write.
+      await idFile.write(self, { state: undefined, former: undefined, cluster: replica.identity.id });
       replica.markAdmitted();
     },
     async bootstrap() {
       // Record the attempt first. After a crash during the bootstrap, the log shows whether it succeeded.
-      await idFile.write(self, { state: 'founding' });
+      const cluster = replica.identity.id ?? newClusterId(host.random);
+      await idFile.write(self, { state: FOUNDING_STATE, cluster });
+      replica.identity.learn(cluster);
       replica.bootstrap();
       await new Promise<void>(resolve => engine.whenReady(resolve));
       await idFile.write(self, { state: undefined });

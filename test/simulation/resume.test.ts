@@ -226,8 +226,6 @@ test('loops with resume limit their rate of attempts if acquireTimeoutMs is shor
 test('loops with resume throw if the cluster was replaced', () =>
   play(async world => {
     const application = new Application(world);
-    // A client learns its cluster from the leader, which the feed of database names does not contact.
-    await application.many.list();
     const running = application.start({ resume: true });
     await world.sleep(1000);
     stopAll(world);

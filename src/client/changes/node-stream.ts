@@ -254,7 +254,12 @@ export class NodeStream {
     const message = ({ type, schema, body }: Frame): boolean => {
       if (connection !== this.#connection) return false;
       const reply = decodeResponse(type, schema, body);
-      if (reply.kind === 'failure') connection.close(errorFromFailure(reply, undefined));
+      if (reply.kind === 'failure') {
+        connection.close(errorFromFailure(reply, undefined));
+        return false;
+      }
+      const clusterError = this.#context.finder.adoptCluster(connection);
+      if (clusterError !== undefined) connection.close(clusterError);
       else if (reply.kind === 'empty') this.#searchStartMs = undefined;
       else {
         this.#queue.push({ reply, bytes: body.length });

@@ -39,9 +39,10 @@ export class PerNodeSockets implements Connector {
     const reuse = async (): Promise<WireConnection | undefined> => {
       const checked = await this.#openVerifiedChannel(finder.leader);
       if (checked === undefined) return undefined;
-      if (finder.isLeader(checked.channel) && finder.isStillLeader(checked.channel, checked.leader))
-        return checked.channel;
-      checked.channel.close();
+      const { channel, leader } = checked;
+      const leads = finder.isLeader(channel) && finder.isStillLeader(channel, leader);
+      if (leads && finder.adoptCluster(channel) === undefined) return channel;
+      channel.close();
       return undefined;
     };
     return this.#reuseOrDial(LEADER_KEY, reuse, () => finder.connect());
@@ -119,13 +120,19 @@ export class PerNodeSockets implements Connector {
     return fresh.multiplex(this.#host.clock);
   }
 
+  /** Asks again if the node had no cluster id when the socket was opened, because it may have joined any cluster since. */
+  async #refreshClusterId(channel: WireConnection): Promise<void> {
+    channel.clusterId ??= channel.socket.clusterId = await fetchClusterId(channel);
+    this.#finder.checkCluster(channel);
+  }
+
   /** Opens a channel on the node's socket, and checks that the node responds, because a socket can die silently. */
   async #openVerifiedChannel(address: string | undefined): Promise<VerifiedChannel | undefined> {
     const channel = address === undefined ? undefined : this.#sockets.get(address)?.openChannel();
     if (channel === undefined) return undefined;
     const { socket } = channel;
-    const checked = requestLeaderAddress(channel).then(
-      leader => ({ channel, leader }),
+    const checked = Promise.all([requestLeaderAddress(channel), this.#refreshClusterId(channel)]).then(
+      ([leader]) => ({ channel, leader }),
       () => 'failed' as const,
     );
     // Keep waiting while the socket receives data, because the request may be queued behind those of other channels.

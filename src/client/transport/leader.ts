@@ -328,10 +328,24 @@ export class LeaderFinder implements ServerFinder {
 
   /** Closes the connection and throws DqliteError CONFIGURATION if the server belongs to a different cluster. */
   checkCluster(connection: WireConnection): void {
-    const { clusterId } = connection;
-    if (clusterId === undefined || this.clusterId === undefined || clusterId === this.clusterId) return;
+    const error = this.#foreignClusterError(connection);
+    if (error === undefined) return;
     connection.close();
-    throw new DqliteError(
+    throw error;
+  }
+
+  /**
+   * Binds the client to the cluster of a server that serves it. Returns an error if the client belongs to a different cluster.
+   * A server that has only responded must not decide this, because it may be a stray one.
+   */
+  adoptCluster(connection: WireConnection): DqliteError | undefined {
+    this.clusterId ??= connection.clusterId;
+    return this.#foreignClusterError(connection);
+  }
+
+  #foreignClusterError({ clusterId }: WireConnection): DqliteError | undefined {
+    if (clusterId === undefined || this.clusterId === undefined || clusterId === this.clusterId) return undefined;
+    return new DqliteError(
       'CONFIGURATION',
       `belongs to cluster ${clusterId}, but this client has been using cluster ${this.clusterId}`,
       {

@@ -11,6 +11,8 @@ import type { ServerId } from '../raft/index.ts';
 
 /** The value of the `state` line during an automatic restore. An empty log then means the restore is unfinished. */
 export const RESTORING_STATE = 'restoring';
+/** The value of the `state` line while a node with a join list bootstraps an empty cluster. */
+export const FOUNDING_STATE = 'founding';
 
 /**
  * A node with one of these ids and an empty directory bootstraps a cluster, unless `join` or `new` is set. C dqlite

@@ -16,7 +16,7 @@ import { checkCanRejoin } from '../bootstrap/single-node.ts';
 import { rejectConnection } from '../connection-set.ts';
 import type { ConnectionSecurity } from '../encryption.ts';
 import { checkHttpStart } from '../http-endpoint.ts';
-import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING_STATE } from '../../core/replica/id-file.ts';
+import { BOOTSTRAP_IDS, FOUNDING_STATE, ID_FILE, IdFile, RESTORING_STATE } from '../../core/replica/id-file.ts';
 import {
   checkNewAddress,
   startModeOf,
@@ -96,6 +96,7 @@ export async function openDirectory(
       if (log.snapshot !== undefined) await log.readSnapshot(await restore(log.pages));
     }
     const raft = await loadRaft(opened, limits);
+    await completeBootstrap(raft, opened);
     await encryption.recordEncryptionState({ id: raft.id, address: raft.address }, idFile);
     engine ??= await newEngine(limits, { host, logger, directory }, log.pages!);
     const isNew = startMode === 'join' || formerIdentity(idFile) !== undefined;
@@ -194,8 +195,9 @@ async function initializeDirectory(startMode: Exclude<StartMode, 'continue'>, op
   const { address } = options;
   const recordedId = idFile.self?.address === address ? idFile.self.id : info?.id;
   const self = { id: chooseNodeId(options, startMode, recordedId, random), address };
-  // Clear what an interrupted restore has left behind: the identity of a cluster that was never created.
-  const stale = idFile.note('state') === RESTORING_STATE && { cluster: undefined, origin: undefined, state: undefined };
+  // Clear what an interrupted restore or bootstrap has left behind: the identity of a cluster that was never created.
+  const isInterrupted = idFile.note('state') === RESTORING_STATE || idFile.note('state') === FOUNDING_STATE;
+  const stale = isInterrupted && { cluster: undefined, origin: undefined, state: undefined };
   if (startMode === 'found') {
     const context = restoreContextOf(opened, self);
     if (context !== undefined && (await restoreSingleNode(context))) return;
@@ -207,6 +209,12 @@ async function initializeDirectory(startMode: Exclude<StartMode, 'continue'>, op
     const state = former !== undefined && former.address !== address ? MOVING_STATE : 'joining';
     await idFile.write(self, { ...stale, state: startMode === 'join' ? state : undefined });
   }
+}
+
+/** Creates the cluster id if a crash has interrupted `initializeDirectory` after the first log entry. */
+async function completeBootstrap(raft: Raft, { host, idFile }: OpenedFiles): Promise<void> {
+  if (!raft.isOnlyVoter || raft.log.lastIndex > 1 || idFile.note('cluster') !== undefined) return;
+  await idFile.write({ id: raft.id, address: raft.address }, { cluster: newClusterId(host.random) });
 }
 
 /** Creates the Raft state machine from the log. Rejects with DqliteError if the log belongs to another node. */
