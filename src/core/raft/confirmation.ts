@@ -124,6 +124,14 @@ export class LeadershipConfirmation {
     this.#sendProbes(this.#reads.nextProbe(nowMs));
   }
 
+  /** Probes all voters, and returns the number of the probe. */
+  probeAll(): number {
+    const number = this.#reads.nextProbe(this.#core.nowMs);
+    this.#mustProbeAll = true;
+    this.#sendProbes(number);
+    return number;
+  }
+
   /** Handles a voter's response to the probe with this number. */
   onProbeResult(progress: PeerProgress, number: number): void {
     if (!this.#reads.wasSent(number)) return;

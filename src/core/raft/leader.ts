@@ -18,6 +18,7 @@ import { changedConfiguration, changeError } from './membership.ts';
 import { RESIGNATION_INDEX, type AppendEntriesResult, type ReadProbeResult } from './messages.ts';
 import { PeerProgress } from './progress.ts';
 import { Promotion } from './promotion.ts';
+import { QuorumChecks } from './quorum-checks.ts';
 import { majorityOf, reachedByMajority } from './quorum.ts';
 import { abandonStalledRepairs, beginRepair } from './repair.ts';
 import { LogReplicator } from './replicator.ts';
@@ -58,6 +59,7 @@ export class Leader {
   /** The index of the barrier, the first entry of this term. `#leadWithoutBarrier` sets it to the last index instead. */
   firstIndex: LogIndex;
   readonly confirmation: LeadershipConfirmation;
+  readonly #quorumChecks: QuorumChecks;
   readonly #progress = new Map<ServerId, PeerProgress>();
   /** What all members support. The object is replaced whenever the members or their feature words change. */
   capabilities: Capabilities = NO_CAPABILITIES;
@@ -79,6 +81,7 @@ export class Leader {
     this.firstIndex = core.log.lastIndex + 1;
     this.#replicator = new LogReplicator(core, this.firstIndex);
     this.confirmation = new LeadershipConfirmation(core, this.#progress, this);
+    this.#quorumChecks = new QuorumChecks(core, this.#progress, this.confirmation);
     this.#lastQuorumCheckMs = core.nowMs;
     this.#syncProgress();
   }
@@ -143,6 +146,7 @@ export class Leader {
     if (this.canPropose && beginRepair(core, this.#progress)) this.appendBarrier();
     for (const progress of this.#progress.values()) this.#replicator.heartbeat(progress);
     this.confirmation.tick();
+    this.#quorumChecks.tick();
     const promotion = this.#promotion;
     const promoted = promotion && this.#progress.get(promotion.server);
     // A C member may be silent while it writes a snapshot, so silence in that state does not fail the promotion.
@@ -219,6 +223,7 @@ export class Leader {
     if (progress === undefined) return;
     if (message.number === 0) this.#replicator.onLivenessProbeResult(progress);
     this.confirmation.onProbeResult(progress, message.number);
+    this.#quorumChecks.onProbeResult();
   }
 
   announceCommit(index: LogIndex): void {
@@ -243,6 +248,12 @@ export class Leader {
   snapshotSent(peer: ServerId, isSent: boolean): void {
     const progress = this.#progress.get(peer);
     if (progress !== undefined) this.#replicator.snapshotSent(progress, isSent);
+  }
+
+  checkRemainingQuorum(request: RequestId, change: MembershipChange): void {
+    const error = this.#changeError(change);
+    if (error === undefined) this.#quorumChecks.start(request, change.id);
+    else this.#core.finishRequest(request, error);
   }
 
   changeMembership(request: RequestId, change: MembershipChange): void {
@@ -350,6 +361,7 @@ export class Leader {
   end(): void {
     const core = this.#core;
     this.confirmation.end();
+    this.#quorumChecks.end();
     if (this.#changeAwaitingBarrier !== undefined) core.finishRequest(this.#changeAwaitingBarrier.request, 'notLeader');
     if (this.#changeAwaitingWitness !== undefined) core.finishRequest(this.#changeAwaitingWitness.request, 'notLeader');
     this.#failPromotion('notLeader');

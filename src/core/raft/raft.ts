@@ -273,6 +273,10 @@ export class Raft {
         if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
         else this.#leader.changeMembership(input.request, input.change);
         break;
+      case 'checkRemainingQuorum':
+        if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
+        else this.#leader.checkRemainingQuorum(input.request, input.change);
+        break;
       case 'transfer':
         if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
         else this.#leader.transferLeadership(input.request, input.target, input.reason ?? 'requested');

@@ -71,6 +71,7 @@ export type RaftErrorCode =
   | 'notFound'
   | 'noConnection' // the server did not take over the leadership, or did not catch up, in time
   | 'notClosed' // the witness did not close the configuration
+  | 'noQuorum' // too few of the voters that would remain have responded
   | 'lastVoter'; // the change would leave the cluster without a voter
 
 /** A membership change, one server at a time (Raft dissertation, section 4.1). */
@@ -108,6 +109,8 @@ export type RaftInput =
   /** Appends entries. Ignored (no outputs, unchanged last index) unless `canPropose`. */
   | { readonly kind: 'propose'; readonly entries: readonly ProposedEntry[] }
   | { readonly kind: 'change'; readonly request: RequestId; readonly change: MembershipChange }
+  /** Succeeds if `change`, which takes a member's vote, is allowed, and a majority of the remaining voters responds. */
+  | { readonly kind: 'checkRemainingQuorum'; readonly request: RequestId; readonly change: MembershipChange }
   /** Transfers leadership to `target`, or to the most up-to-date voter if it is 0. The host must drain first (design rules, "Drain"). */
   | {
       readonly kind: 'transfer';

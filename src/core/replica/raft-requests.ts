@@ -1,7 +1,7 @@
 /** Tracks requests that the core answers later: leadership confirmations, membership changes and handovers. */
 
 import { type LeadershipCallback } from '../engine/index.ts';
-import { PROBE_ALL_AFTER_MS } from '../raft/index.ts';
+import { findServer, PROBE_ALL_AFTER_MS } from '../raft/index.ts';
 import type { MembershipChange, RaftErrorCode, RequestId, ServerId, StepDownReason } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
@@ -113,14 +113,26 @@ export class RaftRequests {
 
   changeMembership(change: MembershipChange, finished: FinishCallback): void {
     const { engine, raft } = this.#loop;
-    const begin = (done: FinishCallback): void =>
-      this.#loop.step({ kind: 'change', request: this.#register(done), change });
     // Wait until the log is applied. Only then does the leader know which entries shrink databases, and thus whether
     // the new member needs a snapshot (design rules, "Shrinking databases").
-    if (change.kind === 'assign' && change.id !== raft.id) return engine.whenReady(() => begin(finished));
+    if (change.kind === 'assign' && change.id !== raft.id)
+      engine.whenReady(() => this.#checkAndChange(change, finished));
+    else this.#checkAndChange(change, finished);
+  }
+
+  /** Takes a member's vote only if the remaining voters have a quorum (design rules, "Removing voters"). */
+  #checkAndChange(change: MembershipChange, finished: FinishCallback): void {
+    const { raft } = this.#loop;
+    const begin = (done: FinishCallback): void =>
+      this.#loop.step({ kind: 'change', request: this.#register(done), change });
     const takesVote = change.kind === 'remove' || (change.kind === 'assign' && change.role !== 'voter');
-    if (takesVote && change.id === raft.id) this.#handOver(begin, finished);
-    else begin(finished);
+    if (!takesVote || findServer(raft.configuration, change.id)?.role !== 'voter') return begin(finished);
+    const request = this.#register(error => {
+      if (error !== undefined) finished(error);
+      else if (change.id === raft.id) this.#handOver(begin, finished);
+      else begin(finished);
+    });
+    this.#loop.step({ kind: 'checkRemainingQuorum', request, change });
   }
 
   renewConfiguration(finished: FinishCallback): void {

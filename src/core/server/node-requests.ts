@@ -317,6 +317,11 @@ const RAFT_FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
     message:
       'the witness did not confirm the change: restore access to its store and retry, or turn the witness off first',
   },
+  noQuorum: {
+    code: SQLITE_ERROR,
+    message:
+      'the remaining voters would have no quorum, because too few of them respond: first start or remove the voters that are down',
+  },
   lastVoter: {
     code: SQLITE_ERROR,
     message: 'the last voter cannot be removed or demoted: the cluster would have no leader',
