@@ -12,6 +12,7 @@ import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
 import { type Configuration, findServer, type RaftPeer, type RaftServer } from '../core/raft/index.ts';
 import { createRoleManager } from './membership.ts';
+import { handOverOnlyVote } from './only-voter.ts';
 import { ConnectionSecurity } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';
@@ -233,7 +234,13 @@ export class LocalNode implements RunningNode {
 
   /** Transfers leadership if another node can take it, and redirects clients there. */
   async #handOverBeforeStop(): Promise<void> {
-    const { clock } = this.#services.replica;
+    const { replica, acceptor } = this.#services;
+    const { clock, witness } = replica;
+    // With a witness, `SecondVoterPromoter` makes the standby a voter, once the store has been verified.
+    if (this.#parts.raft.isOnlyVoter && this.#roleManager !== undefined && !witness.hasWitness) {
+      await handOverOnlyVote(this.#parts, replica);
+      return acceptor.drainClients();
+    }
     const { progress, configuration } = this.#parts.raft;
     const heardMs = clock.monotonicMs() - MAX_SUCCESSOR_SILENCE_MS;
     const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.lastReplyMs ?? -Infinity) > heardMs;
@@ -241,8 +248,8 @@ export class LocalNode implements RunningNode {
     // A handover needs a majority of the voters, counting this node.
     const hasMajority = 1 + voters.filter(isUp).length > voters.length / 2;
     if (hasMajority) await waitAtMost(clock, HANDOVER_TIMEOUT_MS, this.#handOverLeadership(voters.filter(isUp)));
-    await this.#services.replica.witness.leave();
-    await this.#services.acceptor.drainClients();
+    await witness.leave();
+    await acceptor.drainClients();
     // One or two voters have no successor, and a leader without a majority cannot get one.
     const isStuck = voters.length <= 2 || (progress !== undefined && !hasMajority);
     if (this.#parts.raft.role !== 'leader' || !isStuck) await this.#handOverVote();

@@ -105,6 +105,8 @@ export interface NodeReport {
   readonly supervises?: string | undefined;
   /** True if `dqlite-node serve` runs this node. */
   readonly isStandalone?: boolean | undefined;
+  /** True once the node has begun a graceful stop. */
+  readonly isStopping?: boolean | undefined;
   /** The time since the node started. */
   readonly uptimeMs?: number | undefined;
   /** The limits on stored data that the node enforces while it leads, by option name. Unlimited ones are omitted. */

@@ -19,8 +19,12 @@ export interface NodeHistory {
 }
 
 /** Resolves with undefined for a server without reports. Rejects with DqliteError. */
-export async function fetchReport(host: ClientHost, address: string): Promise<NodeReport | undefined> {
-  const json = await withConnection(host, address, requestReport);
+export async function fetchReport(
+  host: ClientHost,
+  address: string,
+  timeoutMs?: number,
+): Promise<NodeReport | undefined> {
+  const json = await withConnection(host, address, requestReport, timeoutMs);
   return json === undefined ? undefined : parseNodeReport(json);
 }
 

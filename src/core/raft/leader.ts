@@ -7,6 +7,7 @@
  * 2. At most one membership change is uncommitted, and none begins before an entry of this term is committed.
  * 3. A leader that is not a voter of its configuration does not count itself (dissertation, section 4.2.2).
  * 4. Once a transfer has been requested, the leader appends nothing until the transfer has failed.
+ * 5. A configuration changes one vote, except in `transferVote`, whose entry is durable here before any member gets it.
  */
 
 import { capabilitiesOf, NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
@@ -200,6 +201,8 @@ export class Leader {
 
   /** Commits what a majority has stored, after more of this node's own log has become durable. */
   onStored(): void {
+    if (this.#replicator.releaseIfStored())
+      for (const progress of this.#progress.values()) this.#replicator.replicate(progress);
     this.#advanceCommit();
     this.#advanceTransfer();
   }
@@ -329,6 +332,22 @@ export class Leader {
     }
     this.#transfer = { reason, request, target: chosen.peer.id, startMs: core.nowMs, isTimeoutNowSent: false };
     this.#advanceTransfer();
+  }
+
+  /**
+   * Swaps the roles of this only voter and a standby in one entry. The two quorums do not overlap, so this node must have given up
+   * its own for good before the standby can use the new one (design rules, "Stopping the only voter").
+   */
+  transferVote(target: ServerId): void {
+    const { configurations, log, commitIndex, id } = this.#core;
+    if (!configurations.isOnlyVoter || commitIndex < log.lastIndex) return;
+    if (this.#changeError({ kind: 'assign', id: target, role: 'voter' }) !== undefined) return;
+    const progress = this.#progress.get(target);
+    // A C standby never votes, so this node could not complete an interrupted handover.
+    if (progress?.match !== log.lastIndex || !progress.isVersionKnown || progress.isDqliteNode !== true) return;
+    this.#replicator.holdUntilStored(log.lastIndex + 1);
+    const swapped = withRole(withRole(configurations.current, target, 'voter'), id, 'standby');
+    this.#appendConfiguration(INTERNAL_REQUEST, swapped, false);
   }
 
   /**

@@ -281,6 +281,9 @@ export class Raft {
         if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
         else this.#leader.transferLeadership(input.request, input.target, input.reason ?? 'requested');
         break;
+      case 'transferVote':
+        this.#leader?.transferVote(input.target);
+        break;
       case 'resign':
         if (!core.configurations.isOnlyVoter) this.#leader?.resign(input.reason ?? 'requested');
         break;

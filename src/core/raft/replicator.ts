@@ -13,10 +13,24 @@ export class LogReplicator {
   readonly #barrierIndex: LogIndex;
   /** The last entry that was sent to any member. */
   sentIndex: LogIndex = 0;
+  /** While this is set, no entries are sent. */
+  #heldUntilIndex: LogIndex | undefined = undefined;
 
   constructor(core: RaftState, barrierIndex: LogIndex) {
     this.#core = core;
     this.#barrierIndex = barrierIndex;
+  }
+
+  /** Stops sending entries until the entry at `index` is durable on this node. */
+  holdUntilStored(index: LogIndex): void {
+    this.#heldUntilIndex = index;
+  }
+
+  /** Returns whether a hold has just ended. The caller must then replicate to all members. */
+  releaseIfStored(): boolean {
+    if (this.#heldUntilIndex === undefined || this.#core.storedIndex < this.#heldUntilIndex) return false;
+    this.#heldUntilIndex = undefined;
+    return true;
   }
 
   /** Sends the member as many entries as its state and the in-flight limits allow. */
@@ -168,8 +182,9 @@ export class LogReplicator {
     );
   }
 
-  /** Sends entries from `next` on. Returns false if they must first be read from disk, or a snapshot is needed. */
+  /** Sends entries from `next` on. Returns false if they are held, must first be read from disk, or a snapshot is needed. */
   #sendEntries(progress: PeerProgress): boolean {
+    if (this.#heldUntilIndex !== undefined) return false;
     const { log, settings } = this.#core;
     const { next } = progress;
     // A member that has not replied yet is assumed to run C dqlite 1.11.1. If that assumption calls for a snapshot,

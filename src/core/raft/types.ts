@@ -118,6 +118,11 @@ export type RaftInput =
       readonly target: ServerId;
       readonly reason?: StepDownReason;
     }
+  /**
+   * Makes the standby `target` the only voter in place of this node. Ignored (no outputs) unless this node leads as the only voter,
+   * and `target` is a dqlite-node member with the whole log. The host must drain first.
+   */
+  | { readonly kind: 'transferVote'; readonly target: ServerId }
   /** Ends this leadership at once, without waiting for any write. A sole voter ignores it. */
   | { readonly kind: 'resign'; readonly reason?: StepDownReason }
   /** Asks for proof that this node still leads, for reads that were already executed. */

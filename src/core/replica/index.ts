@@ -7,3 +7,4 @@ export { describeWitness, detachWitness, witnessLocationOf } from './witness/rec
 export { retireWitness } from './witness/retire.ts';
 export type { WitnessState } from './witness/state.ts';
 export { Replica, type ReplicaEvent, type ReplicaOptions } from './replica.ts';
+export { HANDOVER_GRACE_MS } from './raft-requests.ts';

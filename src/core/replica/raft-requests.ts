@@ -6,7 +6,7 @@ import type { MembershipChange, RaftErrorCode, RequestId, ServerId, StepDownReas
 import type { RaftLoop } from './raft-loop.ts';
 
 /** How long open transactions get to finish before a leadership transfer. */
-const HANDOVER_GRACE_MS = 500;
+export const HANDOVER_GRACE_MS = 500;
 
 export type FinishCallback = (error: RaftErrorCode | undefined) => void;
 

@@ -74,6 +74,7 @@ export class Reporter {
       applications: this.#node.leases.status(),
       supervises: options.supervisedApplication,
       isStandalone: options.isStandalone,
+      isStopping: replica.witness.isStopping || undefined,
       uptimeMs: Math.round(nowMs - this.#startMs),
       limits: dataLimitsOf(engine),
       timing: { electionTimeoutMs: timingOf(options).electionTimeoutMs, leases: options.leases === true },

@@ -48,6 +48,46 @@ export function chaos({ seed, durationMs = 6000, mutation }: ChaosOptions): Chao
   return resultOf(cluster);
 }
 
+/** Runs a cluster whose only voter keeps handing its vote to one of two standbys. Also returns how many handovers began. */
+export function handingOverVotes({
+  seed,
+  durationMs = 6000,
+}: ChaosOptions): ChaosResult & { readonly handovers: number } {
+  const cluster = new Cluster({ seed, voters: 3 });
+  const { random } = cluster;
+  while (cluster.leader?.process!.raft.isOnlyVoter !== true) {
+    const { leader } = cluster;
+    if (leader !== undefined) cluster.setRole(leader, random.pick(cluster.nodes).id, 'standby');
+    cluster.run(50);
+  }
+  let handovers = 0;
+  for (const endMs = cluster.nowMs + durationMs; cluster.nowMs < endMs;) {
+    for (const leader of cluster.leaders) {
+      const { raft } = leader.process!;
+      const { configurationIndex } = raft;
+      cluster.input(leader, { kind: 'transferVote', target: random.pick(cluster.nodes).id });
+      if (raft.configurationIndex !== configurationIndex) {
+        handovers++;
+        if (random.chance(0.3)) cluster.after(random.below(10), () => restartIsolated(cluster, leader));
+      }
+      if (random.chance(0.2)) cluster.write(leader);
+      cluster.read(leader);
+    }
+    cluster.run(1 + random.below(15));
+    if (random.chance(0.3)) disturb(cluster);
+    if (random.chance(0.1)) restart(cluster);
+  }
+  cluster.heal();
+  recover(cluster, seed);
+  return { ...resultOf(cluster), handovers };
+}
+
+function restartIsolated(cluster: Cluster, node: SimulatedNode): void {
+  cluster.crash(node);
+  cluster.isolate(node);
+  cluster.start(node);
+}
+
 export function resultOf(cluster: Cluster): ChaosResult {
   const { checker } = cluster;
   return {

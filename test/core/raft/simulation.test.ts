@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { chaos, meeting } from './chaos.ts';
+import { chaos, handingOverVotes, meeting } from './chaos.ts';
 import { SafetyError } from './checker.ts';
 import type { Mutation } from './cluster.ts';
 import { losingDisks } from './lost-disks.ts';
@@ -48,6 +48,12 @@ test('voters that lose their disks or are restored from older copies rejoin with
     restored += result.restored;
   }
   if (USES_DEFAULT_SEEDS) assert.ok(wiped > LONG_SEEDS / 2 && restored > LONG_SEEDS / 4, `${wiped} ${restored}`);
+});
+
+test('the Raft safety properties hold while the only voter hands over its vote under faults', () => {
+  let handovers = 0;
+  for (const seed of seeds(SEEDS)) handovers += handingOverVotes({ seed }).handovers;
+  if (USES_DEFAULT_SEEDS) assert.ok(handovers > SEEDS * 5, `${handovers}`);
 });
 
 test('the Raft simulation is deterministic for a given seed', () => {

@@ -68,15 +68,18 @@ export class WitnessDriver {
     return this.#context.setting !== undefined;
   }
 
+  /** Whether the cluster has a witness, or is about to get one. */
+  get hasWitness(): boolean {
+    const { setting, options, otherMembers } = this.#context;
+    // A directory copied before the witness was configured has no setting, so fall back to the option.
+    return setting === undefined
+      ? options.configuredLocation !== undefined && otherMembers.length > 0
+      : setting.location !== undefined;
+  }
+
   /** Whether the core must be barred from leading as the only voter until the staleness check passes. */
   get needsStalenessCheck(): boolean {
-    const { setting, options, otherMembers, node } = this.#context;
-    // A directory copied before the witness was configured has no setting, so fall back to the option.
-    const hasWitness =
-      setting === undefined
-        ? options.configuredLocation !== undefined && otherMembers.length > 0
-        : setting.location !== undefined;
-    return hasWitness && node.raft.isOnlyVoter;
+    return this.hasWitness && this.#context.node.raft.isOnlyVoter;
   }
 
   /** Resolves when the first staleness check has ended, whether or not it allows this node to lead. */

@@ -1,0 +1,79 @@
+/** Hands the vote of a stopping only voter to a standby, so that the cluster stays available (design rules, "Stopping the only voter"). */
+
+import { sleep } from '../base/host/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { fetchReport } from '../client/cluster/index.ts';
+import { leadershipRank, type RaftServer } from '../core/raft/index.ts';
+import { HANDOVER_GRACE_MS, type Replica } from '../core/replica/index.ts';
+import type { NodeParts } from './directory/open-directory.ts';
+import { timingOf } from './options.ts';
+
+/** A standby is a candidate only if it has responded within this time, or within two heartbeats if that is longer. */
+const MAX_SILENCE_MS = 1000;
+/** The node keeps its vote unless a standby is ready within this time, which leaves enough to complete the handover. */
+const READY_TIMEOUT_MS = 1250;
+/** The time limit of the whole handover. */
+const TIMEOUT_MS = 2000;
+const POLL_MS = 2;
+
+/** Resolves within `TIMEOUT_MS`, when the standby leads or the attempt has failed. */
+export async function handOverOnlyVote(parts: NodeParts, replica: Replica): Promise<void> {
+  const { host, raft, engine, logger } = parts;
+  const startMs = host.clock.monotonicMs();
+  const candidates = raft.configuration.servers.filter(server => isCandidate(parts, server));
+  if (candidates.length === 0) return;
+  const isDrained = await engine.drain(HANDOVER_GRACE_MS, READY_TIMEOUT_MS);
+  const successor = isDrained ? await findSuccessor(parts, candidates, startMs + READY_TIMEOUT_MS) : undefined;
+  if (successor !== undefined) replica.guardedStep({ kind: 'transferVote', target: successor.id });
+  if (successor === undefined || raft.isOnlyVoter) {
+    engine.handoverEnded();
+    logger.info({ error: 'no standby is ready to take over' }, 'this node stops, and keeps its vote');
+  } else if (await waitUntil(parts, startMs + TIMEOUT_MS, () => raft.leader?.id === successor.id)) {
+    logger.info({ successor: String(successor.id) }, 'another node votes in place of this one, which stops');
+  } else {
+    logger.warn({ successor: successor.address }, 'the standby has not confirmed that it has taken over the vote');
+  }
+}
+
+function isCandidate({ options, host, raft }: NodeParts, { id, role }: RaftServer): boolean {
+  const progress = raft.progress?.get(id);
+  if (role !== 'standby' || progress?.isDqliteNode !== true || !progress.isVersionKnown) return false;
+  const maxSilenceMs = Math.max(MAX_SILENCE_MS, 2 * timingOf(options).heartbeatMs);
+  return leadershipRank(progress) === 0 && host.clock.monotonicMs() - progress.lastReplyMs < maxSilenceMs;
+}
+
+/** Resolves with the first candidate that is ready by `endMs`. */
+function findSuccessor(
+  parts: NodeParts,
+  candidates: readonly RaftServer[],
+  endMs: number,
+): Promise<RaftServer | undefined> {
+  return new Promise((resolve, reject) => {
+    const checks = candidates.map(async candidate => {
+      if (await isReady(parts, candidate, endMs)) resolve(candidate);
+    });
+    Promise.all(checks).then(() => resolve(undefined), reject);
+  });
+}
+
+/** Whether a standby has the whole log, manages roles, and is not stopping. */
+async function isReady(parts: NodeParts, { id, address }: RaftServer, endMs: number): Promise<boolean> {
+  const { host, raft } = parts;
+  const isCurrent = (): boolean => raft.progress?.get(id)?.match === raft.log.lastIndex;
+  if (!(await waitUntil(parts, endMs, isCurrent))) return false;
+  try {
+    const report = await fetchReport(host, address, Math.max(1, Math.ceil(endMs - host.clock.monotonicMs())));
+    return report?.id === id && report.roles !== undefined && report.isStopping !== true;
+  } catch (error) {
+    if (error instanceof DqliteError) return false;
+    throw error;
+  }
+}
+
+async function waitUntil({ host: { clock } }: NodeParts, endMs: number, condition: () => boolean): Promise<boolean> {
+  while (!condition()) {
+    if (clock.monotonicMs() >= endMs) return false;
+    await sleep(clock, POLL_MS, true);
+  }
+  return true;
+}

@@ -1,0 +1,192 @@
+/** The only voter hands its vote to a standby when it stops gracefully, in simulated time. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Client } from '../../src/client/index.ts';
+import { ClusterWorld, type ClusterWorldOptions, type Member } from './cluster-world.ts';
+
+/** Less than any timeout of a handover. */
+const PROMPT_STOP_MS = 500;
+/** The limit of the handover, and the time to close the node. */
+const MAX_STOP_MS = 2500;
+/** These delays after the start of a stop reach each step of the handover, and its end. */
+const STEPS_MS = Array.from({ length: 20 }, (_, ms) => ms);
+const UNCONFIRMED = 'the standby has not confirmed that it has taken over the vote';
+
+interface Pair {
+  readonly world: ClusterWorld;
+  readonly voter: Member;
+  readonly standby: Member;
+  /** Its table `t` has one row. */
+  readonly db: Client;
+}
+
+async function simulate(options: Partial<ClusterWorldOptions>, scenario: (pair: Pair) => Promise<void>): Promise<void> {
+  const world = new ClusterWorld(
+    {
+      ...{ seed: 1, nodes: 2, roles: {}, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 },
+      ...{ hasDefaultTimes: true, fileLatencyMs: () => 2, latencyMs: () => 0.5, ...options },
+    },
+    process.env['TRACE'] === undefined ? () => {} : line => console.log(world.scheduler.nowMs.toFixed(1), line),
+  );
+  async function live(): Promise<void> {
+    await world.found();
+    const [voter, standby] = world.members as [Member, Member];
+    if (standby.node!.role === 'voter') await world.cluster.assign(standby.id, 'standby');
+    while (standby.node!.role !== 'standby') await world.sleep(100);
+    const settings = { servers: world.addresses, database: 'x.db', acquireTimeoutMs: 20_000 };
+    await using db = await Client.connect(settings, world.clientHost);
+    await db.exec('CREATE TABLE t (x); INSERT INTO t VALUES (1)');
+    await world.sleep(1000);
+    await scenario({ world, voter, standby, db });
+  }
+  await world.scheduler.run(Promise.race([world.answered(live(), 'the scenario', 120_000), world.violation]));
+}
+
+/** Stops a member gracefully, and returns how long that took. */
+async function stop({ scheduler }: ClusterWorld, member: Member): Promise<number> {
+  const startMs = scheduler.nowMs;
+  await member.close();
+  return scheduler.nowMs - startMs;
+}
+
+const rowCountOf = async (db: Client): Promise<number> => (await db.query('SELECT * FROM t')).length;
+
+/** Checks that both nodes agree on one voter, and that no write is missing. */
+async function assertRecovers({ world, db }: Pair, rows: number, when: string): Promise<void> {
+  assert.equal(await rowCountOf(db), rows, when);
+  await db.exec('INSERT INTO t VALUES (0)');
+  await world.sleep(1000);
+  assert.deepEqual(world.members.map(({ node }) => node!.role).toSorted(), ['standby', 'voter'], when);
+  assert.equal(world.members.filter(({ node }) => node!.isLeader).length, 1, when);
+}
+
+for (const leases of [false, true]) {
+  test(`two nodes restart in turn under load without a failed or slow write${leases ? ', with leases' : ''}`, () =>
+    simulate({ leases }, async pair => {
+      const { world, voter, standby, db } = pair;
+      let [rows, longestMs, isDone] = [1, 0, false];
+      const write = async (): Promise<void> => {
+        for (; !isDone; rows++) {
+          const startMs = world.scheduler.nowMs;
+          await db.exec('INSERT INTO t VALUES (2)');
+          longestMs = Math.max(longestMs, world.scheduler.nowMs - startMs);
+          await world.sleep(20);
+        }
+      };
+      const restart = async (): Promise<void> => {
+        for (const member of [voter, standby, voter]) {
+          assert.equal(member.node!.role, 'voter');
+          assert.ok((await stop(world, member)) < PROMPT_STOP_MS);
+          await world.sleep(1000);
+          await member.start();
+          await world.sleep(1500);
+        }
+        isDone = true;
+      };
+      await Promise.all([write(), write(), restart()]);
+      assert.ok(longestMs < PROMPT_STOP_MS, `a write took ${longestMs} ms`);
+      await assertRecovers(pair, rows, 'after the restarts');
+    }));
+}
+
+test('a power cut on the voter at any step of the handover leaves one cluster, also if the nodes cannot reach each other', async () => {
+  const leaders = new Set<string>();
+  for (const delayMs of STEPS_MS) {
+    await simulate({}, async pair => {
+      const { world, voter, standby, db } = pair;
+      // A slow disk would let the standby store the change first, if it got it too early.
+      voter.host.files.delay({ kinds: ['write'], ms: 5 });
+      voter.node!.close().catch(() => {});
+      await world.sleep(delayMs);
+      voter.end('crash');
+      world.network.partition([voter.machine], [standby.machine]);
+      await voter.start();
+      await world.sleep(8000);
+      const leading = world.members.filter(({ node }) => node!.isLeader).map(({ machine }) => machine);
+      assert.ok(leading.length <= 1, `two leaders after a power cut at ${delayMs} ms`);
+      leaders.add(leading[0] ?? 'none');
+      if (leading.length === 1) {
+        // The read replaces a connection that the power cut has broken.
+        assert.equal(await rowCountOf(db), 1);
+        await db.exec('INSERT INTO t VALUES (2)');
+      }
+      world.network.heal();
+      await world.sleep(8000);
+      await assertRecovers(pair, 1 + leading.length, `after a power cut at ${delayMs} ms`);
+    });
+  }
+  assert.deepEqual([...leaders], ['n1', 'none', 'n2'], 'the power cuts came before, during and after the handover');
+});
+
+test('the stop is bounded and the cluster recovers if the standby is killed at any step of the handover', async () => {
+  let unconfirmed = 0;
+  for (const delayMs of STEPS_MS.slice(0, 12)) {
+    await simulate({}, async pair => {
+      const { world, voter, standby } = pair;
+      world.onLog = (_name, _fields, message) => void (unconfirmed += Number(message === UNCONFIRMED));
+      const [stopMs] = await Promise.all([stop(world, voter), world.sleep(delayMs).then(() => standby.end('crash'))]);
+      assert.ok(stopMs < MAX_STOP_MS, `the stop took ${stopMs} ms, with a kill at ${delayMs} ms`);
+      await Promise.all([voter.start(), standby.start()]);
+      await assertRecovers(pair, 1, `after a kill at ${delayMs} ms`);
+    });
+  }
+  assert.ok(unconfirmed > 0, 'a kill has interrupted the handover');
+});
+
+test('both nodes stop at about the same time, and recover after a restart', async () => {
+  for (const gapMs of [-2, 0, 2, 4, 6, 8, 10, 14, 30]) {
+    await simulate({}, async pair => {
+      const { world, voter, standby } = pair;
+      const stopsMs = await Promise.all([
+        world.sleep(2).then(() => stop(world, voter)),
+        world.sleep(2 + gapMs).then(() => stop(world, standby)),
+      ]);
+      assert.ok(Math.max(...stopsMs) < MAX_STOP_MS, `the stops took ${stopsMs.join()} ms, with a gap of ${gapMs} ms`);
+      await Promise.all([voter.start(), standby.start()]);
+      await assertRecovers(pair, 1, `with a gap of ${gapMs} ms`);
+    });
+  }
+});
+
+for (const code of ['ENOSPC', 'EIO'] as const) {
+  test(`the cluster recovers if the voter's write of the change fails with ${code}`, () =>
+    simulate({}, async pair => {
+      const { world, voter } = pair;
+      voter.hasFaults = true;
+      voter.host.files.inject({ code, at: 1, kinds: ['write', 'sync'], file: /open-/ });
+      assert.ok((await stop(world, voter)) < MAX_STOP_MS);
+      await world.sleep(8000);
+      assert.equal(world.leader(), undefined, 'the standby has not received the change');
+      await voter.start();
+      await assertRecovers(pair, 1, 'after the restart');
+    }));
+}
+
+const OBSTACLES: Record<string, (pair: Pair) => Promise<unknown>> = {
+  'is silent': async ({ world, voter, standby }) => world.network.partition([voter.machine], [standby.machine]),
+  'is stopping': async ({ world, standby }) => void standby.close().catch((error: Error) => world.violated(error)),
+  'is behind': ({ standby, db }) => {
+    standby.host.files.delay({ kinds: ['write'], ms: Infinity });
+    return db.exec('CREATE TABLE u (x)');
+  },
+};
+
+for (const [name, arrange] of Object.entries(OBSTACLES)) {
+  test(`the voter keeps its vote if the standby ${name}`, () =>
+    simulate({}, async pair => {
+      const { world, voter, db } = pair;
+      await arrange(pair);
+      assert.ok((await stop(world, voter)) < MAX_STOP_MS);
+      await voter.start();
+      assert.equal(voter.node!.isLeader, true);
+      assert.equal(await rowCountOf(db), 1);
+    }));
+}
+
+test('the voter keeps its vote if roles are managed manually', () =>
+  simulate({ roles: undefined }, async ({ voter }) => {
+    await voter.close();
+    await voter.start();
+    assert.equal(voter.node!.isLeader, true);
+  }));
