@@ -6,6 +6,8 @@ import { SafetyError } from './checker.ts';
 import { Cluster, ELECTION_TIMEOUT_MS, type Mutation, type SimulatedNode } from './cluster.ts';
 
 const MAX_NODES = 7;
+/** A crash within this time after a handover has begun can interrupt each of its steps. */
+const MAX_CRASH_DELAY_MS = 10;
 
 export interface ChaosResult {
   readonly digest: number;
@@ -68,7 +70,7 @@ export function handingOverVotes({
       cluster.input(leader, { kind: 'transferVote', target: random.pick(cluster.nodes).id });
       if (raft.configurationIndex !== configurationIndex) {
         handovers++;
-        if (random.chance(0.3)) cluster.after(random.below(10), () => restartIsolated(cluster, leader));
+        if (random.chance(0.3)) cluster.after(random.below(MAX_CRASH_DELAY_MS), () => restartIsolated(cluster, leader));
       }
       if (random.chance(0.2)) cluster.write(leader);
       cluster.read(leader);
@@ -77,6 +79,8 @@ export function handingOverVotes({
     if (random.chance(0.3)) disturb(cluster);
     if (random.chance(0.1)) restart(cluster);
   }
+  // A crash that is still scheduled would undo the healing.
+  cluster.run(MAX_CRASH_DELAY_MS);
   cluster.heal();
   recover(cluster, seed);
   return { ...resultOf(cluster), handovers };
