@@ -107,6 +107,13 @@ const MUTANTS: Record<string, Mutant> = {
     scenario: 'leadership transfer with leases',
     property: /^linearizable reads/,
   },
+  'the only voter sends its handover before it is durable': {
+    file: 'core/raft/leader',
+    find: 'this.#replicator.holdUntilStored(log.lastIndex + 1);',
+    replace: '',
+    scenario: 'the only voter hands over its vote',
+    property: SPLIT_BRAIN,
+  },
   'a voter elects a candidate that is missing entries': {
     file: 'core/raft/election',
     find: 'message.lastIndex < lastIndex',

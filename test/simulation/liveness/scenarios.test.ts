@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MIB } from '../../../src/base/lib/bytes.ts';
 import { Machine } from '../witness/world.ts';
-import { pauseRepeatedly, WRITES } from './faults.ts';
+import { FAULTS, pauseRepeatedly, WRITES } from './faults.ts';
 import { LivenessWorld, PAGED, RESUME_MS, type LivenessWorldOptions } from './world.ts';
 
 type Scenario = (world: LivenessWorld, leader: Machine, followers: Machine[]) => Promise<void>;
@@ -418,6 +418,30 @@ scenario(
     await replaced(world, leader, 3500);
   },
 );
+
+test('writes resume within the stated bound if a partitioned successor wins with the vote of a slow disk', async () => {
+  // Only a successor whose first election times out needs more than the usual bound, so try seeds until one does.
+  for (let seed = 1, longestMs = 0; longestMs <= RESUME_MS; seed++) {
+    assert.ok(seed <= 30, 'no election has needed the longer bound');
+    const world = new LivenessWorld({ seed, size: 5 });
+    world.paceMs = 800;
+    await world.run(async () => {
+      await world.keepsWriting(1000);
+      const { scheduler } = world;
+      const leader = world.leader!;
+      const [successor, , ...unreachable] = world.othersThan(leader);
+      for (const { name } of unreachable) world.network.block(successor!.name, name);
+      world.faultsOf(leader).push(FAULTS['slow disk']!);
+      leader.host.files.delay({ kinds: WRITES, ms: 4000 });
+      leader.replica!.transferLeadership(successor!.node!.id, () => {});
+      for (const endMs = scheduler.nowMs + 30_000; scheduler.nowMs < endMs;) {
+        const startMs = scheduler.nowMs;
+        await world.writesResume();
+        longestMs = Math.max(longestMs, scheduler.nowMs - startMs);
+      }
+    });
+  }
+});
 
 scenario('a leader with one-second pauses hands over only if they persist', { size: 3 }, async (world, leader) => {
   pauseRepeatedly(leader, world, 1000, 20);

@@ -13,14 +13,6 @@ test('a working majority resumes writes in time while all other faults last', as
   }
 });
 
-test('writes resume within the stated bound if a partitioned successor wins with the vote of a slow disk', async () => {
-  const lines: string[] = [];
-  const { failure } = await simulateLiveness({ seed: 839252622, onTrace: line => lines.push(line) });
-  assert.equal(failure, undefined, failure?.stack);
-  const winners = lines.flatMap(line => /(n\d) is leader/.exec(line)?.[1] ?? []);
-  assert.deepEqual(winners.slice(0, 3), ['n1', 'n2', 'n3'], 'the seed no longer elects the partitioned machine n2');
-});
-
 test('the liveness simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateLiveness({ seed: 1 });
   assert.equal((await simulateLiveness({ seed: 1 })).hash, hash);

@@ -167,6 +167,17 @@ export const SCENARIOS: Record<string, Bounded> = {
     budget: { resignations: 1, writes: 1, slowWrites: 1 },
     large: { timeouts: 1 },
   },
+  'the only voter hands over its vote': {
+    isInGate: true,
+    roles: ['voter', 'standby'],
+    setup: HEARTBEAT,
+    changes: [
+      [1, 'only voter'],
+      [2, 'only voter'],
+    ],
+    budget: { changes: 1, writes: 1, crashes: 1, slowWrites: 1, timeouts: 1 },
+    large: { changes: 2 },
+  },
   'a voter has lost an entry': {
     isInGate: true,
     roles: THREE,

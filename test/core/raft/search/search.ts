@@ -40,7 +40,7 @@ export interface Scenario {
   /** The steps that prepare the first state, by name. `settle` runs free steps until the cluster is idle. */
   readonly setup: readonly string[];
   /** What a leader may be asked to do with `changes`. */
-  readonly changes?: readonly (readonly [node: number, role: ServerRole] | 'renew')[];
+  readonly changes?: readonly (readonly [node: number, role: ServerRole | 'only voter'] | 'renew')[];
   readonly budget: Budget;
 }
 
@@ -120,8 +120,12 @@ const TRANSFERS = IDS.map(target => ({
 
 function changeEvent(wanted: NonNullable<Scenario['changes']>[number]): NamedEvent {
   if (wanted === 'renew') return { name: 'renews', event: input({ kind: 'renew', request: 1 }) };
-  const change: MembershipChange = { kind: 'assign', id: BigInt(wanted[0]), role: wanted[1] };
-  return { name: `makes ${wanted[0]} a ${wanted[1]}`, event: input({ kind: 'change', request: 1, change }) };
+  const [node, role] = wanted;
+  const id = BigInt(node);
+  if (role === 'only voter')
+    return { name: `hands its vote to ${node}`, event: input({ kind: 'transferVote', target: id }) };
+  const change: MembershipChange = { kind: 'assign', id, role };
+  return { name: `makes ${node} a ${role}`, event: input({ kind: 'change', request: 1, change }) };
 }
 
 /** Lists the steps that are possible in a state. */
