@@ -195,9 +195,12 @@ test('in a two-member cluster, the only voter restarts with a damaged page and i
     damaged.damageRow(BAD_ROW);
     await world.dump(damaged, 'a');
     await damaged.logged(/the page file is damaged/);
+    // A running standby would take over the vote.
+    await other.stop();
     await damaged.stop();
     damaged.records.length = 0;
     await damaged.start();
+    await other.start();
     assert.equal(await world.query('a', lengthOf(1)), 3006n);
 
     await world.dump(damaged, 'a');
