@@ -7,6 +7,11 @@ import { AnyCluster } from '../support/cluster/cluster.ts';
 import type { Scope } from '../support/temporary.ts';
 import { withLeader } from './clients.ts';
 
+/** Members may run different versions of SQLite, and before 3.55, `substr` of an empty BLOB is NULL. */
+const PORTABLE_INDEX = `
+  DROP INDEX entry_payload;
+  CREATE INDEX entry_payload ON entry (ifnull(substr(payload, 1, 8), x''));`;
+
 export abstract class CheckedCluster extends AnyCluster {
   /** How often each event has occurred. */
   readonly counts: Record<string, number> = {};
@@ -33,7 +38,7 @@ export abstract class CheckedCluster extends AnyCluster {
   protected async newHistory(): Promise<History> {
     const history = new History(`round-${this.histories.length + 1}.db`);
     this.histories.push(history);
-    await withLeader(this.admin, history.name, client => client.exec(`BEGIN; ${SCHEMA} COMMIT`));
+    await withLeader(this.admin, history.name, client => client.exec(`BEGIN; ${SCHEMA} ${PORTABLE_INDEX} COMMIT`));
     return history;
   }
 
