@@ -20,10 +20,11 @@ const POLL_MS = 2;
 export async function handOverOnlyVote(parts: NodeParts, replica: Replica): Promise<void> {
   const { host, raft, engine, logger } = parts;
   const startMs = host.clock.monotonicMs();
-  const candidates = raft.configuration.servers.filter(server => isCandidate(parts, server));
+  const readyMs = startMs + READY_TIMEOUT_MS;
+  const candidates = await findCandidates(parts, readyMs);
   if (candidates.length === 0) return;
-  const isDrained = await engine.drain(HANDOVER_GRACE_MS, READY_TIMEOUT_MS);
-  const successor = isDrained ? await findSuccessor(parts, candidates, startMs + READY_TIMEOUT_MS) : undefined;
+  const isDrained = await engine.drain(HANDOVER_GRACE_MS, readyMs - host.clock.monotonicMs());
+  const successor = isDrained ? await findFirst(candidates, server => isReady(parts, server, readyMs)) : undefined;
   if (successor !== undefined) replica.guardedStep({ kind: 'transferVote', target: successor.id });
   if (successor === undefined || raft.isOnlyVoter) {
     engine.handoverEnded();
@@ -35,32 +36,45 @@ export async function handOverOnlyVote(parts: NodeParts, replica: Replica): Prom
   }
 }
 
-function isCandidate({ options, host, raft }: NodeParts, { id, role }: RaftServer): boolean {
+/** A standby that has just restarted serves its application before the leader's link reconnects, so this waits for that link. */
+async function findCandidates(parts: NodeParts, endMs: number): Promise<RaftServer[]> {
+  const standbys = parts.raft.configuration.servers.filter(({ role }) => role === 'standby');
+  const candidates = (): RaftServer[] => standbys.filter(server => isCandidate(parts, server));
+  if (candidates().length > 0) return candidates();
+  const running = await findFirst(standbys, server => isWilling(parts, server, endMs));
+  if (running !== undefined) await waitUntil(parts, endMs, () => candidates().length > 0);
+  return candidates();
+}
+
+function isCandidate({ options, host, raft }: NodeParts, { id }: RaftServer): boolean {
   const progress = raft.progress?.get(id);
-  if (role !== 'standby' || progress?.isDqliteNode !== true || !progress.isVersionKnown) return false;
+  if (progress?.isDqliteNode !== true || !progress.isVersionKnown) return false;
   const maxSilenceMs = Math.max(MAX_SILENCE_MS, 2 * timingOf(options).heartbeatMs);
   return leadershipRank(progress) === 0 && host.clock.monotonicMs() - progress.lastReplyMs < maxSilenceMs;
 }
 
-/** Resolves with the first candidate that is ready by `endMs`. */
-function findSuccessor(
-  parts: NodeParts,
-  candidates: readonly RaftServer[],
-  endMs: number,
+/** Checks all servers concurrently, and resolves with the first that passes. */
+function findFirst(
+  servers: readonly RaftServer[],
+  check: (server: RaftServer) => Promise<boolean>,
 ): Promise<RaftServer | undefined> {
   return new Promise((resolve, reject) => {
-    const checks = candidates.map(async candidate => {
-      if (await isReady(parts, candidate, endMs)) resolve(candidate);
+    const checks = servers.map(async server => {
+      if (await check(server)) resolve(server);
     });
     Promise.all(checks).then(() => resolve(undefined), reject);
   });
 }
 
-/** Whether a standby has the whole log, manages roles, and is not stopping. */
-async function isReady(parts: NodeParts, { id, address }: RaftServer, endMs: number): Promise<boolean> {
-  const { host, raft } = parts;
-  const isCurrent = (): boolean => raft.progress?.get(id)?.match === raft.log.lastIndex;
-  if (!(await waitUntil(parts, endMs, isCurrent))) return false;
+/** Whether a standby has the whole log by `endMs`, and is then willing to take over. */
+async function isReady(parts: NodeParts, server: RaftServer, endMs: number): Promise<boolean> {
+  const { raft } = parts;
+  const isCurrent = (): boolean => raft.progress?.get(server.id)?.match === raft.log.lastIndex;
+  return (await waitUntil(parts, endMs, isCurrent)) && isWilling(parts, server, endMs);
+}
+
+/** Whether a standby is running, manages roles, and is not stopping. */
+async function isWilling({ host }: NodeParts, { id, address }: RaftServer, endMs: number): Promise<boolean> {
   try {
     const report = await fetchReport(host, address, Math.max(1, Math.ceil(endMs - host.clock.monotonicMs())));
     return report?.id === id && report.roles !== undefined && report.isStopping !== true;

@@ -90,6 +90,27 @@ for (const leases of [false, true]) {
     }));
 }
 
+test('the voter hands over to a standby that has only just restarted', async () => {
+  for (const downMs of [0, 300, 1100, 4000, 4100, 30_000]) {
+    await simulate({}, async ({ world, voter, standby, db }) => {
+      await standby.close();
+      await db.exec('INSERT INTO t VALUES (2)');
+      await world.sleep(downMs);
+      await standby.start();
+      assert.ok((await stop(world, voter)) < MAX_STOP_MS);
+      assert.equal(standby.node!.isLeader, true, `after ${downMs} ms of downtime`);
+      assert.equal(await rowCountOf(db), 2);
+    });
+  }
+});
+
+test('a standby that is down does not delay the stop', () =>
+  simulate({}, async ({ world, voter, standby }) => {
+    await standby.close();
+    await world.sleep(2000);
+    assert.ok((await stop(world, voter)) < PROMPT_STOP_MS);
+  }));
+
 test('a power cut on the voter at any step of the handover leaves one cluster, also if the nodes cannot reach each other', async () => {
   const leaders = new Set<string>();
   for (const delayMs of STEPS_MS) {
