@@ -13,3 +13,10 @@ test('a hint names the settings of an application, and keeps its commands and li
   );
   assert.equal(renameSettings('use --bind or --insecure', DRIVER_SETTINGS), 'use the option bind or DQLITE_INSECURE=1');
 });
+
+test('the name of an option has no second article after an article or a possessive', () => {
+  assert.equal(renameSettings('start it with the --id (id)', DRIVER_SETTINGS), 'start it with the option id');
+  assert.equal(renameSettings('pass its --id instead', DRIVER_SETTINGS), 'pass its option id instead');
+  assert.equal(renameSettings('give it its own --archive', DRIVER_SETTINGS), 'give it its own option archive');
+  assert.equal(renameSettings('pass its --id instead', EMBED_SETTINGS), 'pass its node.id instead');
+});

@@ -40,6 +40,8 @@ export const DRIVER_SETTINGS: SettingNames = {
 
 /** Matches a command, whose flags must stay, or a flag with its alternatives in parentheses. A value may be in between. */
 const COMMAND_OR_FLAG = /dqlite-node [a-z][^"]*|--([a-z-]+)(?:( \S+)? \([^()/]*\))?/g;
+/** Matches the article of "the option" where the text already had a determiner before the flag. */
+const SECOND_ARTICLE = /(?<=\b(?:the|its|own) )the (?=option )/g;
 const MANUAL_BOOTSTRAP = /^a new cluster must be bootstrapped: .*/;
 const AUTOMATIC_BOOTSTRAP =
   'start the application on every machine in the join list: the cluster is then bootstrapped automatically';
@@ -47,7 +49,8 @@ const AUTOMATIC_BOOTSTRAP =
 export function renameSettings(text: string, names: SettingNames): string {
   return text
     .replace(MANUAL_BOOTSTRAP, AUTOMATIC_BOOTSTRAP)
-    .replaceAll(COMMAND_OR_FLAG, (match, flag = '', value = '') => (flag in names ? `${names[flag]}${value}` : match));
+    .replaceAll(COMMAND_OR_FLAG, (match, flag = '', value = '') => (flag in names ? `${names[flag]}${value}` : match))
+    .replaceAll(SECOND_ARTICLE, '');
 }
 
 /** Returns a logger that renames the settings in messages and hints. */
