@@ -188,6 +188,12 @@ test('a bad release stops at the first instance and is rolled back, while two in
   assert.deepEqual([unmigratable.code, releases()], [1, ['good', 'good', 'good']]);
   assert.match(unmigratable.stderr, /table visit already exists/);
 
+  const missing = await deploy(['rollback', 'missing', HOSTS[0]!]);
+  assert.deepEqual(releases(), ['good', 'good', 'good']);
+  assert.notEqual(missing.code, 0);
+  assert.match(missing.stderr, /releases\/missing/);
+  assert.ok(await areHealthy(), 'a missing release stops no instance');
+
   const bad = await deploy(['deploy', 'bad'], { WAIT_SECONDS: '10', SETTLE_SECONDS: '8' });
   assert.deepEqual([bad.code, releases()], [1, ['bad', 'good', 'good']], bad.stdout + bad.stderr);
   assert.match(bad.stderr, /Restarted so far: 127\.0\.0\.1\./);
