@@ -1,26 +1,33 @@
 /**
- * Packs the web console into `dist/src/node/console/files.js`. Only `editor.js` (CodeMirror) and `plot.js` (uPlot)
- * import packages. They are bundled with them and with their licenses. `kinds.js` is bundled with parts of `base/sql`.
- * The other files are served as they are written.
+ * Packs the web console into `dist/src/node/console/files.js`. The page is one script. It loads `editor.js` (CodeMirror) and
+ * `plot.js` (uPlot) on demand, which are bundled with those packages and their licenses.
  */
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
-import { build } from 'esbuild';
+import { build, type Plugin } from 'esbuild';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const PAGE = path.join(ROOT, 'src/node/console/page');
 /** These are large, and load when they are needed. */
-const BUNDLES: Readonly<Record<string, string>> = { 'editor.js': 'SQL editor', 'plot.js': 'chart module' };
+const BUNDLES: Readonly<Record<string, string>> = { editor: 'SQL editor', plot: 'chart module' };
+
+const LOAD_ON_DEMAND: Plugin = {
+  name: 'load on demand',
+  setup: plugin =>
+    plugin.onResolve({ filter: /^\.\/\w+\.ts$/ }, ({ kind, path: file }) =>
+      kind === 'dynamic-import' ? { path: file.replace(/ts$/, 'js'), external: true } : undefined,
+    ),
+};
 
 const read = (...parts: readonly string[]): string => readFileSync(path.join(...parts), 'utf8');
 
 /** Returns the bundle, and the licenses of the packages in it as a comment. */
 async function bundle(entry: string): Promise<{ code: string; licenses: string }> {
   const { outputFiles, metafile } = await build({
-    ...{ absWorkingDir: ROOT, entryPoints: [path.join(PAGE, entry)] },
+    ...{ absWorkingDir: ROOT, entryPoints: [path.join(PAGE, `${entry}.ts`)], plugins: [LOAD_ON_DEMAND] },
     ...{ bundle: true, minify: true, format: 'esm', target: 'es2022', write: false, metafile: true },
   });
   const directories = Object.keys(metafile.inputs).flatMap(
@@ -37,23 +44,17 @@ async function bundle(entry: string): Promise<{ code: string; licenses: string }
   return { code: outputFiles[0]!.text, licenses };
 }
 
-const names = readdirSync(PAGE).filter(name => /\.(?:html|css|js|svg)$/.test(name));
+const names = readdirSync(PAGE).filter(name => /\.(?:html|css|svg)$/.test(name));
 const files = new Map(names.sort().map(name => [name, read(PAGE, name)]));
 let allLicenses = '';
 for (const entry of Object.keys(BUNDLES)) {
   const { code, licenses } = await bundle(entry);
-  files.set(entry, licenses + code);
+  files.set(`${entry}.js`, licenses + code);
   allLicenses += licenses;
 }
-files.set('kinds.js', (await bundle('kinds.js')).code);
+files.set('main.js', (await bundle('main')).code);
 const plotStyles = read(ROOT, 'node_modules/uplot/dist/uPlot.min.css');
 files.set('plot.css', `/*! From uPlot. Its MIT license is at the top of plot.js. */\n${plotStyles}`);
-
-// With these links, the browser fetches all modules in parallel.
-const links = names
-  .filter(name => name.endsWith('.js') && name !== 'main.js' && !(name in BUNDLES))
-  .map(name => `<link rel="modulepreload" href="console/${name}" />`);
-files.set('index.html', files.get('index.html')!.replace('</head>', `${links.join('')}</head>`));
 
 const packed = [...files].map(([name, text]) => [name, gzipSync(text).toString('base64')]);
 writeFileSync(

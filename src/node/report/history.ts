@@ -29,6 +29,12 @@ const COLUMNS = [
   'isLeader',
 ] as const;
 
+/** The JSON of `rowsAfter`. */
+export interface MetricRows {
+  readonly columns: readonly string[];
+  readonly rows: readonly (readonly [at: number, ...values: number[]])[];
+}
+
 export class MetricHistory {
   readonly #parts: NodeParts;
   readonly #durations: DurationRecorder;

@@ -19,6 +19,9 @@ interface JournalEvent {
   readonly fields: string;
 }
 
+/** An item in the JSON of `eventsAfter`. */
+export type LoggedEvent = Omit<JournalEvent, 'fields'> & { readonly fields: Readonly<Record<string, unknown>> };
+
 export class EventJournal implements Logger {
   readonly #logger: Logger;
   readonly #clock: Clock;

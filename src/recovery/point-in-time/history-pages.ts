@@ -5,28 +5,30 @@ import type { HistoryTask, RowsTask } from './restore-point-tasks.ts';
 import type { HistoryGuard } from './history-guard.ts';
 import { historyWindows, type PastEntry } from './history.ts';
 import type { PastOptions } from './locate.ts';
+import type { EntryJson, HistoryPageJson, RowJson, ValuesJson } from './results.ts';
 
 /** A page ends after this many commits even if none has matched, so that no request reads the whole archive. */
 const MAX_EXAMINED_COMMITS = 15_000;
 /** A page of rows ends after about this much JSON. */
 const MAX_PAGE_CHARACTERS = 8 * 1024 * 1024;
 
-export const entryJson = ({ entry, timeMs, ...rest }: HistoryEntry): object => ({
+export const entryJson = ({ entry, timeMs, ...rest }: HistoryEntry): EntryJson => ({
   ...{ entry, at: new Date(timeMs).toISOString() },
   ...rest,
 });
 
-export function rowJson({ table, kind, key, before, after }: EntryRow): object {
-  const plain = (values: EntryRow['before']): object | null =>
+export function rowJson({ table, kind, key, before, after }: EntryRow): RowJson {
+  const plain = (values: EntryRow['before']): ValuesJson | null =>
     values === undefined ? null : Object.fromEntries(Object.entries(values).map(([name, v]) => [name, toJsonValue(v)]));
-  return { table, kind, key: plain(key), before: plain(before), after: plain(after) };
+  return { table, kind, key: plain(key)!, before: plain(before), after: plain(after) };
 }
 
 export async function historyPage(options: PastOptions, task: HistoryTask, guard: HistoryGuard): Promise<string> {
   const { database, before, since, limit } = task;
   const filter = { ...task, since: typeof since === 'string' ? new Date(since) : since };
   const found: HistoryEntry[] = [];
-  const page = (next: number | null): string => JSON.stringify({ entries: found.map(entryJson), next });
+  const page = (next: number | null): string =>
+    JSON.stringify({ entries: found.map(entryJson), next } satisfies HistoryPageJson);
   let examined = 0;
   for await (const window of historyWindows({ ...options, at: before && before - 1 }, database, filter)) {
     const isOpen = await guard.filterFrom(window.oldestCommit);

@@ -18,6 +18,7 @@ import {
   type RestorePointMethods,
 } from './restore-point-tasks.ts';
 import { listChanges, openPast, type Past } from './restore-point.ts';
+import type { ChangeJson, PreviewJson, UndoJson } from './results.ts';
 
 /** The minimum interval between progress messages. */
 const PROGRESS_INTERVAL_MS = 300;
@@ -96,10 +97,16 @@ async function runAtRestorePoint(
     case 'compare': {
       const changes = await past.changesSince(database);
       const { differences, notes, refusal } = await past.preview(database, task);
-      return JSON.stringify({ ...point, changes, tables: differences, ...(notes.length > 0 && { notes }), refusal });
+      return JSON.stringify({
+        ...point,
+        changes,
+        tables: differences,
+        ...(notes.length > 0 && { notes }),
+        refusal,
+      } satisfies PreviewJson);
     }
     case 'undo':
-      return JSON.stringify({ ...point, notes: await past.undo(database, task) });
+      return JSON.stringify({ ...point, notes: await past.undo(database, task) } satisfies UndoJson);
   }
 }
 
@@ -116,12 +123,18 @@ async function withEntry(
 
 async function runRevertTask(opened: PastEntry, task: RevertTask): Promise<string> {
   const { entry } = opened;
-  if (!task.isPreview) return JSON.stringify({ entry, notes: await opened.revert(task) });
+  if (!task.isPreview) return JSON.stringify({ entry, notes: await opened.revert(task) } satisfies UndoJson);
   const { differences, notes, warnings, refusal } = await opened.preview(task);
-  return JSON.stringify({ entry, tables: differences, ...(notes.length > 0 && { notes }), warnings, refusal });
+  return JSON.stringify({
+    entry,
+    tables: differences,
+    ...(notes.length > 0 && { notes }),
+    warnings,
+    refusal,
+  } satisfies PreviewJson);
 }
 
-async function latestChanges(options: PastOptions, database: string, guard: HistoryGuard): Promise<object[]> {
+async function latestChanges(options: PastOptions, database: string, guard: HistoryGuard): Promise<ChangeJson[]> {
   const found: Change[] = [];
   for await (const change of listChanges(options, database)) if (found.push(change) === MAX_CHANGES) break;
   const open = found.length === 0 ? [] : found.filter(await guard.filterFrom(found.at(-1)!));

@@ -8,10 +8,13 @@ import type { ClientHost } from '../../client/internal.ts';
 const MAX_ROWS = 1000;
 const QUERY_TIMEOUT_MS = 60_000;
 
+/** Values that JSON cannot represent are tagged objects. */
+export type JsonValue = null | number | string | { readonly integer: string } | { readonly base64: string };
+
 /** `rows` has the same format as in the response to `POST /<database>/read`. */
 export interface FirstRows {
   readonly columns: readonly string[];
-  readonly rows: readonly unknown[][];
+  readonly rows: readonly (readonly JsonValue[])[];
   /** Whether the result was truncated. */
   readonly isCut: boolean;
 }
@@ -32,7 +35,7 @@ export async function firstRows(
       STORED_FORMAT,
       cancellation,
     );
-    const rows: unknown[][] = [];
+    const rows: JsonValue[][] = [];
     for await (const batch of batches as AsyncGenerator<Value[][]>) {
       rows.push(...batch.slice(0, MAX_ROWS - rows.length).map(row => row.map(toJsonValue)));
       if (rows.length === MAX_ROWS) return { columns, rows, isCut: true };
@@ -43,11 +46,10 @@ export async function firstRows(
   }
 }
 
-/** Values that JSON cannot represent become tagged objects. */
-export function toJsonValue(value: Value): unknown {
+export function toJsonValue(value: Value): JsonValue {
   if (typeof value === 'bigint') {
     const number = Number(value);
     return Number.isSafeInteger(number) ? number : { integer: String(value) };
   }
-  return isBytes(value) ? { base64: Buffer.from(value).toString('base64') } : value;
+  return isBytes(value) ? { base64: Buffer.from(value).toString('base64') } : (value as JsonValue);
 }

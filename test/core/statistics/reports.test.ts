@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { Writable } from 'node:stream';
 import { test } from 'node:test';
-import { pathToFileURL } from 'node:url';
+import { abbreviate } from '../../../src/node/console/page/abbreviate.ts';
 import { ShellOutput } from '../../../src/cli/shell/io.ts';
 import type { OutputMode } from '../../../src/cli/shell/modes.ts';
 import { Shell } from '../../../src/cli/shell/shell.ts';
@@ -14,7 +14,6 @@ import { CommandLine } from '../../support/cli/command-line.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask, type Answer } from '../../support/http/http.ts';
 import { until } from '../../support/wait.ts';
-import { ROOT } from '../../support/paths.ts';
 
 const ROWS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 2000)';
 const SCHEMA = `
@@ -160,8 +159,7 @@ test('index advice covers the SQL that ORMs generate, and stops once the index e
   }
 });
 
-test("the console's list keeps the FROM and WHERE of a long statement", async () => {
-  const { abbreviate } = await import(pathToFileURL(`${ROOT}/src/node/console/page/abbreviate.js`).href);
+test("the console's list keeps the FROM and WHERE of a long statement", () => {
   const columns = '`main`.`task`.`from`, (SELECT max(a) FROM b), '.repeat(9);
   assert.equal(
     abbreviate(`SELECT ${columns}id FROM "main"."task" WHERE "task"."owner" = ?`),

@@ -1,19 +1,8 @@
 /** The values that the console computes for its charts. */
 
 import assert from 'node:assert/strict';
-import path from 'node:path';
 import { test } from 'node:test';
-import { pathToFileURL } from 'node:url';
-import { ROOT } from '../../support/paths.ts';
-
-const { alignToAxis, hitRate, timeAxis, totalSeries } = (await import(
-  pathToFileURL(path.join(ROOT, 'src/node/console/page/series.js')).href
-)) as {
-  readonly alignToAxis: (points: number[][], times: number[]) => unknown[];
-  readonly timeAxis: (nowMs: number, spanMs: number) => number[];
-  readonly totalSeries: (histories: object[], name: string) => number[][];
-  readonly hitRate: (history: { columns: string[]; rows: number[][] }) => number[][];
-};
+import { alignToAxis, hitRate, timeAxis, totalSeries } from '../../../src/node/console/page/series.ts';
 
 test('the cache hit rate excludes periods without reads and members without a page cache', () => {
   const rows = [

@@ -1,22 +1,11 @@
 /** The SQL that the console inspects and generates. */
 
 import assert from 'node:assert/strict';
-import path from 'node:path';
 import { test } from 'node:test';
-import { pathToFileURL } from 'node:url';
+import type { JsonValue } from '../../../src/node/console/page/responses.ts';
+import { pageQuery, parseRow } from '../../../src/node/console/page/select.ts';
+import { unfilteredVerb } from '../../../src/node/console/page/unfiltered.ts';
 import { ask, httpNode } from '../../support/http/http.ts';
-import { ROOT } from '../../support/paths.ts';
-
-const pageModule = (name: string): Promise<unknown> =>
-  import(pathToFileURL(path.join(ROOT, 'src/node/console/page', name)).href);
-
-const { unfilteredVerb } = (await pageModule('unfiltered.js')) as {
-  readonly unfilteredVerb: (sql: string) => string | undefined;
-};
-const { pageQuery, parseRow } = (await pageModule('select.js')) as {
-  readonly pageQuery: (name: string, table: object, choice: object) => { sql: string; args: unknown[] };
-  readonly parseRow: (row: unknown[], table: object) => { values: unknown[] };
-};
 
 test('the console recognizes an UPDATE or DELETE without a top-level WHERE clause', () => {
   for (const sql of [
@@ -42,10 +31,10 @@ test('the console recognizes an UPDATE or DELETE without a top-level WHERE claus
 
 test('the table browser filters by exact values, shortens large ones, and sorts with an index', async t => {
   const address = await httpNode(t);
-  const post = async (route: string, body: object): Promise<unknown[][]> => {
+  const post = async (route: string, body: object): Promise<JsonValue[][]> => {
     const { status, text } = await ask(address, `/app/${route}`, { body: JSON.stringify(body) });
     assert.equal(status, 200, text);
-    return (JSON.parse(text) as { rows: unknown[][] }).rows;
+    return (JSON.parse(text) as { rows: JsonValue[][] }).rows;
   };
   await post('execute', {
     sql: `CREATE TABLE "a""b" ("x y" TEXT, v); CREATE INDEX i ON "a""b" ("x y"); INSERT INTO "a""b" VALUES
@@ -56,8 +45,8 @@ test('the table browser filters by exact values, shortens large ones, and sorts 
     { column: 'v', declared: '' },
   ];
   const table = { columns, key: ['rowid'] };
-  const found = async (column: string, operator: string, value = ''): Promise<unknown[][]> => {
-    const query = pageQuery('a"b', table, { filters: [{ column, operator, value }], offset: 0 });
+  const found = async (column: string, operator: string, value = ''): Promise<unknown[]> => {
+    const query = pageQuery('a"b', table, { filters: [{ column, operator, value }], sort: undefined, offset: 0 });
     return (await post('read', query)).map(row => parseRow(row, table).values);
   };
   const large = ['50%', { integer: '9007199254740993' }];

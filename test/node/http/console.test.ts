@@ -31,11 +31,11 @@ test('the console page references only files on its own node, and all of them ex
     );
     assert.equal(headers['x-content-type-options'], 'nosniff');
     found.set(path, text);
-    const named = [...text.matchAll(/(?:src|href)="(console\/[^"]+)"|from '\.\/([^']+)'/g)];
-    for (const [, file, module] of named) await load(file === undefined ? `/console/${module}` : `/${file}`);
+    const named = [...text.matchAll(/(?:src|href)="(console\/[^"]+)"/g)];
+    for (const [, file] of named) await load(`/${file}`);
   };
   await load('/');
-  assert.ok(found.has('/console/members.js') && found.has('/console/style.css'), [...found.keys()].join(' '));
+  assert.ok(found.has('/console/main.js') && found.has('/console/style.css'), [...found.keys()].join(' '));
   assert.doesNotMatch([...found.values()].join('\n'), /innerHTML|outerHTML|insertAdjacentHTML|\sstyle="|eval\(/);
 });
 

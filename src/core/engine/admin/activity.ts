@@ -27,7 +27,7 @@ interface LockActivity {
   readonly waiting: number;
 }
 
-interface ClientActivity {
+export interface ClientActivity {
   /** Identifies this request or transaction. The client's next request or transaction gets a new id. */
   readonly id: string;
   readonly database: string;

@@ -5,7 +5,7 @@ import { PAGE_SIZE, spaceUsage, type StoredVersion } from '../../pages/index.ts'
 import { pageFileError, SqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
 
-interface ListedDatabase {
+export interface ListedDatabase {
   readonly name: string;
   readonly bytes: number;
   readonly quota?: { readonly bytes: number; readonly usedBytes: number };

@@ -76,7 +76,7 @@ function fillRandom(heap: Heap, vectors: Pointer, count: number, read: Pointer):
   for (let i = 0; i < count; i++) {
     const start = heap.uint32(vectors + 8 * i);
     const size = heap.uint32(vectors + 8 * i + 4);
-    crypto.getRandomValues(heap.bytes.subarray(start, start + size));
+    crypto.getRandomValues(heap.bytes.subarray(start, start + size) as Uint8Array<ArrayBuffer>);
     total += size;
   }
   return heap.setUint32(read, total);
