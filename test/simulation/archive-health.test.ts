@@ -37,6 +37,33 @@ for (const [name, accident] of Object.entries(ACCIDENTS)) {
   });
 }
 
+test('the archiver reports an emptied archive if its next write finds the loss before a check does', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
+  await world.run(async () => {
+    await commitFor(world, 600);
+    await world.sleep(HOUR_MS);
+    world.objects.stored.clear();
+    await commitFor(world, 600);
+    assert.deepEqual(kindsOf(world.leader!), ['archive-objects-lost']);
+  });
+});
+
+test('the archiver reports that the oldest restore points were removed before they expired', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
+  const snapshots = (): string[] => [...new Set(world.paths('state').map(path => path.replace(/[^/]*$/, '')))].sort();
+  await world.run(async () => {
+    while (snapshots().length < 3) {
+      await commitFor(world, 100);
+      await world.sleep(2 * HOUR_MS);
+    }
+    assert.deepEqual(kindsOf(world.leader!), []);
+    const [oldest] = snapshots();
+    for (const path of world.paths('state')) if (path.startsWith(oldest!)) world.objects.stored.delete(path);
+    await world.sleep(2 * HOUR_MS);
+    assert.deepEqual(kindsOf(world.leader!), ['archive-objects-lost']);
+  });
+});
+
 test('the archiver reports a hung request and can stop without waiting for it', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1 });
   await world.run(async () => {

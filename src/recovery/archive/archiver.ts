@@ -463,6 +463,7 @@ export class Archiver {
         writer,
         {
           onSnapshot: () => check.recheck(),
+          onObjectsLost: () => void (this.#lastObjectLossMs = options.clock.monotonicMs()),
           survey: this.#memberSurvey,
           violations: this.#violations,
           isResponsible: () => this.#isResponsible,

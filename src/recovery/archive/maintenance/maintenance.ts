@@ -47,6 +47,7 @@ export interface MaintenanceDependencies {
   /** Requests that `tick` be called soon. */
   readonly wake: () => void;
   readonly onSnapshot: () => void;
+  readonly onObjectsLost: () => void;
 }
 
 interface CycleContext {
@@ -92,7 +93,7 @@ export class ArchiveMaintenance {
       isResponsible: dependencies.isResponsible,
       takeOver: index => this.requestSnapshot(index),
     });
-    this.#retention = new ArchiveRetention(options);
+    this.#retention = new ArchiveRetention(options, dependencies.onObjectsLost);
     this.#cloneDetector = new CloneDetector(options, writer.cluster);
   }
 

@@ -33,6 +33,7 @@ const MIN_RECORD_INTERVAL_MS = HOUR_MS / 2;
 
 export class ArchiveRetention {
   readonly #options: ArchiverOptions;
+  readonly #onObjectsLost: () => void;
   readonly #remover: ObjectRemover;
   #processId: string | undefined = undefined;
   /** Timelines below this number are known to be empty. */
@@ -40,9 +41,12 @@ export class ArchiveRetention {
   /** The members that reported no retention period in the last run. `days` is the period recorded for them earlier. */
   #membersWithoutRetention: readonly { readonly address: string; readonly days: number | undefined }[] = [];
   #clockStep: { readonly ms: number; readonly seenMs: number } | undefined = undefined;
+  /** The oldest complete snapshot of the current timeline in the last run. */
+  #oldestSnapshot: RetainedBase | undefined = undefined;
 
-  constructor(options: ArchiverOptions) {
+  constructor(options: ArchiverOptions, onObjectsLost: () => void) {
     this.#options = options;
+    this.#onObjectsLost = onObjectsLost;
     this.#remover = new ObjectRemover(options.objects);
   }
 
@@ -72,6 +76,7 @@ export class ArchiveRetention {
     members: readonly MemberArchiveInfo[],
   ): Promise<void> {
     const record = await this.#updateRecord(timelines.at(-1)!, members);
+    await this.#checkOldestSnapshot(timelines.at(-1)!, record);
     const expired = newestExpired(record);
     if (expired === undefined || this.#membersWithoutRetention.some(({ days }) => days === undefined)) return;
     await this.#remover.retry();
@@ -95,6 +100,21 @@ export class ArchiveRetention {
         this.#options.logger.info({ removed, first: base.index }, 'removed expired objects from the archive');
       return;
     }
+  }
+
+  /** Notices if something other than retention, such as a lifecycle rule, removes the oldest restore points. */
+  async #checkOldestSnapshot(timeline: Timeline, record: RetentionRecord): Promise<void> {
+    const known = this.#oldestSnapshot?.timeline === timeline.number ? this.#oldestSnapshot.index : undefined;
+    const [oldest] = (await timeline.snapshots.listPage()).items;
+    if (known !== undefined && oldest !== undefined && oldest.index <= known) return;
+    // No member has removed a snapshot at or after this sighting, even if the period was shorter until now.
+    const [number, index] = newestExpired(record) ?? record.sightings[0] ?? [0, 0];
+    if (known !== undefined && (number < timeline.number || index <= known)) {
+      this.#options.logger.error({ index: known }, 'the oldest base snapshot has disappeared from the archive');
+      this.#onObjectsLost();
+    }
+    const isComplete = oldest !== undefined && (await timeline.snapshotIfComplete(oldest)) !== undefined;
+    this.#oldestSnapshot = isComplete ? { timeline: timeline.number, index: oldest.index } : undefined;
   }
 
   async #updateRecord(timeline: Timeline, members: readonly MemberArchiveInfo[]): Promise<RetentionRecord> {

@@ -84,8 +84,16 @@ export class RestoreCheck {
   }
 
   recordGap(missingRange: LogGap): void {
+    this.#reportIfLost(missingRange);
     this.missingRange ??= missingRange;
     this.#discardResult();
+  }
+
+  /** The writer or a check can be the first to find the gap. */
+  #reportIfLost(gap: LogGap): void {
+    if (gap.first > this.#listedIndex || this.missingRange !== undefined) return;
+    this.#options.logger.error(gap, 'objects have disappeared from the archive: repairing it');
+    this.#deps.onObjectsLost();
   }
 
   /** Checks again now, because the archive has a new base snapshot or timeline. */
@@ -190,7 +198,7 @@ export class RestoreCheck {
 
   /** `end` is the last archived entry when the check began. Returns the delay until the next check. */
   #evaluateAndRepair({ snapshot, chain }: SnapshotAndLog, end: LogIndex, startMs: number): number {
-    const { node, logger } = this.#options;
+    const { node } = this.#options;
     const base = snapshot?.index ?? 0;
     const last = Math.max(end, chain.at(-1)?.last ?? base);
     const [gap] = gapsIn(chain, base + 1, last);
@@ -207,10 +215,7 @@ export class RestoreCheck {
     const isLoss = gap.first <= this.#listedIndex;
     // Check again before reporting the gap, because the listing may just be lagging. The previous result is still valid.
     if (!isConfirmed && !isLoss && this.#listedIndex > 0 && this.missingRange === undefined) return GAP_CONFIRMATION_MS;
-    if (isLoss && this.missingRange === undefined) {
-      logger.error(gap, 'objects have disappeared from the archive: repairing it');
-      this.#deps.onObjectsLost();
-    }
+    this.#reportIfLost(gap);
     [this.#checkedMs, this.missingRange] = [startMs, gap];
     if (this.#deps.isSnapshotWanted()) return INTERVAL_MS;
     // Let the writer refill the gap from the log first, because that is cheaper than a base snapshot.
