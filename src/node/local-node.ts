@@ -112,7 +112,7 @@ export class LocalNode implements RunningNode {
       const httpAddress = await http.listen(options.insecure === true);
       await Promise.race([startRefused, Promise.resolve()]);
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
-      if (joiner !== undefined) node.#join(joiner, failed);
+      if (joiner !== undefined) node.#join(joiner, failures, failed);
       node.#roleManager = createRoleManager(parts, replica, followers);
       if (options.leases !== true) node.#scheduleNoLeasesNote(timingOf(options).electionTimeoutMs);
       return node;
@@ -131,12 +131,16 @@ export class LocalNode implements RunningNode {
   }
 
   /** Makes this node a member of its cluster, in the background. */
-  #join(joiner: Joiner, failed: (error: unknown) => void): void {
+  #join(joiner: Joiner, failures: LoggedFailures, failed: (error: unknown) => void): void {
     const { signal } = this.#joinController;
     const onRemoved = (): void => void (this.#configurationAtRemoval = this.#parts.raft.configuration);
-    this.#joined = joiner.run(signal, onRemoved).catch((error: unknown) => {
-      if (!signal.aborted) failed(error);
-    });
+    this.#joined = joiner.run(signal, onRemoved).then(
+      // What failed while the node waited for its cluster no longer applies.
+      () => failures.clear(),
+      (error: unknown) => {
+        if (!signal.aborted) failed(error);
+      },
+    );
   }
 
   get state(): NodeState {

@@ -64,6 +64,11 @@ export class LoggedFailures implements Logger {
     });
   }
 
+  /** Ends all series. A fault that persists starts a new one. */
+  clear(): void {
+    this.#series.clear();
+  }
+
   /** These are warnings, because the fault may have ended since the last failure. */
   get findings(): Finding[] {
     const nowMs = this.#clock.monotonicMs();
