@@ -50,7 +50,7 @@ paths:
       summary: Runs one statement and streams its rows, one per line
       description: >-
         The first line lists the columns. The last line reports the changes or the error. Writes are rejected unless
-        "changes" is true.
+        "changes" is true. See docs/reference/http-api.md for scripts and exports.
       requestBody:
         required: true
         content:
@@ -58,7 +58,12 @@ paths:
             schema:
               allOf:
                 - { $ref: '#/components/schemas/Statement' }
-                - { type: object, properties: { changes: { type: boolean, default: false } } }
+                - type: object
+                  properties:
+                    changes: { type: boolean, default: false }
+                    script: { type: boolean, default: false, description: Run several statements as one transaction }
+                    csv: { type: boolean, default: false, description: Export the result of a read }
+                    requestId: { type: string, description: A request with a recent id is not run again }
       responses:
         '200': { description: OK, content: { application/x-ndjson: { schema: { type: string } } } }
         default: { $ref: '#/components/responses/Error' }
@@ -188,6 +193,11 @@ paths:
                   { type: integer, description: 'history: list only entries that changed this many rows or more' }
                 offset: { type: integer, default: 0, description: 'rows: pass "next" of the previous page' }
                 limit: { type: integer, description: 'history: 30 by default, at most 500. rows: 100, at most 1000' }
+                csv: { type: boolean, default: false, description: 'sql: export the whole result' }
+                confirmed:
+                  type: array
+                  items: { type: object }
+                  description: 'undo: the "tables" of a preview. The undo fails if it would change more'
                 missing: { type: boolean, default: false }
                 merge: { type: boolean, default: false }
                 trustKeys: { type: boolean, default: false }

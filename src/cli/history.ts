@@ -153,7 +153,7 @@ async function showRows(
         continue;
       }
       if (count++ === limit) return (isJson ? printNotice : printLine)('For all rows, add --limit 0.');
-      if (!(await writeLine(isJson ? JSON.stringify(rowJson(row)) : onOneLine(rowText(row))))) return;
+      if (!(await writeLine(isJson ? rowJson(row) : onOneLine(rowText(row))))) return;
     }
     if (count > 0 || isJson) return;
     if (hidden === undefined) printLine(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);

@@ -21,7 +21,7 @@ export {
 } from './transfer/import-database.ts';
 export { entryRows, openCommit, type EntryRow, type OpenedCommit } from './history/entry-rows.ts';
 export { readHistory, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
-export { firstRows, toJsonValue } from './restore/first-rows.ts';
+export { exportCsv, firstRows, valueJson } from './restore/first-rows.ts';
 export { CommitDiffer } from './history/commit-differ.ts';
 export { checkForkTarget, fork, forkInstantly } from './restore/fork.ts';
 export { checkOutput } from './output-file.ts';
@@ -39,7 +39,7 @@ export { RestoredSource } from './restore/restored-source.ts';
 export { replay } from './directory/replay.ts';
 export { connectToLeader } from './transfer/server-connection.ts';
 export { SourceDatabase } from './transfer/source-database.ts';
-export type { TableDifference } from './undo/differences.ts';
+export type { TableDifference } from './undo/difference.ts';
 export type { UndoOptions } from './undo/scope.ts';
 export type { UndoTarget } from './undo/live-pages.ts';
 export type { RevertOptions } from './undo/revert-plan.ts';

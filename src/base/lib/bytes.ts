@@ -42,10 +42,15 @@ export function decodeUtf8(bytes: Uint8Array): string {
   return utf8Decoder.decode(bytes);
 }
 
+const HEX_DIGITS = '0123456789abcdef';
+
 export function encodeHex(bytes: Uint8Array): string {
-  let text = '';
-  for (const byte of bytes) text += byte.toString(16).padStart(2, '0');
-  return text;
+  const digits = new Uint8Array(2 * bytes.length);
+  for (const [position, byte] of bytes.entries()) {
+    digits[2 * position] = HEX_DIGITS.charCodeAt(byte >> 4);
+    digits[2 * position + 1] = HEX_DIGITS.charCodeAt(byte & 0xf);
+  }
+  return decodeUtf8(digits);
 }
 
 export function decodeHex(text: string): Uint8Array {

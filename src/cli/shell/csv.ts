@@ -25,9 +25,6 @@ export interface CsvRecord {
   readonly areQuoted?: readonly boolean[];
 }
 
-/** Other programs write NULL as one of these texts, without quotes. */
-export const NULL_MARKERS: ReadonlySet<string> = new Set([String.raw`\N`, 'NULL']);
-
 const SEPARATOR_LINE = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
 /** The maximum length of a `sep=` line. */
 const SEPARATOR_LINE_LENGTH = '"sep=;"\r\n'.length;

@@ -3,7 +3,8 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { foldCase } from '../../base/sql/quote.ts';
-import { NULL_MARKERS, type CsvOptions, type CsvRecord } from './csv.ts';
+import { NULL_MARKERS } from '../../base/lib/value-text.ts';
+import type { CsvOptions, CsvRecord } from './csv.ts';
 import { isLocalizedNumber, isSqliteNumber, toSqliteNumberText, type DecimalSign } from './import-numbers.ts';
 import {
   fromPostgresql,

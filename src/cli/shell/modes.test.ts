@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { onOneLine, escapeControls } from '../../base/lib/terminal-text.ts';
 import type { ShellValue } from './session.ts';
-import { createFormatter, type OutputMode, valueJson, valueText } from './modes.ts';
+import { valueText } from '../../base/lib/value-text.ts';
+import { createFormatter, type OutputMode, valueJson } from './modes.ts';
 import { displayWidth, padEnd } from './width.ts';
 
 const settings = (mode: OutputMode) => ({ mode, headers: undefined, nullText: undefined });

@@ -5,7 +5,7 @@
  */
 
 import { onOneLine } from '../../base/lib/terminal-text.ts';
-import { NULL_MARKERS } from './csv.ts';
+import { csvRecord, realJson, valueText } from '../../base/lib/value-text.ts';
 import type { ShellValue } from './session.ts';
 import { displayWidth, padEnd, padStart, wrapText } from './width.ts';
 import { isBareIdentifier } from '../../base/sql/keywords.ts';
@@ -260,22 +260,11 @@ function unbufferedFormatter(header: string, row: (values: readonly ShellValue[]
   };
 }
 
-/** Also quotes text that an import could take for NULL. */
-function csvField(text: string, separator: string, nullText = ''): string {
-  const needsQuotes =
-    /["\r\n]|^$|^\s|\s$/.test(text) || text.includes(separator) || text === nullText || NULL_MARKERS.has(text);
-  return needsQuotes ? `"${text.replaceAll('"', '""')}"` : text;
-}
-
-/** CSV (RFC 4180), but with "\n" line endings. NULL is an empty field, and an empty string is "". */
 function csvFormatter(
   columns: readonly string[],
   { headers = true, nullText = '', separator = ',' }: FormatSettings,
 ): Formatter {
-  const record = (fields: readonly string[]): string => `${fields.join(separator)}\n`;
-  return unbufferedFormatter(headers ? record(columns.map(name => csvField(name, separator))) : '', row =>
-    record(row.map(value => (value === null ? nullText : csvField(valueText(value, ''), separator, nullText)))),
-  );
+  return unbufferedFormatter(headers ? csvRecord(columns, separator) : '', row => csvRecord(row, separator, nullText));
 }
 
 function listFormatter(
@@ -314,33 +303,12 @@ function jsonFormatter(columns: readonly string[]): Formatter {
   return { ...unbufferedFormatter('', formatRow), end: () => (count === 0 ? '[]\n' : ']\n') };
 }
 
-function hex(bytes: Uint8Array): string {
-  return `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`;
-}
-
-/** Formats a REAL so that it does not look like an INTEGER and round-trips exactly. */
-function realText(value: number): string {
-  if (value === Infinity) return 'Inf';
-  if (value === -Infinity) return '-Inf';
-  const text = Object.is(value, -0) ? '-0' : String(value);
-  if (/^-?\d+$/.test(text)) return `${text}.0`;
-  return text.includes('.') ? text : text.replace('e', '.0e');
-}
-
-/** Formats a value for display or CSV. Blobs are written as SQL literals. */
-export function valueText(value: ShellValue, nullText: string): string {
-  if (value === null) return nullText;
-  if (typeof value === 'string') return value;
-  if (typeof value === 'number') return realText(value);
-  return typeof value === 'bigint' ? String(value) : hex(value);
-}
-
-/** Returns a value as JSON. Integers keep all digits. An infinite REAL becomes a number that is too large for a double. */
+/** Returns a value as JSON. Integers keep all digits. */
 export function valueJson(value: ShellValue): string {
   if (value === null) return 'null';
   if (typeof value === 'string') return JSON.stringify(value);
-  if (typeof value === 'number') return Number.isFinite(value) ? realText(value) : value > 0 ? '1e999' : '-1e999';
-  return typeof value === 'bigint' ? String(value) : `"${hex(value)}"`;
+  if (typeof value === 'number') return realJson(value);
+  return typeof value === 'bigint' ? String(value) : `"${valueText(value, '')}"`;
 }
 
 export function valueSql(value: ShellValue): string {

@@ -46,7 +46,7 @@ import {
   isReadOnlyRequest,
   runsSql,
 } from './forwarding/repeatable.ts';
-import { allowsWrites, streamRows } from './plain/rows.ts';
+import { allowsWrites, RowsRoute } from './plain/rows.ts';
 import { probeOf, Probes, type ProbedNode } from './probes.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
@@ -69,8 +69,6 @@ export interface HttpNode extends AdminNode, FollowerNode, ProbedNode, CheckedNo
   metrics(process: ProcessMetrics): Promise<string>;
   /** Resolves with the state of the whole cluster, with and without the text that can name a database. */
   status(): Promise<{ readonly full: ClusterStatus; readonly redacted: ClusterStatus }>;
-  /** False if the cluster may have permissions that this node does not receive, because it is a spare. */
-  knowsPermissions(): boolean;
   readonly feeds: ChangeFeeds;
 }
 
@@ -97,6 +95,7 @@ export class HttpService {
   readonly #followerReads: FollowerReads;
   readonly #lostPragmas: LostPragmas;
   readonly #sqlHost: SqlHost;
+  readonly #rowsRoute: RowsRoute;
 
   /** `baseUrl` is the public URL of this node, if one is configured. */
   constructor(node: HttpNode, baseUrl: string | undefined) {
@@ -124,6 +123,7 @@ export class HttpService {
         return session;
       },
     };
+    this.#rowsRoute = new RowsRoute(this.#sqlHost);
     this.#forwardedServer = http.createServer({ requestTimeout: 0 }, (request, response) => {
       void this.serve({ request, response, user: forwardedUser(request, node.engine.permissions), isForwarded: true });
     });
@@ -224,7 +224,7 @@ export class HttpService {
         return this.#servePlainJson(exchange, first, 'query', true);
       case 'POST rows':
         return withJsonBody(exchange, this.#memory, ({ fields, json, body }) => {
-          const runLocally = (): Promise<void> => streamRows(exchange, this.#sqlHost, first, fields, json);
+          const runLocally = (): Promise<void> => this.#rowsRoute.serve(exchange, first, fields, json);
           return this.#router.run(exchange, { body, runLocally, isRetryable: () => !allowsWrites(fields) });
         });
       case 'POST past':

@@ -1,11 +1,12 @@
 /** Paginated JSON responses for the HTTP API: a database's history, and the rows that one entry changed. */
 
-import { toJsonValue, type EntryRow, type HistoryEntry } from '../index.ts';
+import type { StoredValue } from '../../base/lib/value-text.ts';
+import { valueJson, type EntryRow, type HistoryEntry } from '../index.ts';
 import type { HistoryTask, RowsTask } from './restore-point-tasks.ts';
 import type { HistoryGuard } from './history-guard.ts';
 import { historyWindows, type PastEntry } from './history.ts';
 import type { PastOptions } from './locate.ts';
-import type { EntryJson, HistoryPageJson, RowJson, ValuesJson } from './results.ts';
+import type { EntryJson, HistoryPageJson } from './results.ts';
 
 /** A page ends after this many commits even if none has matched, so that no request reads the whole archive. */
 const MAX_EXAMINED_COMMITS = 15_000;
@@ -17,10 +18,13 @@ export const entryJson = ({ entry, timeMs, ...rest }: HistoryEntry): EntryJson =
   ...rest,
 });
 
-export function rowJson({ table, kind, key, before, after }: EntryRow): RowJson {
-  const plain = (values: EntryRow['before']): ValuesJson | null =>
-    values === undefined ? null : Object.fromEntries(Object.entries(values).map(([name, v]) => [name, toJsonValue(v)]));
-  return { table, kind, key: plain(key)!, before: plain(before), after: plain(after) };
+/** Returns the JSON of a `RowJson`. */
+export function rowJson({ table, kind, key, before, after }: EntryRow): string {
+  const member = ([name, value]: [string, unknown]): string =>
+    `${JSON.stringify(name)}:${valueJson(value as StoredValue)}`;
+  const object = (values: EntryRow['before']): string =>
+    values === undefined ? 'null' : `{${Object.entries(values).map(member).join()}}`;
+  return `{"table":${JSON.stringify(table)},"kind":"${kind}","key":${object(key)},"before":${object(before)},"after":${object(after)}}`;
 }
 
 export async function historyPage(options: PastOptions, task: HistoryTask, guard: HistoryGuard): Promise<string> {
@@ -52,7 +56,7 @@ export async function rowsPage(entry: PastEntry, { tables, offset, limit }: Rows
   for await (const row of entry.rows({ tables })) {
     if (rows.length === limit || characters >= MAX_PAGE_CHARACTERS) return page(position);
     if (position++ < offset) continue;
-    rows.push(JSON.stringify(rowJson(row)));
+    rows.push(rowJson(row));
     characters += rows.at(-1)!.length;
   }
   return page(null);

@@ -3,7 +3,7 @@
 import { Rpc, type ThreadMain } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Change } from '../archive/index.ts';
-import { firstRows } from '../index.ts';
+import { exportCsv, firstRows } from '../index.ts';
 import { FeedReplays } from './feed-replays.ts';
 import { HistoryGuard, type CheckedRanges } from './history-guard.ts';
 import { historyPage, rowsPage } from './history-pages.ts';
@@ -91,8 +91,8 @@ async function runAtRestorePoint(
   const point = { entry: past.entry, ...(past.at !== past.entry && { at: restorePointText(past.at) }) };
   switch (task.kind) {
     case 'read': {
-      const { host, servers } = past.access(database);
-      return JSON.stringify(await firstRows(host, servers, database, task.sql));
+      const target = { ...past.access(database), database };
+      return task.isCsv ? JSON.stringify(await exportCsv(target, task.sql)) : firstRows(target, task.sql);
     }
     case 'compare': {
       const changes = await past.changesSince(database);

@@ -43,7 +43,7 @@ export type RestorePointTask = { readonly database: string } & (
   | HistoryTask
   | RowsTask
   | RevertTask
-  | { readonly kind: 'read'; readonly sql: string }
+  | { readonly kind: 'read'; readonly sql: string; readonly isCsv: boolean }
   | { readonly kind: 'changes' }
   | ({ readonly kind: 'compare' | 'undo' } & UndoOptions)
 );

@@ -2,7 +2,7 @@
 
 import type { TableCounts } from '../history/history.ts';
 import type { JsonValue } from '../restore/first-rows.ts';
-import type { TableDifference } from '../undo/differences.ts';
+import type { TableDifference } from '../undo/difference.ts';
 import type { UndoPreview } from '../undo/undo.ts';
 import type { RestorePointText } from './restore-point-tasks.ts';
 

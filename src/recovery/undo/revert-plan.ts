@@ -8,6 +8,7 @@ import { foldCase } from '../../base/sql/quote.ts';
 import { SEPARATE_ENTRY_ROWS } from '../../core/engine/index.ts';
 import { tableFilter } from '../history/history.ts';
 import { CommitDiffer, tableOf } from '../history/commit-differ.ts';
+import type { TableDifference } from './difference.ts';
 import { affectedIds, keyValues, owningTableName } from './changed-rows.ts';
 import type { DatabaseComparison } from './comparison.ts';
 import type { UndoFindings } from './foreign-keys.ts';
@@ -35,6 +36,8 @@ export interface RevertOptions {
   readonly force?: boolean | undefined;
   /** Whether any conflict makes the revert fail and change nothing. With `false`, the other rows are reverted. Default: true, unless `force` is set. */
   readonly allOrNothing?: boolean | undefined;
+  /** The differences of a preview that the user has confirmed. The revert fails if it would change more. @internal */
+  readonly confirmed?: readonly TableDifference[] | undefined;
 }
 
 /** The keys of the rows that an entry may have changed in one table. */

@@ -2,6 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { quoteName } from '../../base/sql/quote.ts';
+import type { TableDifference } from './difference.ts';
 import { isSameDefinition, UndoSchema, type UndoSchemaObject, type UndoTable } from './schema.ts';
 
 export interface UndoOptions {
@@ -21,6 +22,8 @@ export interface UndoOptions {
   readonly force?: boolean | undefined;
   /** Fail and change nothing if a row or an index would be skipped. Requires `missing`, and cannot be combined with `force`. */
   readonly allOrNothing?: boolean | undefined;
+  /** The differences of a preview that the user has confirmed. The undo fails if it would change more. @internal */
+  readonly confirmed?: readonly TableDifference[] | undefined;
   /** Receives the number of deleted rows that `missing` does not restore. @internal */
   readonly onStillMissing?: ((rows: number) => void) | undefined;
 }

@@ -10,7 +10,8 @@ import { connectToLeader, type DatabaseAddress, type TransferConnection } from '
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isUploadable, upload } from '../transfer/upload.ts';
 import { applyPlan } from './apply.ts';
-import { differencesOf, type TableDifference } from './differences.ts';
+import { findUnconfirmed, type TableDifference } from './difference.ts';
+import { differencesOf } from './differences.ts';
 import { assertKeepsLaterWrites, assertNoCascades, assertWithinRequest } from './invariants.ts';
 import type { UndoTarget } from './live-pages.ts';
 import { planUndo, type UndoPlan } from './plan.ts';
@@ -67,8 +68,27 @@ export async function previewUndo(
 /** Resolves with notes once the undo is committed. Rejects with DqliteError, whose `committed` is false or `'unknown'`. */
 export async function undo(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Promise<string[]> {
   checkUndoOptions(options);
-  if (options.tables === undefined && (await tryReplaceByUpload(source, target))) return [];
-  return withPlanner(source, target, options, comparison => planUndo(comparison, options), commitUndo);
+  const undoWithSql = (): Promise<string[]> =>
+    withPlanner(source, target, options, comparison => planUndo(comparison, options), commitUndo);
+  if (options.tables !== undefined) return undoWithSql();
+  if (options.confirmed === undefined) return (await tryReplaceByUpload(source, target)) ? [] : undoWithSql();
+  // Only SQL can compare and write under one lock. An upload remains for what SQL cannot restore.
+  return undoWithSql().catch(async (error: unknown) => {
+    if (!(error instanceof DqliteError) || error.committed !== false) throw error;
+    checkConfirmed((await previewUndo(source, target, options)).differences, options.confirmed!);
+    if (await tryReplaceByUpload(source, target)) return [];
+    throw error;
+  });
+}
+
+/** Throws DqliteError CONFIGURATION. */
+function checkConfirmed(differences: readonly TableDifference[], confirmed: readonly TableDifference[]): void {
+  const unconfirmed = findUnconfirmed(differences, confirmed);
+  if (unconfirmed === undefined) return;
+  throw new DqliteError('CONFIGURATION', `${unconfirmed.table} has changed since the preview`, {
+    hint: 'check the new preview, and confirm again',
+    committed: false,
+  });
 }
 
 /** Like `previewUndo`, for one entry. `target.laterLog` must begin with that entry. */
@@ -115,7 +135,7 @@ async function withRevertPlanner<Result>(
   work: UndoOperation<Result>,
 ): Promise<Result> {
   checkRevertOptions(options);
-  const { tables, force, allOrNothing = force !== true } = options;
+  const { tables, force, allOrNothing = force !== true, confirmed } = options;
   if (step.before.size === 0 || step.after.size === 0) {
     throw new DqliteError(
       'CONFIGURATION',
@@ -131,7 +151,7 @@ async function withRevertPlanner<Result>(
     const reader = sourceReader((after = await openVersion(step.after)));
     const entry = await readRevertedEntry(step.entry, step, { reader, schema: await readSchema(reader) });
     const make: MakePlan = comparison => planRevert(comparison, entry, { ...options, allOrNothing });
-    return await withPlanner(before, target, { tables, force, allOrNothing }, make, work, step);
+    return await withPlanner(before, target, { tables, force, allOrNothing, confirmed }, make, work, step);
   } finally {
     before.close();
     after?.close();
@@ -250,6 +270,7 @@ async function runUndoTransaction(
     // This read waits until all that the transaction sees is committed, so the planner finds those commits in the log.
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
+    if (options.confirmed !== undefined) checkConfirmed(await differencesOf(plan), options.confirmed);
     await check();
     assertWithinRequest(plan, options);
     for (const reversal of plan.reverted) await assertKeepsLaterWrites(server, reversal);

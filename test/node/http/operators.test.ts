@@ -169,3 +169,24 @@ test('HTTP requests for historical data fail if there is no archive', async t =>
   assert.equal(status, 404);
   assert.match(text, /start it with --archive/);
 });
+
+test('an undo stops if it would change more than the confirmed preview', async t => {
+  const cluster = await TestCluster.start(t, 1, { ...HTTP, archive: temporaryDirectory(t) });
+  const db = await cluster.client('app');
+  const past = async (body: object): Promise<{ result?: { tables: object[] }; error?: { message: string } }> =>
+    linesOf(await post(cluster.members[0]!.node.httpAddress!, '/app/past', body)).at(-1)!;
+  await db.exec('BEGIN; CREATE TABLE t (a); INSERT INTO t VALUES (1); COMMIT');
+  const at = Number((await db.token()).split(/[-_]/)[1]);
+  for (const request of [{ at }, { at, tables: ['t'] }]) {
+    await db.exec('INSERT INTO t VALUES (2)');
+    const undoAfter = async (sql: string): Promise<string | undefined> => {
+      const confirmed = (await past({ do: 'compare', ...request })).result!.tables;
+      await db.exec(sql);
+      return (await past({ do: 'undo', ...request, confirmed })).error?.message;
+    };
+    assert.match((await undoAfter('INSERT INTO t VALUES (3)'))!, /^t has changed since the preview/);
+    assert.equal((await db.query('SELECT a FROM t')).length, 3);
+    assert.equal(await undoAfter('DELETE FROM t WHERE a = 3'), undefined);
+    assert.deepEqual(await db.query('SELECT a FROM t'), [{ a: 1 }]);
+  }
+});

@@ -152,3 +152,16 @@ test('removing a token closes its WebSockets but no others', async t => {
   assert.equal(await late!.client.closed, 1008);
   assert.equal((await reader!.client.ask({ type: 'open_stream', stream_id: 1 })).response?.type, 'open_stream');
 });
+
+test('the access route tells each client what it may do', async t => {
+  const { addresses } = await limited(t);
+  const rights = async (token: string, database: string): Promise<string[]> => {
+    const headers = { authorization: `Bearer ${token}` };
+    const { text } = await ask(addresses[0]!, `/access?database=${database}`, { headers });
+    return Object.entries(JSON.parse(text) as object).flatMap(([name, isAllowed]) => (isAllowed ? name : []));
+  };
+  assert.deepEqual(await rights(WRITER!, 'app'), ['read', 'write']);
+  assert.deepEqual(await rights(READER!, 'app'), ['read']);
+  assert.deepEqual(await rights(WRITER!, 'other'), []);
+  assert.deepEqual(await rights(STRANGER!, 'app'), []);
+});

@@ -8,10 +8,11 @@ import type {
   RestoreProgress,
   RestorePointTask,
 } from '../../../recovery/point-in-time/restore-point-tasks.ts';
+import type { TableDifference } from '../../../recovery/undo/difference.ts';
 import type { HttpExchange } from '../exchange.ts';
 import { HttpFailure, invalidRequest } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
-import { integerField, booleanFieldOrTrue, listField, stringField, type JsonFields } from '../shape.ts';
+import { integerField, booleanFieldOrTrue, listField, requireObject, stringField, type JsonFields } from '../shape.ts';
 
 /** The allowed clock skew: the browser computes restore points with its own clock, which may be ahead. */
 const CLOCK_SKEW_MS = 5 * 60_000;
@@ -71,7 +72,8 @@ export async function handleHistory(
 
 /** Parses the body of a historical request. Throws HttpFailure. */
 function parseTask(database: string, fields: JsonFields): RestorePointTask {
-  if (fields['sql'] !== undefined) return { database, kind: 'read', sql: stringField(fields, 'sql') };
+  if (fields['sql'] !== undefined)
+    return { database, kind: 'read', sql: stringField(fields, 'sql'), isCsv: fields['csv'] === true };
   const kind = stringField(fields, 'do');
   if (kind === 'changes') return { database, kind };
   const tables = fields['tables'] === undefined ? undefined : listField(fields, 'tables').map(String);
@@ -93,7 +95,13 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
     throw invalidRequest('"do" must be "history", "rows", "compare", "changes" or "undo"');
   const flag = (name: string): boolean => fields[name] !== undefined && booleanFieldOrTrue(fields, name);
   const allOrNothing = (fields['allOrNothing'] ?? undefined) === undefined ? undefined : flag('allOrNothing');
-  const shared = { tables, trustKeys: flag('trustKeys'), force: flag('force'), allOrNothing };
+  const shared = {
+    tables,
+    trustKeys: flag('trustKeys'),
+    force: flag('force'),
+    allOrNothing,
+    confirmed: confirmedField(fields),
+  };
   if (shared.allOrNothing && shared.force) throw invalidRequest('"allOrNothing" cannot be combined with "force"');
   if (fields['entry'] !== undefined) {
     if (fields['at'] !== undefined || flag('missing')) {
@@ -106,6 +114,16 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
   if (flag('missing') && tables === undefined) throw invalidRequest('"missing" requires "tables"');
   if (shared.allOrNothing && !flag('missing')) throw invalidRequest('"allOrNothing" requires "entry" or "missing"');
   return { database, kind, missing: flag('missing'), ...shared };
+}
+
+/** Parses the tables of the preview that the user has confirmed. Throws HttpFailure. */
+function confirmedField(fields: JsonFields): TableDifference[] | undefined {
+  if (fields['confirmed'] === undefined) return undefined;
+  return listField(fields, 'confirmed').map(item => {
+    const difference = requireObject(item, 'confirmed');
+    for (const name of ['added', 'removed', 'changed']) integerField(difference, name);
+    return difference as unknown as TableDifference;
+  });
 }
 
 /** Parses a restore point from the field `name`. Throws HttpFailure. */

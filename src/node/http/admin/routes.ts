@@ -14,6 +14,7 @@ import { changeMembers, authorize, type AdministeredNode } from './membership.ts
 import { withJsonBody, type HttpMemoryBudget } from '../body.ts';
 import { searchParamsOf, sendText, type HttpExchange } from '../exchange.ts';
 import { NO_BODY, type LeaderRouter, type LeadershipNode } from '../forwarding/leadership.ts';
+import { databaseKey } from '../hrana/requests.ts';
 import { stringField, type JsonFields } from '../shape.ts';
 import { waitUntilSendable } from '../statement.ts';
 
@@ -25,7 +26,12 @@ export interface AdminNode extends LeadershipNode {
   /** Returns this node's log messages whose timestamp (`at`) is greater than `after`, as JSON. */
   events(after: number): string;
   administration(): AdministeredNode;
+  /** False if the cluster may have permissions that this node does not receive, because it is a spare. */
+  knowsPermissions(): boolean;
 }
+
+/** What the client may do. The last three apply to the database in the request. */
+export type ClientAccess = Readonly<Record<'admin' | 'readAll' | 'read' | 'write' | 'owner', boolean>>;
 
 export class AdminRoutes {
   readonly #node: AdminNode;
@@ -48,6 +54,10 @@ export class AdminRoutes {
     switch (`${method} ${name}`) {
       case 'GET databases':
         return atLeader(() => handleDatabases(exchange, engine));
+      case 'GET access':
+        return this.#node.knowsPermissions()
+          ? handleAccess(exchange, engine)
+          : atLeader(() => handleAccess(exchange, engine));
       case 'GET running':
         return atLeader(async () => handleActivities(exchange, engine, this.#activities));
       case 'GET statements':
@@ -122,6 +132,20 @@ async function handleDatabases(exchange: HttpExchange, engine: Engine): Promise<
   const readable = describeDatabases(engine, exchange.user);
   await waitUntilSendable(engine);
   sendText(exchange, 200, JSON.stringify(readable), 'application/json');
+}
+
+async function handleAccess(exchange: HttpExchange, { permissions }: Engine): Promise<void> {
+  const key = databaseKey(searchParamsOf(exchange).get('database') ?? '');
+  const may = (right: 'read' | 'write' | 'owner'): boolean =>
+    permissions.refusal(exchange.user, key, right) === undefined;
+  const access: ClientAccess = {
+    admin: permissions.mayAdminister(exchange.user),
+    readAll: mayReadDetails(permissions, exchange.user),
+    read: may('read'),
+    write: may('write'),
+    owner: may('owner'),
+  };
+  sendText(exchange, 200, JSON.stringify(access), 'application/json');
 }
 
 /** Lists the applications that `dqlite-node run` supervises. */

@@ -12,4 +12,6 @@ export type RowsLine =
   | { readonly columns: readonly string[] }
   | JsonValue[]
   | { readonly rowsAffected: number; readonly lastInsertId: string }
+  | { readonly csv: string }
+  | { readonly rowCount: number }
   | { readonly error: ErrorBody };

@@ -1,15 +1,21 @@
-/** Streams the rows of a statement as they are produced, one per line. */
+/** Streams the rows of a statement or a script as they are produced, one per line. */
 
-import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
-import { noDatabaseError, UnreadResponse, type RowStyle } from '../../../core/engine/index.ts';
+import { ByteWriter, decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { spreadsheetRecord, type StoredValue } from '../../../base/lib/value-text.ts';
+import { noDatabaseError, UnreadResponse } from '../../../core/engine/index.ts';
+import type { Parameters, RowStyle, Session } from '../../../core/engine/index.ts';
+import type { JsonValue } from '../../../recovery/restore/first-rows.ts';
 import { peerOf } from '../access.ts';
 import { sendChunk, sendResultHead, type HttpExchange } from '../exchange.ts';
-import { failureOf, MisdirectedRequest, needsLeader, invalidRequest, clientDisconnected } from '../failure.ts';
+import { clientDisconnected, failureOf, HttpFailure, invalidRequest, MisdirectedRequest } from '../failure.ts';
+import { needsLeader, outcomeUnknownError } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
+import { stringField, type JsonFields } from '../shape.ts';
+import { runSql, type JsonOutput, type SqlHost } from '../statement.ts';
 import { idempotencyKeyOf } from './once.ts';
 import { parametersOf, VALUE_STYLE } from './requests.ts';
-import { stringField, type JsonFields } from '../shape.ts';
-import { runSql, type SqlHost } from '../statement.ts';
+import type { RowsLine } from './responses.ts';
+import { planStatements, type ScriptStatement } from './script.ts';
 
 const JSON_LINES_STYLE: RowStyle = {
   values: VALUE_STYLE,
@@ -20,52 +26,170 @@ const JSON_LINES_STYLE: RowStyle = {
   end: '',
 };
 
+/** Each line is an array: first of the column names, then of a row's values. Only a REAL is a JSON number. */
+const CSV_SOURCE_STYLE: RowStyle = {
+  ...JSON_LINES_STYLE,
+  values: { ...VALUE_STYLE, integer: VALUE_STYLE.largeInteger },
+  head: [{ columns: 'name' }, '\n'],
+};
+
+const MAX_REQUEST_IDS = 1000;
+const MAX_REQUEST_ID_LENGTH = 100;
+
 /** Whether the request permits its statement to write. */
 export const allowsWrites = (fields: JsonFields): boolean => fields['changes'] === true;
 
-/**
- * Streams a result as JSON lines: the columns, the rows, and then the change counters or the error. Rejects instead if an
- * error occurs before anything has been sent. `json` is the raw request body.
- */
-export async function streamRows(
-  exchange: HttpExchange,
-  { engine, clock, openSession }: SqlHost,
-  database: string,
-  fields: JsonFields,
-  json: string,
-): Promise<void> {
-  const { response, user } = exchange;
-  if (allowsWrites(fields) && idempotencyKeyOf(exchange.request, fields) !== undefined) {
-    const message =
-      '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
-    throw invalidRequest(message);
+export class RowsRoute {
+  readonly #host: SqlHost;
+  /** The ids of recent requests. A browser sends a request again if a reused connection closes before the response. */
+  readonly #requestIds = new Set<string>();
+
+  constructor(host: SqlHost) {
+    this.#host = host;
   }
-  // The console writes through this route, and each of an operator's writes must be revertible alone.
-  const options = { isReader: !allowsWrites(fields), wantsSeparateEntries: true };
-  const request = { sql: stringField(fields, 'sql'), mode: 'query', style: JSON_LINES_STYLE } as const;
-  const parameters = parametersOf(fields, json);
-  const session = openSession(databaseKey(database), options, user, peerOf(exchange.request, exchange.isForwarded));
-  const onClose = (): void => session.disconnected();
-  response.once('close', onClose);
-  const writer = new ByteWriter(1024);
-  const unread = new UnreadResponse(engine.unread, () => response.destroy());
-  const flush = async (): Promise<void> => {
-    if (response.destroyed) throw clientDisconnected();
-    if (!response.headersSent) sendResultHead(exchange, { 'content-type': 'application/x-ndjson' });
-    if (writer.offset > 0) await sendChunk(response, writer, unread);
+
+  /**
+   * Streams a result as JSON lines: the columns, the rows, and then the change counters or the error. Rejects instead if an
+   * error occurs before anything has been sent. `json` is the raw request body.
+   */
+  async serve(exchange: HttpExchange, database: string, fields: JsonFields, json: string): Promise<void> {
+    const isCsv = fields['csv'] === true;
+    if (allowsWrites(fields) && idempotencyKeyOf(exchange.request, fields) !== undefined) {
+      const message =
+        '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
+      throw invalidRequest(message);
+    }
+    if (isCsv && (allowsWrites(fields) || fields['script'] === true))
+      throw invalidRequest('"csv" exports one read, so it cannot be combined with "changes" or "script"');
+    const statements = planStatements(stringField(fields, 'sql'), fields['script'] === true);
+    const parameters = parametersOf(fields, json);
+    if (statements.length > 1 && parameters.positional.length + parameters.named.size > 0)
+      throw invalidRequest('a script cannot have "args": send the statements to /batch');
+    const id = this.#claimRequestId(exchange, fields);
+    try {
+      await this.#stream(exchange, database, { statements, parameters, isCsv, isReader: !allowsWrites(fields) });
+    } catch (error) {
+      if (error instanceof MisdirectedRequest) this.#requestIds.delete(id!);
+      throw error;
+    }
+  }
+
+  /** Throws HttpFailure if the request has run before. */
+  #claimRequestId({ user }: HttpExchange, fields: JsonFields): string | undefined {
+    if (fields['requestId'] === undefined) return undefined;
+    const id = `${user} ${stringField(fields, 'requestId').slice(0, MAX_REQUEST_ID_LENGTH)}`;
+    if (this.#requestIds.has(id)) throw outcomeUnknownError('the response was lost, and the request was not run again');
+    this.#requestIds.add(id);
+    if (this.#requestIds.size > MAX_REQUEST_IDS) this.#requestIds.delete(this.#requestIds.values().next().value!);
+    return id;
+  }
+
+  async #stream(exchange: HttpExchange, database: string, request: RowsRequest): Promise<void> {
+    const { engine, openSession } = this.#host;
+    const { response, user } = exchange;
+    // The console writes through this route, and each of an operator's writes must be revertible alone.
+    const options = { isReader: request.isReader, wantsSeparateEntries: true };
+    const session = openSession(databaseKey(database), options, user, peerOf(exchange.request, exchange.isForwarded));
+    const onClose = (): void => session.disconnected();
+    response.once('close', onClose);
+    const writer = new ByteWriter(1024);
+    const unread = new UnreadResponse(engine.unread, () => response.destroy());
+    const flush = async (): Promise<void> => {
+      if (response.destroyed) throw clientDisconnected();
+      if (!response.headersSent) sendResultHead(exchange, { 'content-type': 'application/x-ndjson' });
+      if (writer.offset > 0) await sendChunk(response, writer, unread);
+    };
+    try {
+      const last = await (request.isCsv ? runAsCsv : runStatements)(this.#host, session, request, { writer, flush });
+      writeLine(writer, last);
+    } catch (error) {
+      if (!response.headersSent) throw needsLeader(error, false) ? new MisdirectedRequest() : error;
+      writer.clear();
+      writeLine(writer, { error: failureOf(error).report });
+    } finally {
+      response.off('close', onClose);
+      session.terminate(noDatabaseError());
+    }
+    await flush();
+    response.end();
+  }
+}
+
+interface RowsRequest {
+  readonly statements: readonly ScriptStatement[];
+  readonly parameters: Parameters;
+  readonly isCsv: boolean;
+  readonly isReader: boolean;
+}
+
+const writeLine = (writer: ByteWriter, line: RowsLine): void => writer.raw(encodeUtf8(`${JSON.stringify(line)}\n`));
+
+/** Resolves with the last line. */
+async function runStatements(
+  { clock }: SqlHost,
+  session: Session,
+  { statements, parameters }: RowsRequest,
+  output: JsonOutput,
+): Promise<RowsLine> {
+  const last = { rowsAffected: 0, lastInsertId: '0' };
+  let isCommitted = false;
+  for (const [position, { text: sql, kind }] of statements.entries()) {
+    try {
+      const effect = await runSql(session, clock, { sql, mode: 'query', style: JSON_LINES_STYLE, parameters }, output);
+      last.rowsAffected += effect.affectedRows;
+      last.lastInsertId = String(effect.lastInsertId);
+      if (effect.hasRows && statements.length > 1) await output.flush();
+    } catch (error) {
+      // If the first statement finds that this node does not lead, the request is sent to the leader.
+      if (statements.length === 1 || (position === 0 && needsLeader(error, false))) throw error;
+      throw scriptFailure(failureOf(error), sql, isCommitted);
+    }
+    isCommitted ||= kind === 'commit';
+    if (kind === 'rollback') last.rowsAffected = 0;
+  }
+  return last;
+}
+
+function scriptFailure(failure: HttpFailure, sql: string, isCommitted: boolean): HttpFailure {
+  const { code, message, status, extendedCode } = failure;
+  if (code === 'OUTCOME_UNKNOWN') return failure;
+  const outcome = isCommitted ? 'the transaction before it was committed' : 'nothing was changed';
+  return new HttpFailure(code, `${message}, in "${abbreviated(sql)}"; ${outcome}`, status, extendedCode);
+}
+
+const abbreviated = (sql: string): string =>
+  sql
+    .trim()
+    .replaceAll(/\s+/g, ' ')
+    .replace(/(?<=^.{60}).+/u, ' …');
+
+/** Sends the CSV in pieces, each in a line of its own. Resolves with the last line, which shows that the file is complete. */
+async function runAsCsv(
+  { clock }: SqlHost,
+  session: Session,
+  { statements, parameters }: RowsRequest,
+  output: JsonOutput,
+): Promise<RowsLine> {
+  const source = new ByteWriter(1024);
+  let recordCount = 0;
+  const convert = (): void => {
+    const lines = decodeUtf8(source.written()).split('\n').slice(0, -1);
+    source.clear();
+    recordCount += lines.length;
+    const records = lines.map(line => spreadsheetRecord((JSON.parse(line) as JsonValue[]).map(untag)));
+    writeLine(output.writer, { csv: records.join('') });
   };
-  const writeLastLine = (line: object): void => writer.raw(encodeUtf8(`${JSON.stringify(line)}\n`));
-  try {
-    const { affectedRows, lastInsertId } = await runSql(session, clock, { ...request, parameters }, { writer, flush });
-    writeLastLine({ rowsAffected: affectedRows, lastInsertId: String(lastInsertId) });
-  } catch (error) {
-    if (!response.headersSent) throw needsLeader(error, false) ? new MisdirectedRequest() : error;
-    writer.clear();
-    writeLastLine({ error: failureOf(error).report });
-  } finally {
-    response.off('close', onClose);
-    session.terminate(noDatabaseError());
-  }
-  await flush();
-  response.end();
+  const flush = async (): Promise<void> => {
+    convert();
+    await output.flush();
+  };
+  const request = { sql: statements[0]!.text, mode: 'query', style: CSV_SOURCE_STYLE, parameters } as const;
+  await runSql(session, clock, request, { writer: source, flush });
+  convert();
+  return { rowCount: Math.max(0, recordCount - 1) };
+}
+
+function untag(value: JsonValue): StoredValue {
+  if (typeof value !== 'object' || value === null) return value;
+  return 'integer' in value ? BigInt(value.integer) : Buffer.from(value.base64, 'base64');
 }

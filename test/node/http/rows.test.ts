@@ -1,0 +1,116 @@
+/** Scripts, exports and repeated requests on `/rows`. */
+
+import assert from 'node:assert/strict';
+import { test, type TestContext } from 'node:test';
+import { TestCluster } from '../../support/cluster/cluster.ts';
+import { ask } from '../../support/http/http.ts';
+
+type Line = Record<string, unknown>;
+
+/** Starts two nodes. `rows` asks the one that must forward the request. */
+async function start(t: TestContext) {
+  const cluster = await TestCluster.start(t, 2, { http: { address: '127.0.0.1:0' } });
+  const address = (await cluster.follower()).node.httpAddress!;
+  const db = await cluster.client('app');
+  await db.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1), (2);
+    CREATE TABLE child (parent REFERENCES parent ON DELETE CASCADE); INSERT INTO child VALUES (1), (2)`);
+  const rows = async (body: object): Promise<Line[]> => {
+    const { text } = await ask(address, '/app/rows', { body: JSON.stringify(body) });
+    return text
+      .trimEnd()
+      .split('\n')
+      .map(line => JSON.parse(line) as Line);
+  };
+  const script = (sql: string): Promise<Line[]> => rows({ sql, script: true, changes: true });
+  const counts = async (): Promise<unknown[]> =>
+    Object.values((await db.query('SELECT (SELECT count(*) FROM parent) p, (SELECT count(*) FROM child) c'))[0]!);
+  return { db, rows, script, counts };
+}
+
+test('a statement that would change only its connection is refused', async t => {
+  const { rows } = await start(t);
+  const refused = [
+    ...['BEGIN', '/* */ begin immediate;', 'SAVEPOINT a', 'COMMIT', 'ROLLBACK', 'RELEASE a'],
+    ...[
+      'PRAGMA foreign_keys = OFF',
+      'PRAGMA recursive_triggers(1)',
+      'CREATE TEMP TABLE a (b)',
+      'CREATE VIEW temp.v AS SELECT 1',
+    ],
+  ];
+  for (const sql of refused)
+    assert.match(JSON.stringify(await rows({ sql, changes: true })), /would have no effect/, sql);
+  for (const sql of [
+    'PRAGMA foreign_keys',
+    'PRAGMA table_info(child)',
+    'PRAGMA user_version = 3',
+    'CREATE TABLE temporary_a (b)',
+    'VACUUM',
+  ])
+    assert.ok('rowsAffected' in (await rows({ sql, changes: true })).at(-1)!, sql);
+});
+
+test('a script commits all of its statements or none', async t => {
+  const { rows, script, counts } = await start(t);
+  const remove = 'DELETE FROM parent WHERE id = 1';
+  const unchanged: [sql: string, answer: RegExp][] = [
+    [`${remove}; SELECT * FROM missing`, /no such table: missing.*nothing was changed/],
+    [`${remove} RETURNING id; INSERT INTO child VALUES (9)`, /FOREIGN KEY.*nothing was changed/],
+    [`BEGIN; ${remove}; ROLLBACK`, /"rowsAffected":0/],
+    [`BEGIN; ${remove}`, /one transaction/],
+    [`${remove}; COMMIT`, /one transaction/],
+    [`${remove}; BEGIN; ${remove}; ROLLBACK`, /one transaction/],
+    [`BEGIN; ${remove}; COMMIT; BEGIN; ${remove}; COMMIT`, /one transaction/],
+    [`BEGIN; PRAGMA foreign_keys = OFF; ${remove}; COMMIT`, /move it to the start/],
+    [`SAVEPOINT a; ${remove}; RELEASE a; SELECT * FROM missing`, /nothing was changed/],
+  ];
+  for (const [sql, answer] of unchanged) {
+    assert.match(JSON.stringify((await script(sql)).at(-1)), answer, sql);
+    assert.deepEqual(await counts(), [2, 2], sql);
+  }
+  assert.match(JSON.stringify(await rows({ sql: `SELECT 1; ${remove}`, script: true })), /SQLITE_PERM/);
+  assert.match(JSON.stringify(await rows({ sql: `EXPLAIN SELECT 1; ${remove}`, changes: true })), /"code"/);
+  assert.deepEqual(await counts(), [2, 2]);
+
+  const lines = await script(`PRAGMA foreign_keys = OFF; BEGIN; ${remove}; CREATE INDEX i ON child (parent);
+    SELECT count(*) AS n FROM child; COMMIT; PRAGMA foreign_keys = ON`);
+  assert.deepEqual([lines[1], lines.at(-1)!['rowsAffected'], await counts()], [[2], 1, [1, 2]]);
+  await script('DELETE FROM parent WHERE id = 2; INSERT INTO parent VALUES (3)');
+  assert.deepEqual(await counts(), [1, 1]);
+});
+
+test('a script that only reads takes no write lock', async t => {
+  const { db, script } = await start(t);
+  await db.transaction(async tx => {
+    await tx.exec('DELETE FROM parent');
+    for (const sql of [
+      'SELECT count(*) FROM parent; SELECT 5',
+      'BEGIN IMMEDIATE; SELECT count(*) FROM parent; SELECT 5; COMMIT',
+    ])
+      assert.deepEqual((await script(sql)).filter(Array.isArray), [[2], [5]], sql);
+  });
+});
+
+test('a request that a browser sends again does not write twice', async t => {
+  const { rows, counts } = await start(t);
+  const request = { sql: 'INSERT INTO child VALUES (1)', changes: true, requestId: 'one' };
+  assert.equal((await rows(request))[0]!['rowsAffected'], 1);
+  assert.equal((await rows(request))[0]!['code'], 'OUTCOME_UNKNOWN');
+  assert.deepEqual(await counts(), [2, 3]);
+});
+
+test('an export has every row, ends with their number, and never writes', async t => {
+  const { rows, counts } = await start(t);
+  const sql = `WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 50000)
+    SELECT n, n * 1.0 AS "=r", 'é😀' || char(10) || n AS text, NULL AS "", x'00' AS data FROM s`;
+  const lines = await rows({ sql, csv: true });
+  const records = Array.from({ length: 50_000 }, (_, i) => `${i + 1},${i + 1}.0,"é😀\n${i + 1}",,x'00'\n`);
+  assert.deepEqual(lines.pop(), { rowCount: 50_000 });
+  assert.ok(lines.length > 1, 'the export is streamed');
+  assert.equal(lines.map(({ csv }) => csv).join(''), `n,'=r,text,"",data\n${records.join('')}`);
+  assert.deepEqual(await rows({ sql: 'SELECT id FROM parent WHERE 0', csv: true }), [{ csv: 'id\n' }, { rowCount: 0 }]);
+  const write = { sql: 'DELETE FROM parent RETURNING id', csv: true };
+  assert.equal((await rows(write))[0]!['code'], 'SQLITE_PERM');
+  assert.equal((await rows({ ...write, changes: true }))[0]!['code'], 'REQUEST_INVALID');
+  assert.deepEqual(await counts(), [2, 2]);
+});
