@@ -24,6 +24,8 @@ const OTHER_ENTRY_POINTS = [
   'cli/commands.js',
   'drivers/register/hook/commit-link.js',
 ];
+/** Runs in a browser. scripts/console.ts bundles it. */
+const CONSOLE_PAGE = path.join(ROOT, 'src/node/console/page');
 const TRACED_FILES = 'traced-files.js';
 const OTHER_TRACED_FILES = ['../src/base/lib/version.js', '@sqlite.org/sqlite-wasm/sqlite3.wasm', 're2js'];
 const LOADED_BY_PATH = /(?:new URL|loadModule)\(['"](\.[^'"]+\.js)['"]/g;
@@ -43,7 +45,7 @@ const loadedBy = (file: string): string[] =>
 
 function loadedModules(): string[] {
   const loaded = filesIn(path.join(ROOT, 'src'))
-    .filter(file => /^[^.]+\.ts$/.test(path.basename(file)))
+    .filter(file => /^[^.]+\.ts$/.test(path.basename(file)) && !file.startsWith(CONSOLE_PAGE))
     .flatMap(file => loadedBy(path.join(SOURCES, path.relative(path.join(ROOT, 'src'), file)).replace(/ts$/, 'js')));
   return [...new Set([...loaded, ...OTHER_ENTRY_POINTS])].filter(name => !isExecutable(name)).sort();
 }

@@ -5,8 +5,7 @@ import { test } from 'node:test';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { Page } from '../support/http/browser.ts';
 import { choose, fits, HTTP, options, select } from '../support/http/console.ts';
-import { temporaryDirectory } from '../support/temporary.ts';
-import { until } from '../support/wait.ts';
+import { consoleTest } from '../support/http/console-scene.ts';
 
 const SHOP = `BEGIN;
   CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT NOT NULL, cents INT, stock INT, details TEXT, picture BLOB);
@@ -29,6 +28,8 @@ test('the table browser sorts, filters and paginates, and refreshes at a limited
   await page.shows(/Live[^]*Rows 1–50[^]*Sencha No\. 1\s[^]*BLOB of 2,048 bytes/);
   await choose(page, 'Next');
   await page.shows(/Rows 51–100[^]*No\. 51\s/);
+  await page.send('Page.reload');
+  await page.shows(/Live[^]*Rows 51–100[^]*No\. 51\s/);
   await choose(page, 'cents');
   await page.press('Enter');
   await page.shows(/Rows 1–50[^]*No\. 120\s[^]*No\. 119\s/);
@@ -73,22 +74,13 @@ test('the table browser sorts, filters and paginates, and refreshes at a limited
   assert.deepEqual(page.complaints, []);
 });
 
-test('the history shows row diffs, and reverts an entry without losing later writes', options, async t => {
-  const cluster = await TestCluster.start(t, 1, { ...HTTP, archive: temporaryDirectory(t) });
-  const { node } = cluster.members[0]!;
-  const page = await Page.open(t);
-  const db = await cluster.client('shop');
-  // Waiting for the archive also puts each write into its own log entry.
-  const write = async (sql: string): Promise<void> => {
-    await db.exec(sql);
-    const entry = Number((await db.token()).split(/[-_]/)[1]);
-    await until(async () => (await node.status()).archive!.entry! >= entry, 'the write is archived', 60_000);
-  };
+consoleTest('the history shows row diffs, and reverts an entry without losing later writes', async scene => {
+  const { page, db, write, visit } = scene;
   await write(SHOP);
   await write('UPDATE item SET cents = 0');
   await write(`BEGIN; UPDATE item SET cents = 999 WHERE id = 1; UPDATE item SET stock = 5 WHERE id = 2;
     DELETE FROM tag WHERE name = 'green'; INSERT INTO tag VALUES ('white', 1); COMMIT`);
-  await page.visit(`http://${node.httpAddress}/#history`);
+  await visit('#history');
   await page.shows(/item\s+2 updated\s+tag\s+1 inserted\s+1 deleted[^]*item\s+120 updated/);
   await choose(page, '1 deleted');
   await page.shows(/before\s+1\s+0\s[^]*after\s+1\s+999\s[^]*deleted\s+green\s+40\s+inserted\s+white\s+1/);

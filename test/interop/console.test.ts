@@ -111,7 +111,7 @@ test('the console runs SQL, writes only when allowed, and never renders values a
   await page.shows(/name text[^]*cents int/);
   await page.press('Tab');
   await page.press('Enter');
-  await page.shows(/2 rows in [^]*<img src=x onerror="document.title=1">\s+350\s+BLOB of 2 bytes[^]*NULL/);
+  await page.shows(/2 rows in [^]*<img src=x onerror="document.title=1">\s+350\s+x'0102'[^]*NULL/);
   await fits(page, 'sql');
 
   const run = (text: string): Promise<void> => runSql(page, text);
@@ -158,7 +158,7 @@ test(
     await choose(page, 'Query old version');
     await page.shows(/Statements read shop as it was just before/);
     await page.evaluate('document.querySelector("#run").click()');
-    await page.shows(/2 rows in [^]*Assam\s+Sencha/);
+    await page.shows(/2 rows in [^]*Assam\s+2\s+Sencha/);
     await page.evaluate(
       `const moment = document.querySelector('#moment'); moment.value = 'A day ago'; moment.dispatchEvent(new Event('change'))`,
     );
@@ -271,7 +271,10 @@ test("the SQL editor highlights and completes, and never shows another statement
 
   await runSql(page, "SELECT json_object('token', hex(randomblob(80))) AS payload, email FROM customer");
   await page.shows(/1 row in [^]*ada@example/);
-  assert.equal(await page.evaluate('(td => td.scrollWidth - td.clientWidth)(document.querySelector("td"))'), 0);
+  assert.equal(
+    await page.evaluate('(td => td.scrollWidth - td.clientWidth)(document.querySelector("td:not(.position)"))'),
+    0,
+  );
   await fits(page, 'long-value');
   const isHidden = '!document.body.innerText.includes("ada@example")';
   await page.type(' WHERE 0');

@@ -2,10 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { alignToAxis, hitRate, timeAxis, totalSeries } from '../../../src/node/console/page/series.ts';
+import type { MetricRows } from '../../../src/node/console/page/responses.ts';
+import { alignToAxis, hitRate, timeAxis, totalSeries, type Point } from '../../../src/node/console/page/series.ts';
 
 test('the cache hit rate excludes periods without reads and members without a page cache', () => {
-  const rows = [
+  const rows: MetricRows['rows'] = [
     [10_000, 3, 1],
     [20_000, 0, 0],
     [30_000, 0, 2],
@@ -18,13 +19,13 @@ test('the cache hit rate excludes periods without reads and members without a pa
 });
 
 test('throughput has a gap instead of zeros where the samples of the leader are lost', () => {
-  const rows = [0, 0, 1].map((isLeader, i) => [10_000 * i, 0, isLeader]);
+  const rows: MetricRows['rows'] = [0, 0, 1].map((isLeader, i) => [10_000 * i, 0, isLeader]);
   assert.deepEqual(totalSeries([{ columns: ['at', 'reads', 'isLeader'], rows }], 'reads'), [[20_000, 0]]);
   assert.equal(totalSeries([{ columns: ['at', 'reads'], rows }], 'reads').length, 3, 'an older member');
 });
 
 test('a chart line bridges a skipped sample but has a gap where its node was down', () => {
-  const points = [
+  const points: Point[] = [
     [10_000, 1],
     [30_000, 0],
     [70_000, 3],

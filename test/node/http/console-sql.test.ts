@@ -10,6 +10,7 @@ import { ask, httpNode } from '../../support/http/http.ts';
 test('the console recognizes an UPDATE or DELETE without a top-level WHERE clause', () => {
   for (const sql of [
     '; update t set a = 1;',
+    'DELETE FROM t WHERE a; UPDATE t SET a = 1',
     'UPDATE t SET a = (SELECT b FROM u WHERE c)',
     `UPDATE t SET "where" = 'it''s where', [where] = :where, where_ = 1 -- WHERE a`,
     'WITH c AS (SELECT 1 WHERE 1) UPDATE t SET a = 1 /* WHERE */',
@@ -38,7 +39,8 @@ test('the table browser filters by exact values, shortens large ones, and sorts 
   };
   await post('execute', {
     sql: `CREATE TABLE "a""b" ("x y" TEXT, v); CREATE INDEX i ON "a""b" ("x y"); INSERT INTO "a""b" VALUES
-      ('50%', 9007199254740993), ('507', 1.5), ('007', zeroblob(100000)), (NULL, hex(zeroblob(100000)))`,
+      ('50%', 9007199254740993), ('507', 1.5), ('007', zeroblob(100000)), (NULL, hex(zeroblob(100000))),
+      ('a' || char(0) || 'b', 9223372036854775807), ('small', x'00ff')`,
   });
   const columns = [
     { column: 'x y', declared: 'TEXT' },
@@ -54,8 +56,10 @@ test('the table browser filters by exact values, shortens large ones, and sorts 
   assert.deepEqual(await found('v', '=', '9007199254740993'), [large]);
   assert.deepEqual(await found('v', '=', '1.5'), [['507', 1.5]]);
   assert.deepEqual(await found('x y', '=', '007'), [['007', { bytes: 100_000 }]]);
-  assert.deepEqual(await found('x y', 'is NULL'), [[null, '0'.repeat(1001)]]);
-  assert.equal((await found('x y', '≠', '007')).length, 3);
+  assert.deepEqual(await found('x y', 'is NULL'), [[null, { start: '0'.repeat(1000) }]]);
+  assert.deepEqual(await found('v', '=', '9223372036854775807'), [['a\0b', { integer: '9223372036854775807' }]]);
+  assert.deepEqual(await found('x y', '=', 'small'), [['small', { base64: 'AP8=' }]]);
+  assert.equal((await found('x y', '≠', '007')).length, 5);
   for (const sort of [undefined, { column: 'x y', isDescending: true }]) {
     const { sql } = pageQuery('a"b', table, { filters: [], sort, offset: 0 });
     assert.doesNotMatch(JSON.stringify(await post('query', { sql: `EXPLAIN QUERY PLAN ${sql}` })), /B-TREE/);

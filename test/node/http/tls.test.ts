@@ -1,31 +1,13 @@
 /** HTTPS with a dedicated certificate, client certificates, and certificate rotation while the node runs. */
 
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import https from 'node:https';
-import path from 'node:path';
 import { test } from 'node:test';
 import { clientIdOfCertificate } from '../../../src/base/host/index.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
+import { certificate, type Pair } from '../../support/http/certificate.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { TestNode } from '../../support/cluster/node.ts';
-
-interface Pair {
-  readonly cert: string;
-  readonly key: string;
-}
-
-/** Creates a self-signed certificate. */
-function certificate(directory: string, name: string): Pair {
-  const [cert, key] = [path.join(directory, `${name}.pem`), path.join(directory, `${name}.key`)];
-  const subject = ['-subj', `/CN=${name}`, '-addext', 'subjectAltName=DNS:localhost,IP:127.0.0.1'];
-  const curve = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256'];
-  execFileSync('openssl', ['req', '-x509', ...curve, '-nodes', '-keyout', key, '-out', cert, ...subject], {
-    stdio: 'ignore',
-  });
-  return { cert: readFileSync(cert, 'utf8'), key: readFileSync(key, 'utf8') };
-}
 
 test("clients verify the node's certificate and authenticate with a token or a client certificate", async t => {
   const directory = temporaryDirectory(t);

@@ -1,6 +1,8 @@
 /** A page in headless Chromium, controlled through the DevTools protocol. */
 
 import { spawn, spawnSync } from 'node:child_process';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 import { temporaryDirectory, type Scope } from '../temporary.ts';
 import { until, within } from '../wait.ts';
@@ -43,14 +45,24 @@ export class Page {
     });
   }
 
-  /** Opens an empty page. The browser closes when the test ends. */
-  static async open(scope: Scope): Promise<Page> {
+  /** Opens an empty page. The browser closes when the test ends. It uses the certificates in `home` without asking. */
+  static async open(scope: Scope, home?: string): Promise<Page> {
+    const profile = temporaryDirectory(scope);
+    mkdirSync(path.join(profile, 'Default'));
+    const exceptions = { auto_select_certificate: { 'https://127.0.0.1:*,*': { setting: { filters: [{}] } } } };
+    writeFileSync(
+      path.join(profile, 'Default/Preferences'),
+      JSON.stringify({ profile: { content_settings: { exceptions } } }),
+    );
     const args = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking'];
     args.push('--disable-component-update', '--disable-sync', '--remote-debugging-pipe', '--hide-scrollbars');
-    args.push(`--user-data-dir=${temporaryDirectory(scope)}`);
+    args.push(`--user-data-dir=${profile}`);
     // Chromium does not start as root with its sandbox.
     if (process.getuid?.() === 0) args.push('--no-sandbox');
-    const child = spawn(PROGRAM, args, { stdio: ['ignore', 'ignore', 'ignore', 'pipe', 'pipe'] });
+    const child = spawn(PROGRAM, args, {
+      env: { ...process.env, ...(home && { HOME: home }) },
+      stdio: ['ignore', 'ignore', 'ignore', 'pipe', 'pipe'],
+    });
     const exited = new Promise(resolve => child.once('exit', resolve));
     const page = new Page(child.stdio[3] as Writable, child.stdio[4] as Readable);
     scope.after(async () => {

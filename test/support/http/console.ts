@@ -64,3 +64,15 @@ export async function runSql(page: Page, text: string): Promise<void> {
   await typeSql(page, text);
   await page.press('Enter', CONTROL);
 }
+
+export async function allowChanges(page: Page): Promise<void> {
+  await page.shows(/Allow changes/);
+  await page.evaluate('document.querySelector("#changes").click()');
+}
+
+/** Waits until the open dialog offers its action, and confirms it. */
+export async function confirmDialog(page: Page): Promise<void> {
+  await page.becomes('document.querySelector("#confirm:enabled") !== null', 'the dialog offers its action');
+  await page.evaluate('document.querySelector("#confirm").focus()');
+  await page.press('Enter');
+}

@@ -1,5 +1,6 @@
 /** The panels on the members page that show where each application under `dqlite-node run` is running. */
 
+import { mayAdminister } from './access.ts';
 import { confirm } from './dialog.ts';
 import { h, smallButton } from './dom.ts';
 import { fetchJson } from './node.ts';
@@ -28,7 +29,7 @@ function machineCard(
   { name, isEverywhere, movingTo }: ApplicationStatus,
   page: Page,
 ): HTMLElement {
-  const mayMove = !isEverywhere && state === 'standby' && movingTo === undefined;
+  const mayMove = mayAdminister() && !isEverywhere && state === 'standby' && movingTo === undefined;
   // Show only the start of the message, because the summary at the top of the page has the full text.
   const obstacle = concerns.find(({ severity }) => severity === 'obstacle')?.message.split(': ', 1)[0];
   return h(

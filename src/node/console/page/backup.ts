@@ -1,27 +1,23 @@
 /** The backup page: archive status, point-in-time recovery and downloads. */
 
 import { quoteName } from '../../../base/sql/quote.ts';
+import { may } from './access.ts';
 import { database, databasePicker, openDatabase, requireDatabase } from './database.ts';
 import { showNote } from './dialog.ts';
 import { banner, factList, h, smallButton, type Child, type Fact } from './dom.ts';
-import { atEntry, restorePointField, zonedTime, type RestorePoint } from './moments.ts';
-import { fetchJson, download, type Failure } from './node.ts';
+import { atEntry, restorePointField, zonedTime, type ChosenPoint } from './moments.ts';
+import { download, failureText, fetchJson } from './node.ts';
 import { requestHistory } from './past.ts';
+import { kindOf } from './preview.ts';
 import { openInEditor } from './sql.ts';
-import {
-  confirmRestoreAll,
-  confirmRestoreTable,
-  toConsoleWording,
-  kindOf,
-  type Comparison,
-  type OnUndone,
-} from './undo.ts';
+import { confirmRestoreAll, confirmRestoreTable, type Comparison, type OnUndone } from './undo.ts';
 import { bytes, formatTime, counted, duration, number, capitalize } from './words.ts';
 import type { ChangeJson, ListedDatabase, PreviewJson, Status, TableDifference } from './responses.ts';
 import type { Page, Section } from './section.ts';
 
 type Databases = readonly ListedDatabase[];
-type BackupData = Status & { readonly databases: Databases };
+/** `obstacle` is the reason why `databases` is empty, if the list is unavailable. */
+type BackupData = Status & { readonly databases: Databases; readonly obstacle?: string };
 
 export const backup: Section<BackupData> = {
   name: 'Backup',
@@ -38,9 +34,9 @@ const LAG_THRESHOLD_MS = 5000;
 /** With more databases than this, only the selected one is offered for download. */
 const MAX_DOWNLOADS = 10;
 
-/** The database that the comparison, error, changes and notes below belong to. */
+/** The database that the restore point, comparison, error, changes and notes below belong to. */
 let comparedDatabase: string | undefined;
-let restorePoint: RestorePoint | undefined;
+let restorePoint: ChosenPoint | undefined;
 /** The progress, result and error of the current request. */
 let progress: string | undefined;
 let comparison: Comparison | undefined;
@@ -58,25 +54,33 @@ function pollMs(answer: BackupData | undefined): number {
 async function load(): Promise<BackupData> {
   const status = await fetchJson<Status>('status');
   // Listing databases requires a leader, but the archive status does not.
-  const databases = status.leader === undefined ? [] : await fetchJson<Databases>('databases').catch(() => []);
-  return { ...status, databases };
+  if (status.leader === undefined) return { ...status, databases: [], obstacle: 'The cluster has no leader.' };
+  return fetchJson<Databases>('databases').then(
+    databases => ({ ...status, databases }),
+    (error: unknown) => ({ ...status, databases: [], obstacle: failureText(error) }),
+  );
 }
 
-function view({ archive, databases }: BackupData, page: Page): Child[] {
-  const notice = databases.length === 0 ? undefined : requireDatabase(databases, page);
-  const isChosen = databases.length > 0 && notice === undefined;
-  if (comparedDatabase !== database)
-    [comparedDatabase, comparison, problem, changes, undoNotes] = [database, undefined, undefined, undefined, []];
+function view(data: BackupData, page: Page): Child[] {
+  const { archive, databases, obstacle } = data;
+  const notice =
+    obstacle === undefined
+      ? requireDatabase(databases, page)
+      : h('p.problem', { role: 'alert' }, `Restores and downloads are unavailable. ${obstacle}`);
+  if (comparedDatabase !== database) {
+    [comparedDatabase, undoNotes] = [database, []];
+    restorePoint = comparison = problem = changes = undefined;
+  }
   return [
-    headline(archive),
+    headline(data),
     notice,
-    isChosen && archive !== undefined && recoveryPanel(databases, page),
-    isChosen && downloadsPanel(databases, archive === undefined, page),
+    notice === undefined && archive !== undefined && recoveryPanel(databases, page),
+    notice === undefined && downloadsPanel(databases, archive === undefined, page),
     archive !== undefined && archiveDetails(archive),
   ];
 }
 
-function headline(archive: Status['archive']): HTMLElement {
+function headline({ archive, findings }: Status): HTMLElement {
   if (archive === undefined) {
     return archiveBanner('warn', 'Backups are off', [
       'This cluster has no archive. Start the nodes with ',
@@ -87,6 +91,12 @@ function headline(archive: Status['archive']): HTMLElement {
   const { problem: failure, proof, lagMs, entry } = archive;
   const risk = failure === undefined ? proof?.defect : `the archive cannot be written: ${failure}`;
   if (risk !== undefined) return archiveBanner('bad', 'Backups are at risk', `${capitalize(risk)}.`);
+  const concerns = findings.filter(({ kind }) => kind.startsWith('archive-'));
+  if (concerns.length > 0) {
+    const text = concerns.map(({ message }) => `${capitalize(message)}.`).join(' ');
+    const isLost = concerns.some(({ kind }) => kind === 'archive-objects-lost');
+    return archiveBanner('warn', isLost ? 'Restore points may be lost' : 'The archive needs attention', text);
+  }
   if (entry === undefined) return archiveBanner('warn', 'Checking the archive', 'The node is reading its archive.');
   const end = lagMs < LAG_THRESHOLD_MS ? 'is up to date' : `is ${duration(lagMs)} behind`;
   const verification =
@@ -102,7 +112,7 @@ const archiveBanner = (level: 'good' | 'warn' | 'bad', title: string, text: Chil
 // --- Comparison with a restore point ---------------------------------------------------------------------------------
 
 function recoveryPanel(databases: Databases, page: Page): HTMLElement {
-  const compareWith = (chosen: RestorePoint | undefined): void => {
+  const compareWith = (chosen: ChosenPoint | undefined): void => {
     [restorePoint, undoNotes] = [chosen, []];
     void compare(page);
   };
@@ -135,7 +145,7 @@ function recoveryPanel(databases: Databases, page: Page): HTMLElement {
     ),
     h('p.quiet', { role: 'status' }, progress),
     problem !== undefined && h('p.problem', { role: 'alert' }, problem),
-    ...undoNotes.map(text => h('p', {}, h('strong', {}, 'Note: '), `${toConsoleWording(text)}.`)),
+    ...undoNotes.map(text => h('p', {}, h('strong', {}, 'Note: '), `${text}.`)),
     changes !== undefined && changeList(changes, compareWith),
     comparison !== undefined && comparisonView(comparison, page),
   );
@@ -154,8 +164,7 @@ async function queryArchive<Result>(request: object, page: Page): Promise<Result
     // Discard the answer if the user has switched databases, so that it cannot be used to restore the wrong one.
     return requestedDatabase === database ? answer : undefined;
   } catch (error) {
-    const { message, hint } = error as Failure;
-    problem = `${capitalize(message)}${hint === undefined ? '' : ` (${hint})`}.`;
+    problem = failureText(error);
     return undefined;
   } finally {
     progress = undefined;
@@ -165,8 +174,11 @@ async function queryArchive<Result>(request: object, page: Page): Promise<Result
 
 async function compare(page: Page): Promise<void> {
   [comparison, changes] = [undefined, undefined];
-  const since = restorePoint!;
+  const since = restorePoint;
+  if (since === undefined) return;
   const answer = await queryArchive<PreviewJson>({ do: 'compare', at: since.at }, page);
+  // A slow comparison must not replace that of a later choice.
+  if (since !== restorePoint) return;
   // Default `at` to the log index. For an entry on an abandoned timeline, the node sends a timestamp instead.
   comparison = answer && { at: answer.entry, ...answer, since };
   page.redraw();
@@ -185,7 +197,7 @@ async function listChanges(page: Page): Promise<void> {
   page.redraw();
 }
 
-function changeList(changes: readonly ChangeJson[], compareWith: (point: RestorePoint) => void): HTMLElement {
+function changeList(changes: readonly ChangeJson[], compareWith: (point: ChosenPoint) => void): HTMLElement {
   if (changes.length === 0) return h('p.quiet', {}, 'The archive has no changes to this database.');
   return h(
     'ol.log',
@@ -214,11 +226,12 @@ function comparisonView(comparison: Comparison, page: Page): HTMLElement {
     {},
     h('p', {}, `Since ${since.text}, ${counted(count, 'log entry', 'log entries')} changed ${database}:`),
     h('ul', {}, ...tables.map(table => h('li.member', {}, tableCard(table, comparison, page)))),
-    h(
-      'p',
-      {},
-      smallButton(`Restore all of ${database} …`, () => confirmRestoreAll(database, comparison, afterUndo(page))),
-    ),
+    may('owner', database) &&
+      h(
+        'p',
+        {},
+        smallButton(`Restore all of ${database} …`, () => confirmRestoreAll(database, comparison, afterUndo(page))),
+      ),
   );
 }
 
@@ -255,9 +268,10 @@ function tableCard(table: TableDifference, comparison: Comparison, page: Page): 
         'p.actions',
         {},
         isTable && smallButton('Query old version', read, { 'aria-label': `Query old version: ${table.table}` }),
-        smallButton('Restore …', () => confirmRestoreTable(database, comparison, table, afterUndo(page)), {
-          'aria-label': `Restore ${table.table}`,
-        }),
+        may('owner', database) &&
+          smallButton('Restore …', () => confirmRestoreTable(database, comparison, table, afterUndo(page)), {
+            'aria-label': `Restore ${table.table}`,
+          }),
       ),
   ];
 }
@@ -273,7 +287,7 @@ function downloadsPanel(databases: Databases, needsPicker: boolean, page: Page):
     try {
       await download(`${encodeURIComponent(name)}/file`, /\.(?:db|sqlite3?)$/.test(name) ? name : `${name}.db`);
     } catch (error) {
-      showNote(`${name} could not be downloaded: ${(error as Error).message}.`);
+      showNote(`${name} could not be downloaded. ${failureText(error)}`);
     }
     downloading.delete(name);
     page.redraw();

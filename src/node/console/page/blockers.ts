@@ -1,5 +1,6 @@
 /** Shows on the home page why writes are blocked, so that an operator does not have to search for the cause. */
 
+import { mayAdminister } from './access.ts';
 import { h } from './dom.ts';
 import { fetchJson } from './node.ts';
 import { clientCard } from './running.ts';
@@ -22,7 +23,7 @@ let lastPollMs = -Infinity;
 
 /** Returns a warning if writes are blocked. The check requires a leader and administrator permissions. */
 export function blockedWrites({ leader }: Status, page: Page): HTMLElement | undefined {
-  if (leader === undefined) [locks, clients] = [[], []];
+  if (leader === undefined || !mayAdminister()) [locks, clients] = [[], []];
   else if (performance.now() - lastPollMs >= POLL_MS) void pollActivity(page);
   const held = locks.filter(lock => lock.waiting > 0 && lock.holder !== undefined);
   if (held.length === 0) return undefined;

@@ -1,7 +1,8 @@
 /** The database that the Tables, SQL, History and Backup pages show, and its schema. */
 
+import { mayReadAll } from './access.ts';
 import { banner, h } from './dom.ts';
-import { fetchJson } from './node.ts';
+import { failureText, fetchJson } from './node.ts';
 import { compareNames, picker } from './picker.ts';
 import { readSchema, type Schema } from './schema.ts';
 import type { ListedDatabase, QueryResponse } from './responses.ts';
@@ -12,7 +13,7 @@ const RETRY_MS = 2000;
 /** Empty until a database is chosen. */
 export let database = '';
 /** The current schema request. `schema` is undefined until the node has responded. */
-let schemaRequest: { schema: Schema | undefined; isOutdated?: boolean } | undefined;
+let schemaRequest: { schema: Schema | undefined; problem: string | undefined; isOutdated?: boolean } | undefined;
 
 export const databasePath = (route: string, name = database): string => `${encodeURIComponent(name)}/${route}`;
 
@@ -27,9 +28,14 @@ export function openDatabase(values: URLSearchParams): void {
 
 const isInternal = ({ name }: ListedDatabase): number => Number(name.startsWith('dqlite-node-'));
 
+export const noDatabasesBanner = (): HTMLElement =>
+  mayReadAll()
+    ? banner('plain', 'No databases yet', 'The first write creates a database.')
+    : banner('warn', 'No access to any database', 'You have no permission to read any existing database.');
+
 /** Selects the first database if none is selected. If the selected one is missing, returns a notice instead of switching. */
 export function requireDatabase(databases: readonly ListedDatabase[], page: Page): HTMLElement | undefined {
-  if (databases.length === 0) return banner('plain', 'No databases yet', 'The first write creates a database.');
+  if (databases.length === 0) return noDatabasesBanner();
   if (database === '') {
     chooseDatabase(
       databases.toSorted((a, b) => isInternal(a) - isInternal(b) || compareNames(a.name, b.name))[0]!.name,
@@ -47,21 +53,33 @@ export function requireDatabase(databases: readonly ListedDatabase[], page: Page
 /** Returns the tables and views by name, or undefined while they load for the first time. */
 export function currentSchema(page: Page): Schema | undefined {
   if (schemaRequest === undefined || schemaRequest.isOutdated) {
-    const request: typeof schemaRequest = (schemaRequest = { schema: schemaRequest?.schema });
+    const request: typeof schemaRequest = (schemaRequest = {
+      schema: schemaRequest?.schema,
+      problem: schemaRequest?.problem,
+    });
     void readSchema(databasePath('read')).then(
       schema => {
-        request.schema = schema;
+        [request.schema, request.problem] = [schema, undefined];
         page.redraw();
       },
-      () =>
+      (error: unknown) => {
+        request.problem = failureText(error);
+        page.redraw();
         setTimeout(() => {
           request.isOutdated = true;
           page.redraw();
-        }, RETRY_MS),
+        }, RETRY_MS);
+      },
     );
   }
   return schemaRequest.schema;
 }
+
+/** Explains why `currentSchema` has returned undefined. */
+export const schemaPlaceholder = (): HTMLElement =>
+  schemaRequest?.problem === undefined
+    ? h('p.quiet.late', {}, 'Loading …')
+    : h('p.problem', { role: 'alert' }, schemaRequest.problem);
 
 /** Makes the next `currentSchema` read the schema again. */
 export function expireSchema(): void {

@@ -1,6 +1,7 @@
 /** The databases page: a searchable list with the size and load of each database. */
 
-import { banner, h, rowPager, type Child } from './dom.ts';
+import { noDatabasesBanner } from './database.ts';
+import { h, rowPager, type Child } from './dom.ts';
 import { linkTo, type LinkValues } from './link.ts';
 import { fetchJson, ResponseError } from './node.ts';
 import { compareNames, filterDatabases } from './picker.ts';
@@ -103,7 +104,7 @@ function databaseLoad(name: string, previous: Sample | undefined, latest: Sample
 }
 
 function view({ databases, node }: Listing, page: Page): Child[] {
-  if (databases.length === 0) return [banner('plain', 'No databases yet', 'The first write creates a database.')];
+  if (databases.length === 0) return [noDatabasesBanner()];
   const found = filterDatabases(databases, search);
   const metric = sort;
   if (metric !== 'name') found.sort((a, b) => (b[metric] ?? 0) - (a[metric] ?? 0));

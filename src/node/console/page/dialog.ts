@@ -1,7 +1,7 @@
 /** Confirmation dialogs, information dialogs and status notes. */
 
 import { h, render, type Child } from './dom.ts';
-import { capitalize } from './words.ts';
+import { failureText, ResponseError } from './node.ts';
 
 const NOTE_DURATION_MS = 8000;
 let timer: ReturnType<typeof setTimeout> | undefined;
@@ -17,39 +17,51 @@ interface Question {
 
 export type Choice = readonly [value: string, text: string, detail?: string | undefined];
 
-export function confirm({ title, content, action, isDanger = false, perform }: Question): void {
+interface Confirmation {
+  readonly form: HTMLFormElement;
+  allowAction(isAllowed: boolean): void;
+}
+
+const LOST_RESPONSE = 'The response was lost, so the outcome is unknown. Check the result before you try again.';
+
+/** Asks before an action. The node cannot stop an action that it has begun, so the dialog then stays open until it ends. */
+export function confirm({ title, content, action, isDanger = false, perform }: Question): Confirmation {
   const problem = h('p.problem', { role: 'alert', hidden: true });
   const button = h(isDanger ? 'button.danger' : 'button', { id: 'confirm' }, action);
-  const close = (): void => dialog.close();
-  const submit = async (event: SubmitEvent & { readonly target: HTMLFormElement }): Promise<void> => {
+  const cancel = h('button.plain', { type: 'button', onclick: () => dialog.close() }, 'Cancel');
+  let [isWorking, isAllowed] = [false, true];
+  const updateControls = (): void => {
+    button.disabled = isWorking || !isAllowed;
+    button.textContent = isWorking ? 'Working …' : action;
+    cancel.hidden = isWorking;
+    dialog.setAttribute('closedby', isWorking ? 'none' : 'closerequest');
+    for (const input of form.querySelectorAll('input')) input.inert = isWorking;
+  };
+  const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
-    button.disabled = true;
-    button.textContent = 'Working …';
-    problem.hidden = true;
+    isWorking = problem.hidden = true;
+    updateControls();
     try {
-      const outcome = await perform(new FormData(event.target));
+      const outcome = await perform(new FormData(form));
       dialog.close();
       if (outcome !== undefined) showNote(outcome);
     } catch (error) {
-      problem.textContent = `${capitalize((error as Error).message)}.`;
-      problem.hidden = false;
-      button.disabled = false;
-      button.textContent = action;
+      problem.textContent = error instanceof ResponseError ? failureText(error) : LOST_RESPONSE;
+      if (!dialog.open) showNote(problem.textContent);
+      isWorking = problem.hidden = false;
+      updateControls();
     }
   };
-  const dialog: HTMLDialogElement = h(
-    'dialog',
-    { 'aria-labelledby': 'question' },
-    h(
-      'form',
-      { onsubmit: submit },
-      h('h2', { id: 'question' }, title),
-      content,
-      problem,
-      h('p.actions', {}, h('button.plain', { type: 'button', onclick: close }, 'Cancel'), button),
-    ),
-  );
+  const heading = h('h2', { id: 'question' }, title);
+  const form = h('form', { onsubmit: submit }, heading, content, problem, h('p.actions', {}, cancel, button));
+  const dialog: HTMLDialogElement = h('dialog', { 'aria-labelledby': 'question' }, form);
+  dialog.addEventListener('cancel', event => isWorking && event.preventDefault());
   openModal(dialog);
+  const allowAction = (isPossible: boolean): void => {
+    isAllowed = isPossible;
+    updateControls();
+  };
+  return { form, allowAction };
 }
 
 /** Shows a dialog with only a Close button. */

@@ -16,7 +16,8 @@ interface Handlers {
   readonly onchange?: (event: FieldEvent) => unknown;
 }
 
-export type Attributes = Handlers & Readonly<Record<string, string | number | boolean | undefined | Handlers[keyof Handlers]>>;
+export type Attributes = Handlers &
+  Readonly<Record<string, string | number | boolean | undefined | Handlers[keyof Handlers]>>;
 
 type ElementOf<Tag extends string> = Tag extends `${infer Name}.${string}`
   ? ElementOf<Name>
@@ -125,6 +126,8 @@ function syncChildren(old: Node & ParentNode, next: Node): void {
 const isSameKind = (a: Node, b: Node): boolean => a.nodeName === b.nodeName && (a as Element).id === (b as Element).id;
 
 function syncElement(old: HTMLElement, next: HTMLElement): void {
+  // Once the user has clicked a checkbox, browsers ignore its `checked` attribute.
+  if (old instanceof HTMLInputElement && old.type === 'checkbox') old.checked = next.hasAttribute('checked');
   const isNewlySelected = next.hasAttribute('selected') && !old.hasAttribute('selected');
   for (const { name } of [...old.attributes])
     if (!next.hasAttribute(name) && name !== USER_ATTRIBUTE) old.removeAttribute(name);

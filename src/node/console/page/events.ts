@@ -1,5 +1,6 @@
 /** Lists the events that the members have logged: elections, membership changes, snapshots and slow statements. */
 
+import { mayAdminister } from './access.ts';
 import { h, type Child } from './dom.ts';
 import { recentActivity, type MemberEvent } from './watch.ts';
 import { bytes, formatTime, duration, capitalize } from './words.ts';
@@ -123,13 +124,14 @@ function collapseFrequent(items: readonly ShownEvent[]): (ShownEvent & { more: n
 }
 
 export function eventList(events: readonly MemberEvent[], limit = MAX_EVENTS): HTMLElement {
+  if (!mayAdminister()) return h('p.quiet', {}, 'Only administrators may read the events.');
   const nameOf = addressLookup(events);
   const shown = events
     .filter((event, position) => !isRepeated(event, position, events))
     .map(event => ({ ...event, text: formatEvent(event, nameOf) }))
     .filter(({ text }) => text !== undefined);
   const items = collapseFrequent(shown).slice(0, limit);
-  if (items.length === 0) return h('p.quiet', {}, 'No events since the nodes started.');
+  if (items.length === 0) return h('p.quiet', {}, 'No events have been received from the members.');
   return h(
     'ol.log',
     {},

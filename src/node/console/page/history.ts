@@ -1,12 +1,17 @@
 /** The history page: the log entries that changed a database, with their rows, newest first. */
 
+import { quoteName } from '../../../base/sql/quote.ts';
 import { currentSchema, database, databasePicker, openDatabase, requireDatabase } from './database.ts';
 import { banner, h, labeledSelect, pageButton, rowPager, smallButton, type Child } from './dom.ts';
-import { fetchJson, type Failure } from './node.ts';
+import { atEntry, zonedTime } from './moments.ts';
+import { failureText, fetchJson } from './node.ts';
 import { requestHistory } from './past.ts';
+import { showRecord } from './record.ts';
 import { confirmRevert } from './revert.ts';
-import { cell, isNumber } from './table.ts';
-import { formatTime, counted, number, capitalize } from './words.ts';
+import { openInEditor } from './sql.ts';
+import { cell } from './table.ts';
+import { isNumber, isSameValue } from './value.ts';
+import { formatTime, counted, number } from './words.ts';
 import type { LinkValues } from './link.ts';
 import type { EntryJson, HistoryPageJson, ListedDatabase, RowJson, RowsPageJson, Status } from './responses.ts';
 import type { Page, Section } from './section.ts';
@@ -16,11 +21,11 @@ interface HistoryData {
   readonly databases: readonly ListedDatabase[];
 }
 
-/** A request to the archive. Its `result` or `error` is set when it finishes. */
+/** A request to the archive. Its `result` or `problem` is set when it finishes. */
 interface Request<Result> {
   readonly controller: AbortController;
   result?: Result;
-  error?: Failure;
+  problem?: string;
 }
 
 type Listing = Request<HistoryPageJson> & { readonly trail: readonly number[] };
@@ -69,8 +74,8 @@ function startRequest<Result>(body: object, page: Page): Request<Result> {
       state.result = result;
       page.redraw();
     },
-    (error: Failure) => {
-      state.error = error;
+    (error: unknown) => {
+      state.problem = failureText(error);
       page.redraw();
     },
   );
@@ -175,11 +180,10 @@ function controls(databases: readonly ListedDatabase[], page: Page): HTMLElement
 }
 
 /** Returns a loading or error message for a request, or undefined if its result has arrived. */
-function pendingView({ result, error }: Request<unknown>): HTMLElement | undefined {
+function pendingView({ result, problem }: Request<unknown>): HTMLElement | undefined {
   if (result !== undefined) return undefined;
-  if (error === undefined) return h('p.quiet.late', {}, 'Reading the archive …');
-  const hint = error.hint === undefined ? '' : ` (${error.hint})`;
-  return h('p.problem', { role: 'alert' }, `${capitalize(error.message)}${hint}.`);
+  if (problem === undefined) return h('p.quiet.late', {}, 'Reading the archive …');
+  return h('p.problem', { role: 'alert' }, problem);
 }
 
 function pager(page: Page): HTMLElement {
@@ -269,16 +273,22 @@ function details(item: EntryJson, page: Page): HTMLElement {
       {},
       (item.tables.length > 0 || item.virtualTables.length > 0) &&
         smallButton('Revert …', () => confirmRevert(database, item, selectedTables()?.[0], onReverted)),
+      smallButton('Query earlier data', () => queryEarlierData(item)),
       rowPager({ range, previous, next, go }, { hidden: offset === 0 && next === undefined }),
     ),
     pendingView(openEntry!) ?? (rows.length === 0 ? h('p.quiet', {}, 'This entry changed no rows.') : diffTables(rows)),
   );
 }
 
+function queryEarlierData({ entry, at, tables }: EntryJson): void {
+  const table = quoteName(tables[0]?.table ?? 'sqlite_schema');
+  openInEditor(database, `SELECT * FROM ${table} LIMIT 100`, atEntry(entry - 1, `just before ${zonedTime(at)}`));
+}
+
 // --- Changed rows, with one line for the old values and one for the new ones ------------------------------------------
 
 const differs = ({ before, after }: RowJson, column: string): boolean =>
-  before !== null && after !== null && JSON.stringify(before[column]) !== JSON.stringify(after[column]);
+  before !== null && after !== null && !isSameValue(before[column], after[column]);
 
 /** Returns one diff per table. */
 function diffTables(rows: readonly RowJson[]): HTMLElement[] {
@@ -320,5 +330,6 @@ function diffRow(row: RowJson, side: 'before' | 'after', columns: readonly strin
     return element;
   });
   const label = { insert: 'inserted', delete: 'deleted', update: side }[row.kind];
-  return h(`tr.${side}`, {}, h('th.side', { scope: 'row' }, label), ...cells);
+  const onclick = (): void => showRecord(`Row of ${row.table} (${label})`, Object.keys(values), Object.values(values));
+  return h(`tr.${side}`, {}, h('th.side', { scope: 'row' }, h('button', { type: 'button', onclick }, label)), ...cells);
 }

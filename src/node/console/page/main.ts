@@ -1,9 +1,10 @@
 /** Shows and polls one section of the console. */
 
+import { updateAccess, wasSignedIn } from './access.ts';
 import { backup } from './backup.ts';
-import { expireSchema } from './database.ts';
+import { database, expireSchema } from './database.ts';
 import { databaseList } from './databases.ts';
-import { banner, h, render } from './dom.ts';
+import { banner, h, render, smallButton } from './dom.ts';
 import { historyPage } from './history.ts';
 import { isOtherObject, linkTo, readLink } from './link.ts';
 import { members } from './members.ts';
@@ -30,6 +31,9 @@ const SECTIONS: Readonly<Record<string, Section<unknown>>> = {
 
 /** The retry delay for sections that do not poll. */
 const RETRY_MS = 2000;
+const ACCESS_POLL_MS = 2000;
+/** The buttons whose action must not be repeated by a double click. */
+const SINGLE_CLICK_BUTTONS = '#run, #cancel, #save, #confirm';
 
 const view = document.querySelector('#view')!;
 const connectionStatus = document.querySelector('#link')!;
@@ -38,6 +42,10 @@ let timer: ReturnType<typeof setTimeout> | undefined;
 let generation = 0;
 /** The latest response for the current section. */
 let sectionData: unknown;
+
+/** The database for which the permissions were last requested. */
+let checkedDatabase: string | undefined;
+let accessTimer: ReturnType<typeof setTimeout> | undefined;
 
 /** The section that `sectionData` belongs to. `location.hash` can be ahead of it until `hashchange` fires. */
 let currentSection: Section<unknown>;
@@ -64,6 +72,26 @@ function redraw(): void {
   const title = view.querySelector('h1')?.textContent ?? currentSection.name;
   document.title = `${title} · dqlite-node`;
   updateLink();
+  if (checkedDatabase !== database) void checkAccess();
+}
+
+/** Polls the user's permissions. If some are lost, it loads the page again, which drops all data that the page holds. */
+async function checkAccess(): Promise<void> {
+  checkedDatabase = database;
+  const outcome = await updateAccess(database).catch((error: unknown) =>
+    error instanceof ResponseError && error.status === 401 && wasSignedIn() ? 'lost' : 'same',
+  );
+  if (outcome === 'lost') return location.reload();
+  if (outcome === 'changed') redraw();
+  clearTimeout(accessTimer);
+  if (wasSignedIn() || sectionData !== undefined) accessTimer = setTimeout(checkAccess, ACCESS_POLL_MS);
+}
+
+function signOut(): void {
+  sessionStorage.clear();
+  // The link can contain SQL.
+  history.replaceState(null, '', location.pathname);
+  location.reload();
 }
 
 function updateLink(): void {
@@ -82,7 +110,7 @@ async function refresh(): Promise<void> {
   const section = currentSection;
   let retryMs: number | undefined;
   try {
-    const latest = await section.load();
+    const [latest] = await Promise.all([section.load(), wasSignedIn() || checkAccess()]);
     if (startGeneration !== generation) return;
     sectionData = latest;
     redraw();
@@ -90,7 +118,7 @@ async function refresh(): Promise<void> {
   } catch (error) {
     if (startGeneration !== generation) return;
     if (!(error instanceof ResponseError)) showNoResponse();
-    else if (error.status === 401) return askForToken();
+    else if (error.status === 401) return wasSignedIn() ? location.reload() : askForToken(hasToken());
     else showError(error);
     retryMs = RETRY_MS;
   }
@@ -102,6 +130,7 @@ async function refresh(): Promise<void> {
 function setConnectionStatus(isLive: boolean, problem = ''): void {
   document.body.classList.toggle('stale', !isLive);
   render(connectionStatus, h(`span.light.${isLive ? 'good' : 'bad'}`), isLive ? location.host : problem);
+  render(document.querySelector('#account')!, hasToken() && smallButton('Sign out', signOut));
 }
 
 function showNoResponse(): void {
@@ -117,11 +146,14 @@ function showError({ status, message }: ResponseError): void {
   setConnectionStatus(true);
 }
 
-function askForToken(): void {
+function askForToken(wasInvalid: boolean): void {
   sectionData = undefined;
   const submitToken = (event: SubmitEvent & { readonly target: HTMLFormElement }): void => {
     event.preventDefault();
-    setToken((new FormData(event.target).get('token') as string).trim());
+    const token = (new FormData(event.target).get('token') as string).trim();
+    // A browser refuses to send other characters in a header.
+    if (!/^[ -~]+$/.test(token)) return askForToken(true);
+    setToken(token);
     void refresh();
   };
   render(
@@ -134,7 +166,7 @@ function askForToken(): void {
       h('label', { for: 'token' }, 'Token'),
       h('input', { id: 'token', name: 'token', type: 'password', required: true, autocomplete: 'current-password' }),
       h('button', {}, 'Continue'),
-      hasToken() && h('p.bad', { role: 'alert' }, 'Invalid token.'),
+      wasInvalid && h('p.bad', { role: 'alert' }, 'Invalid token.'),
     ),
   );
   document.querySelector<HTMLElement>('#token')!.focus();
@@ -154,6 +186,20 @@ function navigate(): void {
   void refresh();
 }
 
+/** Keeps a double click or a held key from running a statement twice. */
+function ignoreRepetition(event: MouseEvent | KeyboardEvent): void {
+  const isOnButton = (event.target as Element).closest(SINGLE_CLICK_BUTTONS) !== null;
+  const isRepeated =
+    event instanceof KeyboardEvent
+      ? event.repeat && event.key === 'Enter' && (isOnButton || event.ctrlKey || event.metaKey)
+      : event.detail > 1 && isOnButton;
+  if (!isRepeated) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+addEventListener('click', ignoreRepetition, { capture: true });
+addEventListener('keydown', ignoreRepetition, { capture: true });
 addEventListener('hashchange', navigate);
 document.addEventListener('visibilitychange', refresh);
 navigate();

@@ -1,5 +1,6 @@
 /** The members page: roles, failure tolerance, and the causes of slow writes. */
 
+import { mayAdminister } from './access.ts';
 import { applicationPanels } from './applications.ts';
 import { longWrites, slowDisks, blockedWrites } from './blockers.ts';
 import { factList, h, smallButton, type Child, type Fact } from './dom.ts';
@@ -141,7 +142,7 @@ function memberCard(member: Member, status: Status, page: Page): HTMLElement {
     ),
     !hasAnswered && h('p.answer', {}, capitalize(answer)),
     h('p.about', {}, about),
-    leader !== undefined && h('p.actions', {}, ...actions(member, status, page)),
+    leader !== undefined && mayAdminister() && h('p.actions', {}, ...actions(member, status, page)),
   );
 }
 
@@ -170,6 +171,7 @@ function witnessDetail(status: Status, page: Page): HTMLElement {
   const { witness, leader } = status;
   const change =
     leader !== undefined &&
+    mayAdminister() &&
     smallButton(witness ? 'Change witness …' : 'Add a witness …', () => changeWitness(status, page));
   if (witness === undefined) return h('span', {}, 'none: two machines need one for failover ', change);
   const [word, level] = WITNESS_STATES[witness.state];

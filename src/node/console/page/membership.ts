@@ -63,20 +63,25 @@ export function changeRole({ id, address, role }: Member, { roles }: Status, pag
   });
 }
 
-export function askRemoval({ id, address, role }: Member, { members, witness }: Status, page: Page): void {
-  const remainingVoters = members.filter(other => other.role === 'voter' && other.id !== id).length;
-  const mayFail =
-    witness !== undefined && remainingVoters === 2 ? 1 : remainingVoters - Math.floor(remainingVoters / 2) - 1;
+/** Describes the quorum without one voter. */
+function remainingVotersText(id: string, { members, witness }: Status): string {
+  const voters = members.filter(other => other.role === 'voter' && other.id !== id);
+  const up = voters.filter(({ state }) => state !== 'gone').length;
+  const quorum = Math.floor(voters.length / 2) + 1;
+  if (up < quorum)
+    return `Only ${up} of the other ${voters.length} voters would be up, which is no quorum. Remove a voter that is down first.`;
+  const mayFail = witness !== undefined && voters.length === 2 ? 1 : up - quorum;
+  const tolerance =
+    mayFail > 0 ? `the cluster can tolerate ${counted(mayFail, 'failure')}` : 'if one more fails, writes stop';
+  return `${counted(voters.length, 'voter')} will remain: ${tolerance}.`;
+}
+
+export function askRemoval({ id, address, role }: Member, status: Status, page: Page): void {
   confirm({
     title: `Remove ${address} from the cluster?`,
     content: [
       h('p', {}, 'The node will stop replicating data and serving clients. Its data directory is not deleted.'),
-      role === 'voter' &&
-        h(
-          'p',
-          {},
-          `${counted(remainingVoters, 'voter')} will remain: ${mayFail > 0 ? `the cluster can tolerate ${counted(mayFail, 'failure')}` : 'if one of them fails, writes stop'}.`,
-        ),
+      role === 'voter' && h('p', {}, remainingVotersText(id, status)),
       h('p', {}, 'Stop its process afterwards: if it restarts with --join, it rejoins the cluster.'),
     ],
     action: 'Remove',

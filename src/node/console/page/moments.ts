@@ -14,7 +14,7 @@ const PRESETS_MS: Readonly<Record<string, number>> = {
 /** The initial value of each custom time input, keyed by field id. */
 const customTimes = new Map<string, string>();
 
-export interface RestorePoint {
+export interface ChosenPoint {
   /** The value for the node: a time or a log index. */
   readonly at: string | number;
   /** The labels for the user: a noun phrase, and the same with a preposition. */
@@ -28,30 +28,30 @@ export function zonedTime(time: string | number): string {
   return `${formatTime(time)} ${parts.find(({ type }) => type === 'timeZoneName')!.value}`;
 }
 
-export const atTime = (ms: number): RestorePoint => ({
+export const atTime = (ms: number): ChosenPoint => ({
   at: new Date(ms).toISOString(),
   text: zonedTime(ms),
   when: `at ${zonedTime(ms)}`,
 });
-export const atEntry = (entry: RestorePoint['at'], text: string, when = text): RestorePoint => ({
+export const atEntry = (entry: ChosenPoint['at'], text: string, when = text): ChosenPoint => ({
   at: entry,
   text,
   when,
 });
 
-/** Formats a time for a `datetime-local` input: local time, to the second. */
+/** Formats a time for a `datetime-local` input: local time, to the millisecond. */
 const toInputValue = (ms: number): string =>
-  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, -1);
 
 interface RestorePointField {
   readonly id: string;
   readonly label: string;
-  readonly chosen: RestorePoint | undefined;
+  readonly chosen: ChosenPoint | undefined;
   /** Adds a "Now" option, whose value is undefined. */
   readonly hasPresent: boolean;
   /** Labels a button that confirms a custom time. Without that button, every digit that the user types counts as a change. */
   readonly action?: string;
-  readonly choose: (point: RestorePoint | undefined) => void;
+  readonly choose: (point: ChosenPoint | undefined) => void;
 }
 
 export function restorePointField(
@@ -92,7 +92,7 @@ export function restorePointField(
       h('input', {
         id: `${id}-time`,
         type: 'datetime-local',
-        step: 1,
+        step: 0.001,
         value: customTimes.get(id),
         'aria-label': 'Custom time',
         ...(action === undefined ? { onchange: applyCustomTime } : { onkeydown: enter }),

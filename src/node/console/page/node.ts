@@ -1,11 +1,15 @@
 /** Sends requests to the node that served this page. */
 
+import { parseValues } from './value.ts';
+import { capitalize } from './words.ts';
+import type { QueryResponse } from './responses.ts';
+
 const TOKEN_KEY = 'dqlite-node-token';
 const REQUEST_TIMEOUT_MS = 15_000;
 
 export interface Failure {
   readonly message: string;
-  readonly code?: string;
+  readonly code?: string | undefined;
   readonly hint?: string | undefined;
 }
 
@@ -20,6 +24,21 @@ export class ResponseError extends Error {
     this.code = code;
     this.hint = hint;
   }
+}
+
+/** The connection ended before the last line. */
+export class IncompleteResponse extends Error {}
+
+/** Any error other than ResponseError comes from the network or a proxy. */
+export const failureOf = (error: unknown): Failure =>
+  error instanceof ResponseError ? error : { message: 'the node did not respond, or its response was lost' };
+
+/** Describes the error of a request in a sentence. */
+export function failureText(error: unknown): string {
+  const { message, hint } = failureOf(error);
+  // A message that starts with a name must keep its case.
+  const sentence = /^\S+(?::| has )/.test(message) ? message : capitalize(message);
+  return `${sentence}${hint === undefined ? '' : ` (${hint})`}.`;
 }
 
 /** Keeps the token until this tab is closed. */
@@ -51,7 +70,15 @@ export async function fetchJson<Result>(
   return (await send(path, body, signal)).json() as Promise<Result>;
 }
 
-/** Yields batches of parsed JSON lines as they arrive. Rejects like `fetchJson`, and also if a line reports an error. */
+/** Runs a query on a read-only session. Rejects like `fetchJson`. */
+export async function fetchRows(path: string, query: object, signal?: AbortSignal): Promise<QueryResponse['rows']> {
+  return (parseValues(await (await send(path, query, signal)).text()) as QueryResponse).rows;
+}
+
+/**
+ * Yields batches of parsed JSON lines as they arrive. The caller must check that the last line has arrived. Rejects like
+ * `fetchJson`, and also if a line reports an error.
+ */
 export async function* streamLines<Line>(path: string, body: object, signal?: AbortSignal): AsyncGenerator<Line[]> {
   const response = await send(path, body, signal);
   const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
@@ -59,9 +86,10 @@ export async function* streamLines<Line>(path: string, body: object, signal?: Ab
   for (;;) {
     const { done, value } = await reader.read();
     if (done) return;
-    const texts = (rest + value).split('\n');
+    const texts = value.split('\n');
+    texts[0] = rest + texts[0]!;
     rest = texts.pop()!;
-    const parsed = texts.map(text => JSON.parse(text) as Line & { readonly error?: Failure });
+    const parsed = texts.map(text => parseValues(text) as Line & { readonly error?: Failure });
     const failed = parsed.find(line => line.error !== undefined);
     const good = failed === undefined ? parsed : parsed.slice(0, parsed.indexOf(failed));
     if (good.length > 0) yield good;

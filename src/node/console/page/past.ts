@@ -1,7 +1,7 @@
 /** Sends requests for past states of a database. The node restores the database from the archive to answer them. */
 
 import { zonedTime } from './moments.ts';
-import { ResponseError, streamLines } from './node.ts';
+import { IncompleteResponse, ResponseError, streamLines } from './node.ts';
 import { number } from './words.ts';
 
 const ISO_TIMES = /\d{4}-\d\d-\d\dT[\d:.]+Z/g;
@@ -30,5 +30,5 @@ export async function requestHistory<Result>(
     if (error instanceof ResponseError) error.message = error.message.replaceAll(ISO_TIMES, time => zonedTime(time));
     throw error;
   }
-  throw new Error('the response from the node was incomplete');
+  throw new IncompleteResponse();
 }

@@ -13,8 +13,9 @@ export type { Activity, ClientActivity } from '../../../core/engine/admin/activi
 export type { ListedDatabase } from '../../../core/engine/admin/database-list.ts';
 export type { ApplicationStatus } from '../../../protocol/lease/index.ts';
 export type * from '../../../recovery/point-in-time/results.ts';
-export type { TableDifference } from '../../../recovery/undo/differences.ts';
-export type { FirstRows, JsonValue } from '../../../recovery/restore/first-rows.ts';
+export type { TableDifference } from '../../../recovery/undo/difference.ts';
+export type { CsvExport, FirstRows, JsonValue } from '../../../recovery/restore/first-rows.ts';
+export type { ClientAccess } from '../../http/admin/routes.ts';
 export type { MetricRows } from '../../report/history.ts';
 export type { LoggedEvent } from '../../report/journal.ts';
 export type { QueryResponse, RowsLine } from '../../http/plain/responses.ts';

@@ -68,8 +68,7 @@ function keyColumns({ type, withoutRowid, columns }: Table): string[] {
 }
 
 /** Returns the schema sidebar. Its buttons call `openSql` with a statement and whether to run it. */
-export function schemaTree(schema: Schema | undefined, openSql: (sql: string, shouldRun: boolean) => void): Child[] {
-  if (schema === undefined) return [h('p.quiet.late', {}, 'Loading …')];
+export function schemaTree(schema: Schema, openSql: (sql: string, shouldRun: boolean) => void): Child[] {
   if (schema.size === 0) return [h('p.quiet', {}, 'No tables.')];
   return [...schema].map(([name, { type, sql, columns, indexes }]) =>
     h(

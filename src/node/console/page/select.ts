@@ -1,14 +1,9 @@
 /** Builds the query for one page of the table browser. */
 
 import { quoteName } from '../../../base/sql/quote.ts';
-import type { JsonValue } from './responses.ts';
+import { decodeBase64, MAX_BLOB_BYTES, MAX_LENGTH, type ShownValue, type CellValue } from './value.ts';
 
 export const PAGE_ROWS = 50;
-/** Longer text is shortened in a table. */
-export const MAX_LENGTH = 1000;
-
-/** The table browser fetches only the size of a BLOB. */
-export type ShownValue = JsonValue | { readonly bytes: number };
 
 export interface Filter {
   readonly column: string;
@@ -28,14 +23,15 @@ export interface TableShape {
   readonly key: readonly string[];
 }
 
-export interface Query {
+export interface TableQuery {
   readonly sql: string;
   readonly args: readonly unknown[];
 }
 
 export interface ShownRow {
   readonly values: readonly ShownValue[];
-  readonly key: string | undefined;
+  /** Empty for a row of a view. */
+  readonly key: readonly CellValue[];
 }
 
 /** Maps the label of each filter operator to the SQL that follows the column name. */
@@ -55,26 +51,41 @@ export const needsValue = (operator: string): boolean => OPERATORS[operator]!.in
 
 const columnSql = (name: string): string => `t.${quoteName(name)}`;
 
-/** Returns SQL that keeps a value small: text is truncated, and a BLOB is replaced by a BLOB that holds its length. */
-const truncateSql = (value: string): string =>
-  `CASE typeof(${value}) WHEN 'text' THEN substr(${value}, 1, ${MAX_LENGTH + 1})` +
-  ` WHEN 'blob' THEN CAST(length(${value}) AS BLOB) ELSE ${value} END`;
+/** Returns SQL that keeps a value small. It replaces each BLOB and each long text with a BLOB that holds a JSON summary. */
+const summarySql = (value: string): string => `CASE
+  WHEN typeof(${value}) = 'blob' THEN CAST(iif(length(${value}) > ${MAX_BLOB_BYTES},
+    json_object('bytes', length(${value})), json_object('hex', hex(${value}))) AS BLOB)
+  WHEN octet_length(${value}) > ${4 * MAX_LENGTH} THEN CAST(json_object('start', substr(${value}, 1, ${MAX_LENGTH})) AS BLOB)
+  ELSE ${value} END`;
+
+function parseSummary(value: CellValue): ShownValue {
+  if (typeof value !== 'object' || value === null || !('base64' in value)) return value;
+  const summary = JSON.parse(new TextDecoder().decode(decodeBase64(value.base64))) as
+    | { bytes: number }
+    | { start: string }
+    | { hex: string };
+  if (!('hex' in summary)) return summary;
+  return { base64: btoa(summary.hex.replaceAll(/../g, byte => String.fromCharCode(parseInt(byte, 16)))) };
+}
 
 function filterArgument({ column, operator, value }: Filter, { columns }: TableShape): unknown {
   if (operator === 'contains') return `%${value.replaceAll(/[!%_]/g, '!$&')}%`;
   // SQLite converts a text argument to a number only for numeric columns, so convert it here for untyped ones.
   const declared = columns.find(other => other.column === column)?.declared ?? '';
   if (!/^(?:|any|blob)$/i.test(declared)) return value;
-  if (/^-?\d{1,18}$/.test(value)) return { integer: value };
-  return /^-?\d*\.\d+$/.test(value) ? { real: Number(value) } : value;
+  if (/^-?\d+$/.test(value) && BigInt.asIntN(64, BigInt(value)) === BigInt(value)) return { integer: value };
+  const isReal = /^-?(?:\d*\.)?\d+(?:e[+-]?\d+)?$/i.test(value) && Number.isFinite(Number(value));
+  return isReal ? { real: Number(value) } : value;
 }
 
-/**
- * Returns the request for one page. It fetches one extra row to detect a next page, because counting would scan the whole table.
- * The key columns break ties, in the same direction as the sort column so that an index can provide the order.
- */
-export function pageQuery(name: string, table: TableShape, { filters, sort, offset }: PageSelection): Query {
-  const values = [...table.columns.map(({ column }) => column), ...table.key].map(columnSql).map(truncateSql);
+/** The key columns break ties, in the same direction as the sort column so that an index can provide the order. */
+function selectQuery(
+  values: readonly string[],
+  name: string,
+  table: TableShape,
+  { filters, sort, offset }: PageSelection,
+  limit: number,
+): TableQuery {
   const conditions = filters.map(({ column, operator }) => `${columnSql(column)} ${OPERATORS[operator]}`);
   const order = [...(sort === undefined ? [] : [sort.column]), ...table.key].map(
     column => `${columnSql(column)}${sort?.isDescending ? ' DESC' : ''}`,
@@ -83,19 +94,36 @@ export function pageQuery(name: string, table: TableShape, { filters, sort, offs
     `SELECT ${values.join(', ')} FROM ${quoteName(name)} AS t`,
     conditions.length > 0 && `WHERE ${conditions.join(' AND ')}`,
     order.length > 0 && `ORDER BY ${order.join(', ')}`,
-    `LIMIT ${PAGE_ROWS + 1} OFFSET ${offset}`,
+    `LIMIT ${limit} OFFSET ${offset}`,
   ];
   const args = filters.filter(({ operator }) => needsValue(operator)).map(filter => filterArgument(filter, table));
   return { sql: clauses.filter(Boolean).join(' '), args };
 }
 
-/** Splits a result row of `pageQuery` into its values and its key. Rows of views have no key. */
-export function parseRow(row: readonly JsonValue[], { columns, key }: TableShape): ShownRow {
-  const values = row.map(value =>
-    typeof value === 'object' && value !== null && 'base64' in value ? { bytes: Number(atob(value.base64)) } : value,
-  );
+const allColumnsSql = ({ columns }: TableShape): string[] => columns.map(({ column }) => columnSql(column));
+
+/** Returns the request for one page. It fetches one extra row to detect a next page, because counting would scan the whole table. */
+export function pageQuery(name: string, table: TableShape, selection: PageSelection): TableQuery {
+  const values = [...allColumnsSql(table).map(summarySql), ...table.key.map(columnSql)];
+  return selectQuery(values, name, table, selection, PAGE_ROWS + 1);
+}
+
+/** Returns the request for the whole values of one row. Without a key, that is the row at the selection's offset. */
+export function rowQuery(
+  name: string,
+  table: TableShape,
+  selection: PageSelection,
+  key: readonly CellValue[],
+): TableQuery {
+  if (key.length === 0) return selectQuery(allColumnsSql(table), name, table, selection, 1);
+  const condition = table.key.map(column => `${columnSql(column)} = ?`).join(' AND ');
   return {
-    values: values.slice(0, columns.length),
-    key: key.length === 0 ? undefined : JSON.stringify(values.slice(columns.length)),
+    sql: `SELECT ${allColumnsSql(table).join(', ')} FROM ${quoteName(name)} AS t WHERE ${condition}`,
+    args: key,
   };
+}
+
+/** Splits a result row of `pageQuery` into its values and its key. */
+export function parseRow(row: readonly CellValue[], { columns }: TableShape): ShownRow {
+  return { values: row.slice(0, columns.length).map(parseSummary), key: row.slice(columns.length) };
 }

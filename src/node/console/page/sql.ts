@@ -1,51 +1,33 @@
 /** Runs SQL on current data or at a restore point. Read-only unless the user allows changes. */
 
+import { may } from './access.ts';
 import {
   chooseDatabase,
   currentSchema,
   database,
   databasePicker,
-  expireSchema,
   openDatabase,
-  databasePath,
   requireDatabase,
+  schemaPlaceholder,
 } from './database.ts';
 import { confirm } from './dialog.ts';
 import { h, smallButton, type Child } from './dom.ts';
-import { restorePointField, type RestorePoint } from './moments.ts';
-import { fetchJson, streamLines, saveFile, type Failure } from './node.ts';
-import { requestHistory } from './past.ts';
-import { planTree, type PlanRow } from './plan.ts';
+import { Execution, type SqlRequest } from './execution.ts';
+import { restorePointField, type ChosenPoint } from './moments.ts';
+import { fetchJson } from './node.ts';
 import { progressBar } from './progress.ts';
 import { schemaTree } from './schema.ts';
-import { csvOf, growingTable, MAX_ROWS } from './table.ts';
 import { unfilteredVerb } from './unfiltered.ts';
-import { counted, duration, number, capitalize } from './words.ts';
+import { capitalize } from './words.ts';
 import type { Editor, createEditor as CreateEditor } from './editor.ts';
 import type { LinkValues } from './link.ts';
-import type { Activity, ClientActivity, FirstRows, JsonValue, ListedDatabase, RowsLine } from './responses.ts';
+import type { ListedDatabase } from './responses.ts';
 import type { Page, Section } from './section.ts';
-
-interface Execution {
-  readonly database: string;
-  readonly text: string;
-  readonly restorePoint: RestorePoint | undefined;
-  readonly isWrite: boolean;
-  /** Set while the statement runs. */
-  controller: AbortController | undefined;
-  status?: string;
-  outcome?: Omit<FirstRows, 'isCut'>;
-  work?: ClientActivity | undefined;
-  isRevealed?: boolean;
-}
-
-type SetStatus = (text: string) => void;
 
 export const sql: Section<readonly ListedDatabase[]> = { name: 'SQL', load, view, open, link };
 
 const HISTORY_KEY = 'dqlite-node-sql';
 const MAX_HISTORY = 50;
-const PROGRESS_POLL_MS = 500;
 /** A statement longer than this is omitted from the URL. */
 const MAX_LINK_LENGTH = 20_000;
 
@@ -54,13 +36,16 @@ let editor: Editor | undefined;
 let draft = '';
 /** The statement in the URL: the latest one that was run or opened. */
 let linkedSql = '';
-let allowsChanges = false;
+/** The database for which the user has allowed changes. */
+let writableDatabase: string | undefined;
 /** The restore point that statements run against, or undefined for current data. */
-let restorePoint: RestorePoint | undefined;
+let restorePoint: ChosenPoint | undefined;
 let lastRun: Execution | undefined;
+/** Whether the user has asked for the result of a statement that is no longer in the editor. */
+let isRevealed = false;
 /** These elements survive redraws of the rest of the page. */
 const editorHost = h('div.editor', { id: 'sql' });
-const result = h('div.result');
+const resultHost = h('div');
 
 async function load(): Promise<ListedDatabase[]> {
   const [databases, module] = await Promise.all([fetchJson<ListedDatabase[]>('databases'), import('./editor.ts')]);
@@ -77,7 +62,7 @@ function setText(text: string): void {
 function open(values: URLSearchParams): void {
   openDatabase(values);
   if (!values.has('sql')) return;
-  [linkedSql, restorePoint, allowsChanges] = [values.get('sql')!, undefined, false];
+  [linkedSql, restorePoint, writableDatabase] = [values.get('sql')!, undefined, undefined];
   setText(linkedSql);
 }
 
@@ -87,7 +72,7 @@ function link(): LinkValues {
 }
 
 /** Opens the SQL page with a prefilled statement. Called by other pages. */
-export function openInEditor(name: string, text: string, at: RestorePoint | undefined): void {
+export function openInEditor(name: string, text: string, at: ChosenPoint | undefined): void {
   chooseDatabase(name);
   restorePoint = at;
   setText(text);
@@ -95,9 +80,13 @@ export function openInEditor(name: string, text: string, at: RestorePoint | unde
 }
 
 /** Whether the statement, database or restore point has changed since the latest run. */
-const isStale = (): boolean =>
-  lastRun !== undefined &&
-  (lastRun.text !== draft.trim() || lastRun.database !== database || lastRun.restorePoint !== restorePoint);
+function isStale(): boolean {
+  const last = lastRun?.request;
+  return (
+    last !== undefined &&
+    (last.text !== draft.trim() || last.database !== database || last.restorePoint !== restorePoint)
+  );
+}
 
 function startEditor(page: Page): void {
   const changed = (text: string): void => {
@@ -112,6 +101,7 @@ function startEditor(page: Page): void {
 function view(databases: readonly ListedDatabase[], page: Page): Child[] {
   const notice = requireDatabase(databases, page);
   if (notice !== undefined) return [notice];
+  if (writableDatabase !== database || !may('write', database)) writableDatabase = undefined;
   if (editor === undefined) startEditor(page);
   const schema = currentSchema(page);
   if (schema !== undefined) editor!.setSchema(schema);
@@ -119,35 +109,37 @@ function view(databases: readonly ListedDatabase[], page: Page): Child[] {
     setText(text);
     if (shouldRun) submit(page);
   };
-  const isHidden = isStale() && !lastRun!.isRevealed;
+  const isHidden = isStale() && !isRevealed;
+  const tree = schema === undefined ? schemaPlaceholder() : schemaTree(schema, openSql);
   return [
     h('h1.hidden', {}, 'SQL'),
     h(
       'div.desk',
       {},
-      h('section.schema', { 'aria-label': 'Tables' }, databasePicker(databases, page), ...schemaTree(schema, openSql)),
+      h('section.schema', { 'aria-label': 'Tables' }, databasePicker(databases, page), tree),
       h(
         'section.query',
         { 'aria-label': 'SQL' },
         form(page),
-        h('div.previous', { hidden: !isStale() || isHidden }, isStale() && previousStatement(lastRun!)),
-        h('div', { id: 'result', 'data-own': true, hidden: isHidden }, !result.isConnected && result),
+        h('div.previous', { hidden: !isStale() || isHidden }, isStale() && previousStatement(lastRun!.request)),
+        h('div', { id: 'result', 'data-own': true, hidden: isHidden }, !resultHost.isConnected && resultHost),
       ),
     ),
   ];
 }
 
-const previousStatement = ({ text, database: name, restorePoint: at }: Execution): Child => [
+const previousStatement = ({ text, database: name, restorePoint: at }: SqlRequest): Child => [
   h('p.quiet', {}, `Result of the previous statement in ${name}${at === undefined ? '' : `, as it was ${at.when}`}:`),
   h('pre', { tabindex: '0' }, text),
 ];
 
 function form(page: Page): HTMLElement {
+  const isRunning = lastRun?.isRunning ?? false;
   const onsubmit = (event: Event): void => {
     event.preventDefault();
     submit(page);
   };
-  const chooseRestorePoint = (chosen: RestorePoint | undefined): void => {
+  const chooseRestorePoint = (chosen: ChosenPoint | undefined): void => {
     restorePoint = chosen;
     page.redraw();
   };
@@ -159,66 +151,62 @@ function form(page: Page): HTMLElement {
     h(
       'p.quiet.keys',
       {},
-      'Ctrl+Enter runs the statement. Ctrl+Space completes names. Ctrl+↑ recalls earlier statements.',
+      'Ctrl+Enter runs the text as one transaction. Ctrl+Space completes names. Ctrl+↑ recalls earlier statements.',
     ),
     h(
       'div.actions',
       {},
-      lastRun?.controller === undefined
-        ? h('button', { id: 'run' }, 'Run')
-        : h('button.danger', { id: 'cancel', type: 'button', onclick: () => lastRun?.controller?.abort() }, 'Cancel'),
-      h('button.plain', { type: 'button', onclick: () => void run(page, true) }, 'Plan'),
+      // Run keeps its place while a statement runs, so that a second click cannot hit another button.
+      h('button', { id: 'run', 'aria-disabled': isRunning && 'true' }, 'Run'),
+      h(
+        'button.plain',
+        { type: 'button', 'aria-disabled': isRunning && 'true', onclick: () => run('plan', page) },
+        'Plan',
+      ),
       restorePointField(
         { id: 'moment', label: 'As of', chosen: restorePoint, hasPresent: true, choose: chooseRestorePoint },
         page,
       ),
-      restorePoint === undefined &&
-        h(
-          'label.switch',
-          {},
-          h('input', {
-            id: 'changes',
-            type: 'checkbox',
-            checked: allowsChanges,
-            onchange: event => {
-              allowsChanges = event.target.checked;
-              page.redraw();
-            },
-          }),
-          'Allow changes',
-        ),
+      restorePoint === undefined && may('write', database) && changesSwitch(page),
     ),
     h(
       'p.quiet.summary',
       { role: 'status' },
       h('span', {}, statusText()),
-      isStale()
-        ? lastRun!.controller === undefined && revealButton(page)
-        : lastRun?.outcome !== undefined && saveButton(),
-      restorePoint !== undefined && h('a', { href: '#backup' }, 'Restore rows'),
+      lastRun !== undefined && resultButton(lastRun, page),
+      restorePoint !== undefined && may('owner', database) && h('a', { href: '#backup' }, 'Restore rows'),
     ),
-    lastRun?.controller !== undefined && lastRun.work !== undefined && progressBar(lastRun.work),
+    isRunning && lastRun!.work !== undefined && progressBar(lastRun!.work),
   );
+}
+
+function changesSwitch(page: Page): HTMLElement {
+  const onchange = ({ target }: { readonly target: HTMLInputElement }): void => {
+    writableDatabase = target.checked ? database : undefined;
+    page.redraw();
+  };
+  const input = h('input', { id: 'changes', type: 'checkbox', checked: isWritable(), onchange });
+  return h('label.switch', {}, input, 'Allow changes');
 }
 
 function statusText(): string {
-  if (isStale() && lastRun!.controller !== undefined) return 'The previous statement is still running …';
-  if (isStale() && lastRun!.isWrite) return `Previous statement: ${lastRun!.status || 'failed.'}`;
+  if (isStale() && lastRun!.isRunning) return 'The previous statement is still running …';
+  if (isStale() && lastRun!.isWrite) return `Previous statement: ${lastRun!.problem ?? lastRun!.status}`;
   if (lastRun?.status && !isStale()) return lastRun.status;
   if (restorePoint !== undefined) return `Statements read ${database} as it was ${restorePoint.when}.`;
-  return allowsChanges ? 'Statements can modify the database.' : 'Read-only mode.';
+  if (!may('write', database)) return `Read-only mode: you have no permission to write to ${database}.`;
+  return isWritable() ? 'Statements can modify the database.' : 'Read-only mode.';
 }
 
-const revealButton = (page: Page): HTMLElement =>
-  smallButton(`${lastRun!.isRevealed ? 'Hide' : 'Show'} previous result`, () => {
-    lastRun!.isRevealed = !lastRun!.isRevealed;
+function resultButton(execution: Execution, page: Page): Child {
+  if (execution.isRunning)
+    return !execution.work?.isCommitting && smallButton('Cancel', () => execution.cancel(), { id: 'cancel' });
+  if (!isStale()) return execution.canExport && smallButton('Save as CSV', () => execution.saveAsCsv(), { id: 'save' });
+  return smallButton(`${isRevealed ? 'Hide' : 'Show'} previous result`, () => {
+    isRevealed = !isRevealed;
     page.redraw();
   });
-
-const saveButton = (): HTMLElement =>
-  smallButton('Save as CSV', () =>
-    saveFile(new Blob([csvOf(lastRun!.outcome!.columns, lastRun!.outcome!.rows)], { type: 'text/csv' }), 'rows.csv'),
-  );
+}
 
 // --- Statement history -----------------------------------------------------------------------------------------------
 
@@ -241,11 +229,14 @@ function recallStatement(step: number): void {
 
 // --- Running ----------------------------------------------------------------------------------------------------------
 
-const isWritable = (): boolean => allowsChanges && restorePoint === undefined;
+const isWritable = (): boolean => writableDatabase === database && restorePoint === undefined;
 
 function submit(page: Page): void {
-  const verb = isWritable() && lastRun?.controller === undefined ? unfilteredVerb(draft) : undefined;
-  if (verb === undefined) return void run(page);
+  if (!isWritable()) return run('read', page);
+  const verb = lastRun?.isRunning ? undefined : unfilteredVerb(draft);
+  if (verb === undefined) return run('write', page);
+  // The browser's Back button can change the selection while the dialog is open.
+  const request = currentRequest('write');
   const action = capitalize(verb.toLowerCase());
   confirm({
     title: `${action} every row?`,
@@ -255,138 +246,21 @@ function submit(page: Page): void {
     ],
     action: `${action} all rows`,
     isDanger: true,
-    perform: async () => void run(page),
+    perform: async () => {
+      start(request, page);
+      return undefined;
+    },
   });
 }
 
-async function run(page: Page, isPlan = false): Promise<void> {
-  const text = draft.trim();
-  if (lastRun?.controller !== undefined || text === '') return;
-  const controller = new AbortController();
-  const startMs = performance.now();
-  const execution: Execution = (lastRun = {
-    database,
-    text,
-    restorePoint,
-    controller,
-    isWrite: isWritable() && !isPlan,
-  });
-  addToHistory(text);
-  linkedSql = text;
-  const setStatus = (words: string): void => {
-    execution.status = words;
-    page.redraw();
-  };
-  result.replaceChildren();
-  setStatus('Running …');
-  if (execution.isWrite) void watchProgress(execution, page);
-  // Send a plan request as a write, because a read-only request cannot explain a write.
-  const isChange = isPlan || execution.isWrite;
-  const sent = isPlan ? `EXPLAIN QUERY PLAN ${text}` : text;
-  try {
-    const effect = await (restorePoint === undefined
-      ? streamResult(sent, isChange, isPlan, execution, setStatus)
-      : runHistorical(sent, isPlan, execution, setStatus));
-    const when = execution.restorePoint === undefined ? '' : `, as it was ${execution.restorePoint.when}`;
-    execution.status = `${effect} in ${duration(performance.now() - startMs)}${when}.`;
-  } catch (error) {
-    execution.status = '';
-    const canceled = execution.isWrite
-      ? 'Canceled. A write that had already begun to commit still takes effect.'
-      : 'Canceled.';
-    result.prepend(
-      h('p.problem', { role: 'alert' }, controller.signal.aborted ? canceled : errorText(error as Failure, isChange)),
-    );
-  }
-  execution.controller = undefined;
-  if (execution.isWrite) expireSchema();
-  page.redraw();
-}
+const currentRequest = (mode: SqlRequest['mode']): SqlRequest => ({ database, text: draft.trim(), restorePoint, mode });
 
-/** Polls the progress of a write. Only administrators may see it. */
-async function watchProgress(execution: Execution, page: Page): Promise<void> {
-  const isThisWrite = (work: ClientActivity): boolean =>
-    work.database === execution.database &&
-    (work.holdsLock || work.isCommitting) &&
-    execution.text.startsWith(work.sql!);
-  for (;;) {
-    await new Promise(resolve => setTimeout(resolve, PROGRESS_POLL_MS));
-    if (execution.controller === undefined) return;
-    const answer = await fetchJson<Activity>('running').catch(() => undefined);
-    if (answer === undefined) return;
-    execution.work = answer.clients.find(isThisWrite);
-    page.redraw();
-  }
-}
+const run = (mode: SqlRequest['mode'], page: Page): void => start(currentRequest(mode), page);
 
-/** Runs a statement and shows its rows as they arrive. Resolves with a summary for the status line. */
-async function streamResult(
-  text: string,
-  changes: boolean,
-  isPlan: boolean,
-  execution: Execution,
-  setStatus: SetStatus,
-): Promise<string> {
-  const rows: JsonValue[][] = [];
-  let table: ReturnType<typeof growingTable> | undefined;
-  let columns: readonly string[] | undefined;
-  let end: { readonly rowsAffected: number } | undefined;
-  for await (const batch of streamLines<RowsLine>(
-    databasePath('rows'),
-    { sql: text, changes },
-    execution.controller!.signal,
-  )) {
-    const arrived = batch.filter(line => Array.isArray(line)).slice(0, MAX_ROWS - rows.length);
-    for (const line of batch) {
-      if ('columns' in line) ({ columns } = line);
-      else if ('rowsAffected' in line) end = line;
-    }
-    rows.push(...arrived);
-    if (columns === undefined || isPlan) continue;
-    if (table === undefined) result.append((table = growingTable(columns, arrived[0])).element);
-    table.add(arrived);
-    if (rows.length === MAX_ROWS && end === undefined) {
-      // Abort the remaining rows. This is safe for a write, which commits before its first row is sent.
-      execution.controller!.abort();
-      execution.outcome = { columns, rows };
-      return `The first ${number(MAX_ROWS)} rows`;
-    }
-    setStatus(`${counted(rows.length, 'row')} …`);
-  }
-  if (isPlan) return showPlan(rows);
-  if (columns === undefined) return `${counted(end!.rowsAffected, 'row')} changed`;
-  execution.outcome = { columns, rows };
-  return counted(rows.length, 'row');
-}
-
-async function runHistorical(
-  text: string,
-  isPlan: boolean,
-  execution: Execution,
-  setStatus: SetStatus,
-): Promise<string> {
-  const { columns, rows, isCut } = await requestHistory<FirstRows>(
-    database,
-    { at: restorePoint!.at, sql: text },
-    setStatus,
-    execution.controller!.signal,
-  );
-  if (isPlan) return showPlan(rows);
-  const table = growingTable(columns, rows[0]);
-  result.append(table.element);
-  table.add(rows);
-  execution.outcome = { columns, rows };
-  return `${isCut ? 'The first ' : ''}${counted(rows.length, 'row')}`;
-}
-
-function showPlan(rows: FirstRows['rows']): string {
-  result.append(planTree(rows as unknown as PlanRow[]));
-  return 'Query plan generated';
-}
-
-function errorText({ code, message }: Failure, isChange: boolean): string {
-  const isRefused = !isChange && code === 'SQLITE_PERM' && !message.includes('right to read');
-  return isRefused
-    ? 'This statement would modify the database. Select "Allow changes" to run it.'
-    : `${capitalize(message)}.`;
+function start(request: SqlRequest, page: Page): void {
+  if (lastRun?.isRunning || request.text === '') return;
+  [lastRun, isRevealed, linkedSql] = [new Execution(request, page), false, request.text];
+  addToHistory(request.text);
+  resultHost.replaceChildren(lastRun.element);
+  void lastRun.run();
 }

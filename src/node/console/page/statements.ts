@@ -1,6 +1,7 @@
 /** The statements page: totals for each normalized statement, and a details view with its plan and index advice. */
 
 import { abbreviate } from './abbreviate.ts';
+import { mayReadAll } from './access.ts';
 import { banner, fact, h, type Child } from './dom.ts';
 import { linkTo, type LinkValues } from './link.ts';
 import { fetchJson } from './node.ts';
@@ -95,7 +96,8 @@ function view(report: Report, page: Page): Child[] {
   return statementId === undefined ? listView(report, page) : detailsView(report);
 }
 
-const scope = ({ node, since }: Report): string => `for ${node}, the current leader, since ${formatTime(since)}`;
+const scope = ({ node, since }: Report): string =>
+  `on ${node} (the current leader) since its counters started at ${formatTime(since)}`;
 
 // --- All statements ---------------------------------------------------------------------------------------------------
 
@@ -137,7 +139,12 @@ function listView(report: Report, page: Page): Child[] {
         'div.rows.grid.list.statements',
         {},
         tableOf(head, rows),
-        report.statements.length === 0 && h('p.quiet', {}, 'No statements have run yet.'),
+        report.statements.length === 0 &&
+          h(
+            'p.quiet',
+            {},
+            mayReadAll() ? 'No statements have run yet.' : 'No statements have run in the databases that you may read.',
+          ),
       ),
     ),
   ];

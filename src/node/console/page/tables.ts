@@ -8,19 +8,22 @@ import {
   openDatabase,
   databasePath,
   requireDatabase,
+  schemaPlaceholder,
 } from './database.ts';
-import { showDialog } from './dialog.ts';
+import { showNote } from './dialog.ts';
 import { h, rowPager, smallButton, type Child } from './dom.ts';
 import { refreshOnChange } from './live.ts';
-import { fetchJson, ResponseError } from './node.ts';
-import { needsValue, OPERATORS, PAGE_ROWS, pageQuery, parseRow } from './select.ts';
-import { cell, isNumber, tableOf } from './table.ts';
-import { number, capitalize } from './words.ts';
+import { failureText, fetchJson, fetchRows, ResponseError } from './node.ts';
+import { showRecord } from './record.ts';
+import { needsValue, OPERATORS, PAGE_ROWS, pageQuery, parseRow, rowQuery } from './select.ts';
+import { cell, positionCell, positionHeader, tableOf } from './table.ts';
+import { isNumber, isSameValue, isWhole, type ShownValue, type CellValue } from './value.ts';
+import { number } from './words.ts';
 import type { LinkValues } from './link.ts';
 import type { ListedDatabase, QueryResponse } from './responses.ts';
 import type { Schema, Table } from './schema.ts';
 import type { Page, Section } from './section.ts';
-import type { Filter, PageSelection, Query, ShownRow, ShownValue } from './select.ts';
+import type { Filter, PageSelection, TableQuery, ShownRow } from './select.ts';
 
 type Selection = PageSelection & { readonly database: string; readonly name: string };
 type Row = ShownRow & { readonly changed: readonly boolean[] };
@@ -29,7 +32,7 @@ type Row = ShownRow & { readonly changed: readonly boolean[] };
 interface Display {
   readonly id: string;
   readonly table: Table;
-  readonly query: Query;
+  readonly query: TableQuery;
   readonly path: string;
   round: number;
   controller?: AbortController;
@@ -67,14 +70,14 @@ function selectTable(name: string): void {
 function openLink(values: URLSearchParams): void {
   openDatabase(values);
   if (!values.has('table')) return;
-  const column = values.get('sort');
+  const [column, offset] = [values.get('sort'), values.get('offset') ?? ''];
   const sort = column === null ? undefined : { column, isDescending: values.get('order') === 'desc' };
   selection = {
     database,
     name: values.get('table')!,
     filters: values.getAll('filter').flatMap(parseFilter),
     sort,
-    offset: 0,
+    offset: /^\d{1,15}$/.test(offset) ? Number(offset) : 0,
   };
 }
 
@@ -90,10 +93,11 @@ function parseFilter(text: string): Filter | [] {
 
 function link(): LinkValues {
   if (selection.database !== database) return { database };
-  const { name, filters, sort } = selection;
+  const { name, filters, sort, offset } = selection;
   return {
     ...{ database, table: name, sort: sort?.column, order: sort?.isDescending ? 'desc' : undefined },
     filter: filters.map(filter => JSON.stringify([filter.column, filter.operator, filter.value])),
+    offset: offset > 0 ? offset : undefined,
   };
 }
 
@@ -128,7 +132,7 @@ function view(databases: readonly ListedDatabase[], page: Page): Child[] {
 }
 
 function tableList(schema: Schema | undefined, page: Page): HTMLElement {
-  if (schema === undefined) return h('p.quiet.late', {}, 'Loading …');
+  if (schema === undefined) return schemaPlaceholder();
   if (schema.size === 0) return h('p.quiet', {}, 'No tables.');
   const item = ([name, { type }]: [string, Table]): HTMLElement =>
     h(
@@ -180,9 +184,10 @@ function startQuery(page: Page): void {
   const refresh = async (isLive: boolean): Promise<boolean> => {
     if (state.isLive !== isLive) queueMicrotask(page.redraw);
     state.isLive = isLive;
-    const outcome = await fetchJson<QueryResponse>(state.path, state.query, signal).catch((error: unknown) => ({
-      error,
-    }));
+    const outcome = await fetchRows(state.path, state.query, signal).then(
+      rows => ({ rows }),
+      (error: unknown) => ({ error }),
+    );
     if (signal.aborted) return false;
     state.error = 'error' in outcome ? outcome.error : undefined;
     if ('rows' in outcome) storeRows(state, outcome.rows);
@@ -197,13 +202,13 @@ function startQuery(page: Page): void {
 
 /** Stores the rows, and marks the values that differ from the previous result. */
 function storeRows(state: Display, rows: QueryResponse['rows']): void {
-  const earlier = state.rows && new Map(state.rows.map(({ key, values }) => [key, values]));
+  const earlier = state.rows && new Map(state.rows.map(({ key, values }) => [JSON.stringify(key), values]));
   state.hasMore = rows.length > PAGE_ROWS;
   state.rows = rows.slice(0, PAGE_ROWS).map(raw => {
     const { key, values } = parseRow(raw, state.table);
-    const differs = (value: ShownValue, i: number): boolean =>
-      JSON.stringify(value) !== JSON.stringify(earlier?.get(key)?.[i]);
-    return { key, values, changed: earlier === undefined || key === undefined ? [] : values.map(differs) };
+    const before = earlier?.get(JSON.stringify(key));
+    const differs = (value: ShownValue, i: number): boolean => !isSameValue(value, before?.[i]);
+    return { key, values, changed: earlier === undefined || key.length === 0 ? [] : values.map(differs) };
   });
 }
 
@@ -226,7 +231,7 @@ function heading(page: Page): HTMLElement {
     page.redraw();
   };
   const range = rows.length > 0 && `Rows ${number(offset + 1)}–${number(offset + rows.length)}`;
-  const previous = offset > 0 ? offset - PAGE_ROWS : undefined;
+  const previous = offset > 0 ? Math.max(0, offset - PAGE_ROWS) : undefined;
   const next = hasMore ? offset + PAGE_ROWS : undefined;
   const [level, mode] = isPaused ? ['quiet', 'Paused'] : isLive ? ['good', 'Live'] : ['warn', 'Polling'];
   return h(
@@ -297,41 +302,54 @@ function header({ column, declared }: Table['columns'][number], position: number
   );
 }
 
-function tableRow({ values, changed }: Row, position: number, columns: Table['columns']): HTMLElement {
-  const name = number(selection.offset + position + 1);
-  const details = (): void =>
-    showDialog(
-      `Row ${name} of ${selection.name}`,
-      h(
-        'table.record',
-        {},
-        h(
-          'tbody',
-          {},
-          ...columns.map(({ column }, i) => h('tr', {}, h('th', { scope: 'row' }, column), cell(values[i]!))),
-        ),
-      ),
+/** Opens a row. If the page has only a part of a value, it fetches the row again. */
+async function openRow({ values, key }: Row, offset: number): Promise<void> {
+  const { table, path } = display!;
+  const title = `Row ${number(offset + 1)} of ${selection.name}`;
+  const show = (whole: readonly CellValue[]): void =>
+    showRecord(
+      title,
+      table.columns.map(({ column }) => column),
+      whole,
     );
+  if (values.every(isWhole)) return show(values);
+  try {
+    const [row] = await fetchRows(path, rowQuery(selection.name, table, { ...selection, offset }, key));
+    // Without a key, another row may have moved to this position.
+    const isOther = key.length === 0 && values.some((value, i) => isWhole(value) && !isSameValue(value, row?.[i]));
+    if (row === undefined || isOther) showNote('The row has changed or was deleted since it was loaded.');
+    else show(row);
+  } catch (error) {
+    showNote(failureText(error));
+  }
+}
+
+function tableRow(row: Row, position: number): HTMLElement {
+  const { values, changed } = row;
+  const offset = selection.offset + position;
   const cells = values.map(value => cell(value));
   // Alternate the class name, so that the animation restarts when a value changes twice in a row.
   for (const [i, element] of cells.entries()) if (changed[i]) element.classList.add(`fresh${display!.round % 2}`);
-  const button = h('button', { type: 'button', onclick: details, 'aria-label': `Show row ${name}` }, name);
-  return h('tr', {}, h('td.position', {}, button), ...cells);
+  return h(
+    'tr',
+    {},
+    positionCell(number(offset + 1), () => openRow(row, offset)),
+    ...cells,
+  );
 }
 
 function grid({ columns }: Table, page: Page): Child[] {
   const { rows, error } = display!;
   const head = columns.map((column, position) => header(column, position, page));
-  const body = (rows ?? []).map((row, position) => tableRow(row, position, columns));
-  const problem =
-    error instanceof ResponseError ? `${capitalize(error.message)}.` : 'The node is not responding. Retrying …';
+  const body = (rows ?? []).map(tableRow);
+  const problem = error instanceof ResponseError ? failureText(error) : 'The node is not responding. Retrying …';
   const empty = selection.offset > 0 ? 'No more rows.' : selection.filters.length > 0 ? 'No rows match.' : 'No rows.';
   return [
     h('p.problem', { role: 'alert', hidden: error === undefined }, error !== undefined && problem),
     h(
       'div.rows.grid',
       { role: 'region', 'aria-label': 'Rows', 'aria-busy': String(rows === undefined && error === undefined) },
-      tableOf([h('th.position', { scope: 'col' }, h('span.hidden', {}, 'Row')), ...head], body),
+      tableOf([positionHeader(), ...head], body),
       rows === undefined && error === undefined && h('p.quiet.late', {}, 'Loading …'),
       rows?.length === 0 && h('p.quiet', {}, empty),
     ),

@@ -1,19 +1,25 @@
 /** Recognizes an UPDATE or DELETE that affects every row. */
 
-/** Comments, strings, quoted names, words (including parameters), and single characters. */
-const TOKEN = /--[^\n]*|\/\*[^]*?(?:\*\/|$)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[:@$]?[\w$\u0080-\uffff]+|\S/g;
-const VERBS = new Set(['SELECT', 'VALUES', 'INSERT', 'UPDATE', 'DELETE']);
+import { splitStatements, wordsOf } from '../../../base/sql/words.ts';
 
-/** Returns `UPDATE` or `DELETE` if the first statement is one of them and has no WHERE clause. */
+const VERBS = new Set(['select', 'values', 'insert', 'replace', 'update', 'delete']);
+
+/** Returns the verb of the first UPDATE or DELETE that has no WHERE clause. */
 export function unfilteredVerb(sql: string): 'UPDATE' | 'DELETE' | undefined {
-  const words: string[] = [];
-  let depth = 0;
-  for (const [token] of sql.matchAll(TOKEN)) {
-    if (token === ';' && words.length > 0) break;
-    if (token === '(') depth++;
-    else if (token === ')') depth--;
-    else if (depth === 0 && /^[a-z]+$/i.test(token)) words.push(token.toUpperCase());
+  for (const { text } of splitStatements(sql)) {
+    const words = outerKeywords(text);
+    const verb = words[0] === 'with' ? words.find(word => VERBS.has(word)) : words[0];
+    if ((verb === 'update' || verb === 'delete') && !words.includes('where'))
+      return verb === 'update' ? 'UPDATE' : 'DELETE';
   }
-  const verb = words[0] === 'WITH' ? words.find(word => VERBS.has(word)) : words[0];
-  return (verb === 'UPDATE' || verb === 'DELETE') && !words.includes('WHERE') ? verb : undefined;
+  return undefined;
+}
+
+function outerKeywords(statement: string): string[] {
+  let depth = 0;
+  return wordsOf(statement).flatMap(({ keyword }) => {
+    if (keyword === '(') depth++;
+    else if (keyword === ')') depth--;
+    return depth === 0 && /^[a-z]+$/.test(keyword) ? keyword : [];
+  });
 }

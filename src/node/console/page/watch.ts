@@ -1,5 +1,6 @@
 /** Polls the metrics and log events of the last hour. Each member keeps its own, and this node fetches them from the others. */
 
+import { mayAdminister } from './access.ts';
 import { fetchJson } from './node.ts';
 import type { LoggedEvent, Member, MetricRows, Status } from './responses.ts';
 import type { Page } from './section.ts';
@@ -41,10 +42,12 @@ async function pollMember({ id, address }: Member): Promise<void> {
   const old = histories.get(id)?.rows ?? [];
   const since = events.find(event => event.node === id)?.at ?? 0;
   const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
-  // Ignore errors: the member may be down, or the user may not be allowed to read its log.
+  // Ignore errors: the member may be down.
   const [metrics, messages] = await Promise.all([
     fetchJson<MetricRows>(`history?node=${id}&after=${old.at(-1)?.[0] ?? 0}`, undefined, signal).catch(() => undefined),
-    fetchJson<LoggedEvent[]>(`events?node=${id}&after=${since}`, undefined, signal).catch(() => []),
+    mayAdminister()
+      ? fetchJson<LoggedEvent[]>(`events?node=${id}&after=${since}`, undefined, signal).catch(() => [])
+      : [],
   ]);
   if (metrics !== undefined) {
     const rows = [...old, ...metrics.rows].filter(([at]) => at > Date.now() - HOUR_MS);
