@@ -147,7 +147,7 @@ async function showRows(
   try {
     let count = 0;
     let hidden: string | undefined;
-    for await (const row of opened.rows({ tables })) {
+    for await (const row of opened.storedRows(tables)) {
       if (!isJson && tables === undefined && HELPER_TABLES.has(row.table)) {
         hidden = row.table;
         continue;

@@ -19,7 +19,7 @@ export {
   type ImportResult,
   type DatabaseImportOptions,
 } from './transfer/import-database.ts';
-export { entryRows, openCommit, type EntryRow, type OpenedCommit } from './history/entry-rows.ts';
+export { entryRows, openCommit, withNumbers, type EntryRow, type OpenedCommit } from './history/entry-rows.ts';
 export { readHistory, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
 export { exportCsv, firstRows, valueJson } from './restore/first-rows.ts';
 export { CommitDiffer } from './history/commit-differ.ts';

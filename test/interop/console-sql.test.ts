@@ -170,6 +170,7 @@ consoleTest('one click is one write, and a lost response is an unknown outcome',
   await visit('#sql');
   await allowChanges(page);
   await typeSql(page, 'INSERT INTO t VALUES (1)');
+  await page.resize({ width: 1280, height: 800 });
   const position = await page.evaluate<object>(
     '(({ x, y }) => ({ x: x + 10, y: y + 10 }))(document.querySelector("#run").getBoundingClientRect())',
   );

@@ -4,7 +4,13 @@ import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { test, type TestContext } from 'node:test';
 import { mergeSlices } from '../../src/recovery/archive/maintenance/merger.ts';
-import { entryRows, openArchive, openRestoredState, createSpoolOptions } from '../../src/recovery/index.ts';
+import {
+  entryRows,
+  withNumbers,
+  openArchive,
+  openRestoredState,
+  createSpoolOptions,
+} from '../../src/recovery/index.ts';
 import { decodeIndex, encodeIndex } from '../../src/recovery/archive/format/merged-index.ts';
 import { formatMergedName, parseChunkName } from '../../src/recovery/archive/format/names.ts';
 import type { Archive } from '../../src/recovery/archive/index.ts';
@@ -126,7 +132,8 @@ test('replaying row changes from any entry reproduces the rows of each later com
     for await (const step of archive.commitsAfter(after, 'app', spool)) {
       await beforeStep();
       const counts = { table: 't', inserted: 0, updated: 0, deleted: 0 };
-      for await (const { key, before, after: row } of entryRows(step, undefined)) {
+      for await (const stored of entryRows(step, undefined)) {
+        const { key, before, after: row } = withNumbers(stored);
         assert.equal(before?.['body'], rows.get(key['id']));
         if (row === undefined) rows.delete(key['id']);
         else rows.set(key['id'], row['body'] as string);

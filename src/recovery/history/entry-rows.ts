@@ -42,7 +42,7 @@ export async function openCommit({ archive, database, spool }: HistorySource, en
 const notChangedError = (entry: number, database: string, hint: string): DqliteError =>
   new DqliteError('CONFIGURATION', `entry ${entry} did not change the database "${database}"`, { hint });
 
-/** Yields the rows that differ between two versions, grouped by table. Rejects with DqliteError. */
+/** Yields the rows that differ between two versions, grouped by table. Every integer is a bigint. Rejects with DqliteError. */
 export async function* entryRows(pair: VersionPair, tables: readonly string[] | undefined): AsyncGenerator<EntryRow> {
   const isWanted = tableFilter(tables);
   const diff = await new CommitDiffer().diff(pair);
@@ -62,7 +62,14 @@ const rowOf = (row: DiffRow): Record<string, Value> =>
   );
 
 const recordOf = (names: readonly string[], values: readonly Value[]): Record<string, Value> =>
-  Object.fromEntries(names.map((name, position) => [name, narrowBigInt(values[position]!)]));
+  Object.fromEntries(names.map((name, position) => [name, values[position]!]));
+
+/** Converts the integers that a number can represent. */
+export function withNumbers({ key, before, after, ...rest }: EntryRow): EntryRow {
+  const convert = (values: EntryRow['key']): EntryRow['key'] =>
+    Object.fromEntries(Object.entries(values).map(([name, value]) => [name, narrowBigInt(value)]));
+  return { ...rest, key: convert(key), before: before && convert(before), after: after && convert(after) };
+}
 
 const narrowBigInt = (value: Value): Value =>
   typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;

@@ -18,7 +18,7 @@ export const entryJson = ({ entry, timeMs, ...rest }: HistoryEntry): EntryJson =
   ...rest,
 });
 
-/** Returns the JSON of a `RowJson`. */
+/** Returns the JSON of a `RowJson` for one of `storedRows`. */
 export function rowJson({ table, kind, key, before, after }: EntryRow): string {
   const member = ([name, value]: [string, unknown]): string =>
     `${JSON.stringify(name)}:${valueJson(value as StoredValue)}`;
@@ -53,7 +53,7 @@ export async function rowsPage(entry: PastEntry, { tables, offset, limit }: Rows
   const rows: string[] = [];
   const page = (next: number | null): string => `{"entry":${entry.entry},"rows":[${rows.join(',')}],"next":${next}}`;
   let [position, characters] = [0, 0];
-  for await (const row of entry.rows({ tables })) {
+  for await (const row of entry.storedRows(tables)) {
     if (rows.length === limit || characters >= MAX_PAGE_CHARACTERS) return page(position);
     if (position++ < offset) continue;
     rows.push(rowJson(row));

@@ -2,6 +2,7 @@
 
 import {
   entryRows,
+  withNumbers,
   readHistory,
   openCommit,
   previewRevert,
@@ -89,7 +90,12 @@ export class PastEntry implements AsyncDisposable {
   }
 
   /** Yields the changed rows with their values before and after the commit. Rows of virtual tables are left out. */
-  rows({ tables }: { readonly tables?: readonly string[] | undefined } = {}): AsyncGenerator<EntryRow> {
+  async *rows({ tables }: { readonly tables?: readonly string[] | undefined } = {}): AsyncGenerator<EntryRow> {
+    for await (const row of this.storedRows(tables)) yield withNumbers(row);
+  }
+
+  /** Like `rows`, but only a REAL is a number. @internal */
+  storedRows(tables: readonly string[] | undefined): AsyncGenerator<EntryRow> {
     return entryRows(this.#opened.step, tables);
   }
 

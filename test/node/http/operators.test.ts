@@ -190,3 +190,14 @@ test('an undo stops if it would change more than the confirmed preview', async t
     assert.deepEqual(await db.query('SELECT a FROM t'), [{ a: 1 }]);
   }
 });
+
+test("an entry's rows distinguish an INTEGER from a REAL", async t => {
+  const cluster = await TestCluster.start(t, 1, { ...HTTP, archive: temporaryDirectory(t) });
+  const db = await cluster.client('app');
+  await db.exec('CREATE TABLE t (a, b, c); INSERT INTO t VALUES (1, 1.0, 9e999)');
+  const entry = Number((await db.token()).split(/[-_]/)[1]);
+  const rows = async (): Promise<string> =>
+    (await post(cluster.members[0]!.node.httpAddress!, '/app/past', { do: 'rows', entry })).text;
+  await until(async () => (await rows()).includes('"result"'), 'the entry is archived');
+  assert.match(await rows(), /"after":\{"a":1,"b":1\.0,"c":1e999\}/);
+});
