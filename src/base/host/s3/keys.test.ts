@@ -97,8 +97,11 @@ test('reloads a credentials file when it changes, and immediately when its keys 
   clock.aheadMs += MINUTE_MS;
   assert.equal(await keyId(), 'FIRST', 'a file that is being replaced does no harm');
   writeFileSync(keysFile, profile('default', 'SECOND'));
-  clock.aheadMs += MINUTE_MS;
-  await until(async () => (await keyId()) === 'SECOND', 'the new keys are used');
+  // The previous reload may still be running, and the interval starts when it ends.
+  await until(async () => {
+    clock.aheadMs += MINUTE_MS;
+    return (await keyId()) === 'SECOND';
+  }, 'the new keys are used');
   writeFileSync(keysFile, profile('default', 'THIRD'));
   s3.intercept = request => (request.keyId === 'SECOND' ? s3Error(400, 'ExpiredToken') : undefined);
   assert.deepEqual(await Promise.all([keyId(), keyId()]), ['THIRD', 'THIRD']);
