@@ -13,6 +13,11 @@ export class SavepointStack {
     return this.#isOpenedByBegin || this.#names.length > 0;
   }
 
+  /** The number of open savepoints. */
+  get depth(): number {
+    return this.#names.length;
+  }
+
   /** Updates the stack. Must be called after each successful statement. */
   record(sql: string, { kind }: Pick<StatementInfo, 'kind'>): void {
     if (kind === 'begin') this.#isOpenedByBegin = true;

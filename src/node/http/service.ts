@@ -225,7 +225,8 @@ export class HttpService {
       case 'POST rows':
         return withJsonBody(exchange, this.#memory, ({ fields, json, body }) => {
           const runLocally = (): Promise<void> => this.#rowsRoute.serve(exchange, first, fields, json);
-          return this.#router.run(exchange, { body, runLocally, isRetryable: () => !allowsWrites(fields) });
+          const isRetryable = (): boolean => !allowsWrites(fields);
+          return this.#router.run(exchange, { body, runLocally, isRetryable, isCancelable: true });
         });
       case 'POST past':
         return this.#serveHistory(exchange, first);

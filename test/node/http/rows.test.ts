@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask } from '../../support/http/http.ts';
+import { until } from '../../support/wait.ts';
 
 type Line = Record<string, unknown>;
 
@@ -24,7 +25,7 @@ async function start(t: TestContext) {
   const script = (sql: string): Promise<Line[]> => rows({ sql, script: true, changes: true });
   const counts = async (): Promise<unknown[]> =>
     Object.values((await db.query('SELECT (SELECT count(*) FROM parent) p, (SELECT count(*) FROM child) c'))[0]!);
-  return { db, rows, script, counts };
+  return { cluster, address, db, rows, script, counts };
 }
 
 test('a statement that would change only its connection is refused', async t => {
@@ -57,6 +58,7 @@ test('a script commits all of its statements or none', async t => {
     [`${remove}; SELECT * FROM missing`, /no such table: missing.*nothing was changed/],
     [`${remove} RETURNING id; INSERT INTO child VALUES (9)`, /FOREIGN KEY.*nothing was changed/],
     [`BEGIN; ${remove}; ROLLBACK`, /"rowsAffected":0/],
+    [`SAVEPOINT a; ${remove}; SAVEPOINT b; DELETE FROM child; ROLLBACK TO a; RELEASE a`, /"rowsAffected":0/],
     [`BEGIN; ${remove}`, /one transaction/],
     [`${remove}; COMMIT`, /one transaction/],
     [`${remove}; BEGIN; ${remove}; ROLLBACK`, /one transaction/],
@@ -114,3 +116,26 @@ test('an export has every row, ends with their number, and never writes', async 
   assert.equal((await rows({ ...write, changes: true }))[0]!['code'], 'REQUEST_INVALID');
   assert.deepEqual(await counts(), [2, 2]);
 });
+
+const LONG_WRITES = {
+  statement: `INSERT INTO parent WITH RECURSIVE s(n) AS (SELECT 3 UNION ALL SELECT n + 1 FROM s)
+    SELECT n FROM s WHERE n < 0`,
+  script: 'INSERT INTO child SELECT 1 WHERE length(randomblob(1000000));'.repeat(5000),
+};
+
+for (const [name, sql] of Object.entries(LONG_WRITES)) {
+  test(`a forwarded ${name} is rolled back when its client disconnects`, async t => {
+    const { cluster, address, script, counts } = await start(t);
+    const leader = (await cluster.leader()).node.httpAddress!;
+    const holdsLock = async (): Promise<boolean> => (await ask(leader, '/running')).text.includes('"holdsLock":true');
+    const controller = new AbortController();
+    const body = JSON.stringify({ sql, script: true, changes: true });
+    const rejected = assert.rejects(ask(address, '/app/rows', { body, signal: controller.signal }));
+    await until(holdsLock, 'the write runs');
+    controller.abort();
+    await rejected;
+    await until(async () => !(await holdsLock()), 'the write has stopped');
+    assert.equal((await script('INSERT INTO parent VALUES (3)'))[0]!['rowsAffected'], 1);
+    assert.deepEqual(await counts(), [3, 2]);
+  });
+}

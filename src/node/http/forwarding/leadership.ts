@@ -34,6 +34,8 @@ export interface LeaderTask {
   readonly isRetryable: () => boolean;
   /** Whether the request has an idempotency key. */
   readonly hasKey?: boolean;
+  /** Whether the work stops when its client disconnects, even if it writes. A read always stops. */
+  readonly isCancelable?: boolean;
   /** How long to wait for a leader. */
   readonly limitMs?: number;
 }
@@ -99,12 +101,12 @@ export class LeaderRouter {
     const { clock } = this.#node;
     let endMs = clock.monotonicMs() + limitMs;
     let hasRetried = false;
-    const isRead = (): boolean => work.hasKey !== true && isRetryable();
+    const isCancelable = (): boolean => work.isCancelable ?? (work.hasKey !== true && isRetryable());
     while (!exchange.response.destroyed) {
       const leader = await this.findLeader(exchange.isForwarded, endMs - clock.monotonicMs());
       try {
         if (leader === 'here') return await runLocally();
-        if (await this.forward(exchange, leader.address, body, outcome, isRead)) return;
+        if (await this.forward(exchange, leader.address, body, outcome, isCancelable)) return;
       } catch (error) {
         const isUnknown = outcome?.recordError(error) === true;
         if (error instanceof LeaderLost) {
@@ -125,14 +127,14 @@ export class LeaderRouter {
     address: string,
     body: Body,
     outcome?: OutcomeTracker,
-    isRead?: () => boolean,
+    isCancelable?: () => boolean,
   ): Promise<boolean> {
     const { response } = exchange;
     const controller = new AbortController();
     const watch = this.#abortOnNewLeader(address, controller);
-    // The leader stops a read when its connection closes. A write continues without its client.
+    // The leader stops the work when its connection closes. Work that is not cancelable continues without its client.
     const onClose = (): void => {
-      if (isRead?.() === true) controller.abort();
+      if (isCancelable?.() === true) controller.abort();
     };
     response.once('close', onClose);
     const sent = sendToMember(this.#agent, address, exchange, body, controller.signal);

@@ -2,6 +2,7 @@
 
 import { ByteWriter, decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { spreadsheetRecord, type StoredValue } from '../../../base/lib/value-text.ts';
+import { SavepointStack } from '../../../base/sql/savepoints.ts';
 import { noDatabaseError, UnreadResponse } from '../../../core/engine/index.ts';
 import type { Parameters, RowStyle, Session } from '../../../core/engine/index.ts';
 import type { JsonValue } from '../../../recovery/restore/first-rows.ts';
@@ -12,6 +13,7 @@ import { needsLeader, outcomeUnknownError } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { stringField, type JsonFields } from '../shape.ts';
 import { runSql, type JsonOutput, type SqlHost } from '../statement.ts';
+import { TimeSlicer } from '../time-slicer.ts';
 import { idempotencyKeyOf } from './once.ts';
 import { parametersOf, VALUE_STYLE } from './requests.ts';
 import type { RowsLine } from './responses.ts';
@@ -132,8 +134,13 @@ async function runStatements(
   output: JsonOutput,
 ): Promise<RowsLine> {
   const last = { rowsAffected: 0, lastInsertId: '0' };
+  const [slicer, savepoints] = [new TimeSlicer(clock), new SavepointStack()];
+  /** The number of changed rows at each open savepoint, by its depth. */
+  const savedCounts: number[] = [];
   let isCommitted = false;
   for (const [position, { text: sql, kind }] of statements.entries()) {
+    if (position > 0) await slicer.yieldIfDue();
+    if (session.client.isDisconnected) throw clientDisconnected();
     try {
       const effect = await runSql(session, clock, { sql, mode: 'query', style: JSON_LINES_STYLE, parameters }, output);
       last.rowsAffected += effect.affectedRows;
@@ -145,7 +152,10 @@ async function runStatements(
       throw scriptFailure(failureOf(error), sql, isCommitted);
     }
     isCommitted ||= kind === 'commit';
-    if (kind === 'rollback') last.rowsAffected = 0;
+    savepoints.record(sql, { kind });
+    if (kind === 'savepoint') savedCounts[savepoints.depth] = last.rowsAffected;
+    else if (kind === 'rollbackTo') last.rowsAffected = savedCounts[savepoints.depth]!;
+    else if (kind === 'rollback') last.rowsAffected = 0;
   }
   return last;
 }
