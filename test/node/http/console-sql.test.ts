@@ -65,3 +65,38 @@ test('the table browser filters by exact values, shortens large ones, and sorts 
     assert.doesNotMatch(JSON.stringify(await post('query', { sql: `EXPLAIN QUERY PLAN ${sql}` })), /B-TREE/);
   }
 });
+
+test('a filter finds a value by the text that the table shows', async t => {
+  const address = await httpNode(t);
+  const post = async (route: string, body: object): Promise<string> =>
+    (await ask(address, `/app/${route}`, { body: JSON.stringify(body) })).text;
+  await post('execute', { sql: 'CREATE TABLE t (id INTEGER PRIMARY KEY, v, name TEXT)' });
+  await post('execute', {
+    sql: "INSERT INTO t VALUES (1, 7, '7'), (2, '7', '007'), (3, x'00ff', x'01'), (4, -9e999, 'Inf'), (5, NULL, NULL)",
+  });
+  const columns = Object.entries({ id: 'INTEGER', v: '', name: 'TEXT' }).map(([column, declared]) => ({
+    column,
+    declared,
+  }));
+  const cases: [column: string, operator: string, value: string, ids: number[]][] = [
+    ['v', '=', '7', [1, 2]],
+    ['v', '≠', '7', [3, 4, 5]],
+    ['v', '=', "x'00ff'", [3]],
+    ['v', '=', '-Inf', [4]],
+    ['v', '<', '7', [4]],
+    ['name', '=', '007', [2]],
+    ['name', '=', "x'01'", [3]],
+    ['name', '=', 'Inf', [4]],
+  ];
+  for (const [column, operator, value, ids] of cases) {
+    const selection = { filters: [{ column, operator, value }], sort: undefined, offset: 0 };
+    const { rows } = JSON.parse(await post('read', pageQuery('t', { columns, key: ['id'] }, selection))) as {
+      rows: number[][];
+    };
+    assert.deepEqual(
+      rows.map(([id]) => id),
+      ids,
+      `${column} ${operator} ${value}`,
+    );
+  }
+});

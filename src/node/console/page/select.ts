@@ -68,14 +68,25 @@ function parseSummary(value: CellValue): ShownValue {
   return { base64: btoa(summary.hex.replaceAll(/../g, byte => String.fromCharCode(parseInt(byte, 16)))) };
 }
 
-function filterArgument({ column, operator, value }: Filter, { columns }: TableShape): unknown {
-  if (operator === 'contains') return `%${value.replaceAll(/[!%_]/g, '!$&')}%`;
-  // SQLite converts a text argument to a number only for numeric columns, so convert it here for untyped ones.
-  const declared = columns.find(other => other.column === column)?.declared ?? '';
-  if (!/^(?:|any|blob)$/i.test(declared)) return value;
-  if (/^-?\d+$/.test(value) && BigInt.asIntN(64, BigInt(value)) === BigInt(value)) return { integer: value };
-  const isReal = /^-?(?:\d*\.)?\d+(?:e[+-]?\d+)?$/i.test(value) && Number.isFinite(Number(value));
-  return isReal ? { real: Number(value) } : value;
+/** Returns the SQL literal for a text that shows a value of another type, if SQLite would not convert the text itself. */
+function literalOf(text: string, declared: string): string | undefined {
+  if (/^x'(?:[\da-f]{2})*'$/i.test(text)) return text;
+  if (/^-?Inf$/.test(text)) return text.replace('Inf', '9e999');
+  const isUntyped = /^(?:|any|blob)$/i.test(declared);
+  return isUntyped && /^-?(?:\d*\.)?\d+(?:e[+-]?\d+)?$/i.test(text) ? text : undefined;
+}
+
+function filterCondition({ column, operator, value }: Filter, { columns }: TableShape): TableQuery {
+  const [name, comparison] = [columnSql(column), OPERATORS[operator]!];
+  if (!needsValue(operator)) return { sql: `${name} ${comparison}`, args: [] };
+  if (operator === 'contains')
+    return { sql: `${name} ${comparison}`, args: [`%${value.replaceAll(/[!%_]/g, '!$&')}%`] };
+  const literal = literalOf(value, columns.find(other => other.column === column)?.declared ?? '');
+  if (literal === undefined) return { sql: `${name} ${comparison}`, args: [value] };
+  // The text '1' and the number 1 look the same on the page, so an equality covers both.
+  if (operator === '=') return { sql: `${name} IN (?, ${literal})`, args: [value] };
+  if (operator === '≠') return { sql: `${name} IS NOT ? AND ${name} IS NOT ${literal}`, args: [value] };
+  return { sql: `${name} ${comparison.replace('?', literal)}`, args: [] };
 }
 
 /** The key columns break ties, in the same direction as the sort column so that an index can provide the order. */
@@ -86,18 +97,17 @@ function selectQuery(
   { filters, sort, offset }: PageSelection,
   limit: number,
 ): TableQuery {
-  const conditions = filters.map(({ column, operator }) => `${columnSql(column)} ${OPERATORS[operator]}`);
+  const conditions = filters.map(filter => filterCondition(filter, table));
   const order = [...(sort === undefined ? [] : [sort.column]), ...table.key].map(
     column => `${columnSql(column)}${sort?.isDescending ? ' DESC' : ''}`,
   );
   const clauses = [
     `SELECT ${values.join(', ')} FROM ${quoteName(name)} AS t`,
-    conditions.length > 0 && `WHERE ${conditions.join(' AND ')}`,
+    conditions.length > 0 && `WHERE ${conditions.map(({ sql }) => sql).join(' AND ')}`,
     order.length > 0 && `ORDER BY ${order.join(', ')}`,
     `LIMIT ${limit} OFFSET ${offset}`,
   ];
-  const args = filters.filter(({ operator }) => needsValue(operator)).map(filter => filterArgument(filter, table));
-  return { sql: clauses.filter(Boolean).join(' '), args };
+  return { sql: clauses.filter(Boolean).join(' '), args: conditions.flatMap(({ args }) => args) };
 }
 
 const allColumnsSql = ({ columns }: TableShape): string[] => columns.map(({ column }) => columnSql(column));
