@@ -64,6 +64,12 @@ consoleTest('Save as CSV exports the whole result of a read', async ({ page, wri
   await choose(page, '1,500 deleted');
   await choose(page, 'Query earlier data');
   await page.shows(/as it was just before/);
+  for (const script of ['BEGIN', 'SELECT 1; SELECT 2']) {
+    await typeSql(page, script);
+    await page.shows(/Statements read shop as it was/);
+    await choose(page, 'Run');
+    await page.shows(/A historical query is one read/);
+  }
   await runSql(page, 'SELECT id FROM orders');
   await page.shows(/The first 1,000 rows in .*, as it was/);
   assert.equal(await save(), all);
@@ -195,4 +201,19 @@ consoleTest('one click is one write, and a lost response is an unknown outcome',
   await typeSql(page, 'SELECT 1');
   await page.shows(/Previous statement: The response was lost/);
   assert.deepEqual(await rows(), [{ a: 1 }, { a: 2 }, { a: 3 }]);
+});
+
+test('large scripts do not fill the storage that the statement history needs', options, async t => {
+  const cluster = await TestCluster.start(t, 1, HTTP);
+  const page = await Page.open(t);
+  await (await cluster.client('shop')).exec('CREATE TABLE t (a)');
+  await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#sql`);
+  await page.shows(/Read-only mode/);
+  for (let i = 0; i < 7; i++) {
+    await page.evaluate(`location.hash = '#sql?sql=SELECT/*' + 'x'.repeat(900_000) + '*/${i}+AS+run${i}'`);
+    await page.shows(/Read-only mode/);
+    await choose(page, 'Run');
+    await page.shows(new RegExp(`1 row in[^]*run${i}`));
+  }
+  assert.deepEqual(page.complaints, []);
 });

@@ -1,6 +1,6 @@
 /** One run of the SQL editor's text: its request, its result tables and its outcome. */
 
-import { scanSql } from '../../../base/sql/statements.ts';
+import { isTransactionControl, scanSql } from '../../../base/sql/statements.ts';
 import { mayAdminister } from './access.ts';
 import { databasePath, expireSchema } from './database.ts';
 import { h } from './dom.ts';
@@ -108,7 +108,11 @@ export class Execution {
   }
 
   #readPast<Result>(body: object, signal: AbortSignal): Promise<Result> {
-    const { database, restorePoint } = this.request;
+    const { database, restorePoint, text } = this.request;
+    if (this.#statementCount > 1 || scanSql(text).statements.some(isTransactionControl))
+      throw new ResponseError(400, {
+        message: 'a historical query is one read: run the statements one at a time, without BEGIN or COMMIT',
+      });
     return requestHistory<Result>(database, { at: restorePoint!.at, ...body }, this.#setStatus, signal);
   }
 

@@ -28,6 +28,8 @@ export const sql: Section<readonly ListedDatabase[]> = { name: 'SQL', load, view
 
 const HISTORY_KEY = 'dqlite-node-sql';
 const MAX_HISTORY = 50;
+/** A longer statement is omitted from the history, which must fit into the browser's storage. */
+const MAX_HISTORY_LENGTH = 40_000;
 /** A statement longer than this is omitted from the URL. */
 const MAX_LINK_LENGTH = 20_000;
 
@@ -216,9 +218,10 @@ let historyPosition = 0;
 const loadHistory = (): string[] => JSON.parse(sessionStorage.getItem(HISTORY_KEY) ?? '[]') as string[];
 
 function addToHistory(text: string): void {
+  historyPosition = 0;
+  if (text.length > MAX_HISTORY_LENGTH) return;
   const texts = [text, ...loadHistory().filter(other => other !== text)];
   sessionStorage.setItem(HISTORY_KEY, JSON.stringify(texts.slice(0, MAX_HISTORY)));
-  historyPosition = 0;
 }
 
 function recallStatement(step: number): void {
