@@ -65,6 +65,8 @@ test('a reader is offered no changes, and loses the rows on the screen with the 
   await isAbsent(/Remove|Transfer|Change role/);
   await choose(page, 'Metrics');
   await page.shows(/Only administrators may read the events/);
+  await choose(page, 'History');
+  await page.shows(/The history of shop requires the owner permission/);
   await choose(page, 'Backup');
   await choose(page, 'Recent changes');
   await choose(page, 'Compare with previous state');
@@ -92,6 +94,10 @@ test('removing a voter that the quorum needs is refused', options, async t => {
   await signIn(page, TOKEN);
   await lost!.stop();
   await page.shows(new RegExp(`${lost!.address}\\s+down`));
+  await page.evaluate(`document.querySelector('[aria-label="Change role … ${healthy!.address}"]').click()`);
+  await page.shows(/Change the role[^]*Only 1 of the other 2 voters would be up/);
+  await page.press('Escape');
+  await page.becomes('document.querySelector("dialog") === null', 'the dialog is closed');
   await page.evaluate(`document.querySelector('[aria-label="Remove … ${healthy!.address}"]').click()`);
   await page.shows(/Only 1 of the other 2 voters would be up/);
   await page.evaluate('document.querySelector("#confirm").click()');

@@ -17,7 +17,7 @@ consoleTest('a restore stops if it would change more than its preview', async ({
   await page.shows(/tea 1 changed row will be reverted, 1 newer row will be deleted/);
   await write("BEGIN; INSERT INTO tea VALUES ('Oolong'); CREATE TABLE invoice (id); COMMIT");
   await confirmDialog(page);
-  await page.shows(/invoice will be dropped[^]*has changed since the preview/);
+  await page.shows(/invoice will be dropped[^]*\b(?:tea|invoice) has changed since the preview/);
   await page.shows(/2 newer rows will be deleted/);
   assert.equal((await db.query('SELECT * FROM tea LEFT JOIN invoice')).length, 3);
   await confirmDialog(page);

@@ -1,6 +1,7 @@
 /** The history page: the log entries that changed a database, with their rows, newest first. */
 
 import { quoteName } from '../../../base/sql/quote.ts';
+import { may } from './access.ts';
 import { currentSchema, database, databasePicker, openDatabase, requireDatabase } from './database.ts';
 import { banner, h, labeledSelect, pageButton, rowPager, smallButton, type Child } from './dom.ts';
 import { atEntry, zonedTime } from './moments.ts';
@@ -102,6 +103,7 @@ function view({ archive, databases }: HistoryData, page: Page): Child[] {
   if (archive === undefined) return [withoutArchive()];
   const notice = requireDatabase(databases, page);
   if (notice !== undefined) return [notice];
+  if (!may('owner', database)) return [withoutPermission(databases, page)];
   if (filter.database !== database) [filter, listing] = [{ ...filter, database, table: '' }, undefined];
   if (listing === undefined) loadEntries([], page);
   return [
@@ -125,6 +127,14 @@ function view({ archive, databases }: HistoryData, page: Page): Child[] {
     ),
   ];
 }
+
+const withoutPermission = (databases: readonly ListedDatabase[], page: Page): HTMLElement =>
+  h(
+    'div.work',
+    {},
+    banner('warn', 'Access denied', `The history of ${database} requires the owner permission.`),
+    databasePicker(databases, page),
+  );
 
 const withoutArchive = (): HTMLElement =>
   banner('warn', 'History needs an archive', [

@@ -43,7 +43,7 @@ export function askTransfer({ id, address, state }: Member, { members }: Status,
   });
 }
 
-export function changeRole({ id, address, role }: Member, { roles }: Status, page: Page): void {
+export function changeRole({ id, address, role }: Member, status: Status, page: Page): void {
   confirm({
     title: `Change the role of ${address}?`,
     content: [
@@ -52,7 +52,8 @@ export function changeRole({ id, address, role }: Member, { roles }: Status, pag
         `New role (currently ${role})`,
         ROLES.filter(([name]) => name !== role),
       ),
-      roles !== undefined &&
+      role === 'voter' && h('p', {}, remainingVotersText(id, status)),
+      status.roles !== undefined &&
         h('p.quiet', {}, 'Roles are managed automatically. The leader may revert this change within 10 seconds.'),
     ],
     action: 'Change role',

@@ -1,7 +1,7 @@
 /** Sends requests to the node that served this page. */
 
 import { parseValues } from './value.ts';
-import { capitalize } from './words.ts';
+import { sentenceCase } from './words.ts';
 import type { QueryResponse } from './responses.ts';
 
 const TOKEN_KEY = 'dqlite-node-token';
@@ -36,9 +36,7 @@ export const failureOf = (error: unknown): Failure =>
 /** Describes the error of a request in a sentence. */
 export function failureText(error: unknown): string {
   const { message, hint } = failureOf(error);
-  // A message that starts with a name must keep its case.
-  const sentence = /^\S+(?::| has )/.test(message) ? message : capitalize(message);
-  return `${sentence}${hint === undefined ? '' : ` (${hint})`}.`;
+  return `${sentenceCase(message)}${hint === undefined ? '' : ` (${hint})`}.`;
 }
 
 /** Keeps the token until this tab is closed. */

@@ -4,7 +4,7 @@ import { checkbox, confirm } from './dialog.ts';
 import { h, render, type Child } from './dom.ts';
 import { failureOf, ResponseError, type Failure } from './node.ts';
 import { requestHistory } from './past.ts';
-import { capitalize, counted } from './words.ts';
+import { counted, sentenceCase } from './words.ts';
 import type { PreviewJson, TableDifference, UndoJson } from './responses.ts';
 
 /** A request that has failed counts as a refusal. */
@@ -137,6 +137,5 @@ function toConsoleWording(text: string): string {
     .replaceAll('set "allOrNothing" to false', 'select "Skip conflicts"')
     .replaceAll('use the "merge" option', 'select "Merge"')
     .replaceAll('the "missing" option', '"Missing rows only"');
-  // Do not capitalize a leading "name:", which is a table name.
-  return /^\S+: /.test(words) ? words : capitalize(words);
+  return sentenceCase(words);
 }

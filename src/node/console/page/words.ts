@@ -29,6 +29,10 @@ export const counted = (count: number, one: string, many: string = `${one}s`): s
 
 export const capitalize = (text: string): string => `${text.charAt(0).toUpperCase()}${text.slice(1)}`;
 
+/** Capitalizes a message from the node, unless it starts with a name, whose case must be kept. */
+export const sentenceCase = (message: string): string =>
+  /^\S+(?::| has | stays )/.test(message) ? message : capitalize(message);
+
 /** Formats a time of day, with the date unless it is today. */
 export function formatTime(time: string | number): string {
   const date = new Date(time);
