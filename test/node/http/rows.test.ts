@@ -1,9 +1,10 @@
 /** Scripts, exports and repeated requests on `/rows`. */
 
 import assert from 'node:assert/strict';
+import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { test, type TestContext } from 'node:test';
 import { TestCluster } from '../../support/cluster/cluster.ts';
-import { ask } from '../../support/http/http.ts';
+import { ask, httpNode } from '../../support/http/http.ts';
 import { until } from '../../support/wait.ts';
 
 type Line = Record<string, unknown>;
@@ -139,3 +140,17 @@ for (const [name, sql] of Object.entries(LONG_WRITES)) {
     assert.deepEqual(await counts(), [3, 2]);
   });
 }
+
+test('a script of short statements lets other requests run before it ends', async t => {
+  const address = await httpNode(t);
+  await ask(address, '/app/execute', { body: JSON.stringify({ sql: 'CREATE TABLE t (a)' }) });
+  const sql = 'INSERT INTO t SELECT length(randomblob(300000));'.repeat(3000);
+  const delay = monitorEventLoopDelay();
+  const startMs = performance.now();
+  delay.enable();
+  const { text } = await ask(address, '/app/rows', { body: JSON.stringify({ sql, script: true, changes: true }) });
+  delay.disable();
+  assert.match(text, /"rowsAffected":3000/);
+  const [longestMs, totalMs] = [delay.max / 1e6, performance.now() - startMs];
+  assert.ok(longestMs < totalMs / 2, `the node was blocked for ${longestMs} of ${totalMs} ms`);
+});
