@@ -60,6 +60,7 @@ test('a script commits all of its statements or none', async t => {
     [`${remove} RETURNING id; INSERT INTO child VALUES (9)`, /FOREIGN KEY.*nothing was changed/],
     [`BEGIN; ${remove}; ROLLBACK`, /"rowsAffected":0/],
     [`SAVEPOINT a; ${remove}; SAVEPOINT b; DELETE FROM child; ROLLBACK TO a; RELEASE a`, /"rowsAffected":0/],
+    ['INSERT OR FAIL INTO parent VALUES (3), (1)', /UNIQUE.*nothing was changed/],
     [`BEGIN; ${remove}`, /one transaction/],
     [`${remove}; COMMIT`, /one transaction/],
     [`${remove}; BEGIN; ${remove}; ROLLBACK`, /one transaction/],

@@ -97,6 +97,7 @@ export function changeWitness({ witness }: Status, page: Page): void {
     value: witness?.location ?? '',
     placeholder: 's3://bucket/witness',
     required: witness === undefined,
+    pattern: '.*\\S.*',
     autocomplete: 'off',
   });
   confirm({

@@ -50,9 +50,10 @@ export function planStatements(sql: string, isScript: boolean): ScriptStatement[
       `${statements[0]!.verb} would have no effect, because each request has its own connection: send it in one script with the statements that need it`,
     );
   }
+  // Even a single change needs the transaction, because one that fails with OR FAIL would commit its first rows.
+  if (isScript && (statements.length > 1 || statements[0]?.kind === 'change')) return inOneTransaction(statements);
   // The engine reports SQL that has no statement, or too many.
-  if (statements.length <= 1 || !isScript) return [{ verb: '', kind: 'other', isRead: false, text: sql }];
-  return inOneTransaction(statements);
+  return [{ verb: '', kind: 'other', isRead: false, text: sql }];
 }
 
 function inOneTransaction(statements: readonly ScriptStatement[]): ScriptStatement[] {
