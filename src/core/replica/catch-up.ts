@@ -32,8 +32,9 @@ export async function sendSnapshot(
   message: InstallSnapshot,
 ): Promise<void> {
   const { log, logger, raft } = loop;
+  // A newer snapshot has replaced this one, which is no failure. The core will send that instead.
+  if (log.snapshot?.index !== message.lastIndex) return loop.guardedStep({ kind: 'snapshotNotSent', peer: to.id });
   try {
-    if (log.snapshot?.index !== message.lastIndex) throw new Error('a newer snapshot has replaced it');
     const stream = await log.openSnapshot(raft.progress?.get(to.id)?.isDqliteNode);
     try {
       logger.info({ to: to.address, index: message.lastIndex, bytes: stream.size }, 'a snapshot is being sent');
