@@ -2,7 +2,7 @@
 
 import type { S3Options } from '../base/host/index.ts';
 import { withConfigErrors } from '../base/lib/environment.ts';
-import { withS3Variables } from '../node/startup/environment.ts';
+import { withS3Variables } from '../node/startup/s3-variables.ts';
 import { section, text, type OptionTable } from './options.ts';
 
 type S3OptionName =

@@ -1,10 +1,11 @@
 /** Reads a node's options from `DQLITE_*` variables, for `serve`, `run`, `embed` and the drop-in drivers. `Node.start` reads none. */
 
 import path from 'node:path';
-import type { Protection, S3Options } from '../../base/host/index.ts';
+import type { Protection } from '../../base/host/index.ts';
 import { readEnvJoin, readEnvOptional, readEnvStrict, type Environment } from '../../base/lib/environment.ts';
 import type { ArchiveOptions } from '../../recovery/archive/index.ts';
 import { witnessOf, type NodeOptions } from '../options.ts';
+import { withS3Variables } from './s3-variables.ts';
 
 /** The options that decide which data a node uses. */
 export type MemberIdentity = { readonly [Name in 'address' | 'directory' | 'join']?: NodeOptions[Name] | undefined };
@@ -13,15 +14,6 @@ interface GivenStores {
   readonly archive?: string | (Omit<ArchiveOptions, 'to'> & { readonly to?: string | undefined }) | undefined;
   readonly witness?: NodeOptions['witness'];
 }
-
-/** The variables of the two ways to authenticate to S3. An option for one way disables the variables of the other. */
-const ACCESS_KEY_VARIABLES = { keysFile: 'DQLITE_S3_KEYS_FILE', profile: 'DQLITE_S3_PROFILE' };
-const WEB_IDENTITY_VARIABLES = {
-  tokenFile: 'DQLITE_S3_TOKEN_FILE',
-  role: 'DQLITE_S3_ROLE',
-  stsEndpoint: 'DQLITE_S3_STS_ENDPOINT',
-};
-const SERVER_VARIABLES = { region: 'DQLITE_S3_REGION', addressing: 'DQLITE_S3_ADDRESSING' };
 
 /** Fills in omitted options from the environment, without fallback values. Throws TypeError for a malformed variable. */
 export function memberIdentityOf(explicit: MemberIdentity, env: Environment): MemberIdentity {
@@ -46,23 +38,6 @@ export function archiveVariableOf(env: Environment): string | undefined {
   const to = readEnvStrict(env, 'DQLITE_ARCHIVE');
   if (to === undefined || to.includes('://') || path.isAbsolute(to)) return to;
   throw new TypeError(`DQLITE_ARCHIVE must be an absolute path or an s3:// URL, not "${to}"`);
-}
-
-/** Fills in omitted S3 options from the environment. Throws TypeError for a malformed endpoint. */
-export function withS3Variables<Place extends S3Options>(place: Place, env: Environment): Place {
-  const hasAny = (variables: object): boolean =>
-    Object.keys(variables).some(name => place[name as keyof S3Options] !== undefined);
-  const variables = {
-    ...SERVER_VARIABLES,
-    ...(place.keys === undefined && !hasAny(WEB_IDENTITY_VARIABLES) && ACCESS_KEY_VARIABLES),
-    ...(place.keys === undefined && !hasAny(ACCESS_KEY_VARIABLES) && WEB_IDENTITY_VARIABLES),
-  };
-  const settings = Object.entries(variables).map(([name, variable]) => [
-    name,
-    place[name as keyof S3Options] ?? readEnvOptional(env, variable),
-  ]);
-  const endpoint = place.endpoint ?? readEnvStrict(env, 'DQLITE_S3_ENDPOINT');
-  return { ...place, ...Object.fromEntries(settings), endpoint };
 }
 
 /** Fills in the archive's location, and the S3 options of the archive and the witness. Throws TypeError. */
