@@ -146,7 +146,8 @@ test('a leader without an HTTP listener exchanges records with members on every 
     execute: sql => ({ sql }),
     query: sql => ({ sql }),
     batch: sql => ({ statements: [sql] }),
-    rows: sql => ({ sql, changes: true }),
+    // This route rejects a PRAGMA that stands alone.
+    rows: sql => ({ sql: `${sql}; PRAGMA user_version = 1`, changes: true, script: true }),
     'v1/execute': sql => ({ stmt: { sql } }),
     'v3/pipeline': sql => ({ requests: [execute(sql)] }),
     'v3/cursor': sql => ({ batch: { steps: [{ stmt: { sql } }] } }),
