@@ -6,6 +6,7 @@ import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { SQLITE_FULL } from '../../../src/base/lib/sqlite-codes.ts';
 import { requestFork } from '../../../src/client/admin/requests.ts';
 import { LeaderFinder } from '../../../src/client/transport/leader.ts';
+import { hasReason } from '../../../src/protocol/wire/index.ts';
 import { Violation } from '../history.ts';
 import { LivenessWorld, RESUME_MS } from '../liveness/world.ts';
 import type { SimulatedClient } from '../simulated-client.ts';
@@ -63,11 +64,18 @@ export class DiskWorld extends LivenessWorld {
   async deleteDatabase(name: string = DATABASE): Promise<void> {
     await Promise.all(this.members.map(machine => machine.start()));
     await this.findLagging(5000);
-    await this.#onLeader(
-      `deleting ${name}`,
-      client => client.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'),
-      name,
-    );
+    const run = (): Promise<unknown> =>
+      this.#onLeader(
+        `deleting ${name}`,
+        client => client.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'),
+        name,
+      );
+    await run().catch(async (error: unknown) => {
+      // A leader that was just elected refuses until every member has told it its version, and a link can be slow.
+      if (!(error instanceof DqliteError) || !hasReason(error, 'cannotShrink')) throw error;
+      await this.sleep(RETRY_MS);
+      await run();
+    });
   }
 
   async createTable(): Promise<void> {
