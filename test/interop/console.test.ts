@@ -209,7 +209,7 @@ test('the console previews an undo with its notes, and restores related tables t
   await choose(page, 'Compare with previous state');
   await page.shows(/customer 1 row deleted[^]*view ids was dropped/);
   await choose(page, 'Restore …');
-  await page.shows(/view ids will be recreated[^]*Invoice has lost 1 row that referred to customer/);
+  await page.shows(/view ids will be recreated[^]*invoice has lost 1 row that referred to customer/);
   await fits(page, 'undo');
   await page.evaluate('document.querySelector("[name=also]").click()');
   await page.shows(/invoice 1 deleted row will be restored/);
