@@ -3,11 +3,15 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test, type TestContext } from 'node:test';
-import { createSecret } from '../../src/base/host/index.ts';
+import { createSecret, silentLogger } from '../../src/base/host/index.ts';
+import { administer } from '../../src/client/index.ts';
+import { Node } from '../../src/node/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { Page } from '../support/http/browser.ts';
 import { choose, HTTP, options, runSql } from '../support/http/console.ts';
+import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 const TOKEN = 'the-token-of-this-user';
 const CLIENT = `token:${createHash('sha256').update(TOKEN).digest('hex')}`;
@@ -103,4 +107,24 @@ test('removing a voter that the quorum needs is refused', options, async t => {
   await page.evaluate('document.querySelector("#confirm").click()');
   await page.becomes('document.querySelector("dialog .problem").innerText.includes("quorum")', 'the leader refuses');
   assert.equal((await cluster.admin.servers()).length, 3);
+});
+
+test('the warnings of a node that waited for its cluster end when it has joined', options, async t => {
+  const join = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
+  const nodes = await Promise.all(
+    join.map(address => Node.start({ ...HTTP, join, address, directory: temporaryDirectory(t), logger: silentLogger })),
+  );
+  try {
+    const page = await Page.open(t);
+    await page.visit(`http://${nodes[0]!.httpAddress}/`);
+    const failures = async (): Promise<number> =>
+      (await (await fetch(`http://${nodes[0]!.httpAddress}/metrics`)).text()).split('kind="task-failing"').length - 1;
+    await until(async () => (await failures()) > 0, 'the wait is reported', 120_000);
+    await administer({ servers: join }).bootstrap();
+    await until(() => nodes.every(({ role }) => role === 'voter' || role === 'standby'), 'both nodes have joined');
+    await until(async () => (await failures()) === 0, 'the warnings end', 5000);
+    await page.shows(/^(?![^]*waits to become)[^]*Accepting writes/);
+  } finally {
+    await Promise.all(nodes.map(node => node.close()));
+  }
 });

@@ -37,13 +37,14 @@ for (const [name, accident] of Object.entries(ACCIDENTS)) {
   });
 }
 
-test('the archiver reports an emptied archive if its next write finds the loss before a check does', async () => {
+test('the archiver reports an emptied archive that the log of an idle cluster cannot refill', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   await world.run(async () => {
-    await commitFor(world, 600);
-    await world.sleep(HOUR_MS);
+    for (let i = 0; i < 100; i++) world.commit();
+    await world.sleep(20_000);
+    world.leader!.takeSnapshot(90);
     world.objects.stored.clear();
-    await commitFor(world, 600);
+    await world.sleep(HOUR_MS / 4);
     assert.deepEqual(kindsOf(world.leader!), ['archive-objects-lost']);
   });
 });
