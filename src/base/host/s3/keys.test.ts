@@ -97,9 +97,13 @@ test('reloads a credentials file when it changes, and immediately when its keys 
   clock.aheadMs += MINUTE_MS;
   assert.equal(await keyId(), 'FIRST', 'a file that is being replaced does no harm');
   writeFileSync(keysFile, profile('default', 'SECOND'));
-  // The previous reload may still be running, and the interval starts when it ends.
+  // If the previous reload is still running, the interval starts when it ends. Advance rarely, to start no reload too many.
+  let advancedMs = -Infinity;
   await until(async () => {
-    clock.aheadMs += MINUTE_MS;
+    if (performance.now() - advancedMs > 5000) {
+      clock.aheadMs += MINUTE_MS;
+      advancedMs = performance.now();
+    }
     return (await keyId()) === 'SECOND';
   }, 'the new keys are used');
   writeFileSync(keysFile, profile('default', 'THIRD'));
