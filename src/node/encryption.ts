@@ -43,7 +43,7 @@ export class ConnectionSecurity {
   /** Called after the secret or the certificates have been replaced. */
   onRenewed: () => void = () => {};
   readonly #hasDial: boolean;
-  readonly #serverLacksMemberCa: boolean;
+  readonly #serverHasNoMemberCa: boolean;
   readonly #net: EncryptedNet | undefined;
   readonly #plainTextUntilMs: number;
   readonly #plaintextNet: PlaintextDeadlineNet | undefined;
@@ -67,7 +67,7 @@ export class ConnectionSecurity {
     this.#address = options.address;
     this.#plainTextUntilMs = options.plainTextUntil?.getTime() ?? 0;
     this.#hasDial = options.dial !== undefined;
-    this.#serverLacksMemberCa = options.serverLacksMemberCa === true;
+    this.#serverHasNoMemberCa = options.serverHasNoMemberCa === true;
     this.channels = new ChannelNet(options.dial ?? rejectDial, host.clock);
     if (this.#credentials !== undefined) {
       this.#credentials.server();
@@ -103,7 +103,7 @@ export class ConnectionSecurity {
     return {
       isOn: this.isOn,
       expires: expiresMs === undefined ? undefined : new Date(expiresMs).toISOString(),
-      isOpenToMembers: tls === undefined ? this.#serverLacksMemberCa : tls.memberCa === undefined,
+      isOpenToMembers: tls === undefined ? this.#serverHasNoMemberCa : tls.memberCa === undefined,
       plainTextUntil: this.isOn && this.#allowsPlaintext ? new Date(this.#plainTextUntilMs).toISOString() : undefined,
     };
   }

@@ -70,7 +70,7 @@ export class Node {
     if (server === undefined) return Node.#start(checked, undefined);
     const port = new HttpsPort(server, tls!, checked.logger);
     const node = await Node.#start(
-      { ...others, dial: port.dial, serverLacksMemberCa: tls!.memberCa === undefined },
+      { ...others, dial: port.dial, serverHasNoMemberCa: tls!.memberCa === undefined },
       port,
     );
     port.serve((stream, head, from) => node.accept(stream, head, from));

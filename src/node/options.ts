@@ -158,7 +158,7 @@ export interface NodeOptions extends Protection {
   /** Set by `dqlite-node serve`, whose process runs no application. @internal */
   readonly isStandalone?: boolean | undefined;
   /** Set if `server` was given without `tls.memberCa`. @internal */
-  readonly serverLacksMemberCa?: boolean | undefined;
+  readonly serverHasNoMemberCa?: boolean | undefined;
 
   // --- Tests ---------------------------------------------------------------------------------------------------------
 
@@ -268,7 +268,7 @@ const OPTION_CHECKS: Readonly<Record<keyof NodeOptions, OptionCheck>> = {
   snapshotTrailing: rangeCheck(0, MAX_INTEGER),
   supervisedApplication: typeCheck('string'),
   isStandalone: typeCheck('boolean'),
-  serverLacksMemberCa: typeCheck('boolean'),
+  serverHasNoMemberCa: typeCheck('boolean'),
   host: typeCheck('object'),
 };
 
