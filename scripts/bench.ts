@@ -51,7 +51,7 @@ These options change the defaults listed below, and cannot be combined with --up
   --rounds N            rounds, of which the median counts
   --seconds N           the length of one side's turn in a round, such as 2 or 0.5
   --warm-up N           calls before the first round
-  --warm-up-seconds N   the length of the warm-up, for transactions and sustained
+  --warm-up-seconds N   the length of the warm-up, for transactions, sustained and orm
   --callers N,...       concurrent callers, up to ${MAX_CALLERS}
   --sides NAME,...      what to compare with; twin is this build again, and shows the noise
   --workloads NAME,...  the parts of a benchmark to run

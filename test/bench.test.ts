@@ -8,6 +8,8 @@ import { verify } from '../scripts/bench/applications.ts';
 import { imageNodeMajor, publish, sectionsOf } from '../scripts/bench/document.ts';
 import { busyWarning, interferenceBetween, sampleMachine, type MachineSample } from '../scripts/bench/interference.ts';
 import { checkInvariants } from '../scripts/bench/mixes/mix.ts';
+import { issueOf, ISSUES, range } from '../scripts/bench/orm/data.ts';
+import { PROGRAMS, type Repository } from '../scripts/bench/orm/programs.ts';
 import { peerTables, type PeerCase, type PeerTurn } from '../scripts/bench/peers.ts';
 import { DEFAULT_PLAN, inTurnOrder } from '../scripts/bench/plan.ts';
 import { parseProcess, type ProcessTime } from '../scripts/bench/processes.ts';
@@ -183,6 +185,23 @@ test('a transaction mix fails on a wrong total or a violated condition', async (
   await check(5, 0);
   await assert.rejects(check(4, 0), /"orders" is 4, but 5 was acknowledged/);
   await assert.rejects(check(5, 2), /2 rows violate "no gaps"/);
+});
+
+test('the ORM benchmark accepts the right rows, and fails on a missing row or a wrong value', async () => {
+  const check = async (program: string, repository: Partial<Repository>): Promise<void> => {
+    const call = PROGRAMS[program]!.newCall();
+    call.check(await call.run(repository as Repository));
+  };
+  await check('page', { listIssues: async (afterId, limit) => range(afterId + 1, limit).map(issueOf) });
+  await check('insert', { addIssue: async issue => ({ ...issue, id: ISSUES + 1 }) });
+  for (const [program, repository] of [
+    ['page', { listIssues: async (afterId, limit) => range(afterId + 1, limit - 1).map(issueOf) }],
+    ['lookup', { findIssue: async id => ({ ...issueOf(id), createdAt: new Date(0) }) }],
+    ['insert', { addIssue: async issue => ({ ...issue, id: ISSUES + 1, isOpen: !issue.isOpen }) }],
+    ['insert', { addIssue: async issue => ({ ...issue, id: ISSUES }) }],
+  ] satisfies [string, Partial<Repository>][]) {
+    await assert.rejects(check(program, repository), assert.AssertionError);
+  }
 });
 
 test("results are published on the image's version of Node.js, which the full run also uses", () => {

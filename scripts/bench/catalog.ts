@@ -15,6 +15,7 @@ import { cold, forks, large, maintenance, many } from './large.ts';
 import { long } from './long-statements.ts';
 import { notify } from './notify.ts';
 import { onlineIndex } from './online-index.ts';
+import { orm } from './orm/index.ts';
 import { pair } from './pair.ts';
 import { peers, peersOnSecondNode } from './peers.ts';
 import type { Benchmark } from './plan.ts';
@@ -39,6 +40,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   sustained,
   'hot-reader': hotReader,
   peers,
+  orm,
   single,
   cluster,
   'busy-machine': busyMachine,

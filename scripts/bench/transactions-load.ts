@@ -7,6 +7,7 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as NodeModule from '../../src/node/index.ts';
 import { dqliteDatabase, postgresDatabase, type Database } from './database.ts';
+import type { EmbeddedNode } from './embedded-cluster.ts';
 import { answerRequests } from './load-process.ts';
 import { mixesOf, type MixName } from './mixes/catalog.ts';
 import { MixRunner, type MixTurn } from './mixes/runner.ts';
@@ -14,19 +15,14 @@ import { postgresPool } from './postgres.ts';
 
 export type Mode = 'read-committed' | 'serializable' | 'default' | 'retries' | 'optimistic';
 
-interface EmbeddedNode {
+interface NodeOfBuild extends EmbeddedNode {
   /** The build that it runs. */
   readonly root: string;
-  readonly id: number;
-  readonly address: string;
-  readonly bind: string;
-  readonly directory: string;
-  readonly join: string[];
 }
 
 export interface InstanceSetup {
   /** PostgreSQL's password is in PGPASSWORD. */
-  readonly server: EmbeddedNode | { readonly postgresPort: number };
+  readonly server: NodeOfBuild | { readonly postgresPort: number };
   readonly database: string;
   readonly size: number;
   readonly callers: number;
@@ -43,7 +39,7 @@ type Databases = Partial<Record<Mode, Database>>;
 
 const { server, database, size, callers, firstCaller } = JSON.parse(process.argv[2]!) as InstanceSetup;
 
-async function onEmbeddedNode({ root, id, join, ...location }: EmbeddedNode): Promise<Databases> {
+async function onEmbeddedNode({ root, id, join, ...location }: NodeOfBuild): Promise<Databases> {
   const entry = pathToFileURL(path.join(root, 'dist/src/node/index.js')).href;
   const { Node } = (await import(entry)) as typeof NodeModule;
   const membership = { id: BigInt(id), roles: {}, ...(join.length > 0 && { join }) };

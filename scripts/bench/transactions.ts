@@ -4,11 +4,11 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { administer, connect } from '../../src/client/index.ts';
+import { connect } from '../../src/client/index.ts';
 import { ROOT } from '../../test/support/paths.ts';
-import { freePort } from '../../test/support/ports.ts';
-import { HEAP_GROWTH, untilVoters, type Route } from './cluster.ts';
+import { HEAP_GROWTH, type Route } from './cluster.ts';
 import { dqliteDatabase, firstRow, postgresDatabase, type Database } from './database.ts';
+import { startEmbeddedCluster } from './embedded-cluster.ts';
 import { LoadProcess } from './load-process.ts';
 import { mixesOf, type MixName } from './mixes/catalog.ts';
 import { addTotals, checkInvariants, type Totals } from './mixes/mix.ts';
@@ -17,7 +17,7 @@ import { describeRounds, interleave, type Benchmark, type Plan } from './plan.ts
 import { postgresPool, postgresPrograms, startPostgres } from './postgres.ts';
 import { scriptPath, startCpuClocks } from './processes.ts';
 import { ROUND_TRIP_MS, startRelay } from './relay.ts';
-import { eventually, newFolder, portOf } from './servers.ts';
+import { newFolder, portOf } from './servers.ts';
 import { medianCell, number, percentileCells, ratioCell, ratioDigits, type Tables } from './tables.ts';
 import type { InstanceRequest, InstanceSetup } from './transactions-load.ts';
 
@@ -84,22 +84,13 @@ async function startOurs(
   size: number,
   root: string,
 ): Promise<System> {
-  const instances: Instance[] = [];
-  const servers: string[] = [];
-  for (const position of CALLERS.keys()) {
-    const [id, port] = [position + 1, await freePort()];
-    const address = `127.0.0.1:${await route(port)}`;
-    const location = { address, bind: `127.0.0.1:${port}`, directory: newFolder(directory, String(id)) };
-    instances.push(startInstance(position, { root, id, ...location, join: servers.slice(0, 1) }, size));
-    servers.push(address);
-    await eventually(() => administer({ servers: [address] }).leader());
-  }
-  await untilVoters(servers[0]!, CALLERS.length);
+  const { instances, servers, checkLeader } = await startEmbeddedCluster(directory, route, (position, node) =>
+    startInstance(position, { root, ...node }, size),
+  );
   const db = dqliteDatabase(await connect({ servers, database: DATABASE }));
   await runScripts(db, [...load, 'ANALYZE']);
   const leaderPids = async (): Promise<number[]> => {
-    const { id } = await administer({ servers }).leader();
-    if (id !== 1n) throw new Error(`the leadership has moved to node ${id}, which changes where the callers sit`);
+    await checkLeader();
     return [instances[0]!.child.pid!];
   };
   return { name: 'ours', db, sides: ['default', 'retries', 'optimistic'], instances, leaderPids };

@@ -17,13 +17,17 @@ export const CLIENTS: string = path.join(ROOT, 'test/interop/clients');
 export const PRISMA = '@prisma';
 export const OLDEST_PRISMA = 'prisma-oldest/node_modules/@prisma';
 
-/** Generates a client from the project's `schema.prisma`, with the Prisma of one of these directories. */
-export async function runPrismaGenerate(scope: Scope, project: string, installed: string): Promise<void> {
+/** Returns how Node.js generates a client from the project's `schema.prisma`, with the Prisma of one of these directories. */
+export function prismaGenerateCommand(project: string, installed: string): { args: string[]; env: NodeJS.ProcessEnv } {
   // Generating needs no schema engine. These variables keep Prisma from downloading it, and from checking for updates.
   const env = { ...process.env, PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, CHECKPOINT_DISABLE: '1' };
   const script = path.join(CLIENTS, 'node_modules', installed, '../prisma/build/index.js');
-  const command = [script, 'generate', '--schema', path.join(project, 'schema.prisma')];
-  const { code, stderr } = await run(scope, process.execPath, command, { cwd: project, env, deadlineMs: 120_000 });
+  return { args: [script, 'generate', '--schema', path.join(project, 'schema.prisma')], env };
+}
+
+export async function runPrismaGenerate(scope: Scope, project: string, installed: string): Promise<void> {
+  const { args, env } = prismaGenerateCommand(project, installed);
+  const { code, stderr } = await run(scope, process.execPath, args, { cwd: project, env, deadlineMs: 120_000 });
   assert.equal(code, 0, stderr);
 }
 
