@@ -2,6 +2,7 @@
 
 import { waitAtMost } from '../base/host/index.ts';
 import type { Host } from '../base/host/types.ts';
+import type { EvidenceSampler } from './transport/evidence.ts';
 
 export { isLoopbackMember, isSrvName, sleep, waitAtMost } from '../base/host/index.ts';
 
@@ -27,6 +28,8 @@ export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & 
   readonly defaultEpoch?: (clusterId: string | undefined) => string | undefined;
   /** The address of the embedded node. Streams try it first. */
   readonly embeddedAddress?: string | undefined;
+  /** Set if a node runs in this process or, for the drop-in drivers, on this machine. */
+  readonly evidenceSampler?: EvidenceSampler | undefined;
   /** The address of a node in this thread. Connections to it need no system calls, so they are not multiplexed. */
   readonly sameThreadAddress?: string | undefined;
   /** Called for each client that uses this host, including the internal clients for locks and migrations. */

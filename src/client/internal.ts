@@ -17,6 +17,7 @@ export { holdLock, type HeldLock } from './transactions/held-lock.ts';
 export { CollectingCall } from './transport/call.ts';
 export { Cancellation } from './transport/cancellation.ts';
 export { expectKind, WireConnection } from './transport/connection.ts';
+export { EvidenceSampler, type AskForEvidence } from './transport/evidence.ts';
 export { isBusy, withOutcome } from './transport/failure.ts';
 export { fencingOptions, instanceEpochOf, requireFencing, sendEpoch } from './transport/fencing.ts';
 export { ROLES } from './transport/leader.ts';

@@ -2,6 +2,8 @@
 
 import type * as ClientApi from '../client/index.ts';
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
+import type { ClientHost } from '../client/host.ts';
+import { EvidenceSampler } from '../client/transport/evidence.ts';
 import { lazyImport, createClientHost, nodejsHost, NodejsThreads, withNet } from '../base/host/index.ts';
 import type { Host, Net, Protection } from '../base/host/index.ts';
 import type { InProcessReader } from '../core/engine/local.ts';
@@ -53,6 +55,7 @@ function rejectReservedOptions(method: string, options: object): void {
 export const CLOSE_TIMEOUT_MS = 5000;
 
 export class NodeClients {
+  readonly evidenceSampler: EvidenceSampler;
   readonly #node: RunningNode;
   readonly #options: NodeOptions;
   readonly #host: Host;
@@ -72,6 +75,7 @@ export class NodeClients {
     const host = options.host ?? nodejsHost();
     const remoteNet = (): Net => (this.#net ??= this.#createNet(host));
     const { address } = node.self;
+    this.evidenceSampler = new EvidenceSampler(host.clock, address, () => node.readEvidence());
     // Do not use in-process connections in simulations, where the simulator must be able to cut every connection.
     const isDirect = (to: string): boolean => to === address && options.host === undefined;
     this.#host = withNet(host, {
@@ -130,17 +134,15 @@ export class NodeClients {
   }
 
   /** Returns the server list and the host for a new client. Throws DqliteError CLOSED. */
-  #clientTarget(): {
-    readonly servers: string[];
-    readonly host: Host & { embeddedAddress: string; sameThreadAddress: string | undefined };
-  } {
+  #clientTarget(): { readonly servers: string[]; readonly host: ClientHost } {
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the node was closed');
     const { self, state } = this.#node;
     // Put the `join` list first, because `cluster.bootstrap` depends on its order.
     const members = state.configuration.servers.map(({ address }) => address);
     const servers = [...new Set([...(this.#options.join ?? []), self.address, ...members])];
     const sameThreadAddress = this.#options.thread === false ? self.address : undefined;
-    return { servers, host: { ...this.#host, embeddedAddress: self.address, sameThreadAddress } };
+    const { evidenceSampler } = this;
+    return { servers, host: { ...this.#host, embeddedAddress: self.address, sameThreadAddress, evidenceSampler } };
   }
 
   /** Returns a reader that queries the replica from this thread. Undefined in the simulator, which has no shared memory. */

@@ -84,6 +84,7 @@ export function asGatewayNode(
     whenApplied: listener => replica.whenApplied(listener),
     receivesLog: id => receivesLog(raft, id),
     clusterId: () => replica.identity.id,
+    readEvidence: () => replica.readEvidence(),
     isDiskFull: () => replica.disk.fault?.kind === 'disk-full',
     report: user =>
       toJson(mayReadDetails(engine.permissions, user) ? reporter.report() : redactReport(reporter.report())),

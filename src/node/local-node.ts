@@ -221,6 +221,10 @@ export class LocalNode implements RunningNode {
     );
   }
 
+  readEvidence(): ReturnType<RunningNode['readEvidence']> {
+    return this.#services.replica.readEvidence();
+  }
+
   addLocalReader(): () => void {
     return this.#services.replica.addLocalReader();
   }

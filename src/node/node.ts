@@ -34,10 +34,14 @@ export let runningNodeOf: (node: Node) => RunningNode;
 /** Returns the network of a node's clients. For internal use only. */
 export let clientNetOf: (node: Node) => Net;
 
+/** Returns the source of read evidence for a node's clients. For internal use only. */
+export let evidenceSamplerOf: (node: Node) => NodeClients['evidenceSampler'];
+
 export class Node {
   static {
     runningNodeOf = node => node.#node;
     clientNetOf = node => node.#clients.net;
+    evidenceSamplerOf = node => node.#clients.evidenceSampler;
   }
 
   readonly id: ServerId;

@@ -1,6 +1,7 @@
 /** The interface behind `Node`. It is implemented in the caller's thread (`LocalNode`) or as a proxy (`RemoteNode`). */
 
 import type { ReplicaPosition } from '../protocol/read-token.ts';
+import type { ReadEvidence } from '../protocol/wire/index.ts';
 import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
 import type { MonitoredTask, ByteStream, Net, PeerKind, Protection } from '../base/host/index.ts';
 import type { MessagePort } from '../base/host/mailbox.ts';
@@ -48,6 +49,8 @@ export interface RunningNode {
   share(database: string, port: MessagePort): void;
   /** Resolves when this node has applied the log entry at `index`, or after `timeoutMs`. */
   reach(index: number, timeoutMs: number): Promise<ReplicaPosition>;
+  /** Resolves with the node's evidence for the reads that began before this call, if it has any. */
+  readEvidence(): Promise<ReadEvidence | undefined>;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
   addLocalReader(): () => void;
   /**

@@ -3,6 +3,7 @@
 import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { formatToken } from '../../protocol/read-token.ts';
+import { feature, NO_MEMBER } from '../../protocol/wire/index.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { ClientSettings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
@@ -13,7 +14,7 @@ import { eventChannels } from '../tracing/events.ts';
 import type { StatementObserver } from '../transactions/transaction.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
-import { expectKind } from '../transport/connection.ts';
+import type { WireConnection } from '../transport/connection.ts';
 import { notSentError, RetryElsewhere, withOutcome } from '../transport/failure.ts';
 import { plainSql, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
@@ -217,15 +218,21 @@ async function bindsScripts(
 }
 
 /** Requests a read token from the leader. Rejects with DqliteError UNSUPPORTED for C dqlite. */
-export async function requestReadToken({ connection, isDqliteNode }: LeaderSession): Promise<string> {
+export async function requestReadToken(session: LeaderSession): Promise<string> {
+  const { connection, isDqliteNode } = session;
   // Check first, because C dqlite may never respond to an unknown request.
   if (!isDqliteNode) {
     throw new DqliteError('UNSUPPORTED', 'the leader does not support read tokens: it runs C dqlite', {
       hint: 'upgrade all members to dqlite-node, or read from the leader',
     });
   }
+  const member = session.supports(feature.readEvidence) ? NO_MEMBER : await requestLeaderId(connection);
+  const { index, term } = await session.readIndex(member);
+  return formatToken(connection.clusterId, index, term);
+}
+
+async function requestLeaderId(connection: WireConnection): Promise<bigint> {
   const leader = await connection.call({ kind: 'leader' });
   if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');
-  const { index, term } = expectKind('readIndex', await connection.call({ kind: 'readIndex', id: leader.id }));
-  return formatToken(connection.clusterId, index, term);
+  return leader.id;
 }

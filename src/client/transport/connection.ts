@@ -7,6 +7,7 @@ import { isError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { Multiplexer } from '../../protocol/multiplex/index.ts';
 import {
+  attachEvidence,
   decodeFailure,
   decodeResponse,
   encodeRequest,
@@ -16,6 +17,7 @@ import {
   protocolVersion,
   responseType,
   type Frame,
+  type ReadEvidence,
   type WireFailure,
   type WireRequest,
   type WireResponse,
@@ -160,11 +162,13 @@ export class WireConnection implements ConnectionHandlers {
   }
 
   /** Sends a request whose response is one message. Rejects with DqliteError for a FAILURE or a broken connection. */
-  call(request: WireRequest): Promise<WireReply> {
+  call(request: WireRequest, evidence?: ReadEvidence): Promise<WireReply> {
     return new Promise((resolve, reject) => {
       if (this.#error !== undefined) throw this.#error;
       try {
+        const start = this.writer.offset;
         encodeRequest(this.writer, request);
+        if (evidence !== undefined) attachEvidence(this.writer, start, evidence);
       } catch (error) {
         this.writer.clear();
         throw error;

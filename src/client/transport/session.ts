@@ -9,6 +9,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import {
+  attachEvidence,
   beginMessage,
   endMessage,
   EXTENSION_ID,
@@ -17,6 +18,7 @@ import {
   requestType,
   setTransactionStatus,
   valueType,
+  type ReadEvidence,
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
@@ -27,7 +29,7 @@ import { ProvisionalRowids } from '../values/provisional-rowids.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { CollectingCall, type StatementCall, type CallOutcome } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
-import { expectKind, type WireConnection } from './connection.ts';
+import { expectKind, type ReplyOf, type WireConnection } from './connection.ts';
 import { committedAfterFailure, errorFromFailure, notSentError, RetryElsewhere, withOutcome } from './failure.ts';
 import type { SentStatement } from './failure.ts';
 import { notifyIfFenced, sendEpoch, type FencingOptions } from './fencing.ts';
@@ -97,6 +99,8 @@ export class LeaderSession {
   provisionalIds: ProvisionalRowids | undefined = undefined;
   /** The last reported values of `last_insert_rowid()` and `changes()`. */
   counters: StatementCall['counters'] = undefined;
+  /** Counts the calls of `retryCallsBehind`. */
+  #retryCount = 0;
   #onSent: ((plan: ParsedSql) => void) | undefined = undefined;
 
   /** Use `open` instead. */
@@ -126,6 +130,7 @@ export class LeaderSession {
         feature.storedValues |
         feature.session |
         feature.timeZone |
+        feature.readEvidence |
         (options.optimistic === true ? feature.optimistic : 0) |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
@@ -183,8 +188,9 @@ export class LeaderSession {
     return this.#pendingCalls.peek();
   }
 
-  /** Makes all calls that are queued behind `slow` retry on another connection. */
+  /** Makes all calls that are queued behind `slow`, or that are about to be sent, retry on another connection. */
   retryCallsBehind(slow: StatementCall): void {
+    this.#retryCount++;
     for (const call of this.#pendingCalls) if (call !== slow) call.abandon();
   }
 
@@ -199,12 +205,16 @@ export class LeaderSession {
   /** Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that `format` cannot represent. */
   async execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<CollectingCall> {
     const { plan } = bound;
+    const retryCount = this.#retryCount;
     if (this.#needsExtraRequests(bound)) {
       const collected = await this.#sendExtraRequests(bound, format, cancellation);
       if (collected !== undefined) return collected;
     }
+    const sampling = this.#sampleEvidenceFor(plan);
+    const evidence = sampling && (await sampling);
+    if (this.#retryCount !== retryCount) throw new RetryElsewhere();
     let call = new CollectingCall(plan, format);
-    let end = await this.#sendAndWait(call, bound, plan.returnsRows, cancellation);
+    let end = await this.#sendAndWait(call, bound, plan.returnsRows, cancellation, evidence);
     if (plan.firstStatement.verb === 'PRAGMA' && isRejectedAsQuery(end)) {
       call = new CollectingCall(plan, format);
       end = await this.#sendAndWait(call, bound, false, cancellation);
@@ -216,13 +226,35 @@ export class LeaderSession {
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
   async stream(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     if (this.#needsExtraRequests(bound)) await this.#sendExtraRequests(bound, format, cancellation);
-    const stream = this.#startStream(bound, format, true);
+    const sampling = this.#sampleEvidenceFor(bound.plan);
+    const evidence = sampling && (await sampling);
+    const stream = this.#startStream(bound, format, true, evidence);
     if (bound.plan.firstStatement.verb !== 'PRAGMA') return stream;
     // Some PRAGMAs return no rows, and the SQL does not show which. Try a query, and resend if the server rejects it.
     const unwatch = cancellation === undefined ? undefined : this.interruptOnCancel(stream, cancellation);
     await stream.waitForFirstRows();
     unwatch?.();
     return stream.end !== undefined && isRejectedAsQuery(stream.end) ? this.#startStream(bound, format, false) : stream;
+  }
+
+  /** Requests the index that `member` must apply to see every write committed so far. The server must be dqlite-node. */
+  async readIndex(member: bigint): Promise<ReplyOf<'readIndex'>> {
+    const sampling = this.#sampleEvidence();
+    const evidence = sampling && (await sampling);
+    return expectKind('readIndex', await this.connection.call({ kind: 'readIndex', id: member }, evidence));
+  }
+
+  #sampleEvidenceFor(plan: ParsedSql): Promise<ReadEvidence | undefined> | undefined {
+    return plan.isRead && plan.returnsRows ? this.#sampleEvidence() : undefined;
+  }
+
+  /** Returns undefined if the request cannot use evidence. It must then be sent without an `await`, to keep its place. */
+  #sampleEvidence(): Promise<ReadEvidence | undefined> | undefined {
+    // Only shared reads may change their order. Other requests can be pipelined behind a BEGIN.
+    const isAutocommit = !this.inTransaction && this.isIdle && (this.isShared || this.#pendingCalls.length === 0);
+    if (!isAutocommit || !this.supports(feature.readEvidence)) return undefined;
+    const sampler = this.#options.host.evidenceSampler;
+    return sampler?.address === this.connection.memberAddress ? undefined : sampler?.sample();
   }
 
   /** Runs `work`. Calls `onSent` when `work` has sent the statement `sql`, so that a request can be pipelined behind it. */
@@ -235,9 +267,9 @@ export class LeaderSession {
     }
   }
 
-  #startStream(bound: BoundSql, format: RowFormat, wantsRows: boolean): RowStream {
+  #startStream(bound: BoundSql, format: RowFormat, wantsRows: boolean, evidence?: ReadEvidence): RowStream {
     const stream = new RowStream(bound.plan, format, this.connection);
-    this.#sendStatement(stream, bound, wantsRows);
+    this.#sendStatement(stream, bound, wantsRows, evidence);
     return stream;
   }
 
@@ -320,9 +352,10 @@ export class LeaderSession {
     bound: BoundSql,
     wantsRows: boolean,
     cancellation?: Cancellation,
+    evidence?: ReadEvidence,
   ): Promise<CallOutcome> {
     if (cancellation?.error !== undefined) throw notSentError(cancellation.error, bound.plan);
-    this.#sendStatement(call, bound, wantsRows);
+    this.#sendStatement(call, bound, wantsRows, evidence);
     return cancellation === undefined ? call.ended : call.ended.finally(this.interruptOnCancel(call, cancellation));
   }
 
@@ -351,6 +384,7 @@ export class LeaderSession {
     call: StatementCall,
     { plan, parameters, trace, beginsTransaction }: BoundSql,
     wantsRows: boolean,
+    evidence: ReadEvidence | undefined,
   ): void {
     const { connection } = this;
     trace?.setServer(connection.address);
@@ -371,6 +405,7 @@ export class LeaderSession {
     }
     writeParameters(writer, parameters, schema, this.#options.dateParameters ?? 'sqlite');
     endMessage(writer, start);
+    if (evidence !== undefined) attachEvidence(writer, start, evidence);
     if (beginsTransaction === true) setTransactionStatus(writer, 'open', start);
     this.#pendingCalls.push(call);
     call.onEnd = this.#onCallEnd;

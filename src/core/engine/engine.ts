@@ -57,7 +57,7 @@ import { Epochs } from './settings/epochs.ts';
 import type { SpoolLimits } from './rows/row-size.ts';
 import { spoolLimitsOf } from './rows/spool.ts';
 import { ReadRunners } from './runners/read-runners.ts';
-import { FAILURES } from '../../protocol/wire/index.ts';
+import { FAILURES, type ReadEvidence } from '../../protocol/wire/index.ts';
 import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type HandshakeOptions } from './session/session.ts';
 import { StatisticsStore } from './statistics/store.ts';
@@ -366,6 +366,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     if (this.#state !== 'leading') callback(notLeader());
     else if (this.#replicator!.hasLease()) callback(undefined);
     else this.#replicator!.confirmLeadership((isLeader, nowMs) => callback(isLeader ? undefined : notLeader(), nowMs));
+  }
+
+  /** Whether the evidence in a request replaces that confirmation (design rules, "Read evidence"). */
+  acceptsEvidence(evidence: ReadEvidence | undefined): boolean {
+    return evidence !== undefined && this.isLeading && this.#replicator!.acceptsEvidence?.(evidence) === true;
   }
 
   /** Runs a read of the committed version, possibly in parallel with a leadership check (design rules, "When a response may leave"). */

@@ -5,6 +5,7 @@
 
 import type { Clock } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
+import type { ReadEvidence } from '../../protocol/wire/index.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { PagePool, PageStore, TableNotice, SpaceDemand } from '../pages/index.ts';
 import type { MemoryBudget, SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
@@ -50,6 +51,8 @@ export interface Replicator {
   spaceRejection?(demand: SpaceDemand): string | undefined;
   /** Whether a lease proves that this node is the leader. */
   hasLease(): boolean;
+  /** Whether the evidence proves that no later leader existed when it was given. Missing if there are no other nodes. */
+  acceptsEvidence?(evidence: ReadEvidence): boolean;
   /** Reports, possibly synchronously, whether this node was the leader at some point after the call. */
   confirmLeadership(confirmed: LeadershipCallback): void;
   /**
@@ -241,6 +244,8 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   readonly connections: ConnectionSource;
   readonly heapLimiter: { reclaimIfNeeded(): void };
   readonly proposer: { responseSent(session: object): void };
+  /** Whether the evidence in a request replaces the leadership check of `whenSendable`. */
+  acceptsEvidence(evidence: ReadEvidence | undefined): boolean;
   /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
   readCommitted(read: () => void): void;
   /** The number of reads outside transactions so far. */

@@ -1,7 +1,7 @@
 /** A request that compiles or runs SQL, and the interfaces that deliver its response. */
 
 import type { ByteWriter } from '../../base/lib/bytes.ts';
-import type { ParameterTuple } from '../../protocol/wire/index.ts';
+import type { ParameterTuple, ReadEvidence } from '../../protocol/wire/index.ts';
 import type { SqlError } from '../sqlite/index.ts';
 import { statementTailError } from './failure.ts';
 import type { RequestFormat } from './rows/form.ts';
@@ -20,7 +20,11 @@ export interface ExecutionRequest extends SqlSource {
   readonly mayHaveTail: boolean;
   /** The zone for 'localtime' and 'utc', if the client has set one. */
   readonly timeZone: string | undefined;
+  /** The client's read evidence. It applies to this request alone. */
+  readonly evidence: ReadEvidence | undefined;
 }
+
+type RequestOptions = Partial<Pick<ExecutionRequest, 'mayHaveTail' | 'form' | 'timeZone' | 'evidence'>>;
 
 /**
  * Creates a request. All requests use this one object literal, because V8 is several times slower with objects that are
@@ -30,9 +34,9 @@ export function executionRequest(
   { sql, key, strictNames }: SqlSource,
   mode: ExecutionMode,
   parameters: ParameterTuple | undefined,
-  { mayHaveTail = false, form, timeZone }: Partial<Pick<ExecutionRequest, 'mayHaveTail' | 'form' | 'timeZone'>> = {},
+  { mayHaveTail = false, form, timeZone, evidence }: RequestOptions = {},
 ): ExecutionRequest {
-  return { sql, key, strictNames, mode, form, parameters, mayHaveTail, timeZone };
+  return { sql, key, strictNames, mode, form, parameters, mayHaveTail, timeZone, evidence };
 }
 
 /** Receives the outcome of a request: exactly one of these methods is called, once. */

@@ -1,6 +1,6 @@
 /**
- * Confirms that this node is still the leader after it has executed a read, by a lease or by a round of probes to other voters.
- * `reads.ts` tracks the rounds and the lease.
+ * Confirms that this node is still the leader after it has executed a read, by a lease, by the reader's evidence, or by a round of
+ * probes to other voters. `reads.ts` tracks the rounds and the lease.
  *
  * A round normally probes only enough voters for a majority, choosing the fastest responders. Two kinds of rounds probe all
  * voters to measure their speed again: the first round after each heartbeat, and the round that follows a round left unanswered
@@ -9,6 +9,7 @@
 
 import type { RaftServer } from './configuration.ts';
 import type { RaftState } from './core.ts';
+import { provesLeadership, type FollowerEvidence } from './evidence.ts';
 import { PeerProgress } from './progress.ts';
 import { majorityOf } from './quorum.ts';
 import { ReadRounds } from './reads.ts';
@@ -83,6 +84,12 @@ export class LeadershipConfirmation {
     if (isOnlyVoter) return true;
     if (!this.#reads.extendsLease || !this.#canUseLeases) return false;
     return this.#reads.hasLease(this.#otherVoters(), isVoter, nowMs, core.settings.electionTimeoutMs);
+  }
+
+  /** Returns whether a voter's evidence confirms a read that began before the voter gave it. */
+  acceptsEvidence(evidence: FollowerEvidence): boolean {
+    const core = this.#core;
+    return core.commitIndex >= this.#leader.firstIndex && provesLeadership(core, this.#progress, evidence);
   }
 
   /**

@@ -155,6 +155,11 @@ export class RaftState {
     return this.#votedFor;
   }
 
+  /** Whether term and vote are durable, so that messages leave at once. */
+  get isTermDurable(): boolean {
+    return !this.#isTermDirty && this.#pendingTermWrites === 0;
+  }
+
   /** Whether all of the log is durable: no write or truncation is in progress, and writing works. */
   get isLogDurable(): boolean {
     return this.storedIndex === this.log.lastIndex && this.#pendingTruncations.length === 0 && !this.storeFailed;
@@ -197,7 +202,7 @@ export class RaftState {
 
   /** Emits an output now, or holds it until the term and vote are durable. */
   #emitWhenTermIsDurable(output: RaftOutput): void {
-    if (!this.#isTermDirty && this.#pendingTermWrites === 0) {
+    if (this.isTermDurable) {
       this.#outputs.push(output);
     } else if (output.kind !== 'send' || this.#heldOutputs.length < MAX_HELD_OUTPUTS) {
       this.#heldOutputs.push(output);
@@ -227,7 +232,7 @@ export class RaftState {
   termStored(): boolean {
     assert(this.#pendingTermWrites > 0, 'termStored answers a storeTerm');
     this.#pendingTermWrites--;
-    if (this.#pendingTermWrites > 0 || this.#isTermDirty) return false;
+    if (!this.isTermDurable) return false;
     for (const output of this.#heldOutputs.drain()) this.#outputs.push(output);
     return true;
   }

@@ -1,5 +1,6 @@
 export * from './configuration.ts';
 export { PROBE_ALL_AFTER_MS } from './confirmation.ts';
+export type { FollowerEvidence } from './evidence.ts';
 export { acceptsDeltas, leadershipRank, withDeltas } from './features.ts';
 export type * from './messages.ts';
 export { RaftLog } from './raft-log.ts';

@@ -9,6 +9,7 @@ import { NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
 import { encodeConfiguration, type Configuration } from './configuration.ts';
 import { RaftState, type RoleTransitions } from './core.ts';
 import { Election } from './election.ts';
+import { evidenceOf, type FollowerEvidence } from './evidence.ts';
 import { Follower } from './follower.ts';
 import { Leader } from './leader.ts';
 import type { InstallSnapshot, RaftMessage } from './messages.ts';
@@ -202,6 +203,16 @@ export class Raft {
   /** Returns whether this node holds a leader lease at `nowMs`. The lease confirms reads executed before that time. */
   hasLease(nowMs: number): boolean {
     return this.#leader?.confirmation.hasLease(nowMs) === true;
+  }
+
+  /** This node's evidence for the reads that have already begun (`evidence.ts`). */
+  get evidence(): FollowerEvidence | undefined {
+    return evidenceOf(this.#core);
+  }
+
+  /** Returns whether this node leads, and the evidence confirms a read that began before the voter gave it. */
+  acceptsEvidence(evidence: FollowerEvidence): boolean {
+    return this.#leader?.confirmation.acceptsEvidence(evidence) === true;
   }
 
   /** On a leader, when the oldest read probe that no majority has answered was sent. */

@@ -39,6 +39,7 @@ import {
 } from '../raft/index.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import { Queue } from '../../base/lib/queue.ts';
+import type { ReadEvidence } from '../../protocol/wire/index.ts';
 import { CommitAnnouncer } from './announcements.ts';
 import { Applier } from './applier.ts';
 import { readOldEntries, sendSnapshot } from './catch-up.ts';
@@ -345,6 +346,10 @@ export class Replica implements Replicator, RaftLoop {
     return this.raft.hasLease(this.clock.monotonicMs());
   }
 
+  acceptsEvidence(evidence: ReadEvidence): boolean {
+    return evidence.cluster === this.identity.id && !this.#isStopped && this.raft.acceptsEvidence(evidence);
+  }
+
   confirmLeadership(confirmed: LeadershipCallback): void {
     this.#requests.confirmLeadership(confirmed);
   }
@@ -367,6 +372,17 @@ export class Replica implements Replicator, RaftLoop {
   /** Transfers leadership to `target`. If `target` is 0, the core chooses a voter. */
   transferLeadership(target: ServerId, finished: FinishCallback, reason: StepDownReason = 'requested'): void {
     this.#requests.transferLeadership(target, finished, reason);
+  }
+
+  /** Resolves with this node's evidence for the reads that have already begun (design rules, "Read evidence"). Never rejects. */
+  async readEvidence(): Promise<ReadEvidence | undefined> {
+    // A lease confirms reads without the detour to this node.
+    if (this.raft.usesLeases) return undefined;
+    await this.log.checkDirectory().catch((error: unknown) => this.fail(error));
+    const { evidence } = this.raft;
+    const cluster = this.identity.id;
+    if (this.#isStopped || this.#hasFailed || evidence === undefined || cluster === undefined) return undefined;
+    return { cluster, ...evidence };
   }
 
   /** Registers a client that reads the local replica, and returns a function that unregisters it. */

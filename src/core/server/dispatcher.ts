@@ -25,6 +25,7 @@ import {
   writeFailure,
   writeNotStarted,
   writeResult,
+  type ReadEvidence,
   type WireRequest,
   type WireResponse,
   FAILURES,
@@ -32,6 +33,7 @@ import {
 import {
   bytesToKey,
   executionRequest,
+  MEMBER_IDENTITY,
   missingDatabase,
   nameError,
   noDatabaseError,
@@ -50,7 +52,7 @@ import { DumpStream, type ChunkSource } from './dump.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 import { IndexRequests } from './index-requests.ts';
 import { LiveSender } from './live-sender.ts';
-import { handleNodeRequest } from './node-requests.ts';
+import { handleNodeRequest, handleReadIndex } from './node-requests.ts';
 import type { ClientStream } from './stream.ts';
 import { GUARANTEED_SHARES } from './request-memory.ts';
 
@@ -107,7 +109,11 @@ export class Dispatcher implements ResponseSink {
     this.#requester = requester;
     this.#fileReceiver = new FileReceiver(node.engine, requester.user);
     const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
-    this.#negotiated = { dialect, hasSessionExtensions: false, hasLockTimeout: false };
+    this.#negotiated = { dialect, hasSessionExtensions: false, hasLockTimeout: false, acceptsEvidence: false };
+  }
+
+  get acceptsEvidence(): boolean {
+    return this.#negotiated.acceptsEvidence;
   }
 
   close(): void {
@@ -126,7 +132,7 @@ export class Dispatcher implements ResponseSink {
   }
 
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
-  dispatch(request: WireRequest): void {
+  dispatch(request: WireRequest, evidence?: ReadEvidence): void {
     this.request = request;
     const node = this.#node;
     if (this.#inbound.isChannel && PROTOCOL_SWITCHES.has(request.kind)) {
@@ -138,7 +144,7 @@ export class Dispatcher implements ResponseSink {
     switch (request.kind) {
       case 'client': {
         node.clientIdentified(request.id);
-        const negotiated = negotiate(request.id, request.features, node);
+        const negotiated = negotiate(request, node, this.#requester);
         if (negotiated !== undefined) this.#negotiated = negotiated;
         if (negotiated?.dialect.isLocal === true) this.#removeLocalReader ??= node.addLocalReader();
         const { features, cluster } = negotiated?.granted ?? {};
@@ -155,7 +161,7 @@ export class Dispatcher implements ResponseSink {
       case 'exec':
       case 'query': {
         const begins = this.#negotiated.hasSessionExtensions && this.#inbound.transactionStatus === 'open';
-        return this.#whenServing(() => (begins ? this.#beginAndExecute(request) : this.#execute(request)));
+        return this.#whenServing(() => (begins ? this.#beginAndExecute(request) : this.#execute(request, evidence)));
       }
       case 'finalize':
         return this.#runOrFail(() => this.#finalize(request.database, request.statement));
@@ -199,7 +205,9 @@ export class Dispatcher implements ResponseSink {
         return this.fail(DQLITE_PARSE, FAILURES.unknownRequest.text);
       case 'readIndex':
         if (this.#sendIndexUnderLock(request.id)) return;
-        break;
+        return handleReadIndex(node, request.id, evidence, this.#respond);
+      case 'evidence':
+        return this.#sendEvidence();
       case 'leader':
         this.#reportedSelfAsLeader = node.leader()?.id === node.id;
         break;
@@ -221,6 +229,13 @@ export class Dispatcher implements ResponseSink {
     const index = node.commitIndex();
     this.#respond({ kind: 'readIndex', index, term: undefined });
     return true;
+  }
+
+  #sendEvidence(): void {
+    if (!this.acceptsEvidence) return this.fail(SQLITE_MISUSE, 'EVIDENCE requires the read evidence feature');
+    void this.#node.readEvidence!().then(evidence =>
+      this.#respond(evidence === undefined ? { kind: 'empty' } : { kind: 'evidence', evidence }),
+    );
   }
 
   /** Handles DUMP. Any member can dump its replica, but a client that expects the leader must not get a deposed leader's data. */
@@ -349,22 +364,22 @@ export class Dispatcher implements ResponseSink {
     return session;
   }
 
-  #execute(request: StatementRequest): void {
+  #execute(request: StatementRequest, evidence?: ReadEvidence): void {
     const session = this.#sessionOf(request);
     if (session === undefined) return;
-    const { timeZone } = session.client;
+    const options = { timeZone: session.client.timeZone, evidence };
     switch (request.kind) {
       case 'exec':
       case 'query': {
         const prepared = session.preparedSqlOf(request.statement);
         if (prepared === undefined) return this.failed(noStatementError());
-        return session.execute(executionRequest(prepared, request.kind, request.parameters, { timeZone }), this);
+        return session.execute(executionRequest(prepared, request.kind, request.parameters, options), this);
       }
       case 'execSql':
       case 'querySql': {
         const { sql, parameters } = request;
         const mode = request.kind === 'execSql' ? 'script' : 'query';
-        return session.execute(executionRequest(session.sqlSourceOf(sql), mode, parameters, { timeZone }), this);
+        return session.execute(executionRequest(session.sqlSourceOf(sql), mode, parameters, options), this);
       }
       case 'prepare': {
         const rejection = prepareRejection(this.#node.engine, session, request.sql.length);
@@ -505,17 +520,25 @@ interface NegotiatedFeatures {
   readonly hasSessionExtensions: boolean;
   /** Whether the client's OPEN request specifies how long writes wait for the lock. */
   readonly hasLockTimeout: boolean;
+  /** Whether the client has been granted `feature.readEvidence`. */
+  readonly acceptsEvidence: boolean;
 }
 
-/**
- * Returns the features granted to a dqlite-node client (wire spec section 3.2.1), or undefined for other clients. `id` and
- * `wanted` come from the CLIENT request.
- */
-function negotiate(id: bigint, wanted: number | undefined, node: GatewayNode): NegotiatedFeatures | undefined {
+/** Returns the features granted to a dqlite-node client (wire spec section 3.2.1), or undefined for other clients. */
+function negotiate(
+  { id, features: wanted }: Extract<WireRequest, { kind: 'client' }>,
+  node: GatewayNode,
+  { user }: Requester,
+): NegotiatedFeatures | undefined {
   if (id !== EXTENSION_ID || wanted === undefined) return undefined;
   const has = (flag: number): boolean => (wanted & flag) !== 0;
   const cluster = has(feature.clusterId) ? node.clusterId() : undefined;
-  const offered = ALWAYS_GRANTED_FEATURES | (node.isDiskFull?.() === true ? feature.diskFull : 0);
+  // With forged evidence, a client could keep reading from a deposed leader that does not know of its revoked permissions.
+  const isTrusted = user === MEMBER_IDENTITY && node.readEvidence !== undefined;
+  const offered =
+    ALWAYS_GRANTED_FEATURES |
+    (node.isDiskFull?.() === true ? feature.diskFull : 0) |
+    (isTrusted ? feature.readEvidence : 0);
   const features = (wanted & offered) | (cluster === undefined ? 0 : feature.clusterId);
   return {
     granted: { features, cluster },
@@ -529,5 +552,6 @@ function negotiate(id: bigint, wanted: number | undefined, node: GatewayNode): N
     },
     hasSessionExtensions: has(feature.session),
     hasLockTimeout: has(feature.lockTimeout),
+    acceptsEvidence: (features & feature.readEvidence) !== 0,
   };
 }

@@ -4,7 +4,7 @@ import type { Engine, ErasureRequests } from '../engine/index.ts';
 import type { ChangeFeeds } from '../feed/index.ts';
 import type { Clock, Connection } from '../../base/host/types.ts';
 import type { ByteWriter } from '../../base/lib/bytes.ts';
-import type { WireRequest, WireResponse } from '../../protocol/wire/index.ts';
+import type { ReadEvidence, WireRequest, WireResponse } from '../../protocol/wire/index.ts';
 import type { MembershipChange, Configuration, RaftEntry, RaftErrorCode, ServerId } from '../raft/index.ts';
 import type { DumpSource } from './dump.ts';
 import type { Leases } from './leases.ts';
@@ -67,6 +67,8 @@ export interface GatewayNode {
   receivesLog(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
+  /** Resolves with the node's current read evidence, if it has any. Never rejects. Missing on a node without a log. */
+  readEvidence?(): Promise<ReadEvidence | undefined>;
   /** Missing on a node without a log. */
   isDiskFull?(): boolean;
   changeMembership(change: MembershipChange, finished: (error: RaftErrorCode | undefined) => void): void;

@@ -13,6 +13,7 @@ import { DQLITE_PARSE, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base
 import { SqlError, type RowSource } from '../engine/index.ts';
 import {
   decodeRequest,
+  detachEvidence,
   FAILURES,
   requestType,
   UnsupportedRequestError,
@@ -169,15 +170,18 @@ export class Gateway implements Responder {
       return;
     }
     let request: WireRequest;
+    let detached: ReturnType<typeof detachEvidence>;
     try {
-      request = decodeRequest(frame.type, frame.schema, frame.body);
+      detached = this.#dispatcher.acceptsEvidence ? detachEvidence(frame) : undefined;
+      const { type, schema, body } = detached?.frame ?? frame;
+      request = decodeRequest(type, schema, body);
     } catch (error) {
       if (error instanceof UnsupportedRequestError) this.#dispatcher.fail(error.failure.code, error.failure.message);
       else if (error instanceof DecodeError) this.#inbound.drop();
       else throw error;
       return;
     }
-    this.#dispatcher.dispatch(request);
+    this.#dispatcher.dispatch(request, detached?.evidence);
   }
 
   // --- Responses ------------------------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ import {
   SQLITE_PERM,
 } from '../../base/lib/sqlite-codes.ts';
 import { statisticsFilterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
-import { clientRole, type WireRequest, FAILURES } from '../../protocol/wire/index.ts';
+import { clientRole, NO_MEMBER, type ReadEvidence, type WireRequest, FAILURES } from '../../protocol/wire/index.ts';
 import {
   accessDenied,
   bytesToKey,
@@ -53,7 +53,6 @@ type NodeRequestKind =
   | 'statistics'
   | 'log'
   | 'prove'
-  | 'readIndex'
   | 'lease'
   | 'witness'
   | 'witnessSync'
@@ -171,8 +170,6 @@ function dispatchRequest(
         if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
         else respond({ kind: 'report', json });
       });
-    case 'readIndex':
-      return node.engine.whenCurrent(() => handleReadIndex(node, request.id, respond));
     case 'rights':
       // A deposed leader would list outdated grants, and validate a change against them.
       return node.engine.whenSendable(rejection => {
@@ -213,13 +210,22 @@ function handleLease(
 }
 
 /** Handles READINDEX. Confirms leadership after reading the commit index, because a deposed leader may be missing entries. */
-function handleReadIndex(node: GatewayNode, id: bigint, respond: Respond): void {
-  if (!node.receivesLog(id)) {
-    return respond({ code: SQLITE_ERROR, message: `the cluster does not replicate data to node ${id}` });
-  }
-  const index = node.commitIndex();
-  const term = node.termAt?.(index);
-  node.engine.whenSendable(error => respond(error ?? { kind: 'readIndex', index, term }));
+export function handleReadIndex(
+  node: GatewayNode,
+  id: bigint,
+  evidence: ReadEvidence | undefined,
+  respond: Respond,
+): void {
+  const { engine } = node;
+  engine.whenCurrent(() => {
+    if (id !== NO_MEMBER && !node.receivesLog(id)) {
+      return respond({ code: SQLITE_ERROR, message: `the cluster does not replicate data to node ${id}` });
+    }
+    const index = node.commitIndex();
+    const response = { kind: 'readIndex', index, term: node.termAt?.(index) } as const;
+    if (engine.acceptsEvidence(evidence)) respond(response);
+    else engine.whenSendable(error => respond(error ?? response));
+  });
 }
 
 /** Reports or resets this node's statement statistics. Any member can respond, not only the leader. */

@@ -133,6 +133,8 @@ export class Vfs {
   timeAndSeed: TimeAndSeed | undefined = undefined;
   /** Records what the running statement reads, for live queries. */
   readSet: ReadSet | undefined = undefined;
+  /** How often statements have read the current time. */
+  clockReadCount = 0;
   /** Set during a trial run. If it returns false, the read fails instead of waiting for the disk. */
   mayReadPage: ((page: number, version: number) => boolean) | undefined = undefined;
   /** Whether the running statement has published its transaction. If so, it must not be interrupted. */
@@ -505,6 +507,7 @@ export class Vfs {
 
   #currentTime(out: Pointer): number {
     try {
+      this.clockReadCount++;
       if (this.readSet !== undefined) this.readSet.usedClock = true;
       const time = Math.floor(this.timeAndSeed?.wallMs ?? this.#environment.wallMs()) + JULIAN_EPOCH_MS;
       this.#heap.setUint32(out, time);

@@ -6,7 +6,7 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { Client } from '../../client/client.ts';
 import type { CallGate } from '../../client/host.ts';
 import { instanceEpochOf, type ClientHost } from '../../client/internal.ts';
-import { clientNetOf, runningNodeOf, type Node } from '../node.ts';
+import { clientNetOf, evidenceSamplerOf, runningNodeOf, type Node } from '../node.ts';
 import { EMBED_SETTINGS, errorWithSettingNames, loggerWithSettingNames } from '../startup/hints.ts';
 import { waitForCluster, waitUntilJoined, type StartupWait } from '../startup/wait.ts';
 import { runningAddressOf } from './development.ts';
@@ -47,16 +47,16 @@ export class DatabaseStartup implements CallGate {
     };
     const host: Host = withNet(nodejsHost(), net);
     this.#ungatedHost = host;
-    const clientHost = Object.defineProperty(
+    const clientHost = Object.defineProperties(
       {
         ...host,
         gate: this,
         loadCredentials: () => this.#loadSettings(),
         defaultEpoch: (id: string | undefined) => instanceEpochOf(applicationEnv(), this.#target.servers, id),
       },
-      'embeddedAddress',
       {
-        get: () => managed.node?.address,
+        embeddedAddress: { get: () => managed.node?.address },
+        evidenceSampler: { get: () => managed.node && evidenceSamplerOf(managed.node) },
       },
     );
     const { database } = options;

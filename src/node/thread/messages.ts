@@ -32,7 +32,7 @@ export interface SharedMetrics {
 /** The methods that the application calls on the node's thread. */
 export interface NodeMethods extends Pick<
   RunningNode,
-  'handover' | 'status' | 'reach' | 'renew' | 'renewHttp' | 'share'
+  'handover' | 'status' | 'reach' | 'readEvidence' | 'renew' | 'renewHttp' | 'share'
 > {
   start(start: NodeThreadData): Promise<NodeIdAndAddresses>;
   /** Never rejects. `stopped` reports the outcome. */

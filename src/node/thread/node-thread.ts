@@ -66,6 +66,7 @@ class HostedNode {
     handover: () => this.#node!.handover().finally(() => this.#sendState()),
     status: () => this.#node!.status().finally(() => this.#sendState()),
     reach: (index, timeoutMs) => this.#node!.reach(index, timeoutMs),
+    readEvidence: () => this.#node!.readEvidence(),
     renew: protection => this.#node!.renew(protection),
     renewHttp: http => this.#node!.renewHttp(http),
     repeat: (id, task) => this.#node!.repeat(task, () => this.#applicationRpc.call('attempt', id)),

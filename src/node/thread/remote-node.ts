@@ -176,6 +176,11 @@ export class RemoteNode implements RunningNode {
     return this.#keepProcessDuring(this.#liveRpc.call('reach', index, timeoutMs));
   }
 
+  /** Shared memory would be faster, but a killed thread releases its directory's lock without withdrawing the value. */
+  async readEvidence(): ReturnType<RunningNode['readEvidence']> {
+    return this.#keepProcessDuring(this.#liveRpc.call('readEvidence'));
+  }
+
   addLocalReader(): () => void {
     const count = (change: number): void => {
       this.#localReaderCount += change;

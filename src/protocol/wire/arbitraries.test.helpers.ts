@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { fc } from '../../../test/support/fast-check.ts';
 import { DecodeError, ByteWriter } from '../../base/lib/bytes.ts';
+import type { ReadEvidence } from './fields.ts';
 import { ParameterCursor, ParameterTuple, type ParameterValue } from './parameters.ts';
 import type { WireRequest } from './requests.ts';
 import type { WireResponse } from './responses.ts';
@@ -64,6 +65,14 @@ function message<Kind extends string, Fields>(
   return record(fields).map(values => ({ kind, ...values }));
 }
 
+export const evidence: fc.Arbitrary<ReadEvidence> = record({
+  cluster: clusterId,
+  voter: uint64,
+  leader: uint64,
+  term: word,
+  configurationIndex: word,
+});
+
 export const request: fc.Arbitrary<WireRequest> = fc.oneof(
   message('leader', {}),
   message('client', { id: uint64, features: fc.option(word, { nil: undefined }) }),
@@ -94,6 +103,7 @@ export const request: fc.Arbitrary<WireRequest> = fc.oneof(
   message('report', {}),
   message('http', {}),
   message('readIndex', { id: uint64 }),
+  message('evidence', {}),
   message('databases', {}),
   message('statistics', { json: text }),
   message('prove', {}),
@@ -180,6 +190,7 @@ export const response: fc.Arbitrary<WireResponse> = fc.oneof(
   message('report', { json: text }),
   message('log', { index: word, term: word, committed: word, commands: wholeWords }),
   message('readIndex', { index: word, term: word }),
+  message('evidence', { evidence }),
 );
 
 export function parameterValues(tuple: ParameterTuple): WireValue[] {

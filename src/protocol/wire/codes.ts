@@ -34,6 +34,8 @@ export const requestType = {
   transfer: 17,
   describe: 18,
   weight: 19,
+  /** A dqlite-node extension that requires the feature `readEvidence`. */
+  evidence: 225,
   /** A dqlite-node extension that requires the feature `timeZone`. */
   timeZone: 226,
   /** A dqlite-node extension. */
@@ -117,6 +119,8 @@ export const feature = {
   lockTimeout: 256,
   /** No transaction of this client shares a log entry with another transaction. */
   separateEntries: 524_288,
+  /** The server answers EVIDENCE, and accepts evidence in QUERY, QUERY_SQL and READINDEX. It grants this only to members. */
+  readEvidence: 4_194_304,
   /** OPEN fails if the database does not exist, and deleting the database ends the session. */
   mustExist: 16_777_216,
   /** INSERTs take their rowids from a sequence, and every error that ends a transaction requires a ROLLBACK. */
@@ -129,6 +133,9 @@ export const feature = {
 
 /** The bits that a server grants to any client that requests them. 1.0.0-rc.4 also tests those that `feature` does not name. */
 export const ALWAYS_GRANTED_FEATURES: number = 0x7f3f_ffff & ~(feature.clusterId | feature.diskFull);
+
+/** The id in READINDEX if the index is not meant for a member's replica. It requires the feature `readEvidence`. */
+export const NO_MEMBER = 0n;
 
 /** What a LIVE request does. */
 export const liveAction = { open: 0, subscribe: 1, next: 2, end: 3 } as const;
@@ -208,6 +215,8 @@ export const responseType = {
   event: 245,
   /** A dqlite-node extension: a result of a live query. */
   live: 246,
+  /** A dqlite-node extension: the response to EVIDENCE. */
+  evidence: 247,
 } as const;
 
 export type ResponseKind = keyof typeof responseType;

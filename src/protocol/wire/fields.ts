@@ -25,6 +25,15 @@ export interface DumpedFile {
   readonly content: Uint8Array;
 }
 
+/** States that a voter followed a leader at the moment when it was asked (wire spec section 3.54). */
+export interface ReadEvidence {
+  readonly cluster: string;
+  readonly voter: bigint;
+  readonly leader: bigint;
+  readonly term: number;
+  readonly configurationIndex: number;
+}
+
 export interface FieldTypes {
   uint32: number;
   uint64: bigint;
@@ -47,6 +56,7 @@ export interface FieldTypes {
   servers: readonly ServerInfo[];
   serversV0: readonly ServerAddress[];
   files: readonly DumpedFile[];
+  evidence: ReadEvidence;
   /** The rest of the body as bytes. */
   rest: Uint8Array;
   /** Zero padding on the wire, which is omitted from the decoded message. */
@@ -74,6 +84,7 @@ function encodeWord(writer: ByteWriter, value: number): void {
 }
 
 const CLUSTER_ID_SIZE = 16;
+export const EVIDENCE_SIZE: number = CLUSTER_ID_SIZE + 32;
 
 function encodeText(writer: ByteWriter, value: string): void {
   writeText(writer, encodeUtf8(value));
@@ -183,6 +194,22 @@ export const fieldCodecs: { readonly [Name in keyof FieldTypes]: FieldCodec<Fiel
         writer.safeUint64(content.length);
         writer.raw(content);
       }
+    },
+  },
+  evidence: {
+    decode: (reader, name) => ({
+      cluster: encodeHex(reader.slice(CLUSTER_ID_SIZE, name)),
+      voter: reader.uint64('voter id'),
+      leader: reader.uint64('leader id'),
+      term: decodeWord(reader, 'term'),
+      configurationIndex: decodeWord(reader, 'configuration index'),
+    }),
+    encode: (writer, { cluster, voter, leader, term, configurationIndex }) => {
+      writer.raw(decodeHex(cluster));
+      writer.uint64(voter);
+      writer.uint64(leader);
+      encodeWord(writer, term);
+      encodeWord(writer, configurationIndex);
     },
   },
   rest: {

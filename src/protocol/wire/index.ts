@@ -1,7 +1,8 @@
 /** Encodes and decodes the protocol between clients and servers (docs/internals/wire-protocol.md). */
 
 export * from './codes.ts';
-export type { DumpedFile } from './fields.ts';
+export { attachEvidence, detachEvidence } from './evidence.ts';
+export type { DumpedFile, ReadEvidence } from './fields.ts';
 export { type WireFailure, decodeFailure } from './failure.ts';
 export { FAILURES, hasReason } from './failure-messages.ts';
 export {

@@ -53,6 +53,8 @@ const requestFields = {
   http: { unused: 'unused64' },
   /** Asks the leader for the index that the member `id` must apply in order to see every write committed so far. */
   readIndex: { id: 'uint64' },
+  /** Asks any member for its read evidence. */
+  evidence: { unused: 'unused64' },
   /** Returns the client permissions, after applying the JSON in `change` if that is not empty. */
   rights: { change: 'text' },
   /** Asks the leader for the list of databases. */

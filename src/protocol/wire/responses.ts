@@ -29,6 +29,7 @@ const responseFields = {
   /** The state of a node and what it knows of its cluster, as JSON. */
   report: { json: 'text' },
   readIndex: { index: 'word', term: 'optionalWord' },
+  evidence: { evidence: 'evidence' },
   /**
    * Changed pages of a database, each with its page number. `member` is the sender's id, `index` is the last log entry that the
    * pages reflect, and `options` holds `mirrorOption` bits.

@@ -45,6 +45,9 @@ const MAX_CACHED_STATEMENTS = 64;
 const CACHEABLE_FLAGS =
   (STMT_DEDICATED | STMT_INTROSPECTS | STMT_DEFINES_SCHEMA | CONNECTION_INDEPENDENT_FLAGS) & ~STMT_INTEGRITY_CHECK;
 
+/** What shows that this node was the leader: the commit of the request's own version, its read evidence, or a read barrier. */
+export type LeadershipProof = 'commit' | 'evidence' | 'barrier';
+
 /** What the client's open transaction has done, in any mode. A fresh object replaces it when the transaction ends. */
 class TransactionState {
   /** Whether `PRAGMA delete_database` was run in the open transaction. */
@@ -157,12 +160,13 @@ export class ClientState implements ClientCounters {
    * (`ReplicatedDatabase.whenSendable`). Local reads see only committed data and need no confirmation of leadership. An
    * optimistic transaction is confirmed by its COMMIT.
    */
-  whenSendable(version: number, isCreator: boolean, sendable: DoneCallback, nowMs?: number): void {
+  whenSendable(version: number, proof: LeadershipProof, sendable: DoneCallback, nowMs?: number): void {
     const { meter } = this;
     const callback = meter?.wrapSendable(sendable) ?? sendable;
     const isPrivate = this.optimistic !== undefined && version === 0;
     if (this.isLocal || isPrivate) callback(undefined);
-    else if (!this.#transactionHoldsLock) this.database.whenSendable(version, isCreator, callback);
+    else if (proof === 'evidence') this.database.whenCommitted(version, callback);
+    else if (!this.#transactionHoldsLock) this.database.whenSendable(version, proof === 'commit', callback);
     else {
       if (version > this.database.store.committed) this.database.lastRespondedEarly = false;
       this.#confirmation().whenSendable(version, callback);

@@ -17,6 +17,7 @@ export class DedicatedRows {
   readonly #cursor: RowCursor;
   readonly canFill = true;
   readonly isInterrupted = false;
+  readonly isOnRunner = false;
   /** The bytes of SQLite's heap that the running statement holds. */
   heapBytes = 0;
 
@@ -74,6 +75,10 @@ export class RunnerRows {
   constructor(engine: StreamEngine, remote: RunnerResult | undefined) {
     this.#engine = engine;
     this.remote = remote;
+  }
+
+  get isOnRunner(): boolean {
+    return this.remote !== undefined;
   }
 
   /** Whether `fill` has rows to write or an error to throw. If not, a runner is still working. */

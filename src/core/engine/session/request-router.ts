@@ -124,7 +124,7 @@ export class RequestRouter {
       if (!readBeforeBarrier(read, request, this.#client, response)) response.retryAfterBarrier(() => this.start());
     } else {
       const run = (): void => streamRead(read, request, this.#client, response);
-      if (this.#client.isLocal || read.isLong) run();
+      if (this.#client.isLocal || read.isLong || response.hasValidEvidence) run();
       else this.#client.engine.readCommitted(run);
     }
   }

@@ -17,7 +17,7 @@ import {
   SQLITE_READONLY,
 } from '../../../base/lib/sqlite-codes.ts';
 import { catchSqlError, SqliteCrashError, SqlError } from '../../sqlite/index.ts';
-import type { ClientState } from './client-state.ts';
+import type { ClientState, LeadershipProof } from './client-state.ts';
 import { PendingReceipt } from '../database/receipts.ts';
 import type { RowCursor } from '../rows/cursor.ts';
 import { leadershipLost, resultCanceled } from '../failure.ts';
@@ -67,6 +67,9 @@ export class PendingResponse implements StreamResponse {
   readonly #sink: ResponseSink;
   readonly meter: StatementMeter;
   readonly #request: ExecutionRequest;
+  /** The request's read evidence, unless it began in a transaction. */
+  readonly #evidence: ExecutionRequest['evidence'];
+  readonly #clockReadsAtStart: number;
   #state: RequestState = 'running';
   /** Whether the request has ever been in the queue for the write lock. */
   hasWaitedForLock = false;
@@ -98,6 +101,8 @@ export class PendingResponse implements StreamResponse {
     this.#sink = sink;
     this.meter = client.meter = new StatementMeter(client.engine.statistics, client.database.key, request, client);
     this.#request = request;
+    this.#evidence = client.inTransaction ? undefined : request.evidence;
+    this.#clockReadsAtStart = client.engine.sqlite.vfs.clockReadCount;
     this.#version = client.isLocal ? 0 : client.database.store.newest;
     this.#undoCount = client.database.undoCount;
   }
@@ -156,6 +161,25 @@ export class PendingResponse implements StreamResponse {
       this.#version = 0;
     }
     this.#version = Math.max(this.#version, database.store.newest);
+  }
+
+  /** Whether the request is an autocommit read whose evidence replaces the read barrier (design rules, "Read evidence"). */
+  get hasValidEvidence(): boolean {
+    const { engine, inTransaction } = this.#client;
+    const evidence = this.#evidence;
+    if (evidence === undefined || inTransaction || this.#hasPublished) return false;
+    // Evidence says nothing about the time after it was given, so a deposed leader could compare old rows with a new time.
+    const mayHaveReadClock =
+      engine.sqlite.vfs.clockReadCount !== this.#clockReadsAtStart || this.#stream?.isOnRunner === true;
+    return !mayHaveReadClock && engine.acceptsEvidence(evidence);
+  }
+
+  get #readProof(): LeadershipProof {
+    return this.hasValidEvidence ? 'evidence' : 'barrier';
+  }
+
+  get #proof(): LeadershipProof {
+    return this.#createdVersion ? 'commit' : this.#readProof;
   }
 
   dependOnCommitted(): void {
@@ -245,7 +269,7 @@ export class PendingResponse implements StreamResponse {
         return true;
       },
       whenSendable: callback =>
-        atOnce ? callback(undefined) : this.#client.whenSendable(this.#version, this.#createdVersion, callback),
+        atOnce ? callback(undefined) : this.#client.whenSendable(this.#version, this.#proof, callback),
       close: () => this.end(),
     });
   }
@@ -294,11 +318,11 @@ export class PendingResponse implements StreamResponse {
     }
     const stream = this.#stream!;
     if (this.#version <= database.store.committed) {
-      this.#client.whenSendable(this.#version, false, callback, nowMs);
+      this.#client.whenSendable(this.#version, this.#readProof, callback, nowMs);
       return;
     }
     stream.waitsForCommit = true;
-    this.#client.whenSendable(this.#version, false, error => {
+    this.#client.whenSendable(this.#version, this.#readProof, error => {
       stream.releaseFirstChunk();
       callback(error);
     });
@@ -356,7 +380,7 @@ export class PendingResponse implements StreamResponse {
       return;
     }
     this.transitionTo('waitingForCommit');
-    this.#client.whenSendable(this.#version, this.#createdVersion, error => {
+    this.#client.whenSendable(this.#version, this.#proof, error => {
       if (this.#state === 'ended') return;
       if (error !== undefined) {
         this.failNow(error);

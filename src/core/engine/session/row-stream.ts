@@ -107,6 +107,10 @@ export class RowProducer implements RowSource, VersionHolder {
     return isWaiting ? undefined : this.#lastFillMs;
   }
 
+  get isOnRunner(): boolean {
+    return this.#rows.isOnRunner;
+  }
+
   get waitsForRunner(): boolean {
     return !this.#rows.canFill;
   }

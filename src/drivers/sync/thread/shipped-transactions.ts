@@ -12,7 +12,6 @@ import {
   COMMIT,
   ROLLBACK,
   STORED_FORMAT,
-  expectKind,
   withOutcome,
   type LeaderSession,
 } from '../../../client/internal.ts';
@@ -45,9 +44,9 @@ const PAGES_PER_REQUEST = 256;
 const ALL_COUNTERS_QUERY = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
 
 /** Returns the index that `member` must apply to be up to date, or undefined if it does not receive the log. */
-export async function requestReadIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
+export async function requestReadIndex(session: LeaderSession, member: bigint): Promise<number | undefined> {
   try {
-    return expectKind('readIndex', await connection.call({ kind: 'readIndex', id: member })).index;
+    return (await session.readIndex(member)).index;
   } catch (error) {
     if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return undefined;
     throw error;

@@ -19,7 +19,7 @@ import { backoffDelayMs } from '../../../base/lib/backoff.ts';
 import { readEnvOptional, withConfigErrors } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { Client } from '../../../client/index.ts';
-import { fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
+import { EvidenceSampler, fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
 import { checkHasJoinList } from '../../../node/bootstrap/single-node.ts';
 import { Node } from '../../../node/index.ts';
 import { runningNodeOf } from '../../../node/node.ts';
@@ -37,6 +37,7 @@ import { HEARTBEAT_SLOT, SOLE_VOTER_SLOT } from '../replicated/messages.ts';
 import type { DriverArguments, DriverMethod, ThreadMethods, ThreadCallbacks } from '../replicated/messages.ts';
 import { PLACEHOLDER_DATABASE, STARTUP_TIMEOUT_MS, type ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
+import { EvidenceConnection } from './evidence-connection.ts';
 import { MirrorStream, type MirrorReceiver, type MirrorRequest } from './mirror-stream.ts';
 
 const loadRecovery = lazyImport(() => import('../../../recovery/index.ts'));
@@ -78,6 +79,9 @@ class SyncThread implements NodeAccess {
   readonly #applicationRpc: Rpc<ThreadCallbacks>;
   readonly #threadStatus: Int32Array;
   readonly #options: ThreadNodeOptions;
+  /** How a secondary process gets read evidence from the node of its machine. */
+  readonly #evidenceConnection: EvidenceConnection;
+  readonly #evidenceSampler: EvidenceSampler;
   #node: Node | undefined = undefined;
   /** The cluster that this process has used as a secondary process. It rejects any other, also after a takeover. */
   #clusterId: string | undefined = undefined;
@@ -97,6 +101,8 @@ class SyncThread implements NodeAccess {
     this.#applicationRpc = application;
     this.#threadStatus = threadStatus;
     this.#options = options;
+    this.#evidenceConnection = new EvidenceConnection(clock, options.address, () => this.#createClientHost().net);
+    this.#evidenceSampler = new EvidenceSampler(clock, options.address, this.#evidenceConnection.ask);
     this.databases = new OpenDatabases(this);
     this.#heartbeat();
   }
@@ -133,6 +139,7 @@ class SyncThread implements NodeAccess {
   async end(): Promise<void> {
     // Without a leader, releasing locks and transactions would use up the time that the node has to close.
     await waitAtMost(this.clock, CLOSE_DATABASES_MS, this.databases.close());
+    this.#evidenceConnection.close();
     await this.#node?.close();
   }
 
@@ -225,7 +232,10 @@ class SyncThread implements NodeAccess {
     const node = this.node();
     if (node !== undefined) return node.connect(database, options);
     const target = { ...options, ...fencingOptions(applicationEnv()), database, servers: this.#servers };
-    const client = await Client.connect(target, this.#createClientHost());
+    const client = await Client.connect(target, {
+      ...this.#createClientHost(),
+      evidenceSampler: this.#evidenceSampler,
+    });
     this.#clusterId ??= client.clusterId;
     return client;
   }
