@@ -112,6 +112,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'statement of the libsql API': path('libsql', 'drivers/sync/libsql/index', '#execute'),
   "read after a sibling's commit": path('libsql', 'drivers/sync/thread/databases', '#refreshReplica'),
   'request on a channel': path('cluster', 'protocol/multiplex/channel', 'receive'),
+  'read with evidence': path('read-evidence', 'core/raft/evidence', 'provesLeadership'),
   'page delta': path('cluster', 'core/peers/protocol/deltas', 'applyPageDelta'),
 
   'cold read': coldRead('paged-inline', 'write in a group'),

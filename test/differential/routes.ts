@@ -174,10 +174,11 @@ function earlyRoute(engine: Engine): Route {
 }
 
 /** Three nodes, and clients that use channels. The final contents come from a follower, which has received page deltas. */
-const clusterRoute: Route = {
-  patches: [{ file: 'client/pool/pool', find: ' && settings.maxConnections > 1', replace: '' }, FEW_ROWS],
+const clusterRoute = (client: 'separate' | 'on a follower', patches: readonly Patch[]): Route => ({
+  patches: [{ file: 'client/pool/pool', find: ' && settings.maxConnections > 1', replace: '' }, ...patches],
   async start(scope, directory) {
     const addresses: string[] = [];
+    let lastNode: Node;
     for (const name of ['leader', 'second', 'third']) {
       const address = await freeAddress();
       const member = addresses.length === 0 ? { id: 1n } : { join: addresses.slice(0, 1) };
@@ -186,12 +187,17 @@ const clusterRoute: Route = {
       const node = await Node.start(options);
       scope.after(() => node.close());
       addresses.push(address);
+      lastNode = node;
     }
     const [leader, follower] = addresses as [string, string];
     const admin = administer({ servers: [leader] });
     await until(async () => (await admin.servers()).every(({ role }) => role === 'voter'), 'all nodes are voters');
     return async database => {
-      const subject = clientSubject(await connect({ servers: [leader], database, ...ONE_CONNECTION }));
+      const db =
+        client === 'separate'
+          ? await connect({ servers: [leader], database, ...ONE_CONNECTION })
+          : await lastNode.connect(database, ONE_CONNECTION);
+      const subject = clientSubject(db);
       const options = { transactions: 'locked', hasFunctions: false, hasTime: true } as const;
       const download = async (): Promise<Uint8Array> => {
         const content = await localContent(leader, database);
@@ -202,6 +208,13 @@ const clusterRoute: Route = {
       return { ...(await stageOf(leader, database, subject, options)), download };
     };
   },
+});
+
+/** Reads wait for their node's evidence, however busy the machine is. */
+const ALWAYS_EVIDENCE: Patch = {
+  file: 'client/transport/evidence',
+  find: 'const MAX_WAIT_MS = 2;',
+  replace: 'const MAX_WAIT_MS = 60_000;',
 };
 
 async function localContent(address: string, database: string): Promise<Buffer> {
@@ -348,7 +361,8 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   live: serverRoute(INLINE, 'locked', 'live'),
   sqlite3: sqlite3Route,
   libsql: libsqlRoute,
-  cluster: clusterRoute,
+  cluster: clusterRoute('separate', [FEW_ROWS]),
+  'read-evidence': clusterRoute('on a follower', [ALWAYS_EVIDENCE]),
   'online-index': onlineIndexRoute({ ...INLINE, ...PAGED }),
   'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
   'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),

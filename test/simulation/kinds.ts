@@ -4,6 +4,7 @@ import { DEFAULT_HAPPENINGS, simulateCluster } from './cluster-simulation.ts';
 import { ClusterWorld } from './cluster-world.ts';
 import { DEFAULT_FAULTS, simulateCoordination, simulateLive, simulateOptimistic } from './coordination/simulation.ts';
 import { DEFAULT_DISK_WORKLOADS, simulateDisks } from './disks/simulation.ts';
+import { DEFAULT_EVIDENCE_FAULTS, simulateEvidence } from './evidence/simulation.ts';
 import { DEFAULT_ACCIDENTS, simulateHealth } from './health/simulation.ts';
 import { DEFAULT_LIVENESS_ROUNDS, simulateLiveness } from './liveness/simulation.ts';
 import { simulatePrefetching } from './prefetching.ts';
@@ -32,6 +33,7 @@ export const SIMULATIONS: Readonly<Record<string, SimulationKind>> = {
   cluster: { run: simulateCluster, steps: DEFAULT_HAPPENINGS, description: 'faults of a cluster' },
   coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS, description: 'faults amid once() and locks' },
   disks: { run: simulateDisks, steps: DEFAULT_DISK_WORKLOADS, description: 'workloads that fill unequal disks' },
+  evidence: { run: simulateEvidence, steps: DEFAULT_EVIDENCE_FAULTS, description: 'faults amid reads with evidence' },
   health: { run: simulateHealth, steps: DEFAULT_ACCIDENTS, description: "operators' accidents" },
   live: { run: simulateLive, steps: DEFAULT_FAULTS, description: 'faults amid notifications and live queries' },
   liveness: { run: simulateLiveness, steps: DEFAULT_LIVENESS_ROUNDS, description: 'rounds of lasting faults' },

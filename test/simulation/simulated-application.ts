@@ -17,6 +17,8 @@ import type {
 import { LocalConnection, INVALIDATED } from '../../src/drivers/sync/replicated/local-connection.ts';
 import { SqlFailure } from '../../src/drivers/sync/connection.ts';
 import { OpenDatabases } from '../../src/drivers/sync/thread/databases.ts';
+import { EvidenceConnection } from '../../src/drivers/sync/thread/evidence-connection.ts';
+import { withSampler } from './evidence/reader.ts';
 import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync/client.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import type { SyncApplication } from './sync-worker.ts';
@@ -51,6 +53,8 @@ class Process {
     const host = (this.#host = node === undefined ? world.clientHost : member.host);
     this.#database = database;
     this.#count = count;
+    const { ask } = new EvidenceConnection(host.clock, member.address, () => host.net);
+    const secondaryHost = withSampler(host, member.address, ask);
     // A replaced machine repeats its random numbers, but two connections must never have the same tag.
     const salt = Math.floor(world.scheduler.nowMs);
     this.#databases = new OpenDatabases({
@@ -60,7 +64,8 @@ class Process {
       tryStartNode: async () => node !== undefined,
       startNodeIfLost: () => () => {},
       connect: async (name, options) =>
-        node?.connect(name, options) ?? Client.create({ ...options, servers: world.servers, database: name }, host),
+        node?.connect(name, options) ??
+        Client.create({ ...options, servers: world.servers, database: name }, secondaryHost),
       follow: (wanted, receiver) => MirrorStream.open(host.net, member.address, wanted, receiver),
       report: () => {},
       publishSoleVoter: isSoleVoter => (this.#isSoleVoter = isSoleVoter),

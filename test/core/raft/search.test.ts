@@ -114,6 +114,37 @@ const MUTANTS: Record<string, Mutant> = {
     scenario: 'the only voter hands over its vote',
     property: SPLIT_BRAIN,
   },
+  'a voter gives evidence from a term that it read before the call': {
+    file: 'core/raft/raft',
+    find: 'return core.endStep();',
+    replace: `if (this.evidence !== undefined) Object.defineProperty(this, 'evidence', { value: this.evidence });
+      return core.endStep();`,
+    scenario: 'reads during a failover',
+    property: /^linearizable reads: \d accepts the evidence/,
+  },
+  'the evidence of a dead thread outlives it': {
+    file: '../test/core/raft/search/machine',
+    find: 'this.raft = new Raft(options, this.disk.load());',
+    replace: `const last = this.raft?.evidence;
+      this.raft = new Raft(options, this.disk.load());
+      if (last !== undefined) Object.defineProperty(this.raft, 'evidence', { value: last });`,
+    scenario: 'reads during a failover',
+    property: /^linearizable reads: \d accepts the evidence/,
+  },
+  'a leader accepts its own evidence': {
+    file: 'core/raft/evidence',
+    find: 'progress.get(voter)?.countsForQuorum === true',
+    replace: 'progress.get(voter)?.countsForQuorum !== false',
+    scenario: 'reads during a failover',
+    property: /^linearizable reads: 1 accepts the evidence of 1/,
+  },
+  'a leader accepts the evidence of a demoted voter': {
+    file: 'core/raft/evidence',
+    find: 'return isVoter && ',
+    replace: 'return ',
+    scenario: 'witness: a demoted voter still follows the deposed leader',
+    property: /^linearizable reads: 1 accepts the evidence of 3/,
+  },
   'a voter elects a candidate that is missing entries': {
     file: 'core/raft/election',
     find: 'message.lastIndex < lastIndex',

@@ -75,7 +75,7 @@ function wireRequests(
   ];
   const json = (...values: unknown[]): { json: string }[] => values.map(value => ({ json: JSON.stringify(value) }));
   return {
-    ...{ leader: [{}], report: [{}], databases: [{}], prove: [{}], http: [{}], multiplex: [{}] },
+    ...{ leader: [{}], report: [{}], databases: [{}], prove: [{}], http: [{}], multiplex: [{}], evidence: [{}] },
     ...{ prepare: texts, execSql: texts, querySql: texts },
     ...{ exec: [statement], query: [statement], finalize: [statement], interrupt: [statement] },
     ...{ add: [member], remove: [member], transfer: [member], readIndex: [member, { id: 1n }] },

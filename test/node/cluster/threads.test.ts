@@ -14,6 +14,7 @@ import { DqliteError } from '../../../src/client/index.ts';
 import { createSecret } from '../../../src/base/host/index.ts';
 import { silentLogger, type Logger } from '../../../src/base/host/types.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
+import { runningNodeOf } from '../../../src/node/node.ts';
 import { Child, type Exit } from '../../support/child.ts';
 import { MAIN, ROOT } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
@@ -120,6 +121,18 @@ for (const [system, PATH] of Object.entries({ flock: process.env['PATH'], 'no fl
     await start(t, { directory, address: node.address });
   });
 }
+
+test("a node's thread gives read evidence until it is killed, even before the application learns of that", async t => {
+  const leader = await start(t, { id: 1n, latencyMs: 1000, roles: false });
+  const workers = watchWorkers(t);
+  const follower = await start(t, { id: 2n, new: true, latencyMs: 1000, roles: false, onFailure: () => {} });
+  const db = await leader.connect('app.db');
+  await db.cluster.add({ id: follower.id, address: follower.address, role: 'voter' });
+  const node = runningNodeOf(follower);
+  await until(async () => (await node.readEvidence())?.leader === leader.id, 'the follower gives evidence', LONG_MS);
+  void workers[0]!.terminate();
+  await assert.rejects(node.readEvidence(), /the node's thread was terminated/);
+});
 
 /** Collects the threads that this process starts from now on. */
 function watchWorkers(scope: Scope): Worker[] {

@@ -5,9 +5,11 @@
  */
 
 import { createHash } from 'node:crypto';
+import { Client } from '../../../src/client/client.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import type { Disk } from '../../../src/base/simulation/index.ts';
+import { randomStreamFor, type Disk } from '../../../src/base/simulation/index.ts';
+import { EvidenceReader, withSampler } from '../evidence/reader.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import { STORE_FAULTS } from './store.ts';
@@ -73,6 +75,7 @@ class WitnessSimulation {
       if (world.options.leases === true) this.#count('runs with leases');
       await this.#settle();
       await world.startClients();
+      const readers = this.#options.seed % 7 === 6 ? this.#startReaders() : [];
       for (let step = this.#options.steps ?? DEFAULT_WITNESS_FAULTS; step > 0; step--) {
         if (!this.#hasFaults && random.chance(0.25)) await this.#loseMachine();
         this.#hasFaults = true;
@@ -88,10 +91,29 @@ class WitnessSimulation {
       }
       await this.#settle();
       world.stopClients();
+      for (const reader of readers) reader.stop();
+      if (readers.length > 0) this.#count('runs with read evidence');
       await world.verify();
       this.counts['acknowledged writes'] = world.history.acknowledged;
       this.counts['reads'] = world.history.reads;
       if (random.chance(0.2)) await this.#restoreSurvivor();
+    });
+  }
+
+  /** Starts a reader for each machine, which takes its evidence from that machine's node, and can always reach the other nodes. */
+  #startReaders(): EvidenceReader[] {
+    const world = this.#world;
+    const servers = world.machines.map(({ address }) => address);
+    return world.machines.map(machine => {
+      const host = withSampler(world.clientHost, machine.address, async () => machine.replica?.readEvidence());
+      const db = Client.create({ servers, database: world.history.name }, host);
+      return new EvidenceReader(
+        world,
+        db,
+        world.history,
+        randomStreamFor(this.#options.seed, machine.name),
+        world.paceMs,
+      );
     });
   }
 

@@ -9,6 +9,7 @@ import {
   encodeConfiguration,
   Raft,
   type Configuration,
+  type FollowerEvidence,
   type LogIndex,
   type RaftInput,
   type RaftOutput,
@@ -27,10 +28,17 @@ export type Call =
 
 export type DiskQueue = 'term' | 'log';
 
+/** A node's evidence, and how many entries were committed when the node gave it. A read with it must see them all. */
+export interface SampledEvidence {
+  readonly evidence: FollowerEvidence;
+  readonly committed: LogIndex;
+}
+
 export type Event =
   | { readonly kind: 'input'; readonly input: RaftInput }
   | { readonly kind: 'timeout' | 'crash' | 'loseEntry' | 'startArming' }
   | { readonly kind: 'read'; readonly isStale: boolean }
+  | ({ readonly kind: 'readWithEvidence' } & SampledEvidence)
   | { readonly kind: 'sync'; readonly queue: DiskQueue }
   | { readonly kind: 'bind' | 'bound'; readonly index: LogIndex; readonly term: Term };
 
@@ -94,7 +102,17 @@ export class Machine {
   /** Equal for two machines that behave alike from now on. It includes every field of the core. */
   get fingerprint(): string {
     const { raft, disk, termWrites, logWrites, hasStaleRead } = this;
-    return describe([raft, disk, termWrites, logWrites, hasStaleRead, this.#witnessIndex], this.#nowMs, new Set());
+    return describe(
+      [raft, disk, termWrites, logWrites, hasStaleRead, this.#witnessIndex, this.evidence],
+      this.#nowMs,
+      new Set(),
+    );
+  }
+
+  /** What a read from this node's machine would carry. A leader does not trust that its own clients send nothing. */
+  get evidence(): FollowerEvidence | undefined {
+    const { id, role, term, configurationIndex, evidence } = this.raft;
+    return role === 'leader' ? { voter: id, leader: id, term, configurationIndex } : evidence;
   }
 
   #dispatch(event: Event): void {
@@ -117,6 +135,9 @@ export class Machine {
       case 'read':
         this.hasStaleRead ||= event.isStale;
         return this.#step({ kind: 'read', request: event.isStale ? STALE_READ : FRESH_READ });
+      case 'readWithEvidence':
+        if (raft.commitIndex >= event.committed || !raft.acceptsEvidence(event.evidence)) return;
+        throw new SafetyError(`linearizable reads: ${raft.id} accepts the evidence of ${event.evidence.voter}`);
       case 'startArming':
         return this.#callPeer('bind', raft.configurationIndex, raft.term);
       case 'bind':

@@ -4,7 +4,7 @@
  */
 
 import { createHash } from 'node:crypto';
-import type { WitnessDecision, LogIndex, Term } from '../../../../src/core/raft/index.ts';
+import type { FollowerEvidence, WitnessDecision, LogIndex, Term } from '../../../../src/core/raft/index.ts';
 import { SafetyError } from '../checker.ts';
 import {
   describe,
@@ -41,6 +41,7 @@ export class NodeState {
   readonly mayRead: boolean;
   readonly mayArm: boolean;
   readonly hasStaleRead: boolean;
+  readonly evidence: FollowerEvidence | undefined;
   readonly commitIndex: LogIndex;
   readonly waitingQueues: readonly DiskQueue[];
   readonly log: readonly { readonly term: Term; readonly text: string }[];
@@ -70,6 +71,7 @@ export class NodeState {
     this.mayRead = raft.commitIndex >= (raft.barrierIndex ?? Infinity);
     this.mayArm = raft.witness.mayArm && !(raft.witness.isBound && raft.witness.isArmed);
     this.hasStaleRead = machine.hasStaleRead;
+    this.evidence = machine.evidence;
     this.commitIndex = raft.commitIndex;
     this.waitingQueues = (['term', 'log'] as const).filter((_, i) => [termWrites, logWrites][i]!.length > 0);
     this.log = Array.from({ length: raft.log.lastIndex }, (_, i) => {
@@ -212,6 +214,47 @@ export class History {
     });
   }
 }
+
+/**
+ * The reads with evidence that are in flight, and that some leader would answer with stale data. A read may begin in any state,
+ * and arrive at any leader in any later state, so this needs neither steps nor a budget.
+ */
+export class EvidenceInFlight {
+  readonly id: number;
+  readonly #reads: ReadonlyMap<string, NamedEvent>;
+  readonly #all: Map<string, EvidenceInFlight>;
+  readonly #with = new Map<number, Map<NodeState, EvidenceInFlight>>();
+
+  constructor(reads: ReadonlyMap<string, NamedEvent> = new Map(), all: Map<string, EvidenceInFlight> = new Map()) {
+    this.#reads = reads;
+    this.#all = all;
+    this.id = all.size;
+    all.set(describe(reads), this);
+  }
+
+  /** Throws SafetyError if a leader accepts the evidence of a read that it would answer with stale data. */
+  after(nodes: readonly NodeState[], { committed: { length } }: History): EvidenceInFlight {
+    const leaders = nodes.filter(({ isLeader, commitIndex }) => isLeader && commitIndex < length);
+    // Commit indexes only grow, and a future leader has a later term than all evidence so far.
+    if (leaders.length === 0) return this.#all.get(NO_READS)!;
+    const next = nodes.reduce((before: EvidenceInFlight, node) => before.#adding(node, length), this);
+    for (const leader of leaders) for (const read of next.#reads.values()) leader.after(read);
+    return next;
+  }
+
+  #adding(node: NodeState, committed: LogIndex): EvidenceInFlight {
+    const { evidence } = node;
+    if (evidence === undefined) return this;
+    const byNode = cached(this.#with, committed, () => new Map<NodeState, EvidenceInFlight>());
+    return cached(byNode, node, () => {
+      const name = describe(evidence);
+      const reads = new Map(this.#reads).set(name, { name, event: { kind: 'readWithEvidence', evidence, committed } });
+      return this.#all.get(describe(reads)) ?? new EvidenceInFlight(reads, this.#all);
+    });
+  }
+}
+
+const NO_READS = describe(new Map());
 
 export function checkLogMatching(one: NodeState, other: NodeState): void {
   const last = one.log.findLastIndex(({ term }, i) => term === other.log[i]?.term);

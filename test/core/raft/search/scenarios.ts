@@ -30,6 +30,7 @@ const leased = (...links: string[]): string[] => [
   'settle',
 ];
 const LOST_ENTRY = [...ELECTED, '1 writes', 'settle', '3 loses its last entry'];
+const missedBy3 = (step: string): string[] => [step, 'the next message from 1 to 3 is lost', 'settle'];
 const HEARTBEAT = ['1 times out', 'settle'];
 
 export const SCENARIOS: Record<string, Bounded> = {
@@ -127,6 +128,21 @@ export const SCENARIOS: Record<string, Bounded> = {
     budget: { timeouts: 2, crashes: 1, networkFaults: 1 },
     large: { timeouts: 3 },
   },
+  'witness: a demoted voter still follows the deposed leader': {
+    isInGate: true,
+    roles: THREE,
+    setup: [
+      ...ELECTED,
+      '1 writes',
+      'settle',
+      ...missedBy3('1 makes 3 a standby'),
+      '1 starts arming',
+      ...missedBy3('1 writes'),
+    ],
+    changes: [[3, 'standby']],
+    budget: { writes: 1 },
+    large: { slowWrites: 1 },
+  },
   'competing elections': {
     isInGate: true,
     roles: THREE,
@@ -140,6 +156,13 @@ export const SCENARIOS: Record<string, Bounded> = {
     setup: LONG_ELECTED,
     budget: { suspicions: 2, campaigns: 1, writes: 1, crashes: 1 },
     large: { slowWrites: 1 },
+  },
+  'reads during a failover': {
+    isInGate: true,
+    roles: THREE,
+    setup: [...LONG_ELECTED, '1 writes', 'settle', ...HEARTBEAT],
+    budget: { suspicions: 2, campaigns: 1, crashes: 1 },
+    large: { writes: 1 },
   },
   'leadership transfer': {
     roles: THREE,

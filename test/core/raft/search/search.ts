@@ -7,7 +7,16 @@
 import { messageOf } from '../../../../src/base/lib/errors.ts';
 import type { MembershipChange, RaftInput, ServerRole } from '../../../../src/core/raft/index.ts';
 import { describe, peerOf, type Call, type DiskQueue, type Event, type Message } from './machine.ts';
-import { cached, checkLogMatching, History, Link, NodeState, Store, type NamedEvent } from './parts.ts';
+import {
+  cached,
+  checkLogMatching,
+  EvidenceInFlight,
+  History,
+  Link,
+  NodeState,
+  Store,
+  type NamedEvent,
+} from './parts.ts';
 
 const BUDGETS = [
   'timeouts',
@@ -59,6 +68,7 @@ interface State {
   readonly links: readonly Link[];
   readonly store: Store;
   readonly history: History;
+  readonly evidence: EvidenceInFlight;
   /** What is left of each of `BUDGETS`, as the digits of a number in base `DIGIT`. */
   readonly budget: number;
 }
@@ -84,6 +94,7 @@ const changed = (state: State, links: State['links'], store = state.store, budge
   links,
   store,
   history: state.history,
+  evidence: state.evidence,
   budget,
 });
 const spend = (state: State, name: keyof Budget): State =>
@@ -150,7 +161,8 @@ class Steps {
     const nodes = roles.map((_, i) => NodeState.initial({ node: i + 1, configuration, leases }));
     const links = Array.from({ length: roles.length ** 2 }, () => this.#empty);
     const history = nodes.reduce((before, node) => before.after(node), new History());
-    let state: State = { nodes, links, store: new Store(), history, budget: DIGIT ** BUDGETS.length - 1 };
+    const evidence = new EvidenceInFlight();
+    let state: State = { nodes, links, store: new Store(), history, evidence, budget: DIGIT ** BUDGETS.length - 1 };
     for (const name of setup) state = name === 'settle' ? this.#settle(state) : this.#named(state, name).take();
     return { ...state, budget: pack(budget) };
   }
@@ -314,11 +326,11 @@ class Steps {
       // A new commit must also be in the log of a leader that was elected before it.
       if (history !== state.history) history.after(other);
     }
-    return { nodes, links, store, history, budget: state.budget };
+    return { nodes, links, store, history, evidence: state.evidence.after(nodes, history), budget: state.budget };
   }
 }
 
-function keyOf({ nodes, links, store, history, budget }: State): string {
+function keyOf({ nodes, links, store, history, evidence, budget }: State): string {
   const codes = [budget & 0xffff, budget >>> 16, (budget / 2 ** 32) | 0];
   // One character for a small id, two for a large one. The high bit tells them apart.
   const add = (id: number): void => {
@@ -329,6 +341,7 @@ function keyOf({ nodes, links, store, history, budget }: State): string {
   for (const { id } of links) add(id);
   add(store.id);
   add(history.id);
+  add(evidence.id);
   return String.fromCharCode.apply(undefined, codes);
 }
 
