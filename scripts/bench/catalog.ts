@@ -10,6 +10,7 @@ import { erasure } from './erasure.ts';
 import { failover } from './failover.ts';
 import { history } from './history.ts';
 import { idle } from './idle.ts';
+import { instanceReads } from './instance-reads.ts';
 import { kubernetes } from './kubernetes.ts';
 import { cold, forks, large, maintenance, many } from './large.ts';
 import { long } from './long-statements.ts';
@@ -37,6 +38,7 @@ import { vectors } from './vectors.ts';
 export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   production,
   transactions,
+  'instance-reads': instanceReads,
   sustained,
   'hot-reader': hotReader,
   peers,
