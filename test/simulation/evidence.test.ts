@@ -3,9 +3,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/index.ts';
-import { WireConnection } from '../../src/client/internal.ts';
+import { CollectingCall, plainSql, STORED_FORMAT, WireConnection } from '../../src/client/internal.ts';
+import { RetryElsewhere } from '../../src/client/transport/failure.ts';
 import { LeadershipConfirmation } from '../../src/core/raft/confirmation.ts';
+import { Dispatcher } from '../../src/core/server/dispatcher.ts';
 import { runningNodeOf } from '../../src/node/node.ts';
+import type { WireRequest } from '../../src/protocol/wire/index.ts';
 import { repetitions } from '../support/gate.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { withSampler } from './evidence/reader.ts';
@@ -154,6 +157,32 @@ clusterTest('a read does not wait for a paused node on its machine', 3, async ({
   application.close();
   assert.ok(world.scheduler.nowMs - startMs < 50, `${world.scheduler.nowMs - startMs} ms`);
 });
+
+clusterTest('requests that are pipelined behind BEGIN keep their order', 3, async ({ world, follower }) => {
+  const application = new SimulatedApplication(world, follower, 'primary', DATABASE, () => {});
+  const transact = () => application.execute({ statements: [[READ]], isTransaction: true });
+  await transact();
+  const requests: [kind: string, hasEvidence: boolean][] = [];
+  const restore = watch(Dispatcher, 'dispatch', (_result, _dispatcher, [request, evidence]) =>
+    requests.push([(request as WireRequest).kind, evidence !== undefined]),
+  );
+  await transact().finally(restore);
+  application.close();
+  const first = requests.findIndex(([kind]) => kind === 'execSql');
+  assert.deepEqual(requests.slice(first, first + 3), [
+    ['execSql', false],
+    ['querySql', false],
+    ['readIndex', false],
+  ]);
+});
+
+clusterTest('a read that waits for evidence leaves a connection that a slow read blocks', 3, ({ db }) =>
+  db.askLeader(async session => {
+    const reading = session.execute(plainSql(READ), STORED_FORMAT);
+    session.retryCallsBehind(new CollectingCall(plainSql(READ).plan, STORED_FORMAT));
+    await assert.rejects(reading, RetryElsewhere);
+  }, {}),
+);
 
 clusterTest('a read with evidence waits at the lock barrier', 3, async ({ world, leader }) => {
   const writer = await leader.node!.connect(DATABASE);

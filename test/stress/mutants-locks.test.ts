@@ -42,8 +42,8 @@ const MUTANTS: readonly (Patch & { readonly what: string; readonly scenario: str
   {
     what: 'a confirmed transaction does not wait for the previous commit',
     file: CONFIRMATION,
-    find: 'whenCommitted(version,',
-    replace: 'whenCommitted(0,',
+    find: '#database.whenCommitted(version,',
+    replace: '#database.whenCommitted(0,',
     scenario: 'does not show the uncommitted write',
   },
 ];
