@@ -50,10 +50,10 @@ const deferredWriter: Case['writers'] = (db, oldId) => [
 ];
 
 const CASES: Readonly<Record<string, Case>> = {
-  blocking: { label: 'ours, blocking', online: false, pauseMs: PAUSE_MS, writers: fourWriters },
-  online: { label: 'ours, online', online: true, pauseMs: PAUSE_MS, writers: fourWriters },
-  'no-pause': { label: 'ours, online, writers without a pause', online: true, pauseMs: 0, writers: fourWriters },
-  deferred: { label: 'ours, online, one deferred writer', online: true, pauseMs: PAUSE_MS, writers: deferredWriter },
+  blocking: { label: 'blocking', online: false, pauseMs: PAUSE_MS, writers: fourWriters },
+  online: { label: 'online', online: true, pauseMs: PAUSE_MS, writers: fourWriters },
+  'no-pause': { label: 'online, writers without a pause', online: true, pauseMs: 0, writers: fourWriters },
+  deferred: { label: 'online, one deferred writer', online: true, pauseMs: PAUSE_MS, writers: deferredWriter },
 };
 
 /** Returns a row of the table. */
@@ -87,8 +87,9 @@ async function measureBuild(label: string, writers: Write[], pauseMs: number, bu
   return [label, outcome + number(buildMs / 1000), number(longestMs), number(count), failed || '0'];
 }
 
-async function measureOurs(directory: string, rows: number, cases: readonly Case[], oldId: () => string) {
-  const nodes = await startCluster(directory, 3, []);
+/** `root` selects the build of the nodes. */
+async function measureOurs(directory: string, rows: number, cases: Case[], oldId: () => string, root?: string) {
+  const nodes = await startCluster(directory, 3, [], root);
   const servers = nodes.map(({ address }) => address);
   const migrations = newFolder(directory, 'migrations');
   const index = 'CREATE INDEX mail_recipient ON mail (recipient COLLATE NOCASE, at DESC);';
@@ -105,7 +106,8 @@ async function measureOurs(directory: string, rows: number, cases: readonly Case
     const database = `case-${position}`;
     await forkInstantly('base', { host: nodejsHost(), servers, database });
     await using db = await connect({ servers, database });
-    lines.push(await measureBuild(label, writers(db, oldId), pauseMs, () => db.migrate(migrations, { online })));
+    const name = `${root === undefined ? 'ours' : 'baseline'}, ${label}`;
+    lines.push(await measureBuild(name, writers(db, oldId), pauseMs, () => db.migrate(migrations, { online })));
   }
   for (const node of nodes) await node.stop();
   return lines;
@@ -135,14 +137,16 @@ async function measurePostgres(programs: string, directory: string, rows: number
 
 export const onlineIndex: Benchmark = {
   summary: 'the longest write during an index build on --size rows, compared with PostgreSQL',
-  defaults: { size: 3_000_000, workloads: Object.keys(CASES), sides: ['PostgreSQL'] },
+  defaults: { size: 3_000_000, workloads: Object.keys(CASES), sides: ['PostgreSQL'], baseline: '' },
   workloads: Object.keys(CASES),
-  sides: ['PostgreSQL'],
+  sides: ['PostgreSQL', 'baseline'],
   limitSeconds: 400,
-  async measure(directory, { size, workloads, sides }) {
+  async measure(directory, { size, workloads, sides, baseline }) {
     const oldId = (): string => `m${String(Math.floor(Math.random() * size)).padStart(8, '0')}`;
     const cases = workloads.map(name => CASES[name]!);
     const lines = await measureOurs(directory, size, cases, oldId);
+    if (sides.includes('baseline'))
+      lines.push(...(await measureOurs(newFolder(directory, 'baseline'), size, cases, oldId, baseline)));
     const programs = sides.includes('PostgreSQL') ? postgresPrograms() : undefined;
     if (programs !== undefined) lines.push(await measurePostgres(programs, directory, size, oldId));
     const caption = `One build each on ${number(size)} rows, with default timeouts. Unless noted, four writers pause ${PAUSE_MS} ms.`;
