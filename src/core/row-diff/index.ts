@@ -1,5 +1,6 @@
+export { TreeCursor } from './cursor.ts';
 export { diffRows } from './diff.ts';
-export { BtreeFile, isSameBytes, TreePage, type Cell } from './file.ts';
+export { BtreeFile, isSameBytes, isSameCell, rowidOf, TreePage, type Cell } from './file.ts';
 export { PageHints } from './hints.ts';
 export { LargeValue } from './large-values.ts';
 export { decodeRecord, valueOf, type FieldValue } from './record.ts';

@@ -22,10 +22,10 @@ export class BuildSteps {
   readonly #resources: PrivateResources;
   readonly #script: ScriptRunner;
   readonly #builder: IndexBuilder;
-  readonly #checker = new CommitChecker();
-  /** The databases of the two `finish` steps. They can be the same. */
+  readonly #checker: CommitChecker;
+  /** The databases that the builder and the checker still read. They can be the same. */
   #indexed: PrivateDatabase | undefined = undefined;
-  #checked: PrivateDatabase | undefined = undefined;
+  #checked: PrivateDatabase;
 
   /** Runs the step `build`. */
   constructor(resources: PrivateResources, base: WriteBase, script: IndexScript, limits: ScriptLimits) {
@@ -34,7 +34,17 @@ export class BuildSteps {
     this.#script = new ScriptRunner(trial, script, limits);
     const run = this.#script.run(trial);
     trial.close();
-    this.#builder = new IndexBuilder(new PrivateDatabase(resources, base), this.#script, run);
+    const db = new PrivateDatabase(resources, base);
+    const roots = run.indexes.map(index => {
+      const root = this.#script.buildIndex(db, index);
+      db.takeChanged();
+      db.limitMemory();
+      return root;
+    });
+    this.#checked = new PrivateDatabase(resources, base);
+    const builtRun = this.#script.createEmpty(this.#checked, run.indexes);
+    this.#checker = new CommitChecker({ run: builtRun, pages: db.lastingSnapshot(), roots });
+    this.#builder = new IndexBuilder(db, roots, run);
   }
 
   get built(): BuildStepResult {
@@ -67,7 +77,7 @@ export class BuildSteps {
     if (plan === undefined) return { needsStaging: true };
     const commit = commitOf(db.base, plan);
     this.#checker.checkLast(run, commit);
-    this.#checked?.close();
+    this.#checked.close();
     this.#checked = db;
     return { commit, needsStaging: plan.placed > limits.stagingPages };
   }

@@ -1,4 +1,4 @@
-/** Builds the indexes of a script in a private database, applies later row changes to them, and plans their commits. */
+/** Applies later row changes to the indexes that SQLite has built in a private database, and plans their commits. */
 
 import { freePageCount, PageSet } from '../../pages/index.ts';
 import { diffRows, PageHints, type DiffRow, type DiffTable, type DiffVersion } from '../../row-diff/index.ts';
@@ -6,7 +6,7 @@ import { Placement, type PlannedCommit } from './placement.ts';
 import type { Pages, PrivateDatabase } from './private-database.ts';
 import { PrivateIndex } from './private-index.ts';
 import { encodeTable, MAX_SCRATCH_ROWS } from './scratch-table.ts';
-import type { ScriptRun, ScriptRunner } from './script.ts';
+import type { ScriptRun } from './script.ts';
 
 /** A batch of rows ends at this size. */
 const BATCH_BYTES = 1024 * 1024;
@@ -32,14 +32,8 @@ export class IndexBuilder {
   #changed = new PageSet();
   readonly #hints = new PageHints();
 
-  /** Builds the indexes in `db`, which must be unchanged. `trial` is the script's run on the same version. */
-  constructor(db: PrivateDatabase, script: ScriptRunner, trial: ScriptRun) {
-    const roots = trial.indexes.map(index => {
-      const root = script.buildIndex(db, index);
-      db.takeChanged();
-      db.limitMemory();
-      return root;
-    });
+  /** Takes over the indexes that SQLite has built at `roots`. `trial` is the script's run on `db.base`. */
+  constructor(db: PrivateDatabase, roots: readonly number[], trial: ScriptRun) {
     this.builtPages = usedPagesOf(db) - usedPagesOf(db.base);
     this.#indexes = trial.indexes.map((index, position) => new PrivateIndex(db, index, roots[position]!));
     // This makes SQLite write each page that it frees, so that the placement learns of it.

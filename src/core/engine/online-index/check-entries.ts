@@ -1,23 +1,26 @@
 /**
- * The checker's rules for entries. SQLite computes the expected ones with REINDEX: at first for the whole table, and later
- * for a table that has only the cells of some rows.
+ * The checker's rules for entries. An index must equal an earlier version of it, apart from the entries of the changed rows. SQLite
+ * computes those with REINDEX, for a table that has only the cells of these rows.
  */
 
 import { quoteName } from '../../../base/sql/quote.ts';
 import { PAGE_SIZE, writeUint32, type PageSet } from '../../pages/index.ts';
-import { BtreeFile, decodeRecord, diffRows, isSameBytes, type PageHints } from '../../row-diff/index.ts';
+import { BtreeFile, decodeRecord, diffRows, type PageHints } from '../../row-diff/index.ts';
 import { bytesToKey } from '../text/sql-text.ts';
-import { edgeEntryOf, itemsOf, type TreeItem } from './check-trees.ts';
+import type { ChangedRowid } from './check-rows.ts';
+import { edgeEntryOf, EntryCursor, isSameItem, type TreeItem } from './check-trees.ts';
 import { checkError } from './errors.ts';
 import { resultOf, type Pages, type PageWrites } from './private-database.ts';
 import type { ScriptRun } from './script.ts';
 
-/** One index in a candidate for the last commit. */
+/** One index in a candidate for the last commit, or as SQLite has built it. */
 export interface IndexVersion {
   readonly run: ScriptRun;
   /** The position in `run.indexes`. */
   readonly position: number;
   readonly candidate: Pages;
+  /** The index's root page in `candidate`. */
+  readonly root: number;
 }
 
 /** The records that must leave and enter an index, as byte strings. */
@@ -35,28 +38,23 @@ const BYTES_PER_KEY = 64;
 const TABLE_INTERIOR = 5;
 const TABLE_LEAF = 13;
 
-const isSameItem = (a: TreeItem | undefined, b: TreeItem | undefined): boolean =>
-  typeof a === 'object' && typeof b === 'object' ? isSameBytes(a, b) : a === b;
-
 const wrongEntries = ({ run, position }: IndexVersion, problem: string): Error =>
   checkError(`the index ${run.indexes[position]!.name} ${problem}`);
 
 /** Lets SQLite index the table that `table` describes. The result is valid until the next call. */
-function reindex({ run, position }: IndexVersion, table: PageWrites): Generator<TreeItem, undefined> {
+function reindex({ run, position }: IndexVersion, table: PageWrites): EntryCursor {
   const { name, root } = run.indexes[position]!;
   run.db.write(table);
   run.db.execute(`REINDEX main.${quoteName(name)}`);
-  return itemsOf(run.db, root);
+  return new EntryCursor(run.db, root);
 }
 
 /** Checks that the index has exactly the entries of a blocking build, in the same order. */
 export function checkAllEntries(index: IndexVersion): void {
   const { run, position, candidate } = index;
   const { root, table } = run.indexes[position]!;
-  const expected = reindex(index, new Map([[table.root, candidate.page(table.root)]]));
-  for (const entry of itemsOf(candidate, root))
-    if (!isSameItem(entry, expected.next().value)) throw wrongEntries(index, 'differs from its table');
-  if (expected.next().done !== true) throw wrongEntries(index, 'is missing entries');
+  run.db.withShortRuns(() => reindex(index, new Map([[table.root, candidate.page(table.root)]])));
+  checkChangedEntries(new EntryCursor(run.db, root), index, new Set(), { removed: new Set(), added: new Set() });
   // Abandon the copy, because the next REINDEX would read all of it in order to free it.
   run.db.write(new Map([[root, run.result.page(root)]]));
   run.db.connection.releaseMemory();
@@ -115,17 +113,30 @@ function entriesOfRows(index: IndexVersion, rowids: readonly bigint[]): string[]
     interior.set(links.at(-1)!.subarray(0, 4), 8);
     table.set(root, interior);
   }
-  return Array.from(reindex(index, table), entry => bytesToKey(entry as Uint8Array));
+  return reindex(index, table)
+    .readAll()
+    .map(entry => bytesToKey(entry));
+}
+
+/** Yields the rows that differ between two versions. `changed` must have every page that differs. */
+export function* changedRows(
+  before: IndexVersion,
+  after: IndexVersion,
+  changed: PageSet,
+  hints: PageHints,
+): Generator<ChangedRowid> {
+  const { name } = after.run.indexes[after.position]!.table;
+  const [from, to] = [before, after].map(({ run }) => ({ view: run.result, schema: run.schema }));
+  for (const delta of diffRows(from!, to!, changed, { tables: table => table.name === name, hints }))
+    yield { before: delta!.before?.rowid, after: delta!.after?.rowid };
 }
 
 /** Returns how the entries must differ between two versions, or undefined if too many do. */
 export function expectedChanges(
   before: IndexVersion,
   after: IndexVersion,
-  changed: PageSet,
-  hints: PageHints,
+  rows: Iterable<ChangedRowid>,
 ): EntryChanges | undefined {
-  const { name } = after.run.indexes[after.position]!.table;
   const changes: EntryChanges = { removed: new Set(), added: new Set() };
   const [oldRowids, newRowids]: [bigint[], bigint[]] = [[], []];
   let bytes = 0;
@@ -136,10 +147,9 @@ export function expectedChanges(
     for (const entry of old) changes.removed.add(entry);
     for (const entry of [...added, ...old]) bytes += entry.length + BYTES_PER_KEY;
   };
-  const [from, to] = [before, after].map(({ run }) => ({ view: run.result, schema: run.schema }));
-  for (const delta of diffRows(from!, to!, changed, { tables: table => table.name === name, hints })) {
-    if (delta!.before !== undefined) oldRowids.push(delta!.before.rowid!);
-    if (delta!.after !== undefined) newRowids.push(delta!.after.rowid!);
+  for (const row of rows) {
+    if (row.before !== undefined) oldRowids.push(row.before);
+    if (row.after !== undefined) newRowids.push(row.after);
     if (Math.max(oldRowids.length, newRowids.length) === BATCH_ROWS) addBatch();
     if (bytes > MAX_CHANGE_BYTES) return undefined;
   }
@@ -147,36 +157,37 @@ export function expectedChanges(
   return changes;
 }
 
-/** Checks that an index differs from its checked version by exactly `changes`. Both versions have the subtrees in `shared`. */
+/** Checks that an index differs from the tree of `old` by exactly `changes`. Both have the subtrees in `shared`. */
 export function checkChangedEntries(
-  before: IndexVersion,
+  old: EntryCursor,
   after: IndexVersion,
   shared: ReadonlySet<number>,
   { removed, added }: EntryChanges,
 ): void {
-  const itemsIn = ({ run, position, candidate }: IndexVersion): Generator<TreeItem, undefined> =>
-    itemsOf(candidate, run.indexes[position]!.root, shared);
-  const oldItems = itemsIn(before);
-  let old = oldItems.next().value;
-  const skipRemoved = (next: TreeItem | undefined): void => {
-    while (typeof old === 'object' && !isSameItem(old, next) && removed.delete(bytesToKey(old)))
-      old = oldItems.next().value;
-  };
+  const now = new EntryCursor(after.candidate, after.root);
+  const take = (entries: Set<string>, item: TreeItem | undefined): boolean =>
+    typeof item === 'object' && entries.delete(bytesToKey(item));
   const order = new OrderCheck(after);
   let previous: TreeItem | undefined;
   let wasAdded = false;
-  for (const item of itemsIn(after)) {
-    const isAdded = typeof item === 'object' && !isSameItem(old, item) && added.delete(bytesToKey(item));
+  for (;;) {
+    const isSame = old.alignWith(now, shared);
+    const { item } = now;
+    const isAdded = !isSame && take(added, item);
+    if (!isSame && !isAdded) {
+      if (!take(removed, old.item)) throw wrongEntries(after, 'differs from its table');
+      old.skip();
+      continue;
+    }
+    if (item === undefined) break;
     if (isAdded && previous !== undefined) order.add(previous, 'last');
     if (isAdded || wasAdded) order.add(item, 'first');
-    [previous, wasAdded] = [item, isAdded];
-    if (isAdded) continue;
-    skipRemoved(item);
-    if (!isSameItem(old, item)) throw wrongEntries(after, 'has changed in entries whose rows have not');
-    old = oldItems.next().value;
+    previous = item;
+    wasAdded = isAdded;
+    if (isSame) old.skip();
+    now.skip();
   }
-  skipRemoved(undefined);
-  if (old !== undefined || added.size > 0) throw wrongEntries(after, 'is missing entries');
+  if (added.size > 0) throw wrongEntries(after, 'is missing entries');
   if (removed.size > 0) throw wrongEntries(after, 'has outdated entries');
   order.flush();
 }

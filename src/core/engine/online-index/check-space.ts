@@ -31,7 +31,11 @@ export function candidateOf(base: Pages, { size, pages }: PackedPages): Candidat
       throw checkError(`the commit has an invalid page ${page}`);
     writes.set(page, bytes);
   }
-  return { size, writes, page: page => writes.get(page) ?? (page > base.size ? ZEROS : base.page(page)) };
+  return {
+    size,
+    writes,
+    page: (page, buffer) => writes.get(page) ?? (page > base.size ? ZEROS : base.page(page, buffer)),
+  };
 }
 
 /** Returns the trunks and leaves of the freelist. */

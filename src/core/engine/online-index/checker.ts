@@ -6,14 +6,23 @@
 
 import { PageSet, type PackedPages } from '../../pages/index.ts';
 import { isSameBytes, PageHints } from '../../row-diff/index.ts';
-import { checkAllEntries, checkChangedEntries, expectedChanges } from './check-entries.ts';
+import {
+  changedRows,
+  checkAllEntries,
+  checkChangedEntries,
+  expectedChanges,
+  type IndexVersion,
+} from './check-entries.ts';
+import { compareTables } from './check-rows.ts';
 import { candidateOf, checkOwners, checkUsedPages, type Candidate } from './check-space.ts';
-import { TreeChecker, type Forest } from './check-trees.ts';
+import { EntryCursor, TreeChecker, type Forest } from './check-trees.ts';
 import { checkError } from './errors.ts';
 import type { Pages } from './private-database.ts';
 import type { ScriptRun } from './script.ts';
 
-interface CheckedCommit extends Forest {
+/** Indexes that are known to be right. */
+interface CheckedIndexes extends Forest {
+  /** A run of the script whose tables have the indexed rows. */
   readonly run: ScriptRun;
 }
 
@@ -22,9 +31,15 @@ export class CommitChecker {
   readonly #stagedPages = new PageSet();
   /** The pages that may differ from `#previous`. */
   #changed = new PageSet();
-  #previous: CheckedCommit | undefined = undefined;
+  readonly #built: CheckedIndexes;
+  #previous: CheckedIndexes | undefined = undefined;
   readonly #trees = new TreeChecker();
   readonly #hints = new PageHints();
+
+  /** `built` is the result of SQLite's CREATE INDEX, before the builder gets it. `built.run.db` must stay open until `checkLast`. */
+  constructor(built: CheckedIndexes) {
+    this.#built = built;
+  }
 
   /** Must be called with the pages of all other commits, and with those of a staging commit that was discarded. */
   noteChanges(pages: Int32Array): void {
@@ -70,11 +85,20 @@ export class CommitChecker {
         throw checkError(`the index links to page ${page}, which this build has not written`);
   }
 
-  #checkEntries({ run, pages }: CheckedCommit, position: number, shared: ReadonlySet<number>): void {
-    const after = { run, position, candidate: pages };
-    const before = this.#previous && { run: this.#previous.run, position, candidate: this.#previous.pages };
-    const changes = before && expectedChanges(before, after, this.#changed, this.#hints);
+  #checkEntries(checked: CheckedIndexes, position: number, shared: ReadonlySet<number>): void {
+    const indexIn = ({ run, pages, roots }: CheckedIndexes): IndexVersion => ({
+      run,
+      position,
+      candidate: pages,
+      root: roots[position]!,
+    });
+    const [before, after] = [indexIn(this.#previous ?? this.#built), indexIn(checked)];
+    const rows =
+      this.#previous === undefined
+        ? compareTables(before.candidate, after.candidate, checked.run.indexes[position]!.table.root)
+        : changedRows(before, after, this.#changed, this.#hints);
+    const changes = rows && expectedChanges(before, after, rows);
     if (changes === undefined) checkAllEntries(after);
-    else checkChangedEntries(before!, after, shared, changes);
+    else checkChangedEntries(new EntryCursor(before.candidate, before.root), after, shared, changes);
   }
 }

@@ -2,16 +2,17 @@
 
 import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
 import { LOW_SPACE_BYTES } from '../../../base/lib/disk-limits.ts';
-import { SQLITE_DONE, SQLITE_FULL, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_DONE, SQLITE_FULL, SQLITE_NOMEM, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { attachPool, Flush, LOCK_BYTE_PAGE, PAGE_SIZE, PageSet, PageStore } from '../../pages/index.ts';
 import { setHeaderPageCount } from '../../pages/index.ts';
-import { SqlConnection, SqlError, type Sqlite } from '../../sqlite/index.ts';
+import { catchSqlError, SqlConnection, SqlError, type Sqlite } from '../../sqlite/index.ts';
 import type { WriteBase } from '../runners/write-messages.ts';
 
 /** One version of a database. */
 export interface Pages {
   readonly size: number;
-  page(page: number): Uint8Array;
+  /** May return the page in `buffer`, which saves a scan an allocation for each page. */
+  page(page: number, buffer?: Uint8Array): Uint8Array;
 }
 
 export type PageWrites = Map<number, Uint8Array>;
@@ -22,6 +23,11 @@ export interface PrivateResources {
   /** See `PageSlabs`. */
   readonly spareBuffers: Uint8Array[];
 }
+
+/** SQLite sorts runs of the size of its page cache, and then merges them. A run of this size stays in the CPU's cache. */
+const MIN_RUN_KIB = 1024;
+/** The merge needs memory for each run, so a large database gets larger runs. */
+const MAX_RUNS = 512;
 
 /** Returns the number of the page that extends a database of `size` pages. */
 export const pageAfter = (size: number): number => (size + 1 === LOCK_BYTE_PAGE ? size + 2 : size + 1);
@@ -53,15 +59,21 @@ export class PrivateDatabase implements Pages {
     return this.#store.size;
   }
 
-  page(page: number): Uint8Array {
-    return this.#copyOf(page, this.#store.newest);
+  page(page: number, buffer?: Uint8Array): Uint8Array {
+    return this.#copyOf(page, this.#store.newest, buffer);
   }
 
   /** Returns the newest version, which stays readable until `close`. */
   snapshot(): Pages {
     const store = this.#store;
     const { version } = store.pin(store.newest);
-    return { size: store.size, page: page => this.#copyOf(page, version) };
+    return { size: store.size, page: (page, buffer) => this.#copyOf(page, version, buffer) };
+  }
+
+  /** Like `snapshot`, but leaves `limitMemory` at least half of its limit for later changes. Throws SqlError. */
+  lastingSnapshot(): Pages {
+    this.#spillAbove(this.#store.limits.spillPages / 2);
+    return this.snapshot();
   }
 
   /** Throws SqlError. */
@@ -78,6 +90,18 @@ export class PrivateDatabase implements Pages {
   execute(sql: string): void {
     this.connection.execute(sql);
     this.#commit();
+  }
+
+  /** Runs a statement that indexes a whole table, in short sorted runs. `statement` may be called twice. Throws SqlError. */
+  withShortRuns(statement: () => void): void {
+    const { cacheKib } = this.#sqlite.limits;
+    const runKib = Math.max(MIN_RUN_KIB, Math.ceil((this.size * PAGE_SIZE) / 1024 / MAX_RUNS));
+    this.execute(`PRAGMA cache_size = -${Math.min(cacheKib, runKib)}`);
+    const error = catchSqlError(statement);
+    if (error instanceof SqlError && error.code !== SQLITE_NOMEM) throw error;
+    this.execute(`PRAGMA cache_size = -${cacheKib}`);
+    // The merge holds one key of each run, so very large keys need the longest runs.
+    if (error instanceof SqlError) statement();
   }
 
   /** Runs an internal query, and returns its values as text. Throws SqlError. */
@@ -122,9 +146,13 @@ export class PrivateDatabase implements Pages {
 
   /** Moves the changed pages to the page file if there are many. The newest version must have no snapshot. Throws SqlError. */
   limitMemory(): void {
+    this.#spillAbove(this.#store.limits.spillPages);
+  }
+
+  #spillAbove(images: number): void {
     const store = this.#store;
     const { pool, newest } = store;
-    if (pool.file === undefined || pool.slabs.usedImages <= pool.limits.spillPages) return;
+    if (pool.file === undefined || pool.slabs.usedImages <= images) return;
     const flush = new Flush(pool, store.pagesAt(newest));
     try {
       if (pool.freeDiskBytes() < flush.remainingPages * PAGE_SIZE + LOW_SPACE_BYTES)
@@ -140,8 +168,7 @@ export class PrivateDatabase implements Pages {
     this.#store.pool.slabs.clear();
   }
 
-  #copyOf(page: number, version: number): Uint8Array {
-    const copy = new Uint8Array(PAGE_SIZE);
+  #copyOf(page: number, version: number, copy: Uint8Array = new Uint8Array(PAGE_SIZE)): Uint8Array {
     const bytes = this.#store.page(page, version, copy);
     if (bytes !== copy) copy.set(bytes);
     return copy;

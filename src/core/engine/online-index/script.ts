@@ -79,17 +79,22 @@ export class ScriptRunner {
     this.#runRecord(db);
     // An index needs entries in the pointer map, and the root pages of such a database move.
     if (readUint32(db.page(1), LARGEST_ROOT_OFFSET) !== 0) throw buildError('the database uses auto_vacuum');
-    const recorded = db.snapshot();
-    const indexes = statementsOf(this.#script.indexes).flatMap(sql => this.#createIndex(db, recorded, sql) ?? []);
-    const changed = db.takeChanged();
-    if (changed.length > MAX_SCRIPT_PAGES) throw this.#tooLargeError(changed.length);
-    const tables = new Map(indexes.map(({ table }) => [table.name, table]));
-    return { db, recorded, result: db.snapshot(), changed, indexes, schema: { cookie: 0, tables } };
+    const run = this.#createIndexes(db, statementsOf(this.#script.indexes));
+    if (run.changed.length > MAX_SCRIPT_PAGES) throw this.#tooLargeError(run.changed.length);
+    return run;
+  }
+
+  /** Like `run`, but only creates these indexes, so all rows stay as they are. */
+  createEmpty(db: PrivateDatabase, indexes: readonly NewIndex[]): ScriptRun {
+    return this.#createIndexes(
+      db,
+      indexes.map(({ sql }) => sql),
+    );
   }
 
   /** Builds an index completely, as without this feature. */
   buildIndex(db: PrivateDatabase, { sql }: NewIndex): number {
-    this.#runStatement(db, sql);
+    db.withShortRuns(() => this.#runStatement(db, sql));
     return Number(db.query(NEWEST_OBJECT_SQL)[0]![3]);
   }
 
@@ -116,6 +121,14 @@ export class ScriptRunner {
     }
     // This also lifts the limit for the rest of the step.
     sqlite.withTimeLimits({ maxStepMs: 0 }, () => db.execute('COMMIT'));
+  }
+
+  #createIndexes(db: PrivateDatabase, statements: readonly string[]): ScriptRun {
+    const recorded = db.snapshot();
+    const indexes = statements.flatMap(sql => this.#createIndex(db, recorded, sql) ?? []);
+    const changed = db.takeChanged();
+    const tables = new Map(indexes.map(({ table }) => [table.name, table]));
+    return { db, recorded, result: db.snapshot(), changed, indexes, schema: { cookie: 0, tables } };
   }
 
   /** Returns undefined if nothing is left to build. */

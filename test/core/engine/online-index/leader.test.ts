@@ -3,9 +3,10 @@
 import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
 import { test, type TestContext } from 'node:test';
-import { encodeUtf8 } from '../../../../src/base/lib/bytes.ts';
+import { encodeUtf8, MIB } from '../../../../src/base/lib/bytes.ts';
 import type { EngineOptions } from '../../../../src/core/engine/index.ts';
-import { BuildSteps } from '../../../../src/core/engine/online-index/build-steps.ts';
+import { BuildSteps, STEP_LIMITS } from '../../../../src/core/engine/online-index/build-steps.ts';
+import { defaultEngineOptions } from '../../../../src/core/engine/options.ts';
 import { EngineWorld, type EngineClient, type Outcome } from '../../../support/engine/engine-world.ts';
 import { run } from '../../../support/engine/pending-writes.ts';
 
@@ -338,6 +339,15 @@ test('the record has the time limit of a statement, and the index has none', asy
     'INSERT INTO history WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n WHERE i < 0';
   assert.match(await outcomeOf(world, new Build(world, INDEX, endless)), /maxStatementMs/);
   assert.equal(await outcomeOf(world, new Build(world)), 'done');
+});
+
+test('a build succeeds if its keys are too large for a merge of short runs', async t => {
+  // The build's thread gets a heap of 32 MiB.
+  const world = await prepare(t, { sqlite: { ...defaultEngineOptions.sqlite, heapBytes: 128 * MIB } });
+  world.engine.indexBuilds!.stepLimits = STEP_LIMITS;
+  const index = "CREATE INDEX i ON t (printf('%.600000c', 'x') || v) WHERE rowid <= 36;";
+  assert.equal(await outcomeOf(world, new Build(world, index)), 'done');
+  await assertState(world, true);
 });
 
 test('the leader itself rejects auto_vacuum and a large WITHOUT ROWID table', async t => {

@@ -3,12 +3,13 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { IndexBuilder } from '../../../../src/core/engine/online-index/builder.ts';
+import { EntryCursor } from '../../../../src/core/engine/online-index/check-trees.ts';
 import { FreelistEditor } from '../../../../src/core/engine/online-index/freelist.ts';
 import { Placement, type PlannedCommit } from '../../../../src/core/engine/online-index/placement.ts';
-import { PrivateDatabase } from '../../../../src/core/engine/online-index/private-database.ts';
+import { PrivateDatabase, type Pages } from '../../../../src/core/engine/online-index/private-database.ts';
 import { PrivateIndex } from '../../../../src/core/engine/online-index/private-index.ts';
 import type { ScriptRun } from '../../../../src/core/engine/online-index/script.ts';
-import { readUint32, writeUint32 } from '../../../../src/core/pages/index.ts';
+import { PageSet, readUint32, writeUint32 } from '../../../../src/core/pages/index.ts';
 import { contentOf, StepWorld } from './step-world.ts';
 
 const INDEXES = 'CREATE INDEX part ON t (a COLLATE NOCASE) WHERE live; CREATE UNIQUE INDEX whole ON t (b);';
@@ -140,12 +141,18 @@ const LAST_STEP_BUGS: Readonly<Record<string, Bug>> = {
   },
 };
 
-for (const isIncremental of [false, true]) {
-  const check = isIncremental ? 'the check after a rehearsal' : 'the first check';
+/** What happens between staging and the last step, for each way in which the checker compares entries. */
+const CHECKS: Readonly<Record<string, (world: StepWorld) => void>> = {
+  'the first check': () => {},
+  'the first check after all rows have changed': world => world.exec('UPDATE t SET live = 2'),
+  'the check after a rehearsal': world => void world.step('finish', false),
+};
+
+for (const [check, precede] of Object.entries(CHECKS)) {
   const prepare = (t: TestContext): StepWorld => {
     const world = worldWithBuild(t);
     world.stageAll();
-    if (isIncremental) world.step('finish', false);
+    precede(world);
     return world;
   };
 
@@ -166,21 +173,68 @@ for (const isIncremental of [false, true]) {
   }
 }
 
-test('the check after a rehearsal rejects an entry in the wrong place', t => {
-  editHelperSql(t, 'COLLATE "NOCASE"', 'COLLATE "BINARY"');
+for (const [check, precede] of Object.entries(CHECKS)) {
+  test(`${check} rejects an entry in the wrong place`, t => {
+    editHelperSql(t, 'COLLATE "NOCASE"', 'COLLATE "BINARY"');
+    const world = worldWithBuild(t);
+    precede(world);
+    world.exec("INSERT INTO t VALUES ('Z', -1, 1)");
+    assertRejected(world, 'finish');
+  });
+
+  test(`${check} rejects a duplicate in a UNIQUE index`, t => {
+    editHelperSql(t, 'CREATE UNIQUE', 'CREATE');
+    const world = worldWithBuild(t);
+    precede(world);
+    world.exec("INSERT INTO t VALUES ('new', 77, 1)");
+    assert.throws(() => world.step('finish', true), /UNIQUE constraint failed: t\.b/);
+  });
+}
+
+test('the first check rejects a wrong byte in a staged leaf', t => {
   const world = worldWithBuild(t);
-  world.step('finish', false);
-  world.exec("INSERT INTO t VALUES ('Z', -1, 1)");
+  const { store } = FreelistEditor.prototype;
+  let pages = 0;
+  t.mock.method(FreelistEditor.prototype, 'store', function (this: FreelistEditor, bytes: Uint8Array) {
+    if (++pages === 3) bytes[4095]! ^= 1;
+    return store.call(this, bytes);
+  });
+  world.stageAll();
   assertRejected(world, 'finish');
 });
 
-test('the check after a rehearsal rejects a duplicate in a UNIQUE index', t => {
-  editHelperSql(t, 'CREATE UNIQUE', 'CREATE');
-  const world = worldWithBuild(t);
-  world.step('finish', false);
-  world.exec("INSERT INTO t VALUES ('new', 77, 1)");
-  assert.throws(() => world.step('finish', true), /UNIQUE constraint failed: t\.b/);
+test('the first check rejects an entry that the builder has damaged in its private pages', t => {
+  const { lastingSnapshot } = PrivateDatabase.prototype;
+  t.mock.method(PrivateDatabase.prototype, 'lastingSnapshot', function (this: PrivateDatabase) {
+    const built = lastingSnapshot.call(this);
+    const leaf = this.page(this.size);
+    leaf[4095]! ^= 1;
+    this.write(new Map([[this.size, leaf]]));
+    return built;
+  });
+  assertRejected(worldWithBuild(t), 'finish');
 });
+
+const MISSED_CHANGES: Readonly<Record<string, string>> = {
+  'an inserted row': "INSERT INTO t VALUES ('new', 0)",
+  'a deleted row': 'DELETE FROM t WHERE rowid = 77',
+  'a row that has changed in place': 'UPDATE t SET a = upper(a) WHERE rowid = 77',
+  'a row that has changed only in an overflow page': "UPDATE t SET a = 'LONG' WHERE rowid = 500",
+};
+
+for (const [name, sql] of Object.entries(MISSED_CHANGES)) {
+  test(`the first check finds ${name} without the list of changed pages`, t => {
+    const world = new StepWorld();
+    t.after(() => world.close());
+    world.exec(`CREATE TABLE t (pad, a); CREATE TABLE other (v);
+      WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000)
+      INSERT INTO t SELECT zeroblob(iif(i = 500, 9000, 20)), 'long' FROM n`);
+    world.build('CREATE INDEX i ON t (a)');
+    world.exec(sql);
+    world.changed = new PageSet();
+    assertRejected(world, 'finish');
+  });
+}
 
 test('the last step rejects a page with the right bytes if another commit has written it', t => {
   const world = worldWithBuild(t);
@@ -216,6 +270,35 @@ test('a builder that writes to a page that it has read changes no committed vers
   editLastCommit(t, (_writes, { result }) => result.page(LIVE_PAGE).fill(0));
   world.step('finish', true);
   assert.deepEqual(world.integrity(), ['ok']);
+});
+
+const SORTS: readonly (readonly [changes: string, sql: string, sorts: number])[] = [
+  ['a few changes', 'UPDATE t SET a = -b WHERE b % 20 = 0', 0],
+  ['many changes', 'UPDATE t SET a = -b WHERE b % 5 = 0', 2],
+  ['a few very large changes', 'UPDATE t SET live = zeroblob(2000000) WHERE b < 10', 2],
+];
+
+for (const [changes, sql, sorts] of SORTS) {
+  test(`the first check ${sorts === 0 ? 'does not sort' : 'sorts'} the table again after ${changes}`, t => {
+    const world = worldWithBuild(t);
+    world.exec(sql);
+    const sorted = t.mock.method(PrivateDatabase.prototype, 'withShortRuns');
+    assert.notEqual(world.step('finish', true).commit, undefined);
+    assert.equal(sorted.mock.callCount(), sorts);
+    assert.deepEqual(world.integrity(), ['ok']);
+  });
+}
+
+test('equal leaves of two versions do not hide a difference in their overflow pages', t => {
+  const world = worldWithBuild(t);
+  world.exec("INSERT INTO other VALUES (printf('%.9000c', 'x')); CREATE INDEX long ON other (v)");
+  world.privately(db => {
+    const root = Number(db.query("SELECT rootpage FROM sqlite_schema WHERE name = 'long'")[0]![0]);
+    const isSameAs = (other: Pages): boolean =>
+      new EntryCursor(db, root).alignWith(new EntryCursor(other, root), new Set());
+    const page = (number: number): Uint8Array => (number === root ? db.page(number) : db.page(number).fill(0, 10, 11));
+    assert.deepEqual([isSameAs(db), isSameAs({ size: db.size, page })], [true, false]);
+  });
 });
 
 test('the check after a rehearsal reuses its private pages', t => {
