@@ -252,7 +252,11 @@ for (const [name, interrupt] of Object.entries(INTERRUPTIONS)) {
     db.reserve = async call => (latest = await reserve(call));
     const warnings: string[] = [];
     let isBuilding = false;
-    const migrating = db.migrate(folder, { warning: text => warnings.push(text), building: () => (isBuilding = true) });
+    const migrating = db.migrate(folder, {
+      warning: text => warnings.push(text),
+      // A build waits until the thread of the previous one has exited, and a schema change does not end it meanwhile.
+      building: (_name, { phase }) => (isBuilding = phase !== 'waiting'),
+    });
     await until(() => isBuilding, 'the build has begun');
     await interrupt(holder, latest!);
     await holder.release();
