@@ -18,6 +18,17 @@ export function cpuTimeMs(thread: number): number {
   }
 }
 
+/** Node.js has this since 22.19. */
+const { threadCpuUsage } = process as { threadCpuUsage?: () => NodeJS.CpuUsage };
+
+/** Like `cpuTimeMs` for the calling thread, which needs one system call for it instead of reading a file. */
+export function currentCpuTimeMs(): number {
+  const thread = currentOsThreadId();
+  if (thread === UNKNOWN_THREAD || threadCpuUsage === undefined) return cpuTimeMs(thread);
+  const { user, system } = threadCpuUsage();
+  return (user + system) / 1000;
+}
+
 /** This many nice levels cut a thread's share to a tenth. The lowest priority would starve it on a busy machine. */
 const NICE_INCREMENT = 10;
 

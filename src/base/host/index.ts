@@ -30,7 +30,7 @@ export { absolutePath } from './nodejs-files.ts';
 export { readExactly, readSmallFile, removeIfExists, writeAndClose, type ReadableFile } from './file-operations.ts';
 export { KEEP_ALIVE_MS } from './nodejs-net.ts';
 export { lookUpHost, socketLookup } from './name-lookup.ts';
-export { nodejsHost, sameBytes } from './node.ts';
+export { copyBytes, nodejsHost, sameBytes } from './node.ts';
 export { loadCredentials, splitKeySource } from './s3/credentials.ts';
 export { parseS3Url } from './s3/address.ts';
 export { s3LocationOf, watchS3Credentials, type S3Options } from './s3/keys.ts';

@@ -2,10 +2,11 @@
 
 import { randomFillSync } from 'node:crypto';
 import { totalmem } from 'node:os';
+import { assert } from '../lib/assert.ts';
 import { accepts } from './acceptance.ts';
 import { serversAt, NodejsNet } from './nodejs-net.ts';
 import { NodejsFiles } from './nodejs-files.ts';
-import { currentOsThreadId, cpuTimeMs } from './cpu-time.ts';
+import { currentCpuTimeMs } from './cpu-time.ts';
 import { objectsAt } from './objects.ts';
 import { NodejsBlockingFile } from './blocking-file.ts';
 import { realClock } from './real-clock.ts';
@@ -31,6 +32,12 @@ class NodejsRandom implements Random {
 export const sameBytes: SameBytes = (a, aOffset, b, bOffset, size) =>
   Buffer.prototype.compare.call(a, b, bOffset, bOffset + size, aOffset, aOffset + size) === 0;
 
+export const copyBytes: Host['copyBytes'] = (source, start, end, target, at) => {
+  // `copy` silently stops at the end of either array.
+  const copied: unknown = Buffer.prototype.copy.call(source, target, at, start, end);
+  assert(copied === end - start, 'a copy lies within its source and its target');
+};
+
 export function nodejsHost(): Host {
   const own = { clock: realClock, random: new NodejsRandom(), files: new NodejsFiles() };
   return {
@@ -39,6 +46,7 @@ export function nodejsHost(): Host {
     accepts,
     serversAt,
     sameBytes,
+    copyBytes,
     objectsAt: location => objectsAt(own.clock, location),
     temporaryFile: directory => new NodejsTemporaryFile(directory),
     blockingFile: handle => new NodejsBlockingFile(handle),
@@ -46,7 +54,7 @@ export function nodejsHost(): Host {
     net: new NodejsNet(),
     threads: new NodejsThreads(directory => objectsAt(own.clock, directory)),
     memory: { residentBytes, usableBytes: usableMemory },
-    computedMs: () => cpuTimeMs(currentOsThreadId()),
+    computedMs: currentCpuTimeMs,
   };
 }
 

@@ -3,6 +3,7 @@
  * the simulator can run whole nodes with its own time, disks and networks. `base/host/node.ts` has the real ones.
  */
 
+import type { CopyBytes } from '../lib/bytes.ts';
 import type { BlockingFile, OpenBlockingFile } from '../lib/blocking-file.ts';
 
 /**
@@ -399,7 +400,10 @@ export interface ThreadPort {
 }
 
 /** The part of `Host` that code on another thread can use. */
-export type ThreadHost = Pick<Host, 'clock' | 'random' | 'sameBytes' | 'computedMs' | 'temporaryFile' | 'blockingFile'>;
+export type ThreadHost = Pick<
+  Host,
+  'clock' | 'random' | 'sameBytes' | 'copyBytes' | 'computedMs' | 'temporaryFile' | 'blockingFile'
+>;
 
 /** A thread's entry point. Returns the handler for incoming messages. */
 export type ThreadMain = (port: ThreadPort, host: ThreadHost) => (message: unknown) => void;
@@ -490,6 +494,8 @@ export interface Host {
    */
   serversAt(address: string, mustBeCurrent?: boolean): Promise<readonly string[]> | undefined;
   readonly sameBytes: SameBytes;
+  /** Up to three times as fast as `set` on shared memory, which V8 copies word by word. */
+  readonly copyBytes: CopyBytes;
   readonly clock: Clock;
   readonly random: Random;
   readonly files: Files;

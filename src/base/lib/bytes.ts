@@ -283,3 +283,6 @@ export function concatParts(parts: readonly Uint8Array[]): Uint8Array {
   for (const part of parts) writer.raw(part);
   return writer.bytes;
 }
+
+/** Copies the bytes from `start` to `end` of `source` to offset `at` of `target`. Throws if it has no room for them. */
+export type CopyBytes = (source: Uint8Array, start: number, end: number, target: Uint8Array, at: number) => void;

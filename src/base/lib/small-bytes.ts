@@ -22,7 +22,8 @@ export function allocPooled(size: number): Uint8Array {
 }
 
 export function pooledCopy(bytes: Uint8Array): Uint8Array {
-  if (bytes.length > MAX_POOLED_BYTES) return bytes.slice();
+  // Unlike `slice`, the constructor does not zero the new array first.
+  if (bytes.length > MAX_POOLED_BYTES) return new Uint8Array(bytes);
   const copy = allocPooled(bytes.length);
   copy.set(bytes);
   return copy;

@@ -9,7 +9,7 @@
  *     const restarted = host.crash().restart(); // the power fails and comes back
  */
 
-import { sameBytes } from '../host/index.ts';
+import { copyBytes, sameBytes } from '../host/index.ts';
 import type { EncryptedNet, EncryptionOptions, Host, ObjectStore, ObjectStoreLocation } from '../host/index.ts';
 import type { SeededRandom } from '../lib/random.ts';
 import { SimulatedClock } from './clock.ts';
@@ -75,6 +75,7 @@ export class SimulatedHost implements Host {
   readonly files: SimulatedFiles;
   readonly net: SimulatedNet;
   readonly sameBytes: Host['sameBytes'] = sameBytes;
+  readonly copyBytes: Host['copyBytes'] = copyBytes;
   readonly blockingFile: Host['blockingFile'] = handle => this.files.sharedFile(handle);
   readonly temporaryFile: Host['temporaryFile'] = directory =>
     simulatedTemporaryFile(directory, kind => this.files.nextFault(kind));

@@ -4,6 +4,7 @@
  */
 
 import { assert } from '../lib/assert.ts';
+import { copyBytes } from '../host/index.ts';
 import type { OpenBlockingFile } from '../lib/blocking-file.ts';
 import type { Clock, SameBytes, Thread, ThreadHandlers, ThreadProgram, Threads, Random } from '../host/types.ts';
 import { simulatedTemporaryFile, type NextFault } from './temporary-file.ts';
@@ -51,7 +52,7 @@ export class SimulatedThreads implements Threads {
       deliver(() => handlers.received(copy));
     };
     const host = {
-      ...{ clock, random: this.#random, sameBytes: this.#sameBytes },
+      ...{ clock, random: this.#random, sameBytes: this.#sameBytes, copyBytes },
       computedMs: () => clock.monotonicMs(),
       blockingFile: this.blockingFile,
       temporaryFile: (directory: string) => simulatedTemporaryFile(directory, kind => this.nextFault(kind)),

@@ -159,8 +159,8 @@ export class RowDecoder {
       case valueType.blob: {
         const { from, length } = this.#readLengthPrefixed(start);
         if (this.#format.blobs === 'base64') return bytes.toString('base64', from, from + length);
-        // Copy the bytes: a view would keep the whole message in memory.
-        return Uint8Array.prototype.slice.call(new Uint8Array(bytes.buffer, bytes.byteOffset + from, length));
+        // Copy the bytes: a view would keep the whole message in memory. `slice` would zero the copy first.
+        return new Uint8Array(new Uint8Array(bytes.buffer, bytes.byteOffset + from, length));
       }
       case valueType.null:
         this.#consume(start, WORD_SIZE);

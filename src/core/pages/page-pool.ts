@@ -1,5 +1,6 @@
 /** The resources that all databases of a node share: memory for changed pages, the page file for the rest, and size limits. */
 
+import type { CopyBytes } from '../../base/lib/bytes.ts';
 import { schemaCookie } from './header.ts';
 import type { PageFile } from './page-file.ts';
 import { PAGE_SIZE, PageSlabs } from './slabs.ts';
@@ -35,6 +36,8 @@ const SHORT_READ_BYTES = 32;
 
 const scratch = new Uint8Array(PAGE_SIZE);
 
+const copyWithSet: CopyBytes = (source, start, end, target, at) => target.set(source.subarray(start, end), at);
+
 export class PagePool {
   readonly slabs: PageSlabs;
   /** The page file; undefined if all pages stay in memory. */
@@ -46,6 +49,8 @@ export class PagePool {
   };
   /** The size of the newest versions of all databases together, in pages. */
   databasePages = 0;
+  /** Copies out of the slabs. A thread that scans many pages sets the host's function, which is faster. */
+  copyBytes: CopyBytes = copyWithSet;
 
   constructor(slabs: PageSlabs = new PageSlabs()) {
     this.slabs = slabs;
@@ -81,7 +86,7 @@ export class PagePool {
     const slab = this.slabs.bytesOf(image);
     const start = this.slabs.offsetOf(image) + from;
     if (size <= SHORT_READ_BYTES) for (let i = 0; i < size; i++) target[at + i] = slab[start + i]!;
-    else target.set(slab.subarray(start, start + size), at);
+    else this.copyBytes(slab, start, start + size, target, at);
   }
 
   /** Like `copy`, for a page in the page file. Returns whether it had to read the disk. Throws like `PageFile`. */

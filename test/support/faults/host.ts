@@ -1,6 +1,6 @@
 /** The real host with two controls: tests can hold back disk writes and advance time. Everything else works as usual. */
 
-import { nodejsHost, sameBytes } from '../../../src/base/host/node.ts';
+import { copyBytes, nodejsHost, sameBytes } from '../../../src/base/host/node.ts';
 import type {
   Clock,
   Connection,
@@ -226,6 +226,7 @@ export class TestHost implements Host {
   readonly random: Host['random'];
   readonly net: WatchedNet;
   readonly sameBytes: Host['sameBytes'] = sameBytes;
+  readonly copyBytes: Host['copyBytes'] = copyBytes;
   readonly threads: Host['threads'];
   readonly blockingFile: Host['blockingFile'] = nodejsHost().blockingFile;
   readonly temporaryFile: Host['temporaryFile'] = undefined;

@@ -45,10 +45,11 @@ function checkTypes({ secret, secretFile, tls }: Protection): void {
 
 /** Returns a copy of `host` that uses `net` as its network. */
 export function withNet(host: Host, net: Host['net']): Host {
-  const { clock, random, files, readPermits, sameBytes, threads, memory, blockingFile, temporaryFile } = host;
+  const { clock, random, files, readPermits, sameBytes, copyBytes, threads, memory, blockingFile, temporaryFile } =
+    host;
   return {
     objectsAt: location => host.objectsAt(location),
-    ...{ clock, random, files, readPermits, sameBytes, threads, memory, blockingFile, temporaryFile, net },
+    ...{ clock, random, files, readPermits, sameBytes, copyBytes, threads, memory, blockingFile, temporaryFile, net },
     encrypted: options => host.encrypted(options),
     computedMs: () => host.computedMs(),
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),

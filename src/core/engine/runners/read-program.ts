@@ -187,7 +187,7 @@ class ReadProgram {
   /** Compiles the statement on a connection to its version. Throws SqlError. */
   #startJob(number: number, start: ReadStart, maxMs: number): void {
     const { version, parameters, form, storedValues, skippedRows, mode = 'query', usedParameters = 0, ...job } = start;
-    const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
+    const store = this.#pagesOf(version);
     // Record from the start, because a virtual table reads its configuration when the statement is compiled.
     const readSet = (this.#sqlite.vfs.readSet = job.recordsReads === true ? new ReadSet() : undefined);
     const reused = this.#idle.take(start, store);
@@ -226,11 +226,17 @@ class ReadProgram {
     }
   }
 
+  #pagesOf(version: ReadStart['version']): PinnedPages {
+    const pool = attachPool(version, this.#host.blockingFile, []);
+    pool.copyBytes = this.#host.copyBytes;
+    return new PinnedPages(pool, version);
+  }
+
   #explain(number: number, maxMs: number, { version, sql, explains }: ReadStart): void {
     this.#clock.begin(number);
     const sqlite = this.#sqlite;
     sqlite.vfs.readSet = undefined;
-    const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
+    const store = this.#pagesOf(version);
     const work = (): string => {
       const connection = new SqlConnection(sqlite, store, 'session');
       const explanation = explain(connection, decodeUtf8(sql), explains!, maxMs);
