@@ -9,6 +9,7 @@ import { UnreadResponse } from '../../../src/core/engine/memory/unread.ts';
 import { CHUNK_SIZE } from '../../../src/core/engine/runners/read-messages.ts';
 import { ReadRunner } from '../../../src/core/engine/runners/read-runner.ts';
 import type { ReadRunners } from '../../../src/core/engine/runners/read-runners.ts';
+import { RunnerRead } from '../../../src/core/engine/runners/runner-read.ts';
 import { ScheduledRead } from '../../../src/core/engine/runners/scheduled-read.ts';
 import { requests } from '../../support/client/connection.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
@@ -56,13 +57,26 @@ test('a fast client gets a result of 8 MB with few requests to the runner', asyn
   assert.equal(batchBuffers.inUse, 0);
 });
 
+test('the chunks of a batch are sent in one turn of the event loop', async t => {
+  const { world, send, expectRows } = await start(t);
+  const fill = t.mock.method(RunnerRead.prototype, 'fill');
+  const client = send(2000);
+  const chunksPerTurn: number[] = [];
+  for (let ms = 0; client.answers.length === 0 && ms < 5000; ms++) {
+    fill.mock.resetCalls();
+    if (!world.clock.turn()) world.clock.pass(1);
+    chunksPerTurn.push(fill.mock.callCount());
+  }
+  expectRows(client, 2000);
+  assert.equal(Math.max(...chunksPerTurn), 8);
+});
+
 test('batches do not grow for a slow client', async t => {
   const { pass, send } = await start(t);
   const requested = t.mock.method(ScheduledRead.prototype, 'nextRequestBytes');
   const client = send(2000);
   for (let chunk = 0; chunk < 30; chunk++) {
-    client.drain();
-    client.pendingBytes = STALLED;
+    client.drain(STALLED);
     pass(200);
   }
   const chunks = requested.mock.calls.map(({ result }) => Math.floor(result! / CHUNK_SIZE));

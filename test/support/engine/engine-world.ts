@@ -142,9 +142,9 @@ export class EngineClient {
     this.#gateway.closed();
   }
 
-  /** The client has read everything. */
-  drain(): void {
-    this.pendingBytes = 0;
+  /** The client has read everything. With `pendingBytes`, it falls behind again with the next chunk. */
+  drain(pendingBytes = 0): void {
+    this.pendingBytes = pendingBytes;
     this.#gateway.drained();
   }
 

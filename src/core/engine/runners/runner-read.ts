@@ -113,7 +113,11 @@ export class RunnerRead<Version = PinnedVersion> {
 
   /** Whether `fill` can proceed: a chunk or an error has arrived, or the result has ended. */
   get canFill(): boolean {
-    return this.#chunks.length > 0 || this.#isComplete || this.#isClosed || this.#failure !== undefined;
+    return this.hasChunk || this.#isComplete || this.#isClosed || this.#failure !== undefined;
+  }
+
+  get hasChunk(): boolean {
+    return this.#chunks.length > 0;
   }
 
   get isClientBehind(): boolean {

@@ -104,8 +104,8 @@ export class RunnerRows {
 
   whenMore(callback: () => void): void {
     // Send a runner's first rows in the same event loop turn as the leadership check. By a later turn, this node may
-    // have lost leadership.
-    if (this.canFill && this.#lastFillHadRows) this.#engine.clock.defer(callback);
+    // have lost leadership. Later chunks that have arrived do not wait either, so that they share a system call.
+    if (this.canFill && this.#lastFillHadRows && !this.remote!.hasChunk) this.#engine.clock.defer(callback);
     else this.whenCanFill(callback);
   }
 
