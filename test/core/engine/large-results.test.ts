@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import { MIB } from '../../../src/base/lib/bytes.ts';
+import { MIB, type ByteWriter } from '../../../src/base/lib/bytes.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import type { EngineOptions } from '../../../src/core/engine/index.ts';
 import { UnreadResponse } from '../../../src/core/engine/memory/unread.ts';
@@ -71,6 +71,18 @@ test('the chunks of a batch are sent in one turn of the event loop', async t => 
   assert.equal(Math.max(...chunksPerTurn), 8);
 });
 
+test('the runner gets its next request before a batch is sent', async t => {
+  const { send, expectRows, batchBuffers } = await start(t);
+  const { fill } = RunnerRead.prototype;
+  const buffersInUse = new Set<number>();
+  t.mock.method(RunnerRead.prototype, 'fill', function (this: RunnerRead, writer: ByteWriter) {
+    if (this.rows > 500 && this.rows < 1500 && this.isClientBehind) buffersInUse.add(batchBuffers.inUse);
+    return fill.call(this, writer);
+  });
+  expectRows(send(2000), 2000);
+  assert.deepEqual([...buffersInUse], [2]);
+});
+
 test('batches do not grow for a slow client', async t => {
   const { pass, send } = await start(t);
   const requested = t.mock.method(ScheduledRead.prototype, 'nextRequestBytes');
@@ -122,6 +134,7 @@ test('the chunks of a batch do not wait for a slow step', async t => {
   pass(30);
   assert.equal(client.answers.length, 0);
   assert.ok(starts.mock.calls[0]!.result!.bytes > 300_000 - 64 * 1024, 'only the last chunk is incomplete');
+  assert.equal(starts.mock.calls[0]!.result!.hasChunk, false, 'the client has got the others');
 });
 
 test('a list succeeds without batches while unread responses fill their limit', async t => {

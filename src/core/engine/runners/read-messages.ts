@@ -89,7 +89,7 @@ export interface BatchRequest {
   readonly maxBytes: number;
 }
 
-/** Consecutive chunks in one buffer, possibly none. It precedes the reply to its request, and never has the last chunk. */
+/** Consecutive chunks in one buffer, possibly none. It never has the last chunk. */
 export interface ChunkBatch {
   readonly kind: 'batch';
   readonly buffer: ArrayBuffer;
@@ -163,8 +163,13 @@ interface ReadFailure extends ReadProgress, RunnerFailure {
 
 export type ReadOutcome = ReadChunk | ReadFailure;
 
-/** A runner replies to each `run` with one message, which includes the size of SQLite's memory. */
-export type ReadReply = ReadOutcome & { readonly memoryBytes: number };
+/** A runner replies to each `run` with one message. */
+export type ReadReply = ReadOutcome & {
+  /** The size of SQLite's memory. */
+  readonly memoryBytes: number;
+  /** The chunks that precede `bytes`. A batch that is due during a slow step comes in an earlier message instead. */
+  readonly batch: ChunkBatch | undefined;
+};
 
 /** `ready` is the reply to `begin`. */
 export type FromReadRunner = ReadReply | ChunkBatch | { readonly kind: 'ready' };

@@ -171,9 +171,15 @@ class ReadProgram {
   }
 
   #sendBatch(): void {
-    if (this.#batch !== undefined) this.#port.post(this.#batch satisfies FromReadRunner, [this.#batch.buffer]);
+    const batch = this.#takeBatch();
+    if (batch !== undefined) this.#port.post(batch satisfies FromReadRunner, [batch.buffer]);
+  }
+
+  #takeBatch(): ChunkBatch | undefined {
+    const batch = this.#batch;
     this.#batch = undefined;
     this.#batchDueMs = Infinity;
+    return batch;
   }
 
   #takeChunk(): Uint8Array {
@@ -270,9 +276,10 @@ class ReadProgram {
   }
 
   #send(outcome: ReadOutcome): void {
-    this.#sendBatch();
-    const message: FromReadRunner = { ...outcome, memoryBytes: this.#sqlite.heap.bytes.length };
-    this.#port.post(message, [outcome.bytes.buffer as ArrayBuffer]);
+    const batch = this.#takeBatch();
+    const message: FromReadRunner = { ...outcome, batch, memoryBytes: this.#sqlite.heap.bytes.length };
+    const chunk = outcome.bytes.buffer as ArrayBuffer;
+    this.#port.post(message, batch === undefined ? [chunk] : [batch.buffer, chunk]);
   }
 }
 

@@ -160,7 +160,10 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   protected received(message: FromReadRunner): void {
     // A reply can cross the termination. The runner must stay busy until it has exited, or it would get another read.
     if (this.isStopped) return;
-    if (message.kind === 'batch') return this.#receiveBatch(message);
+    if (message.kind === 'batch') {
+      this.#receiveBatch(message);
+      return this.running!.wakeIfCanFill();
+    }
     if (message.kind !== 'ready') this.#finishChunk(message);
     this.#owner.runnerReplied(this);
   }
@@ -178,6 +181,8 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   #finishChunk(message: ReadReply): void {
     const { running: read, isInterrupted } = this;
     assert(read !== undefined, 'a runner answers what it was asked');
+    // The client is woken only after the next request has left, so that the runner works while the batch is sent.
+    if (message.batch !== undefined) this.#receiveBatch(message.batch);
     this.running = undefined;
     this.isInterrupted = false;
     this.chunkMs = 0;

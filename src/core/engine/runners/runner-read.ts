@@ -168,7 +168,7 @@ export class RunnerRead<Version = PinnedVersion> {
 
   // --- From the runner ------------------------------------------------------------------------------------------
 
-  /** Queues the chunks that precede the one in `received` or `failAfterChunk`. */
+  /** Queues the chunks that precede the one in `received` or `failAfterChunk`, without waking the client. */
   receivedBatch(batch: BorrowedBatch): void {
     const { buffer, ends } = batch;
     if (this.#isClosed || this.#failure !== undefined) return batch.release();
@@ -177,7 +177,10 @@ export class RunnerRead<Version = PinnedVersion> {
       const bytes = new Uint8Array(buffer).subarray(ends[index - 1] ?? 0, end);
       this.#push(bytes, batch, index === ends.length - 1);
     }
-    this.#wake();
+  }
+
+  wakeIfCanFill(): void {
+    if (this.canFill) this.#wake();
   }
 
   received(chunk: Uint8Array, isLast: boolean, isBeforeLargeRow = false): void {
@@ -195,7 +198,7 @@ export class RunnerRead<Version = PinnedVersion> {
     }
     if (chunk.length > 0) this.#push(chunk);
     this.requestChunk();
-    if (this.canFill) this.#wake();
+    this.wakeIfCanFill();
   }
 
   /** Queues a final chunk, if any, and then fails the result with `error`. */
