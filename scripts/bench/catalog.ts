@@ -38,8 +38,8 @@ import { vectors } from './vectors.ts';
 export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   production,
   transactions,
-  'instance-reads': instanceReads,
   sustained,
+  'instance-reads': instanceReads,
   'hot-reader': hotReader,
   peers,
   orm,

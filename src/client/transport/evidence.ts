@@ -3,7 +3,7 @@
 import type { Clock } from '../../base/host/types.ts';
 import type { ReadEvidence } from '../../protocol/wire/index.ts';
 
-/** A read waits this long for the node, and then takes the probe. */
+/** If a question is unanswered for this long, all waiting reads take the probe. */
 const MAX_WAIT_MS = 2;
 /** This many late answers in a row suggest a busy event loop, on which asking takes longer than a probe. */
 const MAX_LATE_ANSWERS = 3;
