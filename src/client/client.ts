@@ -228,10 +228,10 @@ export class Client extends Executor implements AsyncDisposable {
     return this.#pool.hasOverlookedCall;
   }
 
-  /** Closes the idle connections. See `releaseHotReloadedClient` in `index.ts`. @internal */
-  releaseIdle(): void {
-    this.#pool.releaseIdle();
-    for (const lockClient of this.#lockClients) lockClient.releaseIdle();
+  /** Closes the idle connections, and sets `minConnections` to 0. See `releaseHotReloadedClient` in `index.ts`. @internal */
+  stopKeepingIdle(): void {
+    this.#pool.stopKeepingIdle();
+    for (const lockClient of this.#lockClients) lockClient.stopKeepingIdle();
   }
 
   /**
@@ -579,7 +579,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
     if (!this.#isShared) return this.end({ timeoutMs });
-    this.releaseIdle();
+    this.stopKeepingIdle();
   }
 
   /** @internal */
@@ -600,10 +600,14 @@ export class Client extends Executor implements AsyncDisposable {
     this.#onClosed?.();
   }
 
-  /** Makes a closed client usable again, because an application has bound it to its ORM. Returns false while it is closing. @internal */
-  reopen(): boolean {
+  /**
+   * Reopens the client if it is closed, because an application has bound it to its ORM. Returns whether the client is open, which
+   * is false while it is closing. @internal
+   */
+  ensureOpen(): boolean {
     if (this.#runningCloseCount > 0) return false;
-    if (!this.#pool.reopen()) return true;
+    if (!this.#pool.isClosed) return true;
+    this.#pool.reopen();
     this.#isClosing = false;
     this.#liveQueries.clear();
     this.#messageFeeds.clear();

@@ -170,7 +170,7 @@ function withFencing(host: ClientHost, options: Pick<ConnectOptions, 'servers'>)
 }
 
 interface ReplaceableClient {
-  releaseIdle(): void;
+  stopKeepingIdle(): void;
 }
 
 /** The key of the latest clients on `globalThis`. Module state would be lost, because a bundler reloads this package too. */
@@ -188,6 +188,6 @@ function releaseHotReloadedClient({ servers, database }: ConnectOptions, client:
     LATEST_CLIENTS_KEY
   ] ??= new Map());
   const key = JSON.stringify([servers, database]);
-  latest.get(key)?.deref()?.releaseIdle();
+  latest.get(key)?.deref()?.stopKeepingIdle();
   latest.set(key, new WeakRef(client));
 }

@@ -202,8 +202,8 @@ export class Databases implements AsyncDisposable {
   }
 
   /** Closes the idle connections of all databases. See `releaseHotReloadedClient` in `index.ts`. @internal */
-  releaseIdle(): void {
-    for (const client of this.#clients.values()) client.deref()?.releaseIdle();
+  stopKeepingIdle(): void {
+    for (const client of this.#clients.values()) client.deref()?.stopKeepingIdle();
   }
 
   #checkOpen(): void {

@@ -115,7 +115,7 @@ export class Admission<Waiter extends Waiting> {
 
   #fits(use: ConnectionUse, inUse: UseCounts): boolean {
     const { maxConnections, isDefault } = this.#limits;
-    const yieldsToWrite = this.#isBehind(use, 'write') && this.#areWritesMoving;
+    const yieldsToWrite = this.#isBehind(use, 'write') && !this.#mayWritesAwaitHolder;
     const mustYield = yieldsToWrite || this.#isBehind(use, 'read');
     if (!isDefault) return fits(use, inUse, maxConnections, mustYield);
     if (!fits(use, inUse, 2 * maxConnections, mustYield)) return false;
@@ -124,10 +124,13 @@ export class Admission<Waiter extends Waiting> {
     return fits(use, { ...inUse, read: 0, stream: 0 }, maxConnections, yieldsToWrite);
   }
 
-  /** False if the waiting writes may be behind a lock whose holder, of this client or another, awaits a call of this pool. */
-  get #areWritesMoving(): boolean {
+  /**
+   * Whether the waiting writes may be behind a lock whose holder, of this client or another, awaits a call of this pool. That is
+   * unlikely if a write has ended since the oldest one began to wait. A failed or canceled write counts too.
+   */
+  get #mayWritesAwaitHolder(): boolean {
     const hasSeenWriteEnd = this.#waiters.write.peek()!.sequence <= this.#sequenceAtWriteEnd;
-    return hasSeenWriteEnd && !this.#hasLoan(session => session.mayHoldLock);
+    return !hasSeenWriteEnd || this.#hasLoan(session => session.mayHoldLock);
   }
 
   /** Whether a call of `other` has waited longer than the next call of `use`. */

@@ -7,7 +7,7 @@ export interface LimitedPool {
   readonly needsConnection: boolean;
   grow(): void;
   /** Closes the pool's oldest idle connection. Returns false if there is none. */
-  closeIdle(): boolean;
+  closeOldestIdle(): boolean;
 }
 
 export class ConnectionLimit {
@@ -45,7 +45,7 @@ export class ConnectionLimit {
   /** Reserves a slot for a new connection. If none is free, returns false and calls the pool's `grow` when one is. */
   tryReserve(pool: LimitedPool): boolean {
     for (const oldest of this.#idlePools) {
-      while (this.#openCount >= this.max && oldest.closeIdle());
+      while (this.#openCount >= this.max && oldest.closeOldestIdle());
       if (this.#openCount < this.max) break;
       this.#idlePools.delete(oldest);
     }

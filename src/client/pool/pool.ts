@@ -329,7 +329,7 @@ export class Pool implements LimitedPool {
   releaseReserved(session: PooledSession): void {
     this.#timeouts.callFailed(session.reservedError);
     if (!hasTrait(session.reservedError, 'lostLeader')) return this.release(session);
-    this.#removeIdle(({ connection }) => connection.memberAddress === session.connection.memberAddress);
+    this.#closeIdleWhere(({ connection }) => connection.memberAddress === session.connection.memberAddress);
     this.discard(session);
   }
 
@@ -404,7 +404,7 @@ export class Pool implements LimitedPool {
     } while (waiter?.canShare === true && this.#readSharing.join(() => true) !== undefined);
   }
 
-  closeIdle(): boolean {
+  closeOldestIdle(): boolean {
     const session = this.#idleSessions.shift();
     if (session !== undefined) this.#closeAndRemove(session);
     return session !== undefined;
@@ -416,19 +416,19 @@ export class Pool implements LimitedPool {
   }
 
   /** Closes the idle connections, except those with temporary tables or settings, and sets `minConnections` to 0. */
-  releaseIdle(): void {
+  stopKeepingIdle(): void {
     if (this.hasConnectionState) return;
     this.#settings = { ...this.#settings, minConnections: 0 };
-    this.#removeIdle(session => !this.#holdsTemporaryObjects(session));
+    this.#closeIdleWhere(session => !this.#holdsTemporaryObjects(session));
   }
 
   /** Closes the idle connections to a server that is no longer the leader. */
   #onLeaderLost(server: WireConnection): void {
     this.#finder.forget(server);
-    this.#removeIdle(({ connection }) => connection.memberAddress === server.memberAddress);
+    this.#closeIdleWhere(({ connection }) => connection.memberAddress === server.memberAddress);
   }
 
-  #removeIdle(isUnwanted: (session: PooledSession) => boolean): void {
+  #closeIdleWhere(isUnwanted: (session: PooledSession) => boolean): void {
     const idle = this.#idleSessions;
     // Update the list first: closing a connection calls `#onBroken`, which would modify it.
     this.#idleSessions = idle.filter(session => !isUnwanted(session));
@@ -575,7 +575,7 @@ export class Pool implements LimitedPool {
     if (this.#parkedSession !== undefined && isExpired(this.#parkedSession)) this.#parkedSession.close();
     for (const session of this.#idleSessions.filter(isExpired)) {
       if (this.#sessions.size > minConnections && !this.#holdsTemporaryObjects(session))
-        this.#removeIdle(other => other === session);
+        this.#closeIdleWhere(other => other === session);
     }
     this.grow();
   }
@@ -603,12 +603,16 @@ export class Pool implements LimitedPool {
     this.#healthChecks.cancelProbes();
   }
 
-  /** Accepts calls again. Returns false unless the pool has finished closing. */
-  reopen(): boolean {
-    if (this.#phase !== 'closed') return false;
+  /** Whether the pool has finished closing. */
+  get isClosed(): boolean {
+    return this.#phase === 'closed';
+  }
+
+  /** Makes a closed pool accept calls again. */
+  reopen(): void {
+    assert(this.isClosed, 'a pool reopens only after it has closed');
     this.#phase = 'open';
     this.#closing = undefined;
-    return true;
   }
 
   /** Lets `close` continue once no call is running and no connection is open. */

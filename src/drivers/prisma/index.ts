@@ -199,7 +199,7 @@ class Adapter extends Queryable implements SqlDriverAdapter {
 
   async dispose(): Promise<void> {
     if (this.#ownsClient) await this.executor.close();
-    else this.executor.releaseIdle();
+    else this.executor.stopKeepingIdle();
   }
 }
 

@@ -138,10 +138,10 @@ export class DatabaseStartup implements CallGate {
     this.#failure = undefined;
     try {
       // A call that directly follows `start` must wait for it, and not find the client closed.
-      this.client.reopen();
+      this.client.ensureOpen();
       await stopped;
       signal.throwIfAborted();
-      while (!this.client.reopen()) {
+      while (!this.client.ensureOpen()) {
         await this.client.close();
         signal.throwIfAborted();
       }

@@ -76,7 +76,7 @@ class Embedding {
   /** Leaves only running calls and subscriptions to keep the process alive. The stop at exit then closes the node. */
   #releaseProcess(): void {
     this.#managed.unref();
-    for (const { startup } of this.#databases.values()) startup.client.releaseIdle();
+    for (const { startup } of this.#databases.values()) startup.client.stopKeepingIdle();
     this.#releaseTimer = realClock.setTimer(RELEASE_INTERVAL_MS, () => this.#releaseProcess());
   }
 
