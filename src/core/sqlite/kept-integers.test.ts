@@ -54,9 +54,17 @@ test('does not recompile a statement whose limit stays the same', () => {
 test('uses a partial index only for the value that matches it', () => {
   const statement = reused('SELECT count(*) FROM t WHERE a = 1 AND state = ?', 1);
   const { recompileCount } = statement;
-  assert.deepEqual(execute(statement, 1), [[1]]);
+  const observe = (...values: Parameter[]): object => {
+    for (const [i, value] of values.entries()) bind(statement, i + 1, value);
+    const observed = { rows: stepAll(statement), scansTable: statement.takeCost().fullScanSteps > 0 };
+    statement.finish(true);
+    return observed;
+  };
+  assert.deepEqual(observe(1), { rows: [[1]], scansTable: false });
   assert.equal(statement.recompileCount, recompileCount);
-  assert.deepEqual([execute(statement, 2), execute(statement, 1), execute(statement)], [[[2]], [[1]], [[0]]]);
+  assert.deepEqual(observe(2), { rows: [[2]], scansTable: true });
+  assert.deepEqual(observe(1), { rows: [[1]], scansTable: false });
+  assert.deepEqual(observe(), { rows: [[0]], scansTable: true });
 });
 
 test('a parameter that an execution does not supply is NULL', () => {
