@@ -54,6 +54,12 @@ const hasFailed = (answer: Answer, code?: string): boolean =>
   'error' in answer && (code === undefined || answer.code === code);
 const CONFLICT = 'SQLITE_BUSY_SNAPSHOT';
 
+/** HTTP and the drop-in drivers append the name of the limit to this message of SQLite. */
+const withoutLimitHint = (answer: Answer): Answer =>
+  'error' in answer
+    ? { ...answer, error: answer.error.replace(/^(string or blob too big): .*maxValueBytes.*/, '$1') }
+    : answer;
+
 class Player {
   readonly history: string[] = [];
   readonly #stage: Stage;
@@ -168,7 +174,7 @@ class Player {
         ? { ...answer, code: answer.code.split('_', 2).join('_') }
         : { ...answer };
     const shown = (answer: Answer): Answer => (this.#stage.subject.hasObjects === true ? withObjects(answer) : answer);
-    assert.deepEqual(comparable(shown(ours)), comparable(shown(theirs)));
+    assert.deepEqual(comparable(shown(withoutLimitHint(ours))), comparable(shown(theirs)));
   }
 
   /** An error must report kept rows if and only if SQLite has committed a change. */

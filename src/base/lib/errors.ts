@@ -57,14 +57,26 @@ export interface DqliteErrorOptions {
   readonly sql?: string | undefined;
 }
 
-/** SQLite's message for a pattern above `MAX_PATTERN_LENGTH` in `core/sqlite`. */
-export const LONG_PATTERN_MESSAGE = 'LIKE or GLOB pattern too complex';
-export const LONG_PATTERN_HINT =
-  'patterns are limited to 1,000 bytes, also if they come from a column. Use instr() or substr() to compare longer text';
+/** SQLite's messages for `MAX_PATTERN_LENGTH` and `maxValueBytes` in `core/sqlite`, which name no limit. */
+const LIMIT_HINTS: ReadonlyMap<string, string> = new Map([
+  [
+    'LIKE or GLOB pattern too complex',
+    'patterns are limited to 1,000 bytes, also if they come from a column. Use instr() or substr() to compare longer text',
+  ],
+  [
+    'string or blob too big',
+    'a value or a stored row is limited to 128 MiB by default (sqlite.maxValueBytes). Split it into several rows',
+  ],
+]);
 
-/** Appends the hint to the error of a long pattern, for interfaces whose errors have only a message. */
-export const withPatternHint = (message: string): string =>
-  message === LONG_PATTERN_MESSAGE ? `${message}: ${LONG_PATTERN_HINT}` : message;
+/** Returns the limit behind one of SQLite's messages, and what to do. */
+export const limitHintOf = (message: string): string | undefined => LIMIT_HINTS.get(message);
+
+/** Appends that hint, for interfaces whose errors have only a message. */
+export function withLimitHint(message: string): string {
+  const hint = limitHintOf(message);
+  return hint === undefined ? message : `${message}: ${hint}`;
+}
 
 export const STEP_TIMEOUT_HINT: string =
   'run the statement on a connection without temporary objects, attached databases or unusual pragmas, ' +

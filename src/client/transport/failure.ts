@@ -1,12 +1,6 @@
 /** Converts a FAILURE (wire spec section 4.6) into an error that reports whether anything was written. */
 
-import {
-  DqliteError,
-  isError,
-  LONG_PATTERN_HINT,
-  LONG_PATTERN_MESSAGE,
-  STEP_TIMEOUT_HINT,
-} from '../../base/lib/errors.ts';
+import { DqliteError, isError, limitHintOf, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
 import { hasTrait } from '../../base/lib/retryable.ts';
 import type { DqliteErrorOptions, ErrorCode } from '../../base/lib/errors.ts';
 import { scanSql } from '../../base/sql/statements.ts';
@@ -167,11 +161,11 @@ function hintFor(failure: WireFailure, code: ErrorCode, sent: SentStatement | un
   if (failure.code === SQLITE_PERM) return missingPermissionHint(failure);
   if (failure.code === SQLITE_READONLY_FROZEN) return FROZEN_HINT;
   if (hasReason(failure, 'stepTimeout')) return STEP_TIMEOUT_HINT;
-  if (failure.message === LONG_PATTERN_MESSAGE) return LONG_PATTERN_HINT;
   if (failure.code === SQLITE_BUSY && hasReason(failure, 'writeQueue')) return WRITE_QUEUE_HINT;
   if (failure.code === SQLITE_AUTH && sent !== undefined) return notAuthorizedHint(sent.sql);
   return (
     HINTS[code] ??
+    limitHintOf(failure.message) ??
     (sent === undefined
       ? requestHint(failure)
       : (postgresqlHint(failure.message, sent.sql) ?? SQLITE_HINTS[failure.code]))

@@ -1,6 +1,6 @@
 /** Errors for HTTP clients. Each has a message and a machine-readable code. */
 
-import { sqliteCodeName, STEP_TIMEOUT_HINT, withPatternHint } from '../../base/lib/errors.ts';
+import { sqliteCodeName, STEP_TIMEOUT_HINT, withLimitHint } from '../../base/lib/errors.ts';
 import {
   SQLITE_BUSY,
   SQLITE_IOERR_LEADERSHIP_LOST,
@@ -111,7 +111,7 @@ export function failureOf(error: unknown): HttpFailure {
       'the SQL string contains more than one statement: send them separately',
     );
   }
-  const text = reason === 'stepTimeout' ? `${message}: ${STEP_TIMEOUT_HINT}` : withPatternHint(message);
+  const text = reason === 'stepTimeout' ? `${message}: ${STEP_TIMEOUT_HINT}` : withLimitHint(message);
   const status = code === SQLITE_PERM ? 403 : undefined;
   const extended = code > 0xff ? sqliteCodeName(code) : undefined;
   return new HttpFailure(sqliteCodeName(code & 0xff) ?? 'SQLITE_ERROR', text, status, extended);

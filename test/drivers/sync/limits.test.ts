@@ -42,3 +42,19 @@ test('the error for a long LIKE pattern states the limit and an alternative', as
   await assert.rejects(client.query("SELECT 'a' GLOB ?", [pattern]).result(), { message, hint });
   assert.match(failureOf(new SqlError(1, message)).message, hint);
 });
+
+test('the error for an oversized value names the limit', async () => {
+  const hint = /limited to 128 MiB by default \(sqlite.maxValueBytes\)/;
+  const db = new Database('values.db', options);
+  db.exec('CREATE TABLE t (x)');
+  const sql = 'INSERT INTO t VALUES (zeroblob(200000000))';
+  assert.throws(() => db.exec(sql), { code: 'SQLITE_TOOBIG', message: hint });
+  assert.throws(
+    db.transaction(() => db.exec(sql)),
+    { code: 'SQLITE_TOOBIG', message: hint },
+  );
+  await using client = await connect({ servers: [options.address], database: 'values.db' });
+  const message = 'string or blob too big';
+  await assert.rejects(client.exec(sql), { message, hint });
+  assert.match(failureOf(new SqlError(18, message)).message, hint);
+});

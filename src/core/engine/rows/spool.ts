@@ -43,7 +43,8 @@ function rowLimitOf({ maxSpoolBytes, singleRowLimit }: SpoolLimits, isJson: bool
 
 function spoolFullError(maxSpoolBytes: number): SqlError {
   const problem = `a write returned more than ${maxSpoolBytes} bytes of rows (maxSpoolBytes)`;
-  return new SqlError(SQLITE_TOOBIG, `${problem}: name fewer columns in RETURNING, or change fewer rows at a time`);
+  const remedy = 'remove RETURNING or some of its columns, or change fewer rows at a time';
+  return new SqlError(SQLITE_TOOBIG, `${problem}, and was undone: ${remedy}`);
 }
 
 /** Steps a statement to completion, and returns its encoded rows. Throws SqlError, also if they would exceed the limit of `unread`. */

@@ -9,7 +9,7 @@ import { compile, LocalStatementCache } from '../../../core/engine/local.ts';
 import { LocalSqlite } from '../../../core/in-process/index.ts';
 import type { HeldVersion, InProcessReplica, PackedPages } from '../../../core/in-process/index.ts';
 import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
-import { withPatternHint } from '../../../base/lib/errors.ts';
+import { withLimitHint } from '../../../base/lib/errors.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import { SqlError } from '../../../core/sqlite/index.ts';
@@ -327,7 +327,7 @@ export class LocalConnection {
     } catch (error) {
       const thrown = this.#userException as UserException | undefined;
       if (thrown !== undefined) throw thrown.error;
-      if (error instanceof SqlError) throw sqliteFailure(error.code, withPatternHint(error.message));
+      if (error instanceof SqlError) throw sqliteFailure(error.code, withLimitHint(error.message));
       throw error;
     } finally {
       this.#userException = undefined;

@@ -1,12 +1,6 @@
 /** Converts the client's errors to the errors that the application sees. */
 
-import {
-  DqliteError,
-  messageOf,
-  sqliteCodeName,
-  withClusterChange,
-  withPatternHint,
-} from '../../../base/lib/errors.ts';
+import { DqliteError, messageOf, sqliteCodeName, withClusterChange, withLimitHint } from '../../../base/lib/errors.ts';
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
@@ -27,7 +21,7 @@ export function toCallError(error: unknown, outcome: 'rolled back' | undefined):
   const sqliteCode = sqliteCodeOf(error, outcome);
   const name = sqliteCode === undefined ? undefined : sqliteCodeName(sqliteCode);
   const failed: CallError = {
-    message: hint === undefined ? withPatternHint(error.message) : `${error.message}: ${hint}`,
+    message: hint === undefined ? withLimitHint(error.message) : `${error.message}: ${hint}`,
     code: name ?? (error.code === 'SQLITE' ? 'SQLITE_ERROR' : 'DQLITE_OUTCOME_UNKNOWN'),
     sqliteCode,
     committed: outcome === 'rolled back' ? false : error.committed,
