@@ -1,7 +1,7 @@
 /** A member whose directory was replaced by an older copy of it. */
 
 import assert from 'node:assert/strict';
-import { cpSync, rmSync } from 'node:fs';
+import { cpSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { NumberedWrites, TestCluster } from '../support/cluster/cluster.ts';
@@ -33,10 +33,10 @@ test('a voter restored from an older directory copy automatically rejoins as a n
   assert.equal((await cluster.leader()).id, leader.id, 'one leader all the time');
 });
 
-test('a standby does not mix its log with that of a sole voter restored from an older directory copy', async t => {
+test('an only voter does not start on an older directory copy, and changes nothing in it', async t => {
   const cluster = await TestCluster.start(t, 1);
   const [voter] = cluster.members;
-  const standby = await cluster.join('standby');
+  await cluster.join('standby');
   const copy = path.join(temporaryDirectory(t), 'copy');
   const write = async (): Promise<void> => {
     const writes = await NumberedWrites.start(await cluster.client('x.db'), 1);
@@ -52,7 +52,10 @@ test('a standby does not mix its log with that of a sole voter restored from an 
   await voter!.stop();
   rmSync(voter!.directory, { recursive: true });
   cpSync(copy, voter!.directory, { recursive: true });
-  await voter!.start();
-  await write();
-  await until(() => standby.warnings.some(text => text.includes('older copy')), 'the standby refuses the new entries');
+  await assert.rejects(voter!.start(), { code: 'CONFIGURATION', message: /is an old copy/, hint: /an empty one/ });
+  const contentsOf = (directory: string): object[] =>
+    readdirSync(directory)
+      .filter(name => !name.includes('lock'))
+      .map(name => [name, readFileSync(path.join(directory, name))]);
+  assert.deepEqual(contentsOf(voter!.directory), contentsOf(copy));
 });

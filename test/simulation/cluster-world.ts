@@ -9,6 +9,7 @@ import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { Node, type NodeOptions, type RoleOptions } from '../../src/node/index.ts';
 import {
   simulatedHost,
+  type Disk,
   type SimulatedFiles,
   type SimulatedHost,
   type SimulatedObjectStore,
@@ -99,7 +100,7 @@ export class Member {
     options.sabotage?.(this.host.files);
   }
 
-  #newHost(seed = this.#options.seed): SimulatedHost {
+  #newHost(seed = this.#options.seed, disk?: Disk): SimulatedHost {
     const { fileLatencyMs, objects } = this.#options;
     const { scheduler, network } = this.#world;
     return simulatedHost({
@@ -108,6 +109,7 @@ export class Member {
       network,
       machine: this.machine,
       fileLatencyMs,
+      disk,
       ...(objects && { objects }),
     });
   }
@@ -187,6 +189,18 @@ export class Member {
     this.host = how === 'kill' ? this.host.kill() : this.host.crash().restart();
     this.host.files.heal();
     this.#options.sabotage?.(this.host.files);
+  }
+
+  /** Copies the disk as a killed process would leave it. The result kills the process, and puts the copy in place. */
+  backUp(): () => void {
+    const { disk } = this.host.files.snapshot();
+    disk.locks.clear();
+    return () => {
+      this.end('kill');
+      this.host.kill();
+      // Another seed keeps the node from repeating its random terms.
+      this.host = this.#newHost(this.#options.seed + 1, disk);
+    };
   }
 
   /** The machine is replaced by one with an empty disk. Without a new `seed`, it repeats its random numbers. */

@@ -211,3 +211,45 @@ test('the voter keeps its vote if roles are managed manually', () =>
     await voter.start();
     assert.equal(voter.node!.isLeader, true);
   }));
+
+const OLD_COPY = { code: 'CONFIGURATION', message: /is an old copy: its log ends at entry \d+, but n2.example:9001/ };
+
+test('an old copy of a former only voter does not start, and the node rejoins with an empty directory', () =>
+  simulate({}, async pair => {
+    const { world, voter, db } = pair;
+    const restore = voter.backUp();
+    await voter.close();
+    await db.exec('INSERT INTO t VALUES (2)');
+    restore();
+    await assert.rejects(voter.start(), OLD_COPY);
+    voter.wipe(2);
+    await voter.start();
+    await world.sleep(30_000);
+    await assertRecovers(pair, 2, 'after the replacement');
+  }));
+
+test('an old copy of the only voter does not start while its standby has later commits', () =>
+  simulate({}, async ({ world, voter, db }) => {
+    const restore = voter.backUp();
+    await db.exec('INSERT INTO t VALUES (2)');
+    await world.sleep(1000);
+    restore();
+    await assert.rejects(voter.start(), OLD_COPY);
+  }));
+
+test('a standby does not mix its log with that of an old copy that has started during a partition', async () => {
+  const simulation = simulate({}, async ({ world, voter, standby, db }) => {
+    const restore = voter.backUp();
+    await db.exec('INSERT INTO t VALUES (2)');
+    await world.sleep(1000);
+    restore();
+    world.network.partition([voter.machine], [standby.machine]);
+    await voter.start();
+    assert.equal(await rowCountOf(db), 1);
+    await db.exec('INSERT INTO t VALUES (3)');
+    world.network.heal();
+    await world.sleep(10_000);
+  });
+  // The simulation ends at the standby's warning, which no other scenario may cause.
+  await assert.rejects(simulation, /n2: a peer broke the protocol: .*differs from the committed entry.*older copy/);
+});

@@ -27,6 +27,7 @@ import {
 } from './identity.ts';
 import { readInfoYaml, type InfoYaml } from './info-file.ts';
 import { formerIdentity, MOVING_STATE, changeAddressIfNeeded } from './moved-directory.ts';
+import { checkNotOldCopy } from './old-copy.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
 /** The key in `dqlite-node-id` that is `NO_LEASES` if no leader can still hold a lease from this node's last run. */
@@ -125,9 +126,11 @@ async function checkStart(
   checkNewAddress(options, startMode, idFile);
   encryption.checkNotExposed(options);
   if (startMode === 'continue') {
-    await changeAddressIfNeeded(options, host, logger, idFile, configurationOf(state));
-    storedIdentity(options, idFile, info, configurationOf(state));
-    checkCanRejoin(options, configurationOf(state));
+    const configuration = configurationOf(state);
+    await changeAddressIfNeeded(options, host, logger, idFile, configuration);
+    const self = storedIdentity(options, idFile, info, configuration);
+    checkCanRejoin(options, configuration);
+    await checkNotOldCopy(options, host, { self, idFile, configuration, lastIndex: state.log.lastIndex });
   }
   await checkCanListen(host, options.bind ?? options.address);
   await checkHttpStart(options.http, options.insecure === true);
