@@ -188,3 +188,12 @@ test('a batch copies its parameters at the call', async () => {
   cover.fill(2);
   assert.deepEqual((await batch)[0][0]!.cover, Buffer.from([1]));
 });
+
+test('a batch that only reads does not wait for the write lock', async () => {
+  const committed = await db.$count(author);
+  await db.transaction(async tx => {
+    await tx.insert(author).values({ name: 'uncommitted' });
+    const authors = () => db.select({ authors: count() }).from(author);
+    assert.deepEqual(await db.batch([authors(), authors()]), [[{ authors: committed }], [{ authors: committed }]]);
+  });
+});

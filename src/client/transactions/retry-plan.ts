@@ -14,7 +14,7 @@ const ID_CONFLICTS_BEFORE_LOCK = 3;
 export type RetryCause = 'needsLock' | 'idConflict' | 'other';
 
 export interface RetryPlanOptions extends TransactionOptions {
-  /** Without a `mode`, every attempt takes the write lock. Unlike a `mode`, this keeps the client's default retries. */
+  /** Without a `mode`, says whether the transaction must take the write lock. Unlike a `mode`, this keeps the client's default retries. */
   readonly needsLock?: boolean | undefined;
 }
 
@@ -31,7 +31,8 @@ export class RetryPlan {
     const { retries = isOptimistic && options.mode === undefined ? OPTIMISTIC_RETRIES : 0 } = options;
     // A lazy BEGIN is part of the attempt, so the retries also cover a wait for the lock that times out.
     const retriedMode = options.needsLock === true ? 'lazy' : 'concurrent';
-    const { mode = retries > 0 ? retriedMode : 'immediate' } = options;
+    const singleMode = options.needsLock === false ? 'deferred' : 'immediate';
+    const { mode = retries > 0 ? retriedMode : singleMode } = options;
     if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
     this.mode = mode;
     this.#maxRetries = retries;
