@@ -143,7 +143,7 @@ function describeCluster(cluster: ArchivedCluster): string {
 function remedyHint(location: string, likely: ArchivedCluster, obstacles: readonly ArchivedCluster[]): string {
   const command = `"dqlite-node restore --from ${argumentText(location)} --cluster ${shortId(likely.cluster)} --dir DIRECTORY --address ADDRESS"`;
   return (
-    `to restore the data, run ${command} on one stopped node. To start empty, use another archive ` +
+    `to restore the data, run ${command} on one stopped node, with --secret-file if the cluster has a secret. To start empty, use another archive ` +
     `location, or add --archive-ignore ${obstacles.map(({ cluster }) => shortId(cluster)).join(',')} (archive.ignore)`
   );
 }

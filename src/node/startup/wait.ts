@@ -42,8 +42,9 @@ export async function waitForCluster(wait: ClusterWait): Promise<boolean> {
   const { clock, timeoutMs, signal, servers, isReady } = wait;
   const reportOnce = withoutRepetitions(wait);
   const limit = timeoutMs === Infinity ? '' : ` up to ${timeoutMs / 1000} s`;
+  const awaited = servers.length > 1 ? 'the other nodes' : 'the cluster';
   const reportWaiting = (reason: string, hint?: string): void =>
-    reportOnce(`waiting${limit} for the other nodes: ${reason}`, hint);
+    reportOnce(`waiting${limit} for ${awaited}: ${reason}`, hint);
   let endMs = clock.monotonicMs() + timeoutMs;
   let hasBootstrapped = false;
   for (; isReady?.() !== true; await sleep(clock, POLL_MS, true)) {

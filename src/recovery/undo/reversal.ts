@@ -26,7 +26,7 @@ export interface ValueChange {
 
 export const KEY_IN_USE_REASON = 'their keys or UNIQUE values are already in use';
 const CHANGED_LATER_REASON = 'later writes changed them';
-const OTHER_COLUMNS_CHANGED_REASON =
+export const OTHER_COLUMNS_CHANGED_REASON =
   'later writes changed other columns of them (to revert them too, use the "merge" option)';
 const DELETED_LATER_REASON = 'later writes deleted them';
 const RESTORED_LATER_REASON = 'later writes gave them their earlier state';

@@ -17,6 +17,7 @@ import type { UndoTarget } from './live-pages.ts';
 import { planUndo, type UndoPlan } from './plan.ts';
 import { UndoPlanner, type MakePlan } from './planner.ts';
 import { sourceReader } from './reader.ts';
+import { OTHER_COLUMNS_CHANGED_REASON } from './reversal.ts';
 import {
   planRevert,
   readRevertedEntry,
@@ -239,8 +240,10 @@ async function conflictError({ allReversals, reverted, missingRows }: UndoPlan):
   for (const reversal of reverted.length > 0 ? reversals : []) notes.push(...(await reversal.alreadyRevertedNotes()));
   if (notes.length === 0) return undefined;
   const override = allReversals.length > 0 ? SKIP_CONFLICTS : 'omit the "allOrNothing" option';
+  const canMerge = notes.some(note => note.includes(OTHER_COLUMNS_CHANGED_REASON));
+  const remedy = canMerge ? 'use the "merge" option' : 'correct the data with SQL';
   return new DqliteError('CONFIGURATION', `the undo would be incomplete (${notes.join('; ')})`, {
-    hint: `correct the data with SQL, or ${override} to change only the other rows`,
+    hint: `${remedy}, or ${override} to change only the other rows`,
   });
 }
 
