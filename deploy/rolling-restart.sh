@@ -9,7 +9,7 @@
 #
 # If an application embeds the nodes, pass HEALTH: a command that succeeds while the application on $node is serving.
 # After each restart, it must succeed for every NODE for SETTLE_SECONDS (default 30) without interruption, so a release
-# that cannot start, or crashes soon, reaches only one machine (docs/guides/embedding.md, "Deploy and roll back").
+# that cannot start, or crashes soon, reaches only one machine (docs/operations/deployment.md, "Embedded nodes").
 #
 # For an upgrade, RESTART stops the node, installs the release, and starts the node, in that order. Do not install on all
 # machines first: a running node cannot start threads from another release's files.

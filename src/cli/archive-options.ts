@@ -16,7 +16,7 @@ type S3OptionName =
   | 'sts-endpoint';
 type S3Values = { readonly [Name in `s3-${S3OptionName}`]?: string | undefined };
 
-const S3_HEADING = 'S3 (also set by environment variables such as DQLITE_S3_ENDPOINT; see docs/operations/backup.md)';
+const S3_HEADING = 'S3 (also set by environment variables such as DQLITE_S3_ENDPOINT; see docs/reference/archive.md)';
 
 export const S3_OPTIONS: OptionTable<S3Values> = section(S3_HEADING, {
   's3-endpoint': text('URL')`URL of an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon S3)`,

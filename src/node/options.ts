@@ -90,7 +90,7 @@ export interface NodeOptions extends Protection {
    */
   readonly insecure?: boolean | undefined;
   /**
-   * An HTTPS server whose port the node shares instead of listening itself (docs/guides/embedding.md). The server must
+   * An HTTPS server whose port the node shares instead of listening itself (docs/reference/embed.md). The server must
    * request client certificates (`requestCert: true, rejectUnauthorized: false`). Also set `tls`, and set `address` to
    * the server's address.
    */

@@ -1,4 +1,4 @@
-/** The programs in docs/guides/embedding.md and docs/reference/custom-transports.md work as printed. */
+/** The programs with embedded nodes in the guide and the reference work as printed. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -23,7 +23,7 @@ const END_OF_HEAD = '\r\n\r\n';
 
 /** GUIDES is the directory of the last release, whose programs are run then (test/stress/compatibility-programs.test.ts). */
 const GUIDES = process.env['GUIDES'] ?? ROOT;
-const programs = ['guides/embedding.md', 'reference/custom-transports.md']
+const programs = ['guides/embedding.md', 'reference/embed.md', 'reference/custom-transports.md']
   .flatMap(name => blocksOf(`docs/${name}`, GUIDES))
   .filter(({ language }) => language === 'js');
 

@@ -37,6 +37,7 @@ const PLAYED = [
     'guides/search',
     'operations/undo',
     'operations/backup',
+    'reference/archive',
   ].map(name => `docs/${name}.md`),
 ];
 const blocks = PLAYED.flatMap(name => blocksOf(name));

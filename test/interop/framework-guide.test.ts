@@ -224,7 +224,7 @@ async function checkDeployment(t: TestContext, scope: Scope, project: string, fr
     await Promise.all(instances.map(({ stop }) => stop()));
 
     const { DQLITE_ARCHIVE, DQLITE_DIRECTORY, DQLITE_ADDRESS } = nodeVariables[0]!;
-    const restore = blocksOf('docs/guides/embedding.md')
+    const restore = blocksOf('docs/operations/deployment.md')
       .find(({ text }) => text.includes('dqlite-node restore'))!
       .text.replace('npx dqlite-node', `${process.execPath} ${MAIN}`)
       .replace('/mnt/backup/app', DQLITE_ARCHIVE)

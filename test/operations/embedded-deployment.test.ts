@@ -24,7 +24,8 @@ const [NODE_PORT, HTTP_PORT] = [await freePort(), await freePort()];
 
 /** Returns a file of the guide, with loopback addresses and free ports. */
 function fileOfGuide(firstLine: string): string {
-  const { text } = blocksOf('docs/guides/embedding.md').find(block => block.text.startsWith(firstLine))!;
+  const blocks = ['docs/guides/embedding.md', 'docs/operations/deployment.md'].flatMap(page => blocksOf(page));
+  const { text } = blocks.find(block => block.text.startsWith(firstLine))!;
   return text
     .replaceAll('10.0.0.', '127.0.0.')
     .replace(/9001|8080/g, port => String(port === '9001' ? NODE_PORT : HTTP_PORT))

@@ -1,4 +1,4 @@
-/** Deleting the file of a replicated database, and an application's own restore (docs/guides/register.md). */
+/** Deleting the file of a replicated database, and an application's own restore (docs/reference/run.md). */
 
 import assert from 'node:assert/strict';
 import fs from 'node:fs';

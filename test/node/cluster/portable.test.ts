@@ -25,10 +25,10 @@ const DEADLINE_MS = process.platform === 'win32' ? 1_200_000 : 300_000;
 
 const entry = (name: string): string => pathToFileURL(path.join(ROOT, 'dist/lib', name, 'index.js')).href;
 
-async function runProgram(t: TestContext, cwd: string, program: string): Promise<string> {
+async function runProgram(t: TestContext, cwd: string, program: string, log = /^$/): Promise<string> {
   fs.writeFileSync(path.join(cwd, 'program.mjs'), program);
   const { stdout, stderr } = await run(t, process.execPath, ['program.mjs'], { cwd, deadlineMs: DEADLINE_MS });
-  assert.equal(stderr, '');
+  assert.match(stderr, log);
   return stdout;
 }
 
@@ -58,9 +58,11 @@ async function clientOf(t: TestContext, servers: string[]): Promise<Client> {
 
 test('the embedded example of the README runs twice on one directory', async t => {
   const directory = temporaryDirectory(t);
-  const example = blocksOf('README.md').find(({ text }) => text.includes('Node.start'))!.text;
-  const program = example.replace("'dqlite-node'", `'${entry('node')}'`).replace(/:\d{4}'/, `:${await freePort()}'`);
-  for (const _ of ['first', 'second']) assert.equal(await runProgram(t, directory, program), "{ text: 'hello' }\n");
+  const example = blocksOf('README.md').find(({ text }) => text.includes('embed('))!.text;
+  const program = example.replace("'dqlite-node'", `'${entry('node')}'`);
+  const log = /^.*running a single node for development.*\n$/;
+  for (const _ of ['first', 'second'])
+    assert.equal(await runProgram(t, directory, program, log), "{ text: 'hello' }\n");
 });
 
 test('the synchronous driver keeps its transactions after an exit and after a kill', async t => {

@@ -92,7 +92,7 @@ async function portMap({ blocks, server }: Guide): Promise<(text: string) => str
 }
 
 function completed(text: string, server: string): string {
-  if (/\bconnect\(/.test(text)) return text;
+  if (/\b(?:connect|embed)\(/.test(text)) return text;
   const opening = `const db = await connect({ servers: ['${server}'], database: 'app.db' });`;
   return `import { connect } from 'dqlite-node/client'; ${opening} ${text}\nawait db.close();\n`;
 }

@@ -18,7 +18,7 @@ import { lazyImport } from '../installation.ts';
 
 const loadWebIdentity = lazyImport(() => import('./web-identity.ts'));
 
-/** S3 connection options (docs/operations/backup.md). */
+/** S3 connection options (docs/reference/archive.md). */
 export interface S3Options {
   /** The URL of an S3-compatible server (or AWS_ENDPOINT_URL). Default: Amazon S3. */
   readonly endpoint?: string | undefined;

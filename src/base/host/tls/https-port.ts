@@ -1,6 +1,6 @@
 /**
  * Tunnels connections between nodes through their applications' HTTPS servers, so that users and the database share one
- * port (docs/guides/embedding.md). LXD and microcluster do the same, with the same URL path.
+ * port (docs/reference/embed.md). LXD and microcluster do the same, with the same URL path.
  */
 
 import type http from 'node:http';
