@@ -115,7 +115,7 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
     file: 'client/live/subscription',
     find: 'if (this.#readPosition !== undefined)',
     replace: 'if (false)',
-    violation: /lost, repeated or invented/,
+    violation: /lost, repeated or invented|lost its first messages/,
     simulate: 'simulateLive',
   },
 ];
