@@ -1,38 +1,23 @@
 /**
- * A theatre sells seats. The service runs as three instances behind a load balancer, each with a node of the database.
- * ADDRESS is that of the instance's node, such as 10.0.0.1:9001. CLUSTER has those of all instances, separated by commas.
- * PORT is for users, and SECRET_FILE has the secret of the cluster. docs/guides/multiple-instances.md explains what comes from `db`.
+ * A theatre sells seats. The service runs as three instances behind a load balancer, and each embeds a database node.
+ * The DQLITE_* variables of docs/guides/embedding.md configure the node, or `--dev` runs a single one. PORT is for users.
+ * docs/guides/multiple-instances.md explains `once` and `lock`.
  */
 
 import http from 'node:http';
 import { setTimeout } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
-import { Node } from 'dqlite-node';
+import { embed } from 'dqlite-node';
 
-const {
-  ADDRESS: address,
-  CLUSTER: cluster,
-  PORT: port = '8080',
-  SECRET_FILE: secretFile,
-  DRAIN_MS = '5000',
-} = process.env;
+const { PORT: port = '8080', DRAIN_MS = '5000' } = process.env;
 
-const node = await Node.start({
-  ...{ address, directory: 'data', join: cluster.split(','), secretFile },
-  onFailure: error => {
-    console.error('the database node has stopped', error);
-    process.exit(1);
-  },
+const database = embed({
+  database: 'theatre.db',
+  migrations: `${import.meta.dirname}/migrations`,
+  development: process.argv.includes('--dev'),
 });
-const patience = { acquireTimeoutMs: 60_000, busyTimeoutMs: 60_000 };
-const db = await node.connect('theatre.db', patience);
-/** Reads this instance's own copy. */
-const near = await node.connect('theatre.db', { ...patience, reads: 'local' });
-
-// --- The start: all instances do this, and each migration is applied once --------------------------------------------
-
-await db.cluster.bootstrap(); // does nothing if the cluster exists
-await db.migrate(fileURLToPath(new URL('migrations', import.meta.url)));
+await database.start();
+const { client: db, node } = database;
+const replica = await node.connect('theatre.db', { reads: 'local' });
 
 // --- What users do ---------------------------------------------------------------------------------------------------
 
@@ -52,13 +37,13 @@ const pay = (key, { seat, cents }) =>
 
 /** `after`: the token of the user's last write, which may have gone to another instance. */
 const seatsOf = (guest, after) =>
-  near.sql`SELECT number FROM seat WHERE guest = ${guest} ORDER BY number`.with({ after });
+  replica.sql`SELECT number FROM seat WHERE guest = ${guest} ORDER BY number`.with({ after });
 
 // --- The job of each night -------------------------------------------------------------------------------------------
 
 async function report() {
   const day = new Date(Date.now() - 86_400_000).toISOString().slice(0, 10);
-  // One instance works, the others wait, and find that it is done. What must not happen twice is marked with `once`.
+  // The lock makes the other instances wait, and `once` keeps them from repeating the report.
   await db.lock('report', () =>
     db.once(`report ${day}`, async tx => {
       await tx.sql`INSERT INTO report SELECT ${day}, count(*), coalesce(sum(cents), 0) FROM payment`;
@@ -68,7 +53,7 @@ async function report() {
 
 const stopping = new AbortController();
 
-/** Looks every hour whether the day before has its report. */
+/** Checks every hour that the previous day has its report. */
 async function everyNight() {
   while (!stopping.signal.aborted) {
     await report().catch(error => stopping.signal.aborted || console.error('no report yet', error));
@@ -85,7 +70,7 @@ async function answer(request) {
   switch (`${method} ${pathname}`) {
     case 'GET /health':
       return { status: stopping.signal.aborted ? 503 : 200 };
-    case 'GET /cluster': // in a rolling restart, go on when `isHealthy` is true
+    case 'GET /cluster': // in a rolling restart, continue when `isHealthy` is true
       return { body: await node.status() };
     case 'GET /seats': {
       const after = /\bseen=([^;]+)/.exec(headers.cookie ?? '')?.[1];
@@ -121,5 +106,5 @@ process.once('SIGTERM', async () => {
   server.close();
   server.closeIdleConnections();
   await nights;
-  await node.close(); // another node leads first, and running calls end
+  await database.stop(); // waits for running calls, and hands over leadership
 });

@@ -15,7 +15,7 @@ const tls = { cert: read('node.crt'), key: read('node.key'), ca: read('ca.crt') 
 const app = Fastify({ https: { ...tls, requestCert: true, rejectUnauthorized: false } });
 let isReady = false;
 app.get('/health', (_request, reply) => reply.code(isReady ? 200 : 503).send());
-app.get('/cluster', () => node.status()); // in a rolling restart, go on when `isHealthy` is true
+app.get('/cluster', () => node.status()); // in a rolling restart, continue when `isHealthy` is true
 app.get('/notes', () => db.sql`SELECT id, text FROM note ORDER BY id`);
 app.post('/notes', async ({ body }, reply) => {
   const [note] = await db.sql`INSERT INTO note (text) VALUES (${body.text}) RETURNING id, text`;
@@ -25,12 +25,6 @@ await app.listen({ host: '0.0.0.0', port: Number(new URL(`https://${address}`).p
 
 // --- The database -------------------------------------------------------------------------------------------------
 
-// Each instance runs all of them at each start, so they must be repeatable.
-const migrations = [
-  'CREATE TABLE IF NOT EXISTS note (id INTEGER PRIMARY KEY, text TEXT NOT NULL)',
-  'CREATE INDEX IF NOT EXISTS by_text ON note (text)',
-];
-
 const node = await Node.start({
   ...{ address, directory: 'data', join: cluster.split(','), server: app.server, tls },
   onFailure: error => {
@@ -38,11 +32,9 @@ const node = await Node.start({
     process.exit(1);
   },
 });
-// Writes wait for up to a minute while another instance creates an index.
-const db = await node.connect('notes.db', { acquireTimeoutMs: 60_000, busyTimeoutMs: 60_000 });
+const db = await node.connect('notes.db', { acquireTimeoutMs: 60_000 }); // allows for the other instances to start
 await db.cluster.bootstrap(); // does nothing if the cluster exists
-// Not in a transaction: there an index on a large table would take too long, and all clients would wait for it.
-for (const sql of migrations) await db.exec(sql);
+await db.migrate(`${import.meta.dirname}/migrations`);
 isReady = true;
 
 process.once('SIGTERM', async () => {

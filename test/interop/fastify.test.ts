@@ -1,7 +1,7 @@
 /** The service in examples/fastify: three instances, one HTTPS port for each, and a rolling restart under load. */
 
 import assert from 'node:assert/strict';
-import { copyFileSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import https from 'node:https';
 import path from 'node:path';
 import { test } from 'node:test';
@@ -77,7 +77,7 @@ test('the Fastify service restarts without user-visible errors or data loss', as
   symlinkSync(ROOT, path.join(modules, 'dqlite-node'));
   symlinkSync(path.join(CLIENTS, 'node_modules/fastify'), path.join(modules, 'fastify'));
   const program = path.join(project, 'service.mjs');
-  copyFileSync(path.join(ROOT, 'examples/fastify/service.mjs'), program);
+  cpSync(path.join(ROOT, 'examples/fastify'), project, { recursive: true });
 
   const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
   const instances = addresses.map(address => new Instance(t, program, address, addresses.join()));

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, mkdirSync, symlinkSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { createSecret } from '../../../src/base/host/index.ts';
 import { connect } from '../../../src/client/index.ts';
 import { Child } from '../../support/child.ts';
 import { withoutRestartWarnings } from '../../support/cluster/warnings.ts';
@@ -15,6 +16,11 @@ import { until } from '../../support/wait.ts';
 const DEADLINE_MS = 60_000;
 const USERS = 4;
 const CENTS = 1250;
+const SECRET = createSecret();
+
+/** `embed` logs why its start takes longer than usual. */
+const unexpectedLogOf = ({ stderr }: Child): string =>
+  withoutRestartWarnings(stderr).replaceAll(/^time=\S+ level=warn name=dqlite-node msg="waiting .*\n/gm, '');
 
 class Instance {
   readonly address: string;
@@ -26,8 +32,9 @@ class Instance {
   readonly #start: () => Child;
 
   constructor(scope: Scope, program: string, [address, port]: readonly [string, number], cluster: string) {
-    const env = { ...process.env, ADDRESS: address, CLUSTER: cluster, PORT: String(port), DRAIN_MS: '0' };
     const cwd = temporaryDirectory(scope);
+    const node = { DQLITE_ADDRESS: address, DQLITE_JOIN: cluster, DQLITE_DIRECTORY: cwd, DQLITE_SECRET: SECRET };
+    const env = { ...process.env, ...node, PORT: String(port), DRAIN_MS: '0' };
     this.address = address;
     this.url = `http://127.0.0.1:${port}`;
     this.#start = () => new Child(scope, process.execPath, [program], { cwd, env });
@@ -36,7 +43,7 @@ class Instance {
   async start(): Promise<void> {
     this.#child = this.#start();
     const isReady = async (): Promise<boolean> => {
-      assert.equal(withoutRestartWarnings(this.#child!.stderr), '');
+      assert.equal(unexpectedLogOf(this.#child!), '');
       return fetch(`${this.url}/health`).then(
         ({ ok }) => ok,
         () => false,
@@ -51,7 +58,7 @@ class Instance {
     await until(() => this.requests === 0, 'its users have their answers', DEADLINE_MS);
     this.#child!.signal('SIGTERM');
     const end = await this.#child!.end(DEADLINE_MS);
-    assert.deepEqual([end, withoutRestartWarnings(this.#child!.stderr)], [{ code: 0, signal: null }, '']);
+    assert.deepEqual([end, unexpectedLogOf(this.#child!)], [{ code: 0, signal: null }, '']);
   }
 
   async ask<T>(to: string, init: RequestInit = {}): Promise<{ readonly body: T; readonly cookie: string }> {
@@ -129,7 +136,7 @@ test('three instances accept each order exactly once, and restart without user-v
   await working;
   assert.deepEqual(errors, []);
 
-  const db = await connect({ servers: places.map(([address]) => address), database: 'theatre.db' });
+  const db = await connect({ servers: places.map(([address]) => address), database: 'theatre.db', secret: SECRET });
   t.after(() => db.close({ timeoutMs: 100 }));
   const facts = await db.sql`SELECT (SELECT count(*) FROM seat WHERE guest IS NOT NULL) AS seats,
     (SELECT sum(cents) FROM payment) AS cents, (SELECT count(*) FROM report) AS reports`.first();

@@ -1,0 +1,1 @@
+CREATE INDEX by_text ON note (text);
