@@ -1,4 +1,4 @@
-# A pod with the volume of a stopped node, for inspect, recover and restore (docs/operations/deployment.md).
+# A pod with the volume of a stopped node, for inspect, recover and restore (docs/operations/disaster-recovery.md).
 apiVersion: v1
 kind: Pod
 metadata:
