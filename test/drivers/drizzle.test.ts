@@ -9,6 +9,7 @@ import { drizzle, type DqliteDatabase } from '../../src/drivers/drizzle/index.ts
 import { Node } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 const author = sqliteTable('author', { id: integer().primaryKey(), name: text().notNull().unique() });
 const book = sqliteTable('book', {
@@ -196,4 +197,15 @@ test('a batch that only reads does not wait for the write lock', async () => {
     const authors = () => db.select({ authors: count() }).from(author);
     assert.deepEqual(await db.batch([authors(), authors()]), [[{ authors: committed }], [{ authors: committed }]]);
   });
+});
+
+test('a batch that only reads is retried if it loses its connection', async () => {
+  const slow = sql`WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 3000000) SELECT max(n) AS n FROM c`;
+  await using watcher = await connect({ servers: [node.address], database: 'drizzle.db' });
+  const batch = db.batch([db.get(sql`SELECT 'begun' AS state`), db.get(slow), db.get(slow)]);
+  const hasBegun = async (): Promise<boolean> =>
+    (await watcher.cluster.statementStatistics({ limit: 1000 })).statements.some(({ sql }) => sql.includes('AS state'));
+  await until(hasBegun, 'the first query has run');
+  await restart();
+  assert.deepEqual(await batch, [{ state: 'begun' }, { n: 3_000_000 }, { n: 3_000_000 }]);
 });

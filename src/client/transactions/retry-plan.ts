@@ -14,7 +14,10 @@ const ID_CONFLICTS_BEFORE_LOCK = 3;
 export type RetryCause = 'needsLock' | 'idConflict' | 'other';
 
 export interface RetryPlanOptions extends TransactionOptions {
-  /** Without a `mode`, says whether the transaction must take the write lock. Unlike a `mode`, this keeps the client's default retries. */
+  /**
+   * With true, every attempt takes the write lock. Unlike a `mode`, this keeps the client's default retries. With false, the
+   * transaction only reads, so it runs optimistically on any client. It needs the retries, because a handover waits only for the lock.
+   */
   readonly needsLock?: boolean | undefined;
 }
 
@@ -28,11 +31,11 @@ export class RetryPlan {
 
   /** With `isOptimistic`, a transaction without a `mode` has retries by default. Throws DqliteError USAGE. */
   constructor(options: RetryPlanOptions, isOptimistic: boolean) {
-    const { retries = isOptimistic && options.mode === undefined ? OPTIMISTIC_RETRIES : 0 } = options;
+    const hasDefaultRetries = options.mode === undefined && (isOptimistic || options.needsLock === false);
+    const { retries = hasDefaultRetries ? OPTIMISTIC_RETRIES : 0 } = options;
     // A lazy BEGIN is part of the attempt, so the retries also cover a wait for the lock that times out.
     const retriedMode = options.needsLock === true ? 'lazy' : 'concurrent';
-    const singleMode = options.needsLock === false ? 'deferred' : 'immediate';
-    const { mode = retries > 0 ? retriedMode : singleMode } = options;
+    const { mode = retries > 0 ? retriedMode : 'immediate' } = options;
     if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
     this.mode = mode;
     this.#maxRetries = retries;

@@ -41,7 +41,7 @@ export async function fetchResult(
 
 const batchSqlCache = new ParsedSqlCache();
 
-/** Runs the transaction of a batch. It takes the lock if and only if it writes, even on an optimistic client. */
+/** Runs the transaction of a batch. One that writes takes the lock even on an optimistic client, and one that only reads never needs it. */
 export async function runBatch<T>(
   executor: DbClient,
   queries: readonly { readonly sql: string }[],
