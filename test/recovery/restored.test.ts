@@ -1,10 +1,12 @@
 /** A member whose directory was replaced by an older copy of it. */
 
 import assert from 'node:assert/strict';
-import { cpSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
+import { run } from '../support/child.ts';
 import { NumberedWrites, TestCluster } from '../support/cluster/cluster.ts';
+import { MAIN } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
@@ -33,29 +35,57 @@ test('a voter restored from an older directory copy automatically rejoins as a n
   assert.equal((await cluster.leader()).id, leader.id, 'one leader all the time');
 });
 
-test('an only voter does not start on an older directory copy, and changes nothing in it', async t => {
+/** Starts an only voter with a standby, and copies the voter's directory. */
+async function copiedOnlyVoter(t: TestContext) {
   const cluster = await TestCluster.start(t, 1);
-  const [voter] = cluster.members;
-  await cluster.join('standby');
+  const voter = cluster.members[0]!;
+  const standby = await cluster.join('standby');
   const copy = path.join(temporaryDirectory(t), 'copy');
   const write = async (): Promise<void> => {
     const writes = await NumberedWrites.start(await cluster.client('x.db'), 1);
     await writes.more(5);
     await writes.stop();
+    await cluster.caughtUp();
+  };
+  const putBack = async (): Promise<void> => {
+    await voter.stop();
+    rmSync(voter.directory, { recursive: true });
+    cpSync(copy, voter.directory, { recursive: true });
+  };
+  /** Runs `recover` on the voter, and keeps both members. */
+  const recover = async (): Promise<void> => {
+    const members = [`${voter.id},${voter.address},voter`, `${standby.id},${standby.address},standby`];
+    const args = ['recover', '--dir', voter.directory, ...members.flatMap(member => ['--member', member]), '--yes'];
+    const { code, stderr } = await run(t, process.execPath, [MAIN, ...args]);
+    assert.equal(code, 0, stderr);
   };
   await write();
-  await voter!.stop();
-  cpSync(voter!.directory, copy, { recursive: true });
-  await voter!.start();
+  await voter.stop();
+  cpSync(voter.directory, copy, { recursive: true });
+  return { voter, standby, write, putBack, recover };
+}
+
+const OLD_COPY = { code: 'CONFIGURATION', message: /is an old copy/, hint: /an empty one/ };
+
+test('an only voter starts on an older directory copy only after recover', async t => {
+  const { voter, write, putBack, recover } = await copiedOnlyVoter(t);
+  await voter.start();
   await write();
-  await cluster.caughtUp();
-  await voter!.stop();
-  rmSync(voter!.directory, { recursive: true });
-  cpSync(copy, voter!.directory, { recursive: true });
-  await assert.rejects(voter!.start(), { code: 'CONFIGURATION', message: /is an old copy/, hint: /an empty one/ });
-  const contentsOf = (directory: string): object[] =>
-    readdirSync(directory)
-      .filter(name => !name.includes('lock'))
-      .map(name => [name, readFileSync(path.join(directory, name))]);
-  assert.deepEqual(contentsOf(voter!.directory), contentsOf(copy));
+  await putBack();
+  await assert.rejects(voter.start(), OLD_COPY);
+  await recover();
+  await voter.start();
+});
+
+test('an only voter does not start on a directory copy from before a recovery', async t => {
+  const { voter, standby, write, putBack, recover } = await copiedOnlyVoter(t);
+  await standby.stop();
+  await recover();
+  rmSync(standby.directory, { recursive: true });
+  cpSync(voter.directory, standby.directory, { recursive: true });
+  await voter.start();
+  await standby.start();
+  await write();
+  await putBack();
+  await assert.rejects(voter.start(), OLD_COPY);
 });

@@ -212,7 +212,7 @@ test('the voter keeps its vote if roles are managed manually', () =>
     assert.equal(voter.node!.isLeader, true);
   }));
 
-const OLD_COPY = { code: 'CONFIGURATION', message: /is an old copy: its log ends at entry \d+, but n2.example:9001/ };
+const OLD_COPY = { code: 'CONFIGURATION', message: /is an old copy.*: its log ends at entry \d+, but n2.example:9001/ };
 
 test('an old copy of a former only voter does not start, and the node rejoins with an empty directory', () =>
   simulate({}, async pair => {
@@ -228,13 +228,15 @@ test('an old copy of a former only voter does not start, and the node rejoins wi
     await assertRecovers(pair, 2, 'after the replacement');
   }));
 
-test('an old copy of the only voter does not start while its standby has later commits', () =>
-  simulate({}, async ({ world, voter, db }) => {
+test('an old copy of the only voter does not start while its standby has later commits, nor after that one has stopped', () =>
+  simulate({}, async ({ world, voter, standby, db }) => {
     const restore = voter.backUp();
     await db.exec('INSERT INTO t VALUES (2)');
     await world.sleep(1000);
     restore();
     await assert.rejects(voter.start(), OLD_COPY);
+    await standby.close();
+    await assert.rejects(voter.start(), /is an old copy.*an earlier start found/);
   }));
 
 test('a standby does not mix its log with that of an old copy that has started during a partition', async () => {

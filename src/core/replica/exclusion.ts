@@ -11,6 +11,8 @@ import { decodeLine, nextVersion, type KeyValueFile } from './witness/notes.ts';
 
 const RECOVERY_KEY = 'recovery';
 const EXCLUDED_KEY = 'excluded';
+/** The value of that key for an old copy (design rules, "Old copies of an only voter"). */
+const OLD_COPY = 'old-copy';
 const RECOVERY_LINE = /^(\d{1,15}) (\d{1,15})(?: (\d+(?:,\d+)*))?$/;
 /** The ids of earlier recoveries are kept up to this number. */
 const MAX_EXCLUDED_IDS = 64;
@@ -95,6 +97,12 @@ export async function markExcluded(file: KeyValueFile, self: RaftPeer): Promise<
   return excludedError();
 }
 
+/** Like `markExcluded`, for a directory that is missing commits. `evidence` says which. */
+export async function markOldCopy(file: KeyValueFile, self: RaftPeer, evidence: string): Promise<DqliteError> {
+  await file.write(self, { [EXCLUDED_KEY]: OLD_COPY }).catch(() => {});
+  return oldCopyError(evidence);
+}
+
 /** Lets a directory start again as a copy, which excludes no node of the original cluster. Rejects with FileError. */
 export function clearExcluded(file: KeyValueFile, self: RaftPeer): Promise<void> {
   return file.write(self, { [EXCLUDED_KEY]: undefined });
@@ -103,7 +111,9 @@ export function clearExcluded(file: KeyValueFile, self: RaftPeer): Promise<void>
 /** Throws DqliteError CONFIGURATION if the directory is excluded, or its `recovery` line is invalid. */
 export function checkNotExcluded(file: KeyValueFile): void {
   readRecovery(file);
-  if (file.note(EXCLUDED_KEY) !== undefined) throw excludedError();
+  const mark = file.note(EXCLUDED_KEY);
+  if (mark === OLD_COPY) throw oldCopyError('an earlier start found a member with later commits');
+  if (mark !== undefined) throw excludedError();
 }
 
 const excludedError = (): DqliteError =>
@@ -111,4 +121,11 @@ const excludedError = (): DqliteError =>
     hint:
       'move its data directory aside, and start it with --join and an empty one. The old directory may have writes that the ' +
       'cluster has lost: see docs/operations/disaster-recovery.md, "A lost node returns"',
+  });
+
+const oldCopyError = (evidence: string): DqliteError =>
+  new DqliteError('CONFIGURATION', `the data directory is an old copy, or has diverged from its cluster: ${evidence}`, {
+    hint:
+      'if you have restored this directory, move it aside, and start the node with --join and an empty one. If you have restored ' +
+      'that of the other member, this one may have the only copy of some commits. See docs/reference/data-directory.md, "Outdated copies"',
   });

@@ -6,7 +6,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { fetchReport, type NodeReport } from '../../client/cluster/index.ts';
 import { voters, type Configuration, type LogIndex, type RaftPeer } from '../../core/raft/index.ts';
 import type { IdFile } from '../../core/replica/id-file.ts';
-import { CLUSTER_KEY, readRecovery, witnessLocationOf } from '../../core/replica/index.ts';
+import { CLUSTER_KEY, markOldCopy, readRecovery, witnessLocationOf } from '../../core/replica/index.ts';
 import type { NodeOptions } from '../options.ts';
 
 /** A member whose machine is off delays the start by this long. */
@@ -19,7 +19,10 @@ interface StoredHistory {
   readonly lastIndex: LogIndex;
 }
 
-/** Rejects with DqliteError CONFIGURATION if this node is the only voter, and another member has commits that its log is missing. */
+/**
+ * Rejects with DqliteError CONFIGURATION if this node is the only voter, and another member has commits that its log is missing.
+ * It then bars the directory, because a service manager would otherwise restart the node until that member is down for a moment.
+ */
 export async function checkNotOldCopy(options: NodeOptions, host: Host, history: StoredHistory): Promise<void> {
   const { self, idFile, configuration, lastIndex } = history;
   const allVoters = voters(configuration);
@@ -31,9 +34,11 @@ export async function checkNotOldCopy(options: NodeOptions, host: Host, history:
   const others = [...known].filter(address => !isSrvName(address) && !isSameAddress(address, self.address));
   const reports = await Promise.all(others.map(address => tryFetchReport(host, address)));
   const newer = reports.find(
-    report => report && hasSameHistory(report, idFile) && report.metrics.commitIndex > lastIndex,
+    report => report && isComparable(report, history) && report.metrics.commitIndex > lastIndex,
   );
-  if (newer !== undefined) throw oldCopyError(options.directory, lastIndex, newer);
+  if (newer === undefined) return;
+  const evidence = `its log ends at entry ${lastIndex}, but ${newer.address} has committed entry ${newer.metrics.commitIndex}`;
+  throw await markOldCopy(idFile, self, evidence);
 }
 
 async function tryFetchReport(host: Host, address: string): Promise<NodeReport | undefined> {
@@ -45,17 +50,9 @@ async function tryFetchReport(host: Host, address: string): Promise<NodeReport |
   }
 }
 
-/** `recover` forks the log, so indexes are comparable only after the same recovery. */
-function hasSameHistory({ cluster, recovery }: NodeReport, idFile: IdFile): boolean {
-  const isSameCluster = cluster !== undefined && cluster === idFile.note(CLUSTER_KEY);
-  return isSameCluster && recovery?.version === readRecovery(idFile)?.version;
-}
-
-function oldCopyError(directory: string, lastIndex: LogIndex, { address, metrics }: NodeReport): DqliteError {
-  const evidence = `its log ends at entry ${lastIndex}, but ${address} has committed entry ${metrics.commitIndex}`;
-  return new DqliteError('CONFIGURATION', `${directory} is an old copy: ${evidence}`, {
-    hint:
-      'move the directory aside, and start this node with --join and an empty one. If the other members have no leader, ' +
-      'first recover the cluster from one of them: see docs/operations/disaster-recovery.md, "Majority lost"',
-  });
+/** Ignores the commits that this directory's `recover` has given up, and a cluster that has excluded this node, which it learns later. */
+function isComparable({ cluster, recovery }: NodeReport, { self, idFile }: StoredHistory): boolean {
+  if (cluster === undefined || cluster !== idFile.note(CLUSTER_KEY)) return false;
+  const [theirs, ours] = [recovery?.version ?? 0, readRecovery(idFile)?.version ?? 0];
+  return theirs === ours || (theirs > ours && !recovery!.excluded.includes(String(self.id)));
 }
