@@ -203,6 +203,8 @@ test('a batch that only reads is retried if it loses its connection', async () =
   const slow = sql`WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 3000000) SELECT max(n) AS n FROM c`;
   await using watcher = await connect({ servers: [node.address], database: 'drizzle.db' });
   const batch = db.batch([db.get(sql`SELECT 'begun' AS state`), db.get(slow), db.get(slow)]);
+  // The last line reports a failure, after the node has restarted.
+  batch.catch(() => {});
   const hasBegun = async (): Promise<boolean> =>
     (await watcher.cluster.statementStatistics({ limit: 1000 })).statements.some(({ sql }) => sql.includes('AS state'));
   await until(hasBegun, 'the first query has run');
