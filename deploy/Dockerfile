@@ -1,6 +1,6 @@
 # Builds the image from the npm package: npm ci && npm pack && docker build -t dqlite-node:1.0.0-rc.5 -f deploy/Dockerfile .
 # The Debian image includes flock, which stops a second container from using the same volume.
-FROM node:24-slim
+FROM node:26-slim
 
 # The checkout may also hold the tarballs of other versions.
 ARG VERSION=1.0.0-rc.5

@@ -205,7 +205,10 @@ test('the ORM benchmark accepts the right rows, and fails on a missing row or a 
 });
 
 test("results are published on the image's version of Node.js, which the full run also uses", () => {
-  assert.match(readFileSync(path.join(ROOT, '.ci/run'), 'utf8'), new RegExp(`^IMAGE_NODE=${imageNodeMajor()}\\.`, 'm'));
+  assert.match(
+    readFileSync(path.join(ROOT, '.ci/run'), 'utf8'),
+    new RegExp(`^NODE_VERSION=${imageNodeMajor()}\\.`, 'm'),
+  );
 });
 
 test('an invalid benchmark selection is rejected before anything starts', async t => {

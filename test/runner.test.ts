@@ -172,7 +172,7 @@ test('a test also reads Markdown through its helpers', () => {
 test('CI runs on the major version of Node.js that the image has', () => {
   const read = (file: string) => readFileSync(path.join(ROOT, file), 'utf8');
   assert.equal(
-    /^IMAGE_NODE=(\d+)\./m.exec(read('.ci/run'))![1],
+    /^NODE_VERSION=(\d+)\./m.exec(read('.ci/run'))![1],
     /^FROM node:(\d+)/m.exec(read('deploy/Dockerfile'))![1],
   );
 });

@@ -12,7 +12,7 @@ jobs:
     timeout-minutes: 360
     # The tests need Debian's packages, and create namespaces and mounts.
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v7

@@ -22,7 +22,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - run: npm ci
       - run: npm run check
@@ -32,7 +32,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, macos-latest, windows-latest]
-        node: ['20.19', 24, 26]
+        node: ['26.1', 26]
     runs-on: ${{ matrix.os }}
     # Only Linux is supported, so the other systems do not block a change.
     continue-on-error: ${{ matrix.os != 'ubuntu-latest' }}
@@ -59,7 +59,7 @@ jobs:
     timeout-minutes: 120
     # The tests compare with Debian's sqlite3, and create namespaces and mounts.
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v7
@@ -83,7 +83,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - run: npm ci
       # The tests would be skipped without Docker.

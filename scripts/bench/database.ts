@@ -51,7 +51,7 @@ const toPostgres = cached((sql, index) => {
 
 function dqliteStatements(on: Client | Transaction): Statements {
   return {
-    query: async <Row>(sql: string, ...values: Values) => (await on.query(toSqlite(sql), values)) as Row[],
+    query: <Row>(sql: string, ...values: Values) => on.query<Row>(toSqlite(sql), values),
     exec: async (sql, ...values) => (await on.exec(toSqlite(sql), values)).rowsAffected,
   };
 }
@@ -83,7 +83,7 @@ function postgresStatements(on: pg.Pool | pg.PoolClient): Statements {
 /** serialization_failure and deadlock_detected. */
 const RETRYABLE_CODES: readonly unknown[] = ['40001', '40P01'];
 const MAX_RETRIES = 100;
-const TYPE_IDS = { bigint: 20, numeric: 1700 };
+const TYPE_IDS = [pg.types.builtins.INT8, pg.types.builtins.NUMERIC];
 
 /** The backoff is like that of our client. */
 async function withRetries<T>(attempt: () => Promise<T>): Promise<T> {
@@ -102,7 +102,7 @@ export function postgresDatabase(
   isolation: 'READ COMMITTED' | 'SERIALIZABLE' = 'READ COMMITTED',
 ): Database {
   // By default, `pg` returns these types as strings.
-  for (const id of Object.values(TYPE_IDS)) pg.types.setTypeParser(id, Number);
+  for (const id of TYPE_IDS) pg.types.setTypeParser(id, Number);
   return {
     ...postgresStatements(pool),
     script: sql => pool.query(toPostgres(sql).text),

@@ -13,7 +13,7 @@ export async function askConfirmation(hint = 'add --yes to confirm'): Promise<bo
   }
   const lines = createInterface({ input: process.stdin, output: process.stdout });
   try {
-    // After Ctrl-C or Ctrl-D, `question` never settles in older versions of Node, and rejects in newer ones.
+    // `question` rejects after Ctrl-C or Ctrl-D, but never settles if the input ends in another way.
     const closed = once(lines, 'close').then(() => '');
     const answer = await Promise.race([lines.question('Continue? [y/N] ').catch(() => ''), closed]);
     return /^y(?:es)?$/i.test(answer.trim());

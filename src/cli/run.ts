@@ -142,11 +142,6 @@ function parseCommandLine(args: string[]): { readonly values: RunValues; readonl
     throw new UsageError('run does not support certificates: use --secret-file');
   }
   if (process.platform === 'win32') throw new UsageError('run requires process groups, which Windows does not have');
-  if ((values.replicate ?? values['replicate-files']) !== undefined && !process.features.require_module) {
-    throw new UsageError(
-      `--replicate needs a Node.js that can require() ES modules, and ${process.version} cannot: use 20.19, or 22.12 or newer`,
-    );
-  }
   const explicit = { address: values.address, directory: values.dir, join: values.join };
   const { address, directory: dir = 'dqlite-data', join } = readVariables(env => memberIdentityOf(explicit, env));
   return { values: withNodeVariables({ ...values, address, dir, join: join && [...join] }), command };

@@ -231,7 +231,6 @@ export class LocalNode implements RunningNode {
 
   pinVersion(database: string): ReturnType<RunningNode['pinVersion']> {
     const held = this.#parts.engine.pinForReader(bytesToKey(encodeUtf8(database)));
-    // Keep the spread last: on Node.js 20, a key after a leading spread is 30 times slower, and this runs per transaction.
     return held && { index: this.#services.replica.appliedIndex, ...held };
   }
 

@@ -12,8 +12,6 @@ import { administer } from '../../src/client/index.ts';
 import { freePort } from '../support/ports.ts';
 import { Connection } from '../support/client/connection.ts';
 
-const NODE_MAJOR = Number(process.versions.node.split('.')[0]);
-
 /** The format that log collectors parse: key=value, where the value is bare or a JSON string. */
 const LOGFMT =
   /^time=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z level=(debug|info|warn|error|fatal) msg=(?:[\w.:/@+-]+|"(?:[^"\\]|\\.)*")(?: [\w]+=(?:[\w.:/@+-]+|"(?:[^"\\]|\\.)*"))*$/;
@@ -118,29 +116,13 @@ test(
   { skip: process.platform !== 'linux' },
   async t => {
     const name = `dqlite-node-test-${process.pid}`;
-    const options = { directory: temporaryDirectory(t), bind: `@${name}` };
-    if (NODE_MAJOR < 22) {
-      // These Node versions pad the name, so clients could not find the socket by that name.
-      const { code, stderr } = await serveAndFail(t, options);
-      assert.equal(code, 1);
-      assert.match(
-        stderr,
-        new RegExp(`dqlite-node: @${name}: Node ${process.versions.node} pads abstract socket names`),
-      );
-      assert.match(stderr, /hint: use Node 22 or later, host:port, or "@" alone to generate a full-length name/);
-      assert.ok(!existsSync(path.join(options.directory, 'metadata1')), 'no cluster was founded');
-    } else {
-      const node = await serve(t, options);
-      assert.equal(node.address, `@${name}`);
+    for (const bind of [`@${name}`, `@${`${name}-`.padEnd(107, 'x')}`]) {
+      const node = await serve(t, { directory: temporaryDirectory(t), bind });
+      assert.equal(node.address, bind);
       const client = await Connection.open(node.address, 'x.db');
       await client.exec('CREATE TABLE t (id)');
       await node.stop();
     }
-    const full = `dqlite-node-test-${process.pid}-`.padEnd(107, 'x');
-    const node = await serve(t, { directory: temporaryDirectory(t), bind: `@${full}` });
-    assert.equal(node.address, `@${full}`);
-    await Connection.open(node.address, 'x.db');
-    await node.stop();
   },
 );
 

@@ -29,11 +29,11 @@ test('usage errors name the option and exit with 2, help exits with 0', async t 
 });
 
 test('the CLI reports that the Node.js version is too old', async t => {
-  const pretence = "Object.defineProperty(process.versions, 'node', { value: '18.20.8' })";
+  const pretence = "Object.defineProperty(process.versions, 'node', { value: '24.24.0' })";
   const args = ['--import', `data:text/javascript,${encodeURIComponent(pretence)}`, MAIN, '--help'];
   const { code, stdout, stderr } = await run(t, process.execPath, args);
   assert.deepEqual({ code, stdout }, { code: 1, stdout: '' });
-  assert.match(stderr, /^dqlite-node: Node 20\.19 or newer is required, but this is Node 18\.20\.8/);
+  assert.match(stderr, /^dqlite-node: Node 26\.1 or newer is required, but this is Node 24\.24\.0/);
 });
 
 test('both entry points are executable', () => {

@@ -39,8 +39,8 @@ const { template } = fc.letrec<{ template: Fragment }>(tie => ({
 /** All values, from left to right. */
 const marks = (text: string): number => scanSql(text).statements[0]?.parameterCount ?? 0;
 
-test('each template value becomes one placeholder and one parameter, in order', () => {
-  fc.assert(
+test('each template value becomes one placeholder and one parameter, in order', async () => {
+  await fc.assert(
     fc.property(
       template.filter(({ parameters }) => parameters.length > 0),
       fragment => {
@@ -56,8 +56,8 @@ test('each template value becomes one placeholder and one parameter, in order', 
   );
 });
 
-test('a template value never changes the SQL string', () => {
-  fc.assert(
+test('a template value never changes the SQL string', async () => {
+  await fc.assert(
     fc.property(value, value, (a, b) => {
       assert.equal(sql`SELECT ${a}, ${b}`.sql, 'SELECT ?, ?');
       assert.deepEqual(sql`SELECT ${a}, ${b}`.parameters, [a, b]);
@@ -66,8 +66,8 @@ test('a template value never changes the SQL string', () => {
   );
 });
 
-test('sql.identifier quotes any name as a single identifier', () => {
-  fc.assert(
+test('sql.identifier quotes any name as a single identifier', async () => {
+  await fc.assert(
     fc.property(
       fc
         .oneof(fc.string({ minLength: 1, unit: fc.constantFrom('`', '"', 'a', ' ', '?') }), fc.string({ minLength: 1 }))

@@ -23,7 +23,7 @@ function record(t: TestContext): Seen[] {
   const seen: Seen[] = [];
   const around = new AsyncLocalStorage<Seen>();
   for (const kind of ['query', 'transaction', 'connect']) {
-    const channel = tracingChannel<Seen, Trace>(`dqlite-node:${kind}`);
+    const channel = tracingChannel<Trace, Seen>(`dqlite-node:${kind}`);
     const open = new WeakMap<Trace, Seen>();
     const begin = (trace: Trace): Seen => {
       const one: Seen = { name: trace.name, within: around.getStore()?.name };

@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { Kysely, Migrator, sql, type Migration } from 'kysely';
+import { Kysely, sql } from 'kysely';
+import { Migrator, type Migration } from 'kysely/migration';
 import type { Client } from '../../src/client/index.ts';
 import { DqliteDialect } from '../../src/drivers/kysely/index.ts';
 import { Node } from '../../src/node/index.ts';

@@ -242,7 +242,7 @@ test('the image and the Compose files', { skip: !hasDocker() && 'requires Docker
   const app = await buildImage(t, `--build-arg=BASE=${current}`, path.join(ROOT, 'test/fixtures/compose'));
   const images = { current, previous, app };
   await t.test("the number of cores follows a container's CPU limit", async () => {
-    // Imitate Node.js 20, whose own count ignores the limit.
+    // Hide the limit from Node.js's own count.
     const script = `os.availableParallelism = () => 64;
       require('node:module').syncBuiltinESMExports();
       require('../node_modules/dqlite-node/dist/lib/base/host/index.js').nodejsHost().threads.cores`;

@@ -14,8 +14,7 @@ import type { Round } from './lxd-process.ts';
 
 before(() => needPrograms('lxd', 'lxc', 'gcc'));
 
-const hasAbstractSockets = Number.parseInt(process.versions.node) >= 22;
-const skip = hasAbstractSockets ? (namespacesMissing() ?? false) : "LXD's abstract socket requires Node.js 22";
+const skip = namespacesMissing() ?? false;
 
 /** Even root gets a user namespace, because LXD would otherwise load kernel modules and change the machine's settings. */
 const NAMESPACES = ['--user', '--map-root-user', '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];

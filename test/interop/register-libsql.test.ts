@@ -102,8 +102,7 @@ test('parameter forms and lifetimes match those of libsql and node:sqlite', { sk
         rows: orphan.all()[0].n,
       };
     }
-    const drivers = [require('libsql')];
-    if (parseInt(process.versions.node) >= 26) drivers.push(require('node:sqlite').DatabaseSync);
+    const drivers = [require('libsql'), require('node:sqlite').DatabaseSync];
     for (const [i, Driver] of drivers.entries())
       assert.deepEqual(await play(Driver, 'data/app.db'), await play(Driver, i + '.db'));`;
   await outputOf(machine.start(source, {}, ['--expose-gc']));

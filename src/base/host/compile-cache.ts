@@ -1,14 +1,9 @@
-/** Node's compile cache (Node 22.8 or newer), which saves compiling this package's modules at each start. */
+/** Node's compile cache, which saves compiling this package's modules at each start. */
 
 import { statSync } from 'node:fs';
 import nodeModule from 'node:module';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-
-const compileCacheApi = nodeModule as {
-  readonly enableCompileCache?: (directory: string) => unknown;
-  readonly flushCompileCache?: () => void;
-};
 
 /**
  * Enables the cache for the modules that this thread loads from now on. Node keeps the setting per thread, and does not
@@ -20,13 +15,13 @@ const compileCacheApi = nodeModule as {
  */
 export function enableCompileCache(): void {
   // Cached code makes coverage imprecise.
-  if (compileCacheApi.enableCompileCache === undefined || process.env['NODE_V8_COVERAGE']) return;
+  if (process.env['NODE_V8_COVERAGE']) return;
   // Avoid `new URL` here, because bundlers resolve it at build time.
   const dist = path.resolve(fileURLToPath(import.meta.url), '../../../..');
   try {
     // Skip the cache if another user owns the package. Otherwise a run with sudo would leave files the owner cannot remove.
     if (process.geteuid !== undefined && statSync(dist).uid !== process.geteuid()) return;
-    compileCacheApi.enableCompileCache(path.join(dist, '.compile-cache'));
+    nodeModule.enableCompileCache(path.join(dist, '.compile-cache'));
   } catch {
     // A permission model may deny these calls. The cache is optional.
   }
@@ -34,5 +29,5 @@ export function enableCompileCache(): void {
 
 /** Writes this thread's new entries now. Node would write them at exit, which a killed process never reaches. */
 export function flushCompileCache(): void {
-  compileCacheApi.flushCompileCache?.();
+  nodeModule.flushCompileCache();
 }

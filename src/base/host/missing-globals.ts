@@ -5,11 +5,6 @@
 
 import { TextDecoder, TextEncoder } from 'node:util';
 
-// Node.js 20 and 22 add the symbols of `using` only to the main realm.
-for (const name of ['dispose', 'asyncDispose']) {
-  if (!(name in Symbol)) Reflect.defineProperty(Symbol, name, { value: Symbol.for(`nodejs.${name}`) });
-}
-
 // Jest's jsdom environment omits these.
 for (const [name, value] of Object.entries({ TextDecoder, TextEncoder })) {
   if (!(name in globalThis)) Reflect.set(globalThis, name, value);

@@ -420,7 +420,13 @@ function conformance(subjectOf: () => Subject): void {
 }
 
 function real(address: string, net: Net = nodejsHost().net): Subject {
-  return { server: net, client: net, address, run: work => work, turn: () => new Promise(setImmediate) };
+  return {
+    server: net,
+    client: net,
+    address,
+    run: work => work,
+    turn: () => new Promise(resolve => setImmediate(resolve)),
+  };
 }
 
 function encrypted(address: string): Subject {
@@ -433,7 +439,7 @@ function encrypted(address: string): Subject {
   const secret = createSecret();
   const server = tlsOf(secret);
   const client = tlsOf(formatClientFile(parseSecretFile(secret, 'the test')));
-  return { server, client, address, run: work => work, turn: () => new Promise(setImmediate) };
+  return { server, client, address, run: work => work, turn: () => new Promise(resolve => setImmediate(resolve)) };
 }
 
 function simulated(seed: number, address: string): Subject {

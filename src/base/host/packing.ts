@@ -4,7 +4,6 @@
  */
 
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto';
-import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import { isBytes } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
@@ -79,16 +78,9 @@ export function findLargeBuffers(value: unknown): ArrayBuffer[] {
   return [...found];
 }
 
-let closedPort: MessagePort | undefined;
-
-/**
- * Frees buffers now and detaches them, because the garbage collector lets more than 100 MiB of them accumulate. Node.js 20
- * has no `ArrayBuffer.prototype.transfer`, so they are sent to a closed port, which drops them.
- */
+/** Frees buffers now and detaches them, because the garbage collector lets more than 100 MiB of them accumulate. */
 export function freeBuffers(buffers: readonly ArrayBuffer[]): void {
-  if (buffers.length === 0) return;
-  if (closedPort === undefined) (closedPort = new MessageChannel().port1).close();
-  closedPort.postMessage(undefined, buffers);
+  for (const buffer of buffers) if (!buffer.detached) buffer.transfer(0);
 }
 
 function checksumOf(bytes: Uint8Array): Buffer {

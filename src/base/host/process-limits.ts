@@ -1,6 +1,6 @@
 /**
  * Finds the memory and CPU limits that Linux sets for this process. `process.constrainedMemory` reads only the process's own
- * cgroup, so it misses the limit of a systemd slice or a Kubernetes pod. `availableParallelism` ignores quotas on Node.js 20.
+ * cgroup, so it misses the limit of a systemd slice or a Kubernetes pod.
  */
 
 import { readFileSync } from 'node:fs';

@@ -41,5 +41,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
   markAsWorker();
   if (isBackground) lowerPriority(thread);
   // Messages that arrived while the module was loading stay queued until there is a listener.
-  port.on('message', main({ post: (message, transferred) => port.postMessage(message, transferred) }, nodejsHost()));
+  port.on(
+    'message',
+    main({ post: (message, transferred) => port.postMessage(message, transferred as ArrayBuffer[]) }, nodejsHost()),
+  );
 }

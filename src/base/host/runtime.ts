@@ -6,7 +6,10 @@ import { errorCodeOf } from './system-text.ts';
 
 const UNSUPPORTED_RUNTIMES = { bun: 'Bun', deno: 'Deno' };
 
-/** Throws DqliteError UNSUPPORTED on Bun and Deno, whose files and sockets do not behave like those of Node.js. */
+/**
+ * Throws DqliteError UNSUPPORTED on Bun and Deno, whose files and sockets do not behave like those of Node.js, and on an old
+ * Node.js, for which npm only prints a warning.
+ */
 export function checkRuntime(): void {
   for (const [key, name] of Object.entries(UNSUPPORTED_RUNTIMES)) {
     const version = process.versions[key];
@@ -15,12 +18,22 @@ export function checkRuntime(): void {
       hint: 'run "dqlite-node serve" with Node.js, and connect to it with dqlite-node/client, which supports this runtime',
     });
   }
+  const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
+  if (major < 26 || (major === 26 && minor < 1)) {
+    throw new DqliteError(
+      'UNSUPPORTED',
+      `a node requires Node.js 26.1 or newer, but this is ${process.versions.node}`,
+      {
+        hint: 'upgrade Node.js (https://nodejs.org)',
+      },
+    );
+  }
 }
 
 /** A descriptor that is never open. */
 const INVALID_DESCRIPTOR = 2 ** 31 - 1;
 
-/** Throws DqliteError UNSUPPORTED if the permission model disables `fsync`, which depends on the version of Node.js. */
+/** Throws DqliteError UNSUPPORTED if the permission model disables `fsync`. */
 export function checkSyncAllowed(): void {
   try {
     if ('permission' in process) fsyncSync(INVALID_DESCRIPTOR);

@@ -7,7 +7,7 @@ import type { MessagePort } from 'node:worker_threads';
 import { fromObjectFailure, toObjectFailure, performObjectRequest, RemoteObjectStore } from './object-requests.ts';
 import type { ObjectFailure, ObjectStoreRequest, ObjectStoreResult } from './object-requests.ts';
 import { Rpc } from './rpc.ts';
-import type { ObjectStore } from './types.ts';
+import type { ObjectStore, ThreadPort } from './types.ts';
 
 interface DirectoryService {
   /** Returns the error as data, because an RPC would lose the class of a FileError. */
@@ -23,10 +23,14 @@ function resultTransferables(value: unknown): ArrayBuffer[] {
   return bytes === undefined ? [] : [bytes.buffer as ArrayBuffer];
 }
 
+const senderOf = (port: MessagePort): ThreadPort => ({
+  post: (message, transferred) => port.postMessage(message, transferred as ArrayBuffer[]),
+});
+
 /** Serves a child thread's directory requests in the parent thread. Returns a function that cancels those requests. */
 export function shareDirectories(port: MessagePort, open: (directory: string) => Promise<ObjectStore>): () => void {
   const stores = new Map<string, Promise<ObjectStore>>();
-  const receive = new Rpc({ post: port.postMessage.bind(port) }, resultTransferables).serve<DirectoryService>({
+  const receive = new Rpc(senderOf(port), resultTransferables).serve<DirectoryService>({
     async perform(directory, request, body) {
       try {
         if (!stores.has(directory)) stores.set(directory, open(directory));
@@ -46,7 +50,7 @@ export function shareDirectories(port: MessagePort, open: (directory: string) =>
 
 /** Returns a function with which a child thread opens a directory through its parent thread. */
 export function useSharedDirectories(port: MessagePort): (directory: string) => ObjectStore {
-  const parent = new Rpc<DirectoryService>({ post: port.postMessage.bind(port) });
+  const parent = new Rpc<DirectoryService>(senderOf(port));
   port.on('message', parent.receive);
   return directory =>
     new RemoteObjectStore(directory, async (request, body) => {

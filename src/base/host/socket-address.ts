@@ -8,7 +8,6 @@ import { errorCodeOf, systemErrorText } from './system-text.ts';
 
 /** The maximum length of an abstract name in bytes, without the leading NUL. */
 const ABSTRACT_NAME_SIZE = 107;
-const NODEJS_MAJOR = Number(process.versions.node.split('.')[0]);
 
 const LISTEN_HINTS: Readonly<Record<string, string>> = {
   EADDRINUSE: 'choose another address, or stop the process that is using this one',
@@ -47,13 +46,6 @@ export function socketTarget(
   }
   const name =
     parsed.name === '' ? randomBytes(ABSTRACT_NAME_SIZE).toString('hex').slice(0, ABSTRACT_NAME_SIZE) : parsed.name;
-  if (NODEJS_MAJOR < 22 && Buffer.byteLength(name) !== ABSTRACT_NAME_SIZE) {
-    throw new DqliteError(
-      'UNSUPPORTED',
-      `${address}: Node ${process.versions.node} pads abstract socket names, so other programs cannot connect to this socket`,
-      { hint: 'use Node 22 or later, host:port, or "@" alone to generate a full-length name' },
-    );
-  }
   return { path: `\0${name}` };
 }
 

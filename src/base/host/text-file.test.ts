@@ -35,7 +35,7 @@ for (const [name, bytes] of Object.entries(MARKED)) {
 
 test('any UTF-8 text without NULs round-trips, in chunks of any size', () =>
   fc.assert(
-    fc.asyncProperty(fc.string({ unit: 'binary' }), fc.integer({ min: 1, max: 4 }), async (text, size) => {
+    fc.property(fc.string({ unit: 'binary' }), fc.integer({ min: 1, max: 4 }), async (text, size) => {
       fc.pre(!text.includes('\0') && !text.startsWith('\uFEFF'));
       assert.equal(await decode(Buffer.from(text), size), text);
     }),

@@ -18,7 +18,7 @@ export async function* decodeTextFile(
   chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   { name, encoding = 'utf-8', hint }: TextFileOptions,
 ): AsyncGenerator<string> {
-  // This import takes 15 to 30 ms. The decoder of Node.js 20 gets windows-1252 wrong.
+  // This import takes 15 to 30 ms.
   const { getBOMEncoding, normalizeEncoding, TextDecoder } = await import('@exodus/bytes/encoding.js');
   if ([null, 'replacement'].includes(normalizeEncoding(encoding))) {
     throw new DqliteError('USAGE', `unknown encoding "${encoding}"`, {

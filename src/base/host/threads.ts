@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { MessageChannel, receiveMessageOnPort, Worker } from 'node:worker_threads';
-import type { MessagePort, TransferListItem, WorkerOptions } from 'node:worker_threads';
+import type { MessagePort, Transferable, WorkerOptions } from 'node:worker_threads';
 import { isError, DqliteError, messageOf } from '../lib/errors.ts';
 import type { Environment } from '../lib/environment.ts';
 import { applicationEnv } from './application-env.ts';
@@ -105,7 +105,7 @@ export class NodejsThreads implements Threads {
     if (!keepsProcess) worker.unref();
     return {
       id: worker.threadId,
-      post: (message, transferred) => port.postMessage(message, transferred as readonly TransferListItem[]),
+      post: (message, transferred) => port.postMessage(message, transferred as Transferable[]),
       setKeepsProcess: keeps => (keeps ? worker.ref() : worker.unref()),
       stop: () => {
         stopSharing?.();

@@ -329,7 +329,9 @@ export interface CertificateFiles extends KeyPair {
 export interface ByteStream {
   readonly destroyed: boolean;
   readonly writableLength: number;
-  on(event: string, listener: (...values: never[]) => void): unknown;
+  // Node's streams declare these parameters with `any`, and match no other type.
+  // oxlint-disable-next-line typescript/no-explicit-any
+  on(event: string, listener: (...values: any[]) => void): unknown;
   write(bytes: Uint8Array, taken: (error?: Error | null) => void): unknown;
   pause(): unknown;
   resume(): unknown;

@@ -29,8 +29,8 @@ test('matches the CRC check values in Raft and disk spec section 5.3', () => {
   for (const [bytes, expected] of cases) assert.equal(crc32(bytes), expected);
 });
 
-test('matches the bitwise CRC definition at every length and alignment', () => {
-  fc.assert(
+test('matches the bitwise CRC definition at every length and alignment', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(7), (bytes, start) => {
       const unaligned = bytes.subarray(Math.min(start, bytes.length));
       assert.equal(crc32(unaligned), slowCrc32(unaligned));
@@ -38,8 +38,8 @@ test('matches the bitwise CRC definition at every length and alignment', () => {
   );
 });
 
-test('chaining the CRC over chunks equals the CRC of the whole input', () => {
-  fc.assert(
+test('chaining the CRC over chunks equals the CRC of the whole input', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 50 })), pieces => {
       const chained = pieces.reduce((crc, piece) => crc32(piece, crc), 0);
       assert.equal(chained, crc32(Buffer.concat(pieces)));

@@ -10,7 +10,7 @@ function written(write: (writer: ByteWriter) => void): string {
   return decodeUtf8(writer.written());
 }
 
-test('formats a REAL as the shortest JSON number that round-trips, and never as an integer', () => {
+test('formats a REAL as the shortest JSON number that round-trips, and never as an integer', async () => {
   const check = (value: number): void => {
     const text = written(writer => writeReal(writer, value));
     assert.ok(Object.is(JSON.parse(text), value), `${value}: ${text}`);
@@ -20,16 +20,18 @@ test('formats a REAL as the shortest JSON number that round-trips, and never as 
   for (const value of [0, -0, 0.1, 0.01, 0.005, -0.07, 1.1, 19.99, -1e15 - 0.5, 2 ** 53, 1e20, 1e21, 1e300, 5e-324]) {
     check(value);
   }
-  fc.assert(fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), check));
-  fc.assert(fc.property(fc.integer(), fc.integer({ min: 0, max: 4 }), (value, places) => check(value / 10 ** places)));
+  await fc.assert(fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), check));
+  await fc.assert(
+    fc.property(fc.integer(), fc.integer({ min: 0, max: 4 }), (value, places) => check(value / 10 ** places)),
+  );
   assert.equal(
     written(writer => writeReal(writer, -Infinity)),
     '-1e999',
   );
 });
 
-test('formats a safe integer with the same digits as JavaScript', () => {
-  fc.assert(
+test('formats a safe integer with the same digits as JavaScript', async () => {
+  await fc.assert(
     fc.property(fc.maxSafeInteger(), value => written(writer => writeInteger(writer, value)) === String(value)),
   );
 });

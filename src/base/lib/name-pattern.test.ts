@@ -3,9 +3,9 @@ import { test } from 'node:test';
 import { fc } from '../../../test/support/fast-check.ts';
 import { nameMatcher } from './name-pattern.ts';
 
-test('a name pattern matches the same names as the equivalent regular expression', () => {
+test('a name pattern matches the same names as the equivalent regular expression', async () => {
   const text = (...units: string[]) => fc.string({ unit: fc.constantFrom(...units), maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(text('a', 'b', '😀', '*', '?'), text('a', 'b', '😀', '*'), (pattern, name) => {
       const expression = new RegExp(`^${pattern.replaceAll('*', '.*').replaceAll('?', '.')}$`, 'u');
       assert.equal(nameMatcher(pattern)(name), expression.test(name));

@@ -122,13 +122,13 @@ test('after a failed sync, data becomes durable only if it is written again, not
   assert.deepEqual(sorted(outcomes(content)), ['xyc0', 'xycd']);
 });
 
-test('reading a file or its copy returns what was written', () => {
+test('reading a file or its copy returns what was written', async () => {
   const change = fc.oneof(
     fc.record({ offset: fc.nat(3000), size: fc.nat(2000), byte: fc.integer({ min: 1, max: 255 }) }),
     fc.record({ truncate: fc.nat(4000) }),
     fc.constantFrom('sync', 'fail', 'copy'),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change), fc.nat(), (changes, seed) => {
       let content = new FileContent();
       let expected = Buffer.alloc(0);

@@ -7,8 +7,8 @@ import { SimulatedClock } from './clock.ts';
 import { EventQueue } from './event-queue.ts';
 import { Scheduler, SimulationStuckError } from './scheduler.ts';
 
-test('events run in time order, with ties in scheduling order', () => {
-  fc.assert(
+test('events run in time order, with ties in scheduling order', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(20), fc.boolean())), items => {
       const queue = new EventQueue();
       const expected: { timeMs: number; sequence: number }[] = [];

@@ -56,8 +56,8 @@ for (const { sql: text, verbs, rows, read, parameters, end } of SCANNED) {
   });
 }
 
-test('the scanner accepts any input and scans long input quickly', () => {
-  fc.assert(fc.property(fc.string(), text => void scanSql(text)));
+test('the scanner accepts any input and scans long input quickly', async () => {
+  await fc.assert(fc.property(fc.string(), text => void scanSql(text)));
   const text = `SELECT '${'x'.repeat(5_000_000)}', ${'(1), '.repeat(100_000)} 1`;
   assert.equal(scanSql(text).statements.length, 1);
 });
@@ -116,8 +116,8 @@ before(async () => {
   connection.execute('CREATE TABLE t (a, b)');
 });
 
-test("the scanner agrees with SQLite and with the engine's byte scanner on valid SQL", () => {
-  fc.assert(
+test("the scanner agrees with SQLite and with the engine's byte scanner on valid SQL", async () => {
+  await fc.assert(
     fc.property(fc.array(statement, { maxLength: 4 }), fc.array(between, { maxLength: 3 }), (parts, rest) => {
       const text = `${parts.map(part => part.text).join(';')}${parts.length > 0 ? ';' : ''}${rest.join('')}`;
       const bytes = new TextEncoder().encode(text);

@@ -57,7 +57,7 @@ const name = fc
   .constantFrom('a', 'über', 'ſ', 's', 'ı', 'i', '\u212a', 'k', 'a"b', "a'b", 'a;b', 'a`')
   .chain(anyQuotes);
 
-test('foreignKeysSetting parses every spelling of PRAGMA foreign_keys as SQLite does', t => {
+test('foreignKeysSetting parses every spelling of PRAGMA foreign_keys as SQLite does', async t => {
   const { runs, value } = open(t);
   // EXPLAIN PRAGMA temp.name fails until the temporary database exists.
   runs('CREATE TEMP TABLE t (a)');
@@ -81,7 +81,7 @@ test('foreignKeysSetting parses every spelling of PRAGMA foreign_keys as SQLite 
     spelled(verb, target, '(', argument, fc.constantFrom(')', ')', ''), end),
     spelled(verb, target, end),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(statement, sql => {
       for (const before of [true, false]) {
         runs(`PRAGMA foreign_keys = ${before}`);
@@ -94,9 +94,9 @@ test('foreignKeysSetting parses every spelling of PRAGMA foreign_keys as SQLite 
   );
 });
 
-test('two names compare as equal exactly when SQLite resolves them to the same table', t => {
+test('two names compare as equal exactly when SQLite resolves them to the same table', async t => {
   const { runs } = open(t);
-  fc.assert(
+  await fc.assert(
     fc.property(spelled('create', 'table', name, '(x)'), spelled('drop', 'table', name), (create, drop) => {
       assert.ok(runs(`BEGIN; ${create}`));
       assert.equal(statementWords(create)[2]!.name === statementWords(drop)[2]!.name, runs(drop));
@@ -106,13 +106,13 @@ test('two names compare as equal exactly when SQLite resolves them to the same t
   );
 });
 
-test("fold() lowercases text like SQLite's lower()", t => {
+test("fold() lowercases text like SQLite's lower()", async t => {
   const { value } = open(t);
   const text = fc.string({ unit: fc.constantFrom(...Array.from('aZÜüİıſ\u212aΣ😀_')) });
-  fc.assert(fc.property(text, one => assert.equal(foldCase(one), value(`SELECT lower(${quoteText(one)})`))));
+  await fc.assert(fc.property(text, one => assert.equal(foldCase(one), value(`SELECT lower(${quoteText(one)})`))));
 });
 
-test('statements, their kinds and the savepoint stack agree with SQLite', t => {
+test('statements, their kinds and the savepoint stack agree with SQLite', async t => {
   const { db, runs } = open(t);
   const transaction = fc.oneof(
     fc.constant(''),
@@ -127,7 +127,7 @@ test('statements, their kinds and the savepoint stack agree with SQLite', t => {
     { weight: 3, arbitrary: spelled('release', savepoint, name) },
     { weight: 2, arbitrary: spelled('rollback', transaction, 'to', savepoint, name) },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(control, { minLength: 10, maxLength: 30 }), statements => {
       runs('ROLLBACK');
       const stack = new SavepointStack();

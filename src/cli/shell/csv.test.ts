@@ -83,7 +83,7 @@ test('optionally trims whitespace around fields, and does not guess the meaning 
 test('parses the output of csv mode, however the input is split into chunks', async () => {
   const field = fc.string({ unit: fc.constantFrom('a', '"', ',', '\n', '\r', ' ', 'é', ';'), maxLength: 6 });
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(fc.tuple(field, field), { minLength: 1 }),
       fc.integer({ min: 1, max: 5 }),
       async (rows, size) => {

@@ -115,8 +115,8 @@ const marks = [
   '(',
 ];
 
-test('the splitter agrees with SQLite and the client on any SQL, wherever the line breaks are', () => {
-  fc.assert(
+test('the splitter agrees with SQLite and the client on any SQL, wherever the line breaks are', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.constantFrom(...words, ...marks), { maxLength: 40 }), parts => {
       const text = parts.join('');
       const inTrigger = `create trigger ${text}`;

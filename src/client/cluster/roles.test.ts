@@ -108,7 +108,7 @@ test('a stopping voter hands its role to an online standby, or keeps it if there
   assert.equal(successorOf(1n, membersOf('V S')), undefined);
 });
 
-test('role assignment always converges, keeps the leader a voter and never loses quorum', () => {
+test('role assignment always converges, keeps the leader a voter and never loses quorum', async () => {
   const word = fc.tuple(
     fc.constantFrom('V', 'S', 'P'),
     fc.constantFrom('', '!', '?', 'x'),
@@ -122,7 +122,7 @@ test('role assignment always converges, keeps the leader a voter and never loses
     const voters = text.split(' ').filter(one => one.startsWith('V'));
     return voters.filter(one => !/[!?x]/.test(one)).length > voters.length / 2;
   };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(word, { maxLength: 9 }), targets, (others, wanted) => {
       const start = ['Va', ...others.map(parts => parts.join(''))].join(' ');
       fc.pre(majority(start));

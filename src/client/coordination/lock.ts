@@ -53,7 +53,6 @@ export class LockManager {
         `leaseMs must be between ${MIN_LEASE_MS} and ${MAX_LEASE_MS} (one day), not ${leaseMs}`,
       );
     }
-    // Forward the abort by hand: on Node 20, `AbortSignal.any` lets a timeout signal be garbage-collected.
     const call = new AbortController();
     const abort = (): void => call.abort(signal!.reason instanceof DqliteError ? signal!.reason : abortError(signal!));
     if (signal?.aborted === true) abort();

@@ -4,14 +4,14 @@ import { fc } from '../../../test/support/fast-check.ts';
 import { checkParameters } from './parameters.ts';
 import { isDateType, parseDate, formatSqliteDate, numberToEpochMs } from './dates.ts';
 
-test("a Date round-trips through SQLite's date format", () => {
+test("a Date round-trips through SQLite's date format", async () => {
   assert.equal(formatSqliteDate(new Date('2026-05-05T12:00:00Z')), '2026-05-05 12:00:00');
   assert.equal(formatSqliteDate(new Date('2026-05-05T12:00:00.050Z')), '2026-05-05 12:00:00.050');
   const [min, max] = [new Date('0000-01-01T00:00:00Z'), new Date('9999-12-31T23:59:59.999Z')];
   const date = fc.date({ min, max, noInvalidDate: true });
-  fc.assert(fc.property(date, one => parseDate(formatSqliteDate(one)) === one.getTime()));
+  await fc.assert(fc.property(date, one => parseDate(formatSqliteDate(one)) === one.getTime()));
   const isSorted = (a: Date, b: Date): boolean => formatSqliteDate(a) < formatSqliteDate(b) === a < b;
-  fc.assert(fc.property(date, date, isSorted));
+  await fc.assert(fc.property(date, date, isSorted));
 });
 
 test('parses time zone offsets in all common forms', () => {

@@ -55,8 +55,8 @@ function contentOf(command: LogCommand): object {
   };
 }
 
-test('FRAMES commands round-trip at any buffer offset', () => {
-  fc.assert(
+test('FRAMES commands round-trip at any buffer offset', async () => {
+  await fc.assert(
     fc.property(textBytes, fc.array(page, { minLength: 1, maxLength: 4 }), fc.nat(20), (name, pages, offset) => {
       const bytes = encodeFrames(name, pages, offset);
       assert.deepEqual(contentOf(decodeCommand(bytes)), {
@@ -68,10 +68,10 @@ test('FRAMES commands round-trip at any buffer offset', () => {
   );
 });
 
-test('each part of a multi-part transaction encodes the number of preceding pages and whether it is the last part', () => {
+test('each part of a multi-part transaction encodes the number of preceding pages and whether it is the last part', async () => {
   const name = encodeUtf8('demo');
   const pages = imagesOf([{ number: 7, fill: 7 }]);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(2 ** 21), fc.boolean(), (pagesBefore, isLast) => {
       const bytes = new Uint8Array(framesSize(name, 1)).fill(0xa5);
       writeFrames(bytes, 0, name, pages, { pagesBefore, isLast });
@@ -111,7 +111,7 @@ test('decodes CHECKPOINT, OPEN and UNDO commands', () => {
   assert.deepEqual(decodeCommand(checkpoint), { kind: 'undo', transactionId: 0x6f6d6564n });
 });
 
-test('decoding a corrupt command returns a command or throws a DecodeError', () => {
+test('decoding a corrupt command returns a command or throws a DecodeError', async () => {
   const frames = encodeFrames(encodeUtf8('demo'), [
     { number: 1, fill: 0 },
     { number: 7, fill: 1 },
@@ -122,7 +122,7 @@ test('decoding a corrupt command returns a command or throws a DecodeError', () 
     head => new Uint8Array([...head, ...frames.subarray(fixedSize)]),
   );
   const input = fc.oneof(head, damaged(fc.constant(encodeCheckpoint(encodeUtf8('test.db')))));
-  fc.assert(
+  await fc.assert(
     fc.property(input, bytes => {
       assertTotal(bytes => contentOf(decodeCommand(bytes)), bytes);
     }),

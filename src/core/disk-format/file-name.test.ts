@@ -45,7 +45,7 @@ test('does not recognize unrelated or malformed file names', () => {
   }
 });
 
-test('every file name round-trips', () => {
+test('every file name round-trips', async () => {
   const nat = fc.maxSafeNat();
   const snapshot = { term: nat, index: nat, timestampMs: nat };
   const record = <T extends object>(fields: { [Key in keyof T]: fc.Arbitrary<T[Key]> }): fc.Arbitrary<T> =>
@@ -59,12 +59,12 @@ test('every file name round-trips', () => {
     record<FileName & { kind: 'snapshotMeta' }>({ kind: fc.constant('snapshotMeta'), ...snapshot }),
     record<FileName & { kind: 'temporary' }>({ kind: fc.constant('temporary'), of: fc.string() }),
   );
-  fc.assert(fc.property(name, value => assert.deepEqual(parseFileName(formatFileName(value)), value)));
+  await fc.assert(fc.property(name, value => assert.deepEqual(parseFileName(formatFileName(value)), value)));
 });
 
-test('the file name parser accepts any string and recognizes only canonical names', () => {
+test('the file name parser accepts any string and recognizes only canonical names', async () => {
   const text = fc.oneof(fc.string(), fc.stringMatching(/^(open-|snapshot-|0{15})?[0-9.metao-]{0,40}$/));
-  fc.assert(
+  await fc.assert(
     fc.property(text, value => {
       const name = parseFileName(value);
       if (name !== undefined) assert.equal(formatFileName(name), value);

@@ -90,7 +90,11 @@ export function readSnapshotContent(content: Uint8Array, chunkSize: number = con
 }
 
 /** Checks that `decode` returns a value or throws DecodeError, for random bytes and for corrupted copies of `valid`. */
-export function assertTotal(decode: (bytes: Uint8Array) => unknown, valid: Uint8Array, numRuns = 200): void {
+export async function assertTotal(
+  decode: (bytes: Uint8Array) => unknown,
+  valid: Uint8Array,
+  numRuns = 200,
+): Promise<void> {
   const decodeOrRefuse = (bytes: Uint8Array): void => {
     try {
       decode(bytes);
@@ -99,9 +103,9 @@ export function assertTotal(decode: (bytes: Uint8Array) => unknown, valid: Uint8
       assert.ok(error.offset >= 0 && error.offset <= bytes.length, error.message);
     }
   };
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), decodeOrRefuse), { numRuns });
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), decodeOrRefuse), { numRuns });
   const damage = fc.array(fc.tuple(fc.nat(valid.length - 1), fc.nat(255)), { maxLength: 3 });
-  fc.assert(
+  await fc.assert(
     fc.property(damage, fc.nat(valid.length), (changes, size) => {
       const copy = Uint8Array.from(valid.subarray(0, size));
       for (const [offset, byte] of changes) copy[offset] = byte;

@@ -189,7 +189,7 @@ test('rejects LZ4 frames that dqlite cannot read', () => {
   }
 });
 
-test('decompressing arbitrary bytes returns content or throws a DecodeError', () => {
+test('decompressing arbitrary bytes returns content or throws a DecodeError', async () => {
   const decodeOrRefuse = (bytes: Uint8Array): void => {
     try {
       decode(bytes, 1000);
@@ -197,10 +197,12 @@ test('decompressing arbitrary bytes returns content or throws a DecodeError', ()
       assert.ok(error instanceof DecodeError, String(error));
     }
   };
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decodeOrRefuse));
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decodeOrRefuse));
   // Corrupt blocks whose checksum is not verified before decompression.
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 60 }), block => decodeOrRefuse(frameOf(0x48, block, [block]))));
-  fc.assert(
+  await fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 60 }), block => decodeOrRefuse(frameOf(0x48, block, [block]))),
+  );
+  await fc.assert(
     fc.property(fc.nat(snapshotOfC.length - 1), fc.nat(255), (offset, byte) => {
       const copy = Buffer.from(snapshotOfC);
       copy[offset] = byte;

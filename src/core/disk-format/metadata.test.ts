@@ -29,7 +29,7 @@ test('the metadata files of the three-node fixture decode to term 4', () => {
   }
 });
 
-test('metadata round-trips', () => {
+test('metadata round-trips', async () => {
   const metadata = fc.record(
     {
       version: fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }),
@@ -38,11 +38,11 @@ test('metadata round-trips', () => {
     },
     { noNullPrototype: true },
   );
-  fc.assert(fc.property(metadata, value => assert.deepEqual(decodeMetadata(encodeMetadata(value)), value)));
+  await fc.assert(fc.property(metadata, value => assert.deepEqual(decodeMetadata(encodeMetadata(value)), value)));
 });
 
-test('decoding arbitrary bytes returns metadata or throws a DecodeError, and chooseMetadata never throws', () => {
-  assertTotal(decodeMetadata, file(3));
+test('decoding arbitrary bytes returns metadata or throws a DecodeError, and chooseMetadata never throws', async () => {
+  await assertTotal(decodeMetadata, file(3));
   const content = fc.option(
     fc.oneof(
       fc.uint8Array({ maxLength: 40 }),
@@ -52,7 +52,7 @@ test('decoding arbitrary bytes returns metadata or throws a DecodeError, and cho
       nil: undefined,
     },
   );
-  fc.assert(fc.property(content, content, (first, second) => void chooseMetadata(first, second)));
+  await fc.assert(fc.property(content, content, (first, second) => void chooseMetadata(first, second)));
 });
 
 test('odd versions are stored in metadata1, even versions in metadata2, and version 0 is invalid', () => {

@@ -36,8 +36,8 @@ const entries: fc.Arbitrary<SegmentEntry[]> = fc.array(
   { minLength: 1, maxLength: 4 },
 );
 
-test('batches are read back as they were written', () => {
-  fc.assert(
+test('batches are read back as they were written', async () => {
+  await fc.assert(
     fc.property(fc.array(entries, { maxLength: 4 }), fc.nat(5), (batches, zeroWords) => {
       const file = segmentOf(batches, zeroWords * 8);
       const scan = scanFile(file);
@@ -194,9 +194,9 @@ test('the batch search finds a later batch that begins with an entry of any type
   }
 });
 
-test('the batch search accepts arbitrary bytes and finds only batches that the scanner would accept', () => {
+test('the batch search accepts arbitrary bytes and finds only batches that the scanner would accept', async () => {
   const damage = fc.array(fc.tuple(fc.nat(three.length - 1), fc.nat(255)), { maxLength: 3 });
-  fc.assert(
+  await fc.assert(
     fc.property(damage, fc.nat(three.length), fc.nat(3), (changes, size, zeroWords) => {
       const file = Buffer.concat([three.subarray(0, size), Buffer.alloc(8 * zeroWords)]);
       for (const [offset, byte] of changes) if (offset < file.length) file[offset] = byte;
@@ -213,7 +213,7 @@ test('the batch search accepts arbitrary bytes and finds only batches that the s
       }
     }),
   );
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 300 }), file => void [scanFile(file), laterBatch(file, 8)]));
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 300 }), file => void [scanFile(file), laterBatch(file, 8)]));
 });
 
 test('the scanner reads the largest possible batch in chunks no larger than the batch header', () => {

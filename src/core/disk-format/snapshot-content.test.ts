@@ -76,9 +76,9 @@ test('snapshot headers match those of C dqlite (Raft and disk spec sections 5.9 
   assert.equal(Buffer.from(header).toString('hex'), '746573742e64620000100000000000000000000000000000');
 });
 
-test('the predicted snapshot size equals the actual size', () => {
+test('the predicted snapshot size equals the actual size', async () => {
   const extents = fc.array(fc.tuple(fc.nat(20), fc.nat(3)), { maxLength: 4 });
-  fc.assert(
+  await fc.assert(
     fc.property(extents, pairs => {
       const databases = pairs.map(([nameSize, pageCount]): DatabaseHeader => {
         return { name: new Uint8Array(nameSize).fill(0x61), pageCount };
@@ -199,6 +199,6 @@ test("accepts database names from 0 bytes up to dqlite's limit of 511 bytes", ()
   }
 });
 
-test('reading arbitrary bytes returns databases or throws a DecodeError', () => {
-  assertTotal(content => readSnapshotContent(content, 1000), twoDatabases);
+test('reading arbitrary bytes returns databases or throws a DecodeError', async () => {
+  await assertTotal(content => readSnapshotContent(content, 1000), twoDatabases);
 });

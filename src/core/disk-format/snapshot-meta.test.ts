@@ -44,6 +44,6 @@ test('refuses to write a configuration larger than 1 MiB', () => {
   assert.throws(() => encodeSnapshotMeta({ configurationIndex: 1, configuration: { servers } }), AssertionError);
 });
 
-test('decoding arbitrary bytes returns snapshot metadata or throws a DecodeError', () => {
-  assertTotal(decodeSnapshotMeta, ofC);
+test('decoding arbitrary bytes returns snapshot metadata or throws a DecodeError', async () => {
+  await assertTotal(decodeSnapshotMeta, ofC);
 });

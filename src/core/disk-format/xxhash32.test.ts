@@ -18,8 +18,8 @@ test('xxHash32 matches the published check values', () => {
   for (const [text, expected] of cases) assert.equal(xxhash32(encodeUtf8(text)), expected, text);
 });
 
-test('the hash is the same however the input is split', () => {
-  fc.assert(
+test('the hash is the same however the input is split', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 60 })), pieces => {
       const hash = new XxHash32();
       for (const piece of pieces) hash.update(piece);

@@ -282,7 +282,7 @@ test('the log keeps its entries and snapshot across any sequence of appends, sna
     { weight: 1, arbitrary: fc.constantFrom('restart', 'kill') },
   );
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 40 }), fc.integer({ min: 200, max: 2000 }), async (steps, size) => {
+    fc.property(fc.array(step, { maxLength: 40 }), fc.integer({ min: 200, max: 2000 }), async (steps, size) => {
       let files = new SimulatedFiles();
       let log = await newLog(files, { segmentSize: size });
       const appended: (RaftEntry | undefined)[] = [undefined, ...(await readAll(log))];

@@ -22,8 +22,8 @@ function template(): Uint8Array {
   return page;
 }
 
-test('header integers are big-endian and unsigned', () => {
-  fc.assert(
+test('header integers are big-endian and unsigned', async () => {
+  await fc.assert(
     fc.property(fc.nat(100), fc.integer({ min: 0, max: 0xffffffff }), (offset, number) => {
       const bytes = new Uint8Array(104).fill(0xaa);
       writeUint32(bytes, offset, number);

@@ -9,7 +9,7 @@ import { allocateFrameBitmap, CacheFrames } from './cache-frames.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import type { SlotAllocator } from './slots.ts';
 
-/** A typed array has at most 4 GiB on Node.js 20, so the frames are in blocks of 1 GiB. */
+/** The frames are in blocks of 1 GiB, so that their offsets fit 32-bit integers. */
 const BLOCK_FRAMES = 2 ** 18;
 /** Each line has a counter, a slot number, a checksum and a frame number. */
 const LINE_WORDS = 4;

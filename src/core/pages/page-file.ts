@@ -90,7 +90,6 @@ export class PageFile {
     return { handle: this.file.handle, cache: this.#lazyCache()?.memory, counters: this.#counters };
   }
 
-  /** Not a getter, because Node.js 20 does not optimize private getters. */
   #lazyCache(): PageCache | undefined {
     if (this.#pendingCacheBytes === 0 || this.slots.count === 1) return this.#cache;
     try {

@@ -158,8 +158,8 @@ const history = fc.array(
   { maxLength: 150, size: 'max' },
 );
 
-test('the page store matches a simple model for any sequence of transactions, pins, batches, undos and recycling', () => {
-  fc.assert(
+test('the page store matches a simple model for any sequence of transactions, pins, batches, undos and recycling', async () => {
+  await fc.assert(
     fc.property(history, steps => {
       const model = new Model();
       for (const [kind, value, transaction] of steps) {

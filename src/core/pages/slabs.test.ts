@@ -6,8 +6,8 @@ import { PAGE_SIZE, PageSlabs, IMAGES_PER_SLAB } from './slabs.ts';
 const wordsOf = (slabs: PageSlabs, image: number): Int32Array =>
   new Int32Array(slabs.bytesOf(image).buffer, slabs.offsetOf(image), PAGE_SIZE / 4);
 
-test('page images in use never overlap after any sequence of allocations and frees', () => {
-  fc.assert(
+test('page images in use never overlap after any sequence of allocations and frees', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.boolean(), fc.nat(700)), { maxLength: 40 }), steps => {
       const slabs = new PageSlabs();
       const images: number[] = [];

@@ -7,9 +7,9 @@ import { WriteSet } from './write-set.ts';
 
 const BASE = 10;
 
-test('a write set behaves like a plain map under writes, truncations and drops', () => {
+test('a write set behaves like a plain map under writes, truncations and drops', async () => {
   const step = fc.tuple(fc.constantFrom('write', 'write', 'truncate', 'drop'), fc.integer({ min: 1, max: 25 }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), steps => {
       const pool = new PagePool();
       const { slabs } = pool;

@@ -53,8 +53,8 @@ test('role codes are 0 standby, 1 voter, 2 spare', () => {
   assert.deepEqual(roles, [0, 1, 2]);
 });
 
-test('a configuration round-trips and encodes to a multiple of 8 bytes', () => {
-  fc.assert(
+test('a configuration round-trips and encodes to a multiple of 8 bytes', async () => {
+  await fc.assert(
     fc.property(configurations, configuration => {
       const bytes = encodeConfiguration(configuration);
       assert.equal(bytes.length % 8, 0);
@@ -90,7 +90,7 @@ test('rejects a malformed configuration', () => {
   }
 });
 
-test('decoding arbitrary bytes returns a configuration or throws a DecodeError', () => {
+test('decoding arbitrary bytes returns a configuration or throws a DecodeError', async () => {
   const decode = (bytes: Uint8Array): void => {
     try {
       decodeConfiguration(bytes);
@@ -99,8 +99,8 @@ test('decoding arbitrary bytes returns a configuration or throws a DecodeError',
     }
   };
   const valid = encodeConfiguration({ servers: [one, two, three] });
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decode));
-  fc.assert(
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decode));
+  await fc.assert(
     fc.property(fc.nat(valid.length - 1), fc.nat(255), fc.nat(valid.length), (offset, byte, size) => {
       const copy = valid.slice(0, size);
       copy[offset] = byte;

@@ -10,8 +10,8 @@ test('a majority is more than half of the voters', () => {
   assert.deepEqual([1, 2, 3, 4, 5, 6, 7].map(majorityOf), [1, 2, 2, 3, 3, 4, 4]);
 });
 
-test('computes the highest value that a majority has reached', () => {
-  fc.assert(
+test('computes the highest value that a majority has reached', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(20), { minLength: 1, maxLength: 9 }), values => {
       const reached = reachedByMajority(values);
       const countFrom = (limit: number): number => values.filter(value => value >= limit).length;
@@ -33,11 +33,11 @@ test('the feature word identifies dqlite-node members and encodes their election
   assert.equal(electionTimeoutOf(2n ** 64n - 1n), undefined);
 });
 
-test('the latest configuration stays in effect across commits and truncations', () => {
+test('the latest configuration stays in effect across commits and truncations', async () => {
   const of = (count: number): { servers: { id: bigint; address: string; role: 'voter' }[] } => ({
     servers: Array.from({ length: count }, (_, i) => ({ id: BigInt(i + 1), address: `n${i}`, role: 'voter' })),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.constantFrom('append', 'commit', 'truncate'), fc.nat(10)), { maxLength: 30 }),
       steps => {

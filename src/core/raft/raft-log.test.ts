@@ -84,8 +84,8 @@ class Model {
   }
 }
 
-test('the log behaves like an array of entries', () => {
-  fc.assert(
+test('the log behaves like an array of entries', async () => {
+  await fc.assert(
     fc.property(steps, sequence => {
       const log = new RaftLog(0, 0);
       const model = new Model();

@@ -27,8 +27,8 @@ function diskFor(chunks: number): ReturnType<typeof simulatedTemporaryFile> {
   return { ...simulatedTemporaryFile('/', () => undefined), reserve };
 }
 
-test('a temporary file behaves like a byte array under arbitrary reads, writes and truncations', () => {
-  fc.assert(
+test('a temporary file behaves like a byte array under arbitrary reads, writes and truncations', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), fc.option(position), fc.nat(12), (steps, afterBytes, room) => {
       const budget = new MemoryBudget(Infinity);
       const file = new TempFile(budget, afterBytes === null ? undefined : { afterBytes, open: () => diskFor(room) });

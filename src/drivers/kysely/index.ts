@@ -336,7 +336,7 @@ class DqliteAdapter extends SqliteAdapter {
   }
 
   /** Without this, Kysely 0.29 runs one query at a time, so a query outside an open transaction waits forever. */
-  get supportsMultipleConnections(): boolean {
+  override get supportsMultipleConnections(): boolean {
     return true;
   }
 

@@ -63,23 +63,8 @@ const preflightHeaders = ({ headers }: IncomingMessage): OutgoingHttpHeaders => 
   'access-control-max-age': '86400',
 });
 
-/** Does the work of `shouldUpgradeCallback` where Node.js ignores that option. Its server sets `upgrade`, then reads it. */
-class WebSocketOnlyRequest extends http.IncomingMessage {
-  /** Not a private field, because the base class's constructor sets it. */
-  declare offersUpgrade: boolean;
-
-  get upgrade(): boolean {
-    return this.offersUpgrade && (this.method === 'CONNECT' || isWebSocket(this));
-  }
-
-  set upgrade(value: boolean) {
-    this.offersUpgrade = value;
-  }
-}
-
 const SERVER_OPTIONS = {
-  IncomingMessage: WebSocketOnlyRequest as typeof IncomingMessage,
-  // Java's client always requests an HTTP/2 upgrade. On Node.js 24.9 and later, this option serves it over HTTP/1.1 instead.
+  // Java's client always requests an HTTP/2 upgrade. This option serves it over HTTP/1.1 instead.
   shouldUpgradeCallback: (request: IncomingMessage) => isWebSocket(request),
   headersTimeout: HEADERS_TIMEOUT_MS,
   connectionsCheckingInterval: CONNECTION_CHECK_MS,

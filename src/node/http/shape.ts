@@ -32,8 +32,7 @@ export function stringField(fields: JsonFields, name: string): string {
 
 /** Returns the string unchanged. Throws HttpFailure if it has an unpaired surrogate, which SQLite would store as U+FFFD. */
 export function requireWellFormed(value: string): string {
-  // The type definitions for Node.js 20 omit `isWellFormed`.
-  if ((value as unknown as { isWellFormed(): boolean }).isWellFormed()) return value;
+  if (value.isWellFormed()) return value;
   throw invalidRequest('a string in the request contains an unpaired surrogate, such as "\\ud83d"');
 }
 

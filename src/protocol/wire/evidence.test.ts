@@ -14,8 +14,8 @@ function frameOf(writer: ByteWriter): Frame {
   return parser.next()!;
 }
 
-test('detaching evidence restores the request, and only reads can carry it', () => {
-  fc.assert(
+test('detaching evidence restores the request, and only reads can carry it', async () => {
+  await fc.assert(
     fc.property(request, evidence, (request, evidence) => {
       const writer = new ByteWriter();
       encodeRequest(writer, request);

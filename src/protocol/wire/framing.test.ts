@@ -36,8 +36,8 @@ function takeAll(parser: FrameParser): Frame[] {
   return taken;
 }
 
-test('parses pipelined messages however the stream is split', () => {
-  fc.assert(
+test('parses pipelined messages however the stream is split', async () => {
+  await fc.assert(
     fc.property(frames, fc.array(fc.nat()), fc.boolean(), (frames, cuts, takeEarly) => {
       const stream = encode(frames);
       const positions = [...cuts.map(cut => cut % (stream.length + 1)), stream.length].sort((a, b) => a - b);
@@ -56,8 +56,8 @@ test('parses pipelined messages however the stream is split', () => {
   );
 });
 
-test('when fed one byte at a time, the parser returns a message only after its last byte', () => {
-  fc.assert(
+test('when fed one byte at a time, the parser returns a message only after its last byte', async () => {
+  await fc.assert(
     fc.property(frames, frames => {
       const stream = encode(frames);
       const ends: number[] = [];

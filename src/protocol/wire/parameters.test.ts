@@ -21,8 +21,8 @@ function nulls(count: number): ParameterValue[] {
   return Array.from({ length: count }, () => ({ type: valueType.null, value: null }));
 }
 
-test('every parameter tuple round-trips in both schemas', () => {
-  fc.assert(
+test('every parameter tuple round-trips in both schemas', async () => {
+  await fc.assert(
     fc.property(fc.array(parameterValue), fc.constantFrom(0, 1), (values, schema) => {
       const bytes = encoded(ParameterTuple.of(values, schema));
       assert.deepEqual(parameterValues(decoded(bytes, schema)), values);
@@ -31,11 +31,11 @@ test('every parameter tuple round-trips in both schemas', () => {
   );
 });
 
-test('decoding a corrupt tuple returns values or throws a DecodeError', () => {
+test('decoding a corrupt tuple returns values or throws a DecodeError', async () => {
   const bytes = fc
     .tuple(fc.array(parameterValue, { minLength: 1, maxLength: 10 }), fc.constantFrom(0, 1))
     .map(([values, schema]) => encoded(ParameterTuple.of(values, schema)));
-  fc.assert(
+  await fc.assert(
     fc.property(damaged(bytes), fc.constantFrom(0, 1), (bytes, schema) => {
       assertTotal(bytes => parameterValues(decoded(bytes, schema)), bytes);
     }),

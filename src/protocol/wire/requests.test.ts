@@ -23,8 +23,8 @@ function decoded(message: Uint8Array): WireRequest {
   return decodeRequest(frame.type, frame.schema, frame.body);
 }
 
-test('every request round-trips to the same value and the same bytes', () => {
-  fc.assert(
+test('every request round-trips to the same value and the same bytes', async () => {
+  await fc.assert(
     fc.property(request, request => {
       const message = encoded(request);
       const again = decoded(message);
@@ -35,7 +35,7 @@ test('every request round-trips to the same value and the same bytes', () => {
   );
 });
 
-test('decoding a corrupt request returns a value or throws a DecodeError', () => {
+test('decoding a corrupt request returns a value or throws a DecodeError', async () => {
   const body = request.map(request => [requestType[request.kind], encoded(request).slice(8)] as const);
   const input = body.chain(([type, bytes]) =>
     fc.tuple(
@@ -44,7 +44,7 @@ test('decoding a corrupt request returns a value or throws a DecodeError', () =>
       damaged(fc.constant(bytes)),
     ),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(input, ([type, schema, body]) => {
       assertTotal(bytes => withValues(decodeRequest(type, schema, bytes)), body);
     }),

@@ -31,8 +31,8 @@ function variantOf({ kind }: WireResponse): ResponseVariant | undefined {
   return kind === 'legacyServer' || kind === 'serversV0' ? kind : undefined;
 }
 
-test('every response round-trips', () => {
-  fc.assert(
+test('every response round-trips', async () => {
+  await fc.assert(
     fc.property(response, response => {
       const parser = new FrameParser(Infinity);
       parser.push(encoded(response));
@@ -45,7 +45,7 @@ test('every response round-trips', () => {
   );
 });
 
-test('decoding a corrupt response returns a value or throws a DecodeError', () => {
+test('decoding a corrupt response returns a value or throws a DecodeError', async () => {
   const input = response.chain(response =>
     fc.tuple(
       fc.oneof(
@@ -57,7 +57,7 @@ test('decoding a corrupt response returns a value or throws a DecodeError', () =
       fc.constant(variantOf(response)),
     ),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(input, ([type, schema, body, variant]) => {
       assertTotal(bytes => decodeResponse(type, schema, bytes, variant), body);
     }),
@@ -114,9 +114,9 @@ test('a failure message is truncated at its first NUL', () => {
   assert.deepEqual(decodeFailure(message.subarray(8)), { code: 1, message: 'near "' });
 });
 
-test('finds the code and message of a failure after any number of leading words', () => {
+test('finds the code and message of a failure after any number of leading words', async () => {
   const prefix = fc.uint8Array({ maxLength: 64 }).map(bytes => bytes.subarray(0, bytes.length - (bytes.length % 8)));
-  fc.assert(
+  await fc.assert(
     fc.property(prefix, fc.maxSafeNat(), text, (prefix, code, message) => {
       const clean = encoded({ kind: 'failure', code, message }).subarray(8);
       assert.deepEqual(decodeFailure(new Uint8Array([...prefix, ...clean])), { code, message });

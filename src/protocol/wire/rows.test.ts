@@ -18,8 +18,8 @@ function words(...words: (number | Uint8Array)[]): Uint8Array {
   return body;
 }
 
-test('every ROWS body round-trips', () => {
-  fc.assert(
+test('every ROWS body round-trips', async () => {
+  await fc.assert(
     fc.property(rowsPart, part => {
       assert.deepEqual(decodeRows(encodeRows(part)), part);
     }),
@@ -27,8 +27,8 @@ test('every ROWS body round-trips', () => {
   );
 });
 
-test('decoding a corrupt ROWS body returns rows or throws a DecodeError', () => {
-  fc.assert(
+test('decoding a corrupt ROWS body returns rows or throws a DecodeError', async () => {
+  await fc.assert(
     fc.property(damaged(rowsPart.map(encodeRows)), body => {
       assertTotal(decodeRows, body);
     }),

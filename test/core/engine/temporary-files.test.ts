@@ -114,7 +114,7 @@ test('temporary files leave a tenth of the disk free, but at least 1 GiB and at 
     [4095, 100_000, 4096],
   ] as const) {
     const file = new NodejsTemporaryFile(directory);
-    const space = { bavail: freeMib, blocks: totalMib, bsize: MIB };
+    const space = { bavail: freeMib, blocks: totalMib, frsize: MIB };
     t.mock.method(fs, 'statfsSync', () => space);
     assert.throws(() => file.reserve(4096), { code: 'ENOSPC', message: new RegExp(`last ${reservedMib} MiB`) });
     space.bavail++;

@@ -222,9 +222,9 @@ test('the application is stopped if a process without the driver hook opens the 
   );
 });
 
-test('the driver hook fails to start on a Node.js version that cannot require ES modules', async t => {
-  const application = new Machine(t, await freeAddress()).start('', {}, ['--no-experimental-require-module']);
-  assert.match(await outputOf(application, 1), /use 20\.19, or 22\.12 or newer/);
+test('the driver hook fails to start if Node.js may not require ES modules', async t => {
+  const application = new Machine(t, await freeAddress()).start('', {}, ['--no-require-module']);
+  assert.match(await outputOf(application, 1), /remove --no-require-module/);
 });
 
 test('the driver hook fails to start if no file is configured for replication', async t => {

@@ -34,12 +34,10 @@ test('an unlisted database opens only for reading, unless it is local, temporary
     new sqlite3.Database('other.db', sqlite3.OPEN_READONLY);
     refused(() => new sqlite3.Database('other.db', sqlite3.OPEN_READWRITE));
     refused(() => new sqlite3.Database('other.db', () => {}));
-    if (parseInt(process.versions.node) >= 24) {
-      const { DatabaseSync } = require('node:sqlite');
-      refused(() => new DatabaseSync('other.db'));
-      fs.writeFileSync('other.db', '');
-      new DatabaseSync('other.db', { readOnly: true });
-    }
+    const { DatabaseSync } = require('node:sqlite');
+    refused(() => new DatabaseSync('other.db'));
+    fs.writeFileSync('other.db', '');
+    new DatabaseSync('other.db', { readOnly: true });
     for (const name of [':memory:', '', 'cache/pages.db', temporary + '/scratch.db']) new Database(name);
     fs.symlinkSync(process.cwd(), temporary + '/link');
     refused(() => new Database(temporary + '/link/other.db'));

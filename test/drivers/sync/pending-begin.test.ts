@@ -138,7 +138,7 @@ test('a postponed transaction has the functions, temporary tables and deferred f
 const CONTROL = ['BEGIN', 'COMMIT', 'ROLLBACK'];
 const SAVEPOINTS = ['a', 'B'].flatMap(name => ['SAVEPOINT', 'RELEASE', 'ROLLBACK TO'].map(verb => `${verb} ${name}`));
 
-test('transactions behave as in SQLite, apart from the statements that fail with SQLITE_BUSY', () => {
+test('transactions behave as in SQLite, apart from the statements that fail with SQLITE_BUSY', async () => {
   const { db, holder } = openLocked();
   const outcomeOf = (on: Connection, sql: string): string => {
     try {
@@ -171,5 +171,5 @@ test('transactions behave as in SQLite, apart from the statements that fail with
       reference.close();
     }
   });
-  fc.assert(property, { numRuns: 200 });
+  await fc.assert(property, { numRuns: 200 });
 });

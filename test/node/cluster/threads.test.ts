@@ -190,6 +190,15 @@ test('an embedded node refuses to start on Bun and Deno', async t => {
   }
 });
 
+test('an embedded node refuses to start on an old Node.js', async t => {
+  for (const version of ['24.24.0', '26.0.0']) {
+    const { mock } = t.mock.property(process, 'versions', { ...process.versions, node: version });
+    const message = `a node requires Node.js 26.1 or newer, but this is ${version}`;
+    await assert.rejects(start(t), { code: 'UNSUPPORTED', message });
+    mock.restore();
+  }
+});
+
 test('a call that times out while the event loop is blocked names that cause', async t => {
   const node = await start(t);
   const db = await node.connect('app.db', { acquireTimeoutMs: 1000 });

@@ -86,7 +86,7 @@ export function issueCertificate(key: KeyObject, name: string, authority?: Autho
   const signature = sign(null, body, authority?.key ?? key);
   const certificate = der(DER_TAG.sequence, body, ED25519, der(DER_TAG.bits, [0], signature));
   return {
-    key: key.export({ format: 'pem', type: 'pkcs8' }) as string,
+    key: key.export({ format: 'pem', type: 'pkcs8' }),
     cert: `-----BEGIN CERTIFICATE-----\n${certificate.toString('base64').replaceAll(/.{64}/g, '$&\n').trimEnd()}\n-----END CERTIFICATE-----\n`,
   };
 }

@@ -33,7 +33,7 @@ export class SecretCredentials implements Credentials {
   readonly #memberKeys: readonly Buffer[];
   readonly #clientKeys: readonly Buffer[];
   readonly #authorityKeys: readonly KeyObject[];
-  /** The peer's public key for each socket, cached because Node 20 returns a server's certificate only once. */
+  /** The peer's public key for each socket, as its handshake presented it. */
   readonly #peerKeys = new WeakMap<tls.TLSSocket, Buffer>();
 
   /** `secretIndex` is the 0-based index, within the file, of the secret whose key this side presents. */

@@ -120,7 +120,7 @@ export function issueClientFile(
   );
   const client = clientIdOfKey(createPublicKey(key));
   const head = `# For the client "${name}" of a dqlite-node cluster, ${client}. Keep it private.\n`;
-  const own = key.export({ format: 'pem', type: 'pkcs8' }) as string;
+  const own = key.export({ format: 'pem', type: 'pkcs8' });
   return { text: head + own + certificates.join('') + memberCertificates.join(''), client };
 }
 

@@ -90,13 +90,13 @@ test('truncates normalized SQL, even if the limit falls inside a literal', () =>
   assert.ok(normalized(`SELECT ${'a + '.repeat(10_000)}a`).length < 17_000);
 });
 
-test('normalized SQL does not depend on any literal value', () => {
+test('normalized SQL does not depend on any literal value', async () => {
   const value = fc.oneof(
     fc.string({ unit: fc.constantFrom(...'a\'";-/*()?, \nü'.split('')) }).map(quoteText),
     fc.string({ unit: fc.constantFrom(...'a\'";(, '.split('')) }).map(quoteName),
     fc.double({ noNaN: true, noDefaultInfinity: true }).map(String),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(value, value, value, (a, b, c) => {
       const sql = `INSERT INTO t VALUES (${a}, ${b}), (${c}, ${a}) ON CONFLICT DO UPDATE SET a = ${c} WHERE b > ${b}`;
       const expected = 'INSERT INTO t VALUES (?, ?), ... ON CONFLICT DO UPDATE SET a = ? WHERE b > ?';

@@ -13,9 +13,9 @@ function newStore(): { store: StatisticsStore; time: { ms: number } } {
 const textsOf = ({ databases }: StatisticsStore): string[] =>
   [...databases.values()].flatMap(({ entries }) => [...entries.keys()]);
 
-test('the 99th percentile is never too low, and at most 19 % too high', () => {
+test('the 99th percentile is never too low, and at most 19 % too high', async () => {
   const durations = fc.array(fc.integer({ min: 1, max: 1e9 }), { minLength: 1, maxLength: 400, size: 'max' });
-  fc.assert(
+  await fc.assert(
     fc.property(durations, micros => {
       const entry = newStore().store.entry('app', 'SELECT ?');
       for (const each of micros) entry.addCall(each / 1000);

@@ -35,7 +35,7 @@ function receive(parser: PeerParser, bytes: Uint8Array, cut = 0): unknown {
 
 const filled = (value: number): Uint8Array => new Uint8Array(PAGE_SIZE).fill(value);
 
-test('delta decoding rebuilds every entry exactly, regardless of earlier messages on the connection', () => {
+test('delta decoding rebuilds every entry exactly, regardless of earlier messages on the connection', async () => {
   const edit = fc.tuple(fc.nat(PAGE_SIZE - 1), fc.oneof(fc.nat(70), fc.nat(PAGE_SIZE)), fc.nat(255));
   // Pages 1, 1025 and 2049 share a slot.
   const page = fc.tuple(fc.constantFrom(1, 2, 1025, 2049, 0xfffffffe), fc.array(edit, { maxLength: 4 }));
@@ -50,7 +50,7 @@ test('delta decoding rebuilds every entry exactly, regardless of earlier message
     data: fc.nat(4).chain(words => fc.uint8Array({ minLength: 8 * words, maxLength: 8 * words })),
   });
   const step = fc.tuple(fc.array(fc.oneof(transaction, other), { maxLength: 3 }), fc.boolean(), fc.nat(300));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 8 }), steps => {
       const [bases, parser] = [new BasePages(), new PeerParser({ allocate: size => new Uint8Array(size).fill(0xa5) })];
       const images = new Map<string, Uint8Array>();
@@ -83,8 +83,8 @@ test('a page delta contains only the changed blocks of the page', () => {
   assert.deepEqual(saved, [0, PAGE_SIZE - 64]);
 });
 
-test('detects a delta applied to the wrong base page', () => {
-  fc.assert(
+test('detects a delta applied to the wrong base page', async () => {
+  await fc.assert(
     fc.property(fc.nat(PAGE_SIZE - 1), position => {
       const [bases, parser] = [new BasePages(), new PeerParser()];
       receive(parser, encodeDeltas(append(frames('demo', [[2, filled(1)]])), bases));
@@ -96,13 +96,13 @@ test('detects a delta applied to the wrong base page', () => {
   );
 });
 
-test('a corrupt delta is either rejected or still yields the original data', () => {
+test('a corrupt delta is either rejected or still yields the original data', async () => {
   // Zeros are also the base of a new parser. The delta is then small, so most damage hits its structure.
   const bases = new BasePages();
   encodeDeltas(append(frames('demo', [[2, filled(0)]])), bases);
   const { data } = frames('demo', [[2, filled(0).fill(7, 30, 70)]]);
   const bytes = encodeDeltas(append({ term: 2, type: 'command', data }), bases).slice();
-  fc.assert(
+  await fc.assert(
     fc.property(damaged(fc.constant(bytes.subarray(16))), header => {
       const message = new Uint8Array([...bytes.subarray(0, 16), ...header]);
       new DataView(message.buffer).setUint32(8, header.length, true);

@@ -92,8 +92,8 @@ function raw(type: bigint, ...words: readonly bigint[]): Buffer {
   return bytes;
 }
 
-test('Raft messages round-trip in chunks of any size', () => {
-  fc.assert(
+test('Raft messages round-trip in chunks of any size', async () => {
+  await fc.assert(
     fc.property(fc.array(messages, { maxLength: 6 }), fc.integer({ min: 1, max: 300 }), (sent, chunkSize) => {
       const stream = Buffer.concat(sent.map(bytesOf));
       const chunks: Buffer[] = [];
@@ -211,7 +211,7 @@ test('rejects malformed Raft messages', () => {
   }
 });
 
-test('parsing arbitrary bytes returns messages or throws a DecodeError', () => {
+test('parsing arbitrary bytes returns messages or throws a DecodeError', async () => {
   const feed = (bytes: Uint8Array): void => {
     try {
       parse([bytes]);
@@ -219,7 +219,7 @@ test('parsing arbitrary bytes returns messages or throws a DecodeError', () => {
       assert.ok(error instanceof DecodeError);
     }
   };
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), feed));
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), feed));
   const snapshot = encodeInstallSnapshot(
     {
       kind: 'installSnapshot',
@@ -231,7 +231,7 @@ test('parsing arbitrary bytes returns messages or throws a DecodeError', () => {
     },
     16,
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(messages.map(bytesOf), fc.constant(snapshot)), fc.nat(), fc.nat(255), (bytes, at, byte) => {
       const copy = Uint8Array.from(bytes);
       copy[at % copy.length] = byte;

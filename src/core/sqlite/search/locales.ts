@@ -37,7 +37,7 @@ function collatorFor(tag: string): Intl.Collator | undefined {
       new Intl.DisplayNames('en', { type: 'script', fallback: 'none' }).of(script) === undefined
     )
       return undefined;
-    // On Node.js 20, `resolvedOptions().collation` is "default" for a language's usual order, depending on earlier collators.
+    // `resolvedOptions().collation` can be "default" for a language's usual order, so compare the resolved locale.
     const resolved = new Intl.Locale(collator.resolvedOptions().locale);
     return collation === resolved.collation || collation === 'default' ? collator : undefined;
   } catch {

@@ -40,9 +40,7 @@ const isPackageManager = (): boolean =>
 
 function install(env: NodeJS.ProcessEnv): void {
   if (!process.features.require_module) {
-    throw new Error(
-      `dqlite-node/register needs a Node.js that can require() ES modules, and ${process.version} cannot: use 20.19, or 22.12 or newer`,
-    );
+    throw new Error('dqlite-node/register must be able to require() ES modules: remove --no-require-module');
   }
   const files = new ReplicatedFiles(envList(env, 'DQLITE_REPLICATE'), process.cwd(), envList(env, 'DQLITE_LOCAL'));
   const service = readEnvOptional(env, 'DQLITE_REPLICATE_SERVICE');
@@ -78,5 +76,5 @@ function install(env: NodeJS.ProcessEnv): void {
   if (isMainThread && !isPackageManager()) hookReports?.recordHookLoaded();
 }
 
-// Node.js 20 runs resolve hooks on a thread without a parent port, and loads this module there too.
+// `module.register` runs the hooks of other tools on a thread without a parent port, and loads this module there too.
 if ((isMainThread || parentPort !== null) && !isDqliteCli()) install(process.env);

@@ -1,7 +1,7 @@
 /** Makes `require`, `import` and `process.getBuiltinModule` return our replacements for the SQLite drivers. */
 
 import { readFileSync } from 'node:fs';
-import Module, { createRequire } from 'node:module';
+import Module, { createRequire, type ResolveHookSync } from 'node:module';
 import path from 'node:path';
 import { betterSqlite3, libsql, nodeSqlite, sqlite3, SQLITE3_EXPORTS, type RealModule } from './drivers.ts';
 import type { DatabaseFileManager } from './file-manager.ts';
@@ -16,28 +16,13 @@ interface Loader {
     ...rest: unknown[]
   ) => unknown;
   _extensions: Record<string, (module: Module, file: string, ...rest: unknown[]) => void>;
-  registerHooks?: (hooks: { readonly resolve: ResolveHook }) => void;
 }
 
-interface ResolveContext {
-  readonly conditions: Iterable<string>;
-  readonly parentURL: string | undefined;
-}
-
-type ResolveHook = (
-  name: string,
-  context: ResolveContext,
-  next: (name: string, context: ResolveContext) => unknown,
-) => unknown;
-
-/**
- * Returns a resolve hook that maps the import of a driver to a module that exports its replacement. Node.js 20 runs the source of
- * this function on another thread, so it must not refer to anything outside itself.
- */
-function createResolveHook(exported: Readonly<Record<string, readonly string[]>>, global: string): ResolveHook {
+/** Returns a resolve hook that maps the import of a driver to a module that exports its replacement. */
+function createResolveHook(exported: Readonly<Record<string, readonly string[]>>): ResolveHookSync {
   return (name, context, next) => {
     if (!Object.hasOwn(exported, name) || ![...context.conditions].includes('import')) return next(name, context);
-    const source = `const driver = globalThis[Symbol.for(${JSON.stringify(global)})](...${JSON.stringify([name, context.parentURL])});
+    const source = `const driver = globalThis[Symbol.for(${JSON.stringify(GLOBAL_KEY)})](...${JSON.stringify([name, context.parentURL])});
       export default driver; export const { ${exported[name]!.join()} } = driver;`;
     return { url: `data:text/javascript,${encodeURIComponent(source)}`, shortCircuit: true };
   };
@@ -115,8 +100,5 @@ export function redirectDrivers(manager: DatabaseFileManager, morePackages: read
   Reflect.set(process, 'getBuiltinModule', (name: string) =>
     name === 'node:sqlite' ? driverFor(name, undefined) : builtin(name),
   );
-  if (loader.registerHooks !== undefined)
-    return loader.registerHooks({ resolve: createResolveHook(exported, GLOBAL_KEY) });
-  const source = `export const resolve = (${String(createResolveHook)})(...${JSON.stringify([exported, GLOBAL_KEY])});`;
-  Module.register(`data:text/javascript,${encodeURIComponent(source)}`);
+  Module.registerHooks({ resolve: createResolveHook(exported) });
 }

@@ -144,7 +144,7 @@ export class StatementSync {
       });
       return row === undefined ? end() : { done: false, value: this.#buildRow(this.#cursor!.names, row) };
     };
-    return Object.assign(Object.create(ITERATOR_PROTOTYPE) as object, {
+    return Object.assign(Object.create(Iterator.prototype) as object, {
       next,
       return: end,
     }) as IterableIterator<StatementRow>;
@@ -183,6 +183,3 @@ export class StatementSync {
     this.#closeCursor();
   }
 }
-
-/** The prototype of all iterators, which has `map`, `toArray` and others in newer versions of Node. */
-const ITERATOR_PROTOTYPE = Object.getPrototypeOf(Object.getPrototypeOf([][Symbol.iterator]())) as object;

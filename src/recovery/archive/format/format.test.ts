@@ -36,8 +36,8 @@ const chunk: fc.Arbitrary<Chunk> = fc.record(
   record,
 );
 
-test('a log chunk round-trips, and decoding invalid bytes throws a DecodeError', () => {
-  fc.assert(
+test('a log chunk round-trips, and decoding invalid bytes throws a DecodeError', async () => {
+  await fc.assert(
     fc.property(chunk, value => {
       const bytes = encodeChunk(value);
       assert.deepEqual(decodeChunk(bytes), value);
@@ -46,7 +46,7 @@ test('a log chunk round-trips, and decoding invalid bytes throws a DecodeError',
       }
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), bytes => {
       try {
         decodeChunk(bytes);
@@ -80,8 +80,8 @@ test('object names encode their metadata and sort by log index', () => {
   assert.equal(parseBaseSnapshotName('7-2/'), undefined);
 });
 
-test('a series of integers round-trips', () => {
-  fc.assert(
+test('a series of integers round-trips', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 2 ** 51 })), values => {
       const writer = new ByteWriter();
       writeDeltaList(writer, values);
@@ -90,9 +90,9 @@ test('a series of integers round-trips', () => {
   );
 });
 
-test('applying a delta reproduces the target bytes, and a small change encodes to a few bytes', () => {
+test('applying a delta reproduces the target bytes, and a small change encodes to a few bytes', async () => {
   const pairs = fc.array(fc.tuple(fc.nat(2), fc.nat(2)), { maxLength: 300 });
-  fc.assert(
+  await fc.assert(
     fc.property(pairs, bytes => {
       const [before, after] = [0, 1].map(side => Uint8Array.from(bytes, pair => pair[side]!)) as [
         Uint8Array,
@@ -109,9 +109,9 @@ test('applying a delta reproduces the target bytes, and a small change encodes t
   assert.equal(writer.offset, 14);
 });
 
-test('a delta encodes an insertion or removal in an array as a move', () => {
+test('a delta encodes an insertion or removal in an array as a move', async () => {
   const pointers = fc.uniqueArray(fc.nat(65_535), { minLength: 100, maxLength: 200 });
-  fc.assert(
+  await fc.assert(
     fc.property(pointers, fc.nat(99), fc.boolean(), (values, position, isInsert) => {
       const bytesOf = (array: number[]): Uint8Array =>
         new Uint8Array(Uint16Array.from({ length: 200 }, (_, i) => array[i] ?? 0).buffer);

@@ -24,7 +24,7 @@ function objectOf(path: string, first: number, last: number, timeMs: number, loa
     : { ...common, kind: 'merged', writtenMs: timeMs, load, indexSize: 1 };
 }
 
-test('nodes never lose an entry when each deletes superseded objects based on its own listing', () => {
+test('nodes never lose an entry when each deletes superseded objects based on its own listing', async () => {
   const described = fc.record({
     first: fc.integer({ min: 1, max: 8 }),
     more: fc.nat(4),
@@ -34,7 +34,7 @@ test('nodes never lose an entry when each deletes superseded objects based on it
   });
   const entriesOf = (objects: readonly LogObject[]): Set<number> =>
     new Set(objects.flatMap(({ first, last }) => Array.from({ length: last - first + 1 }, (_, i) => first + i)));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(described, { maxLength: 10 }), all => {
       const objects = all.map(({ first, more, ms, isMerged }, i) =>
         objectOf(`${i}`, first, first + more, ms, isMerged ? 1 : undefined),
