@@ -32,7 +32,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, macos-latest, windows-latest]
-        node: ['26.1', 26]
+        node: ['26.5', 26]
     runs-on: ${{ matrix.os }}
     # Only Linux is supported, so the other systems do not block a change.
     continue-on-error: ${{ matrix.os != 'ubuntu-latest' }}

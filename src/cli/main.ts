@@ -9,9 +9,9 @@ const load = <Module>(name: string): Promise<Module> => import(`../../lib/${name
 
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
 
-if (major < 26 || (major === 26 && minor < 1)) {
+if (major < 26 || (major === 26 && minor < 5)) {
   console.error(
-    `dqlite-node: Node 26.1 or newer is required, but this is Node ${process.versions.node} (https://nodejs.org)`,
+    `dqlite-node: Node 26.5 or newer is required, but this is Node ${process.versions.node} (https://nodejs.org)`,
   );
   process.exitCode = 1;
 } else {

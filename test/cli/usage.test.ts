@@ -33,7 +33,7 @@ test('the CLI reports that the Node.js version is too old', async t => {
   const args = ['--import', `data:text/javascript,${encodeURIComponent(pretence)}`, MAIN, '--help'];
   const { code, stdout, stderr } = await run(t, process.execPath, args);
   assert.deepEqual({ code, stdout }, { code: 1, stdout: '' });
-  assert.match(stderr, /^dqlite-node: Node 26\.1 or newer is required, but this is Node 24\.24\.0/);
+  assert.match(stderr, /^dqlite-node: Node 26\.5 or newer is required, but this is Node 24\.24\.0/);
 });
 
 test('both entry points are executable', () => {

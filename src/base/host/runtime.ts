@@ -6,10 +6,7 @@ import { errorCodeOf } from './system-text.ts';
 
 const UNSUPPORTED_RUNTIMES = { bun: 'Bun', deno: 'Deno' };
 
-/**
- * Throws DqliteError UNSUPPORTED on Bun and Deno, whose files and sockets do not behave like those of Node.js, and on an old
- * Node.js, for which npm only prints a warning.
- */
+/** Throws DqliteError UNSUPPORTED on an old Node.js, and on Bun and Deno, whose files and sockets behave differently. */
 export function checkRuntime(): void {
   for (const [key, name] of Object.entries(UNSUPPORTED_RUNTIMES)) {
     const version = process.versions[key];
@@ -18,11 +15,19 @@ export function checkRuntime(): void {
       hint: 'run "dqlite-node serve" with Node.js, and connect to it with dqlite-node/client, which supports this runtime',
     });
   }
+  checkNodeVersion();
+}
+
+/**
+ * Throws DqliteError UNSUPPORTED on an old Node.js, for which npm only prints a warning. Streamed HTTP responses can hang on
+ * 26.1 to 26.4.
+ */
+export function checkNodeVersion(): void {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
-  if (major < 26 || (major === 26 && minor < 1)) {
+  if (major < 26 || (major === 26 && minor < 5)) {
     throw new DqliteError(
       'UNSUPPORTED',
-      `a node requires Node.js 26.1 or newer, but this is ${process.versions.node}`,
+      `a node requires Node.js 26.5 or newer, but this is ${process.versions.node}`,
       {
         hint: 'upgrade Node.js (https://nodejs.org)',
       },

@@ -2,7 +2,11 @@
 
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
+import path from 'node:path';
 import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { run } from '../../support/child.ts';
+import { ROOT } from '../../support/paths.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { freePort } from '../../support/ports.ts';
 import { fileWith, Machine, outputOf, valuesIn } from './machine.ts';
@@ -225,6 +229,20 @@ test('the application is stopped if a process without the driver hook opens the 
 test('the driver hook fails to start if Node.js may not require ES modules', async t => {
   const application = new Machine(t, await freeAddress()).start('', {}, ['--no-require-module']);
   assert.match(await outputOf(application, 1), /remove --no-require-module/);
+});
+
+test('the driver hook and the synchronous driver name the version that an old Node.js must be upgraded to', async t => {
+  const pretence = `Object.defineProperty(process.versions, 'node', { value: '24.24.0' });`;
+  for (const [entry, use] of [
+    ['drivers/register/hook', ''],
+    ['drivers/sync', `new loaded.default('app.db');`],
+  ]) {
+    const url = pathToFileURL(path.join(ROOT, `dist/lib/${entry}/index.js`)).href;
+    const source = `${pretence} const loaded = await import('${url}'); ${use}`;
+    const { code, stderr } = await run(t, process.execPath, ['--input-type=module', '-e', source]);
+    assert.equal(code, 1);
+    assert.match(stderr, /requires Node\.js 26\.5 or newer, but this is 24\.24\.0/);
+  }
 });
 
 test('the driver hook fails to start if no file is configured for replication', async t => {

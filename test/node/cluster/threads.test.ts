@@ -191,9 +191,9 @@ test('an embedded node refuses to start on Bun and Deno', async t => {
 });
 
 test('an embedded node refuses to start on an old Node.js', async t => {
-  for (const version of ['24.24.0', '26.0.0']) {
+  for (const version of ['24.24.0', '26.4.0']) {
     const { mock } = t.mock.property(process, 'versions', { ...process.versions, node: version });
-    const message = `a node requires Node.js 26.1 or newer, but this is ${version}`;
+    const message = `a node requires Node.js 26.5 or newer, but this is ${version}`;
     await assert.rejects(start(t), { code: 'UNSUPPORTED', message });
     mock.restore();
   }

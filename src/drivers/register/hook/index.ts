@@ -9,6 +9,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
+import { checkNodeVersion } from '../../../base/host/runtime.ts';
 import { readEnvOptional } from '../../../base/lib/environment.ts';
 import { directoryOf } from '../../sync/replicated/options.ts';
 import { maxFileAgeOf, envList, isDeleteAllowed, envWithHook } from '../environment.ts';
@@ -39,6 +40,7 @@ const isPackageManager = (): boolean =>
   /^(?:npm|npx|pnpm|yarn|corepack)(?:-cli|-[\d.]+)?(?:\.[cm]?js)?$/.test(path.basename(process.argv[1] ?? ''));
 
 function install(env: NodeJS.ProcessEnv): void {
+  checkNodeVersion();
   if (!process.features.require_module) {
     throw new Error('dqlite-node/register must be able to require() ES modules: remove --no-require-module');
   }

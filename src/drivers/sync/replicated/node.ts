@@ -6,6 +6,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { deserialize, serialize } from 'node:v8';
 import {
+  checkNodeVersion,
   isEnvSandboxed,
   applicationEnv,
   nextTick,
@@ -148,6 +149,7 @@ export const runningNodeOptions = (): ThreadNodeOptions => runningNode!.options;
  */
 export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThreadProxy {
   if (runningNode === undefined) {
+    checkNodeVersion();
     const options = withEnvironmentDefaults(explicit, applicationEnv());
     const thread = new NodeThreadProxy(options);
     runningNode = { options, thread, env: { ...applicationEnv() } };
