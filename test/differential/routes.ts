@@ -47,11 +47,14 @@ const PAGED: Engine = {
 const snapshotsOf = ({ flushBytes }: Engine): Pick<NodeOptions, 'snapshotThreshold'> =>
   flushBytes === undefined ? {} : { snapshotThreshold: 5 };
 
-/** Options take whole milliseconds. This makes a limit of 1 ms expire immediately, even where a transaction multiplies it. */
+/**
+ * Options take whole milliseconds. This makes a limit of 1 ms expire immediately, even where a transaction multiplies it.
+ * The limit is negative, because a positive one is extended until the thread's coarse CPU clock advances.
+ */
 const NO_TIME: Patch = {
   file: 'core/sqlite/sqlite',
   find: 'this.#currentLimitMs = ms;',
-  replace: `if (ms === 1 || ms === ${TRANSACTION_MOVE_FACTOR}) ms = 1e-6; this.#currentLimitMs = ms;`,
+  replace: `if (ms === 1 || ms === ${TRANSACTION_MOVE_FACTOR}) ms = -1e-6; this.#currentLimitMs = ms;`,
 };
 
 /** Most transactions get a separate log entry. */
