@@ -17,9 +17,22 @@ export function loadRe2(): typeof Library {
   }
 }
 
-/** Returns a stand-in for a string that reports how many characters the library reads. `onRead` can throw to end the match. */
-export function observedInput(text: string, onRead: (characters: number) => void): string {
-  const methods: Pick<string, 'charCodeAt' | 'indexOf'> = {
+/** Like `pattern.test`, but reports how many characters the library reads. `onRead` can throw to end the match. */
+export function observedTest(pattern: CompiledPattern, text: string, onRead: (characters: number) => void): boolean {
+  const re2 = pattern.re2() as Re2Internals;
+  // The library converts its argument to a primitive string, so replace that string where it enters the engine.
+  const executeEngine: Re2Internals['executeEngine'] = (input, ...rest) => {
+    input.charSequence = observedText(text, onRead);
+    return re2.executeEngine(input, ...rest);
+  };
+  return re2.match.call({ executeEngine }, text);
+}
+
+/** The methods through which the library reads its input. */
+type Re2Text = Pick<string, 'charCodeAt' | 'indexOf'>;
+
+function observedText(text: string, onRead: (characters: number) => void): Re2Text {
+  return {
     charCodeAt(position) {
       onRead(1);
       return text.charCodeAt(position);
@@ -30,7 +43,6 @@ export function observedInput(text: string, onRead: (characters: number) => void
       return found;
     },
   };
-  return Object.assign(Object(text) as string, methods);
 }
 
 interface Re2Program {
@@ -41,6 +53,8 @@ interface Re2Internals {
   readonly prog: Re2Program;
   readonly onepass: Re2Program | null;
   readonly lazyDFA: { readonly stateBudget: number; readonly memBudget: number } | null;
+  match(this: Pick<Re2Internals, 'executeEngine'>, text: string): boolean;
+  executeEngine(input: { charSequence: Re2Text }, ...rest: unknown[]): unknown;
 }
 
 const PATTERN_BYTES = 4096;

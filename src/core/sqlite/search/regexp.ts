@@ -3,7 +3,7 @@
 import { MIB } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { SeededRandom } from '../../../base/lib/random.ts';
-import { automatonBytes, loadRe2, observedInput, programBytes, type CompiledPattern } from '../internals/re2.ts';
+import { automatonBytes, loadRe2, observedTest, programBytes, type CompiledPattern } from '../internals/re2.ts';
 import {
   checkDeadline,
   javaScriptFunction,
@@ -101,7 +101,7 @@ export const regexpFunction: SearchFunction = javaScriptFunction(2, (host, conte
   try {
     instance.exports.sqlite3_result_int(
       context,
-      Number(compiled.test(isShort ? text : observedInput(text, count => addWork(host, count * size)))),
+      Number(isShort ? compiled.test(text) : observedTest(compiled, text, count => addWork(host, count * size))),
     );
   } catch (error) {
     // An interrupted match may have left the automaton inconsistent.
