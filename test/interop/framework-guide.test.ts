@@ -29,7 +29,7 @@ const FIXTURES = path.join(CLIENTS, 'framework-guide');
 const ENV = { ...process.env, NEXT_TELEMETRY_DISABLED: '1', NUXT_TELEMETRY_DISABLED: '1' };
 
 /** Both ignore later releases of indirect dependencies, which could fail an unchanged commit. */
-const NPM = 'npm install --ignore-scripts --no-audit --no-fund --before 2027-01-03';
+const NPM = 'npm install --ignore-scripts --no-audit --no-fund --before 2027-01-08';
 const PNPM = 'npx --yes pnpm@12.31.0 install --no-frozen-lockfile --ignore-scripts --config.resolution-mode=time-based';
 
 const SETUPS: [string, Framework, string][] = [

@@ -58,6 +58,11 @@ export const DIFFERENCES: readonly Difference[] = [
     mayChangeData: true,
   },
   {
+    subject: 'The REAL -2^63',
+    explains: ({ isStorage, ours, theirs }) =>
+      isStorage && ours === `integer ${-(2n ** 63n)}` && theirs === `real ${-(2 ** 63)}`,
+  },
+  {
     subject: 'A REAL in a TEXT column',
     explains: ({ isStorage, ours, theirs }) =>
       isStorage && Number(numberInText(ours).toPrecision(15)) === numberInText(theirs),
