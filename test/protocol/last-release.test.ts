@@ -46,7 +46,7 @@ test('a client requests every session feature before it opens a database', async
   const db = await connect({ servers: [fake.address], database: 'app.db', optimistic: false });
   t.after(() => db.close());
   await db.exec('DELETE FROM t');
-  assert.deepEqual(requested, { kind: 'client', id: EXTENSION_ID, features: 0x6826_1e93 });
+  assert.deepEqual(requested, { kind: 'client', id: EXTENSION_ID, features: 0x6866_1e93 });
 });
 
 test('a server echoes each feature bit that a client requests, except unassigned ones and "disk full"', async () => {
@@ -55,7 +55,7 @@ test('a server echoes each feature bit that a client requests, except unassigned
     const bit = 2 ** position;
     const welcome = await connection.call(requests.client(EXTENSION_ID, bit));
     assert.ok(welcome.kind === 'welcome');
-    assert.equal(welcome.features, bit & 0x6f3f_ffff, `bit ${position}`);
+    assert.equal(welcome.features, bit & 0x6f7f_ffff, `bit ${position}`);
   }
 });
 
