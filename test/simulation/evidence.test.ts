@@ -204,12 +204,14 @@ clusterTest('a read with evidence waits at the lock barrier', 3, async ({ world,
 });
 
 test('reads with evidence are linearizable under random faults', async () => {
-  for (let seed = 1; seed <= repetitions(6, { gate: 2 }); seed++) {
+  const seedCount = repetitions(6, { gate: 2 });
+  let seedsWithRejections = 0;
+  for (let seed = 1; seed <= seedCount; seed++) {
     const { failure, counts } = await simulateEvidence({ seed });
     assert.equal(failure, undefined, `npm run sim -- --kind evidence --seed ${seed}: ${failure?.stack}`);
-    assert.ok(
-      counts[ACCEPTED]! > 100 && counts[REJECTED]! > 0 && counts['leader deposed']! > 0,
-      JSON.stringify(counts),
-    );
+    assert.ok(counts[ACCEPTED]! > 100 && counts['leader deposed']! > 0, JSON.stringify(counts));
+    if (counts[REJECTED] !== undefined) seedsWithRejections++;
   }
+  // A run has no outdated evidence if none of its faults happens to produce any.
+  assert.ok(seedsWithRejections > seedCount / 2, `only ${seedsWithRejections} runs rejected evidence`);
 });
