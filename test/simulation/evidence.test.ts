@@ -212,6 +212,6 @@ test('reads with evidence are linearizable under random faults', async () => {
     assert.ok(counts[ACCEPTED]! > 100 && counts['leader deposed']! > 0, JSON.stringify(counts));
     if (counts[REJECTED] !== undefined) seedsWithRejections++;
   }
-  // A run has no outdated evidence if none of its faults happens to produce any.
+  // A run that drops to two voters early may reject nothing, because no second leader can be elected without the first.
   assert.ok(seedsWithRejections > seedCount / 2, `only ${seedsWithRejections} runs rejected evidence`);
 });
