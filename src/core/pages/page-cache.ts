@@ -27,12 +27,18 @@ export interface CacheMemory {
 
 const fence = new Int32Array(new SharedArrayBuffer(4));
 
+/**
+ * The block never grows, but V8 maps growable buffers with MAP_NORESERVE and MADV_DONTFORK, so fork ignores them. The ordinary
+ * buffers of several caches can merge into one mapping that exceeds the machine's memory. Linux then fails every fork with ENOMEM.
+ */
+const reserveBlock = (bytes: number): SharedArrayBuffer => new SharedArrayBuffer(bytes, { maxByteLength: bytes });
+
 /** Allocates the shared memory for a cache of `bytes`. Throws RangeError if the address space cannot be reserved. */
 export function allocateCache(bytes: number): CacheMemory {
   const count = Math.max(1, Math.floor(bytes / PAGE_SIZE));
   const blocks: SharedArrayBuffer[] = [];
   for (let frame = 0; frame < count; frame += BLOCK_FRAMES) {
-    blocks.push(new SharedArrayBuffer(Math.min(BLOCK_FRAMES, count - frame) * PAGE_SIZE));
+    blocks.push(reserveBlock(Math.min(BLOCK_FRAMES, count - frame) * PAGE_SIZE));
   }
   return {
     lines: new Int32Array(new SharedArrayBuffer(4 * LINE_WORDS * count)),
@@ -55,8 +61,9 @@ export class PageCache {
     this.#lines = memory.lines;
     this.#lineCount = memory.lines.length / LINE_WORDS;
     this.#frames = new CacheFrames(memory.frames, this.#lineCount);
-    this.#bytes = memory.blocks.map(block => new Uint8Array(block));
-    this.#words = memory.blocks.map(block => new Int32Array(block));
+    // Without a length, a view of a growable buffer would look up the buffer's length at every access.
+    this.#bytes = memory.blocks.map(block => new Uint8Array(block, 0, block.byteLength));
+    this.#words = memory.blocks.map(block => new Int32Array(block, 0, block.byteLength / 4));
   }
 
   /** The bytes of page memory that the operating system has committed for the cache. */
