@@ -49,6 +49,20 @@ test('the archiver reports an emptied archive that the log of an idle cluster ca
   });
 });
 
+test('the archiver reports an emptied archive, whether maintenance or the restore check notices it first', async () => {
+  // Maintenance runs after 60 s and after 360 s. It refills an empty archive, and writes a base snapshot after a gap.
+  for (const ageSeconds of [30, 60, 350, 360, 370, 390, 410]) {
+    const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
+    await world.run(async () => {
+      await commitFor(world, ageSeconds);
+      world.objects.stored.clear();
+      await commitFor(world, 180);
+      assert.deepEqual(kindsOf(world.leader!), ['archive-objects-lost'], `emptied after ${ageSeconds} s`);
+      await world.assertRestores(world.checkpoint(), undefined);
+    });
+  }
+});
+
 test('the archiver reports that the oldest restore points were removed before they expired', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   const snapshots = (): string[] => [...new Set(world.paths('state').map(path => path.replace(/[^/]*$/, '')))].sort();

@@ -464,6 +464,7 @@ export class Archiver {
         {
           onSnapshot: () => check.recheck(),
           onObjectsLost: () => void (this.#lastObjectLossMs = options.clock.monotonicMs()),
+          onEntriesMissing: gap => check.reportIfLost(gap),
           survey: this.#memberSurvey,
           violations: this.#violations,
           isResponsible: () => this.#isResponsible,

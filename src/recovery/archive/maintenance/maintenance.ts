@@ -14,7 +14,7 @@ import { DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-no
 import { updateClusterRecord, type Origin } from '../cluster-record.ts';
 import type { MemberSurvey } from '../member-survey.ts';
 import { PackerThread } from '../packer.ts';
-import { gapsIn } from '../read/chain.ts';
+import { gapsIn, type LogGap } from '../read/chain.ts';
 import { newestExtent } from '../read/clusters.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { RollingListing } from '../read/rolling-listing.ts';
@@ -48,6 +48,8 @@ export interface MaintenanceDependencies {
   readonly wake: () => void;
   readonly onSnapshot: () => void;
   readonly onObjectsLost: () => void;
+  /** Called before missing entries are repaired, because the next restore check would find a complete archive. */
+  readonly onEntriesMissing: (gap: LogGap) => void;
 }
 
 interface CycleContext {
@@ -294,6 +296,7 @@ export class ArchiveMaintenance {
     const entryRefs = basis.chain.map(({ object }) => lastEntryRef(object));
     const foreign = entryRefs.find(entryRef => relationByTerm(node, entryRef) === 'foreign');
     const isLost = previous !== undefined && last < previous.end && nowMs - previous.ms >= REMOVAL_GRACE_MS;
+    if (isLost) this.#deps.onEntriesMissing({ first: last + 1, last: previous.end });
     if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.invalidateArchiveEnd(foreign);
     const suspected = this.#suspectedGap;
     this.#suspectedGap = undefined;
@@ -302,6 +305,9 @@ export class ArchiveMaintenance {
     const gap = gapsIn(readable, base + 1, last).at(-1);
     const sinceMs = gap?.first === suspected?.first ? suspected?.sinceMs : nowMs;
     const isGap = gap !== undefined && nowMs - sinceMs! >= GAP_CONFIRMATION_MS;
+    // Unreadable objects are a gap too, but they have not disappeared.
+    const [missing] = isGap ? gapsIn(basis.chain, base + 1, last) : [];
+    if (missing !== undefined) this.#deps.onEntriesMissing(missing);
     if (isGap) logger.warn(gap, 'entries are missing from the archive: writing a new base snapshot');
     else if (gap !== undefined) this.#suspectedGap = { first: gap.first, sinceMs: sinceMs! };
     if (isGap || isSnapshotDue(basis, clock.wallMs(), days, node.erasedIndex))

@@ -84,13 +84,13 @@ export class RestoreCheck {
   }
 
   recordGap(missingRange: LogGap): void {
-    this.#reportIfLost(missingRange);
+    this.reportIfLost(missingRange);
     this.missingRange ??= missingRange;
     this.#discardResult();
   }
 
-  /** The writer or a check can be the first to find the gap. */
-  #reportIfLost(gap: LogGap): void {
+  /** The writer, maintenance or a check can be the first to find the gap. */
+  reportIfLost(gap: LogGap): void {
     if (gap.first > this.#listedIndex || this.missingRange !== undefined) return;
     this.#options.logger.error(gap, 'objects have disappeared from the archive: repairing it');
     this.#deps.onObjectsLost();
@@ -215,7 +215,7 @@ export class RestoreCheck {
     const isLoss = gap.first <= this.#listedIndex;
     // Check again before reporting the gap, because the listing may just be lagging. The previous result is still valid.
     if (!isConfirmed && !isLoss && this.#listedIndex > 0 && this.missingRange === undefined) return GAP_CONFIRMATION_MS;
-    this.#reportIfLost(gap);
+    this.reportIfLost(gap);
     [this.#checkedMs, this.missingRange] = [startMs, gap];
     if (this.#deps.isSnapshotWanted()) return INTERVAL_MS;
     // Let the writer refill the gap from the log first, because that is cheaper than a base snapshot.
