@@ -46,10 +46,7 @@ function program(t: TestContext, name: string, replacements: Readonly<Record<str
 test('the example with two members behind their own HTTPS servers works', async t => {
   const folders = [temporaryDirectory(t), temporaryDirectory(t)];
   const addresses = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
-  // The example of 1.0.0-rc.4 starts its first node without a join list, so it needs the changelog's upgrade step.
-  const connected = "const db = await node.connect('app.db');";
-  const upgrade = GUIDES === ROOT ? {} : { [connected]: `${connected} await db.cluster.bootstrap();` };
-  const file = program(t, 'member.mjs', upgrade);
+  const file = program(t, 'member.mjs', {});
   const pem = (name: string): string => readFileSync(path.join(ROOT, `test/fixtures/certificates/${name}.pem`), 'utf8');
   const members = folders.map((cwd, position) => {
     for (const name of ['node.crt', 'node.key']) writeFileSync(path.join(cwd, name), pem('node'));

@@ -18,7 +18,7 @@ interface Declared {
 }
 
 /** Removed on purpose, with an upgrade step in the changelog. */
-const REMOVED: ReadonlySet<string> = new Set(['ArchiveReport.mergeWaitsFor']);
+const REMOVED: ReadonlySet<string> = new Set();
 
 /** Returns all pages of a release's API reference. */
 function referenceIn(root: string): string {

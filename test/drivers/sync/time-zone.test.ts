@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
-import { lastReleaseDirectory, mainOf } from '../../support/builds/last-release.ts';
+import { mainOf } from '../../support/builds/last-release.ts';
 import { Child, run } from '../../support/child.ts';
 import { connect } from '../../../src/client/index.ts';
 import { ROOT } from '../../support/paths.ts';
@@ -13,12 +13,17 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 process.env['TZ'] = 'UTC';
 const LOCAL = "datetime('2027-01-04 20:00:00', 'localtime')";
 
+/** A module that makes Node.js reject every named time zone, as an older time zone database rejects a new name. */
+const WITHOUT_ZONES = `data:text/javascript,Intl.DateTimeFormat = class extends Intl.DateTimeFormat {
+  constructor(locales, options) { if (options && options.timeZone) throw new RangeError('unknown zone'); super(locales, options); }
+}`;
+
 /** Starts a node in UTC. Returns a function that runs an application in a secondary process. */
-async function startLeader(t: TestContext, leader: 'last release' | Pick<NodeOptions, 'engine'>) {
+async function startLeader(t: TestContext, leader: 'without zones' | Pick<NodeOptions, 'engine'>) {
   const options = { address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) };
-  if (leader === 'last release') {
+  if (leader === 'without zones') {
     const args = ['serve', '--address', options.address, '--dir', options.directory];
-    await new Child(t, process.execPath, [mainOf(lastReleaseDirectory()), ...args]).line(/^ready /);
+    await new Child(t, process.execPath, ['--import', WITHOUT_ZONES, mainOf(ROOT), ...args]).line(/^ready /);
   } else {
     const node = await Node.start({ ...options, ...leader });
     t.after(() => node.close());
@@ -102,8 +107,8 @@ test('the leader follows changes of TZ and daylight saving time, and keeps its o
   });
 });
 
-test('with a leader of the last release, each driver warns once if SQL or the schema converts local time and the offsets differ', async t => {
-  const runIn = await startLeader(t, 'last release');
+test('if the leader does not know the zone, each driver warns once if SQL or the schema converts local time and the offsets differ', async t => {
+  const runIn = await startLeader(t, 'without zones');
   for (const code of [
     "const db = new Database('plain.db'); for (const i of [1, 2]) db.prepare(`SELECT ${LOCAL}, ${i}`).get()",
     "new Database('plain.db').exec(`INSERT INTO t (at) VALUES (unixepoch('now', 'UTC'))`)",
@@ -118,7 +123,7 @@ test('with a leader of the last release, each driver warns once if SQL or the sc
 });
 
 test('the warning covers zones that differ only in summer, and changes no result', async t => {
-  const runIn = await startLeader(t, 'last release');
+  const runIn = await startLeader(t, 'without zones');
   const summer = `SELECT time('2027-07-01 12:00', 'localtime')`;
   const code = `const db = new Database('plain.db');
     console.log(db.transaction(() => db.prepare("${summer}").pluck().get())())`;
@@ -127,7 +132,7 @@ test('the warning covers zones that differ only in summer, and changes no result
 });
 
 test('no driver warns if the offsets are equal, or if UTC is only a value', async t => {
-  const runIn = await startLeader(t, 'last release');
+  const runIn = await startLeader(t, 'without zones');
   const inBothDrivers = (file: string, sql: string): string =>
     `new Database('${file}').prepare("${sql}").run(); new sqlite3.Database('${file}').run("${sql}")`;
   const converts = inBothDrivers('local.db', `INSERT INTO t VALUES (${LOCAL})`);

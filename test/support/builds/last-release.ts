@@ -16,7 +16,7 @@ import {
 import path from 'node:path';
 import { ROOT } from '../paths.ts';
 
-export const LAST_RELEASE = { version: '1.0.0-rc.4', commit: '028cf586' } as const;
+export const LAST_RELEASE = { version: '1.0.0-rc.5', commit: '0d36146e' } as const;
 
 /** The steps after the compiler. The bundle reads the CommonJS entry points. */
 const BUILD_SCRIPTS = ['console', 'require', 'bundle'];
