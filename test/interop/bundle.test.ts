@@ -1,7 +1,7 @@
 /** An application with an embedded node, bundled by the command in docs/guides/embedding.md, runs without installed packages. */
 
 import assert from 'node:assert/strict';
-import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { run } from '../support/child.ts';
@@ -68,6 +68,13 @@ const SYNC_PROGRAM = `
   db.prepare('INSERT INTO visit VALUES (?)').run('home');
   console.log(db.prepare('SELECT * FROM visit').get(), new Database(':memory:').prepare('SELECT 1').pluck().get());`;
 
+const PATCHED_PROGRAM = `
+  import Database from 'dqlite-node/sync';
+  for (const db of [new Database(':memory:'), new Database('app.db', { address: '127.0.0.1:0', directory: 'data' })]) {
+    db.exec('CREATE TABLE t (n INTEGER); INSERT INTO t VALUES (0 * -1.5)');
+    console.log(db.prepare('SELECT typeof(n) FROM t').pluck().get());
+  }`;
+
 /** Bundles a program with the command in docs/guides/embedding.md. Returns its directory, with the packages removed. */
 async function bundled(t: TestContext, program: string): Promise<string> {
   const project = temporaryDirectory(t);
@@ -112,6 +119,17 @@ test('a bundled program can use the synchronous driver', async t => {
   const project = await bundled(t, SYNC_PROGRAM);
   const { stdout, stderr } = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
   assert.equal(stdout, "{ page: 'home' } 1\n", stderr);
+});
+
+test('a bundle patches its copy of SQLite, and rejects another build of the same version', async t => {
+  const project = await bundled(t, PATCHED_PROGRAM);
+  const { stdout, stderr } = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
+  assert.equal(stdout, 'integer\ninteger\n', stderr);
+
+  // An empty custom section leaves the module valid.
+  appendFileSync(path.join(project, 'dist/sqlite3.wasm'), Uint8Array.of(0, 1, 0));
+  const refused = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
+  assert.match(refused.stderr, /dist\/sqlite3\.wasm is not the required build of SQLite/);
 });
 
 test(

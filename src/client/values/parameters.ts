@@ -149,7 +149,7 @@ export function rejectNul(parameters: readonly Parameter[], { sql }: { readonly 
 function wireTypeOf(value: Parameter): number {
   switch (typeof value) {
     case 'number':
-      // That includes -0, which SQLite would keep as a REAL even in an INTEGER column.
+      // That includes -0, which a leader with an unpatched SQLite 3.55 would keep as a REAL even in an INTEGER column.
       return Number.isSafeInteger(value) ? valueType.integer : valueType.float;
     case 'string':
       return hasNul(value) ? valueType.countedText : valueType.text;

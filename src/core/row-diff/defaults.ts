@@ -27,7 +27,7 @@ function parseNumber(text: string): bigint | number {
 }
 
 function bigintIfIntegral(value: bigint | number): bigint | number {
-  if (typeof value === 'bigint' || Object.is(value, -0)) return value;
+  if (typeof value === 'bigint') return value;
   return Number.isInteger(value) && Math.abs(value) < 2 ** 63 ? BigInt(value) : value;
 }
 

@@ -14,7 +14,7 @@ import { assertInvariant } from '../../base/lib/assert.ts';
 
 export type RawValue = null | number | bigint | string | Uint8Array;
 
-/** Arithmetic such as `-amount` yields -0, which SQLite would keep as a REAL in an INTEGER column, and reject in a STRICT table. */
+/** Arithmetic such as `-amount` yields -0, which a leader with an unpatched SQLite 3.55 would keep as a REAL in an INTEGER column. */
 export const withoutNegativeZero = (value: number): number => (value === 0 ? 0 : value);
 
 export interface ColumnOrigin {

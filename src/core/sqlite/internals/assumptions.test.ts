@@ -1,6 +1,6 @@
 /**
  * One test for each assumption about SQLite's build that README.md lists. On a different version, all of them fail until
- * `EXPECTED_VERSION` in instance.ts is updated.
+ * `BUILD` in instance.ts is updated.
  */
 
 import assert from 'node:assert/strict';
@@ -39,7 +39,7 @@ interface Prepared {
   finalize(): void;
 }
 
-/** The unmodified module, with an in-memory database. */
+/** The module without this project's VFS and functions, with an in-memory database. */
 class Build extends WasmInstance {
   readonly #out: Pointer = this.outPointer;
   #db: Pointer = 0;

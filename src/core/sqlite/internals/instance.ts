@@ -1,10 +1,12 @@
 /**
  * Loads SQLite's WebAssembly module. The package's JavaScript is not used, because it starts asynchronously and the
- * synchronous driver cannot wait for a promise. Each thread compiles the module once.
+ * synchronous driver cannot wait for a promise. Each thread patches and compiles the module once.
  */
 
+import { hash } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { fileURLToPath } from 'node:url';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import {
@@ -17,11 +19,15 @@ import {
   I64,
 } from '../../../base/lib/wasm-encoding.ts';
 import { Heap } from './heap.ts';
+import { applyPatch, PATCHES } from './patches.ts';
 import { MAX_PAGES, systemCalls } from './system-calls.ts';
 import { wasm, type Exports, type Pointer, type WasmMemory } from './wasm.ts';
 
-/** The exact version is required: this project depends on build internals, such as callback order and heap layout. */
-const EXPECTED_VERSION = '3.55.0';
+/** The exact build is required: the patches depend on its bytes, and other files on its callback order and heap layout. */
+const BUILD = {
+  version: '3.55.0-build1',
+  sha256: '179b9ead9276152427a51ff88a9e670fb35a13ff432713f9fdf0a4788ecdb3b5',
+} as const;
 const WASM_SPECIFIER = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
 /** The path at which bundlers emit the WASM file (docs/guides/embedding.md). */
 const BUNDLED_PATH = './sqlite3.wasm';
@@ -37,22 +43,32 @@ interface StructLayout {
   readonly members: Readonly<Record<string, { readonly offset: number; readonly signature: string }>>;
 }
 
-let module: object | undefined;
+let patchedModule: object | undefined;
 let layouts: readonly StructLayout[] | undefined;
 const adapters = new Map<string, object>();
 
-function compileSqliteModule(): object {
+function readSqliteFile(): { readonly file: string; readonly bytes: Buffer } {
   const bundled = new URL(BUNDLED_PATH, import.meta.url);
   try {
-    return new wasm.Module(
-      readFileSync(existsSync(bundled) ? bundled : createRequire(import.meta.url).resolve(WASM_SPECIFIER)),
-    );
+    const file = existsSync(bundled) ? fileURLToPath(bundled) : createRequire(import.meta.url).resolve(WASM_SPECIFIER);
+    return { file, bytes: readFileSync(file) };
   } catch (error) {
     throw new DqliteError('CONFIGURATION', `cannot load SQLite: ${messageOf(error)}`, {
       cause: error,
       hint: 'configure your bundler to emit sqlite3.wasm: see "Bundlers" in docs/guides/embedding.md',
     });
   }
+}
+
+function compileSqliteModule(): object {
+  const { file, bytes } = readSqliteFile();
+  if (hash('sha256', bytes) !== BUILD.sha256) {
+    throw new DqliteError('UNSUPPORTED', `${file} is not the required build of SQLite, ${BUILD.version}`, {
+      hint: `install exactly @sqlite.org/sqlite-wasm ${BUILD.version}, and copy its sqlite3.wasm into a bundle unchanged`,
+    });
+  }
+  for (const patch of Object.values(PATCHES)) applyPatch(bytes, patch);
+  return new wasm.Module(bytes);
 }
 
 /** Returns a module that imports `e.f` and exports it as `f`. The function table accepts only WebAssembly functions. */
@@ -78,9 +94,8 @@ export class WasmInstance {
   /** The zone of the running statement's 'localtime' and 'utc'. `clientZone` must accept it. Undefined means that of this process. */
   timeZone: string | undefined = undefined;
 
-  /** Throws DqliteError if the module is missing or has the wrong version. */
-  constructor() {
-    module ??= compileSqliteModule();
+  /** Throws DqliteError if SQLite's file is missing or is another build. Only the tests of the patches pass a module. */
+  constructor(module: object = (patchedModule ??= compileSqliteModule())) {
     const memory = new wasm.Memory({ initial: INITIAL_WASM_PAGES, maximum: MAX_PAGES });
     this.memory = memory;
     this.heap = new Heap(memory);
@@ -89,12 +104,6 @@ export class WasmInstance {
       systemCalls(module, memory, this.heap, () => this.timeZone),
     ).exports as Exports;
     this.exports.__wasm_call_ctors();
-    const version = this.heap.string(this.exports.sqlite3_libversion());
-    if (version !== EXPECTED_VERSION) {
-      throw new DqliteError('UNSUPPORTED', `found SQLite ${version}, but ${EXPECTED_VERSION} is required`, {
-        hint: 'install exactly @sqlite.org/sqlite-wasm 3.55.0-build1',
-      });
-    }
     this.exports.sqlite3_initialize();
     this.outPointer = this.exports.malloc(16);
   }
