@@ -27,6 +27,7 @@ Work with databases:
   dqlite-node top        list the statements that take the most time, with index advice
   dqlite-node watch      print the rows that each commit changes, as they happen
   dqlite-node migrate    apply schema migrations from a directory
+  dqlite-node check      compare indexes with their tables, after an upgrade or a restore
   dqlite-node import     load an SQLite file into a database
   dqlite-node export     save a database as an SQLite file
   dqlite-node delete     delete a database
@@ -67,6 +68,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   export: () => import('./export.ts'),
   delete: () => import('./delete.ts'),
   migrate: () => import('./migrate.ts'),
+  check: () => import('./check.ts'),
   restore: () => import('./restore.ts'),
   history: () => import('./history.ts'),
   undo: () => import('./undo.ts'),

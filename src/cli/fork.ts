@@ -8,7 +8,7 @@ import {
   withRestoreProgress,
 } from './archive-reader.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
-import { printLine } from './print.ts';
+import { printLine, printNotice } from './print.ts';
 import { atOption } from './restore-point.ts';
 import { text, optionsHelp, parseArguments } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -45,8 +45,10 @@ export async function run(args: string[]): Promise<number> {
   }
   const past = await openRestorePoint(restorePointOptionsOf(values, at));
   try {
+    const notes = await past.checkNotes(database);
     await withRestoreProgress(past, () => past.fork(database, as));
     printLine(`copied ${database} to ${as} as of entry ${past.entry}`);
+    for (const note of notes) printNotice(`note: ${note}`);
     return 0;
   } finally {
     await past.close();

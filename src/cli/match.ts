@@ -5,7 +5,7 @@ import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { DatabasesError, type EachOptions } from '../client/index.ts';
 import { integer, text, type OptionValues, type OptionTable } from './options.ts';
 import { printLine, printNotice } from './print.ts';
-import { withProgress } from './progress.ts';
+import { PROGRESS_LINE_INTERVAL_MS, withProgress } from './progress.ts';
 import { UsageError } from './usage.ts';
 
 export const MATCH_OPTIONS: OptionTable<{ match: string; concurrency: number }> = {
@@ -14,8 +14,6 @@ export const MATCH_OPTIONS: OptionTable<{ match: string; concurrency: number }> 
 };
 
 const INTERRUPTED_EXIT_CODE = 130;
-/** How often to print a progress line if stderr is not a terminal. */
-const PROGRESS_LINE_INTERVAL_MS = 5000;
 
 interface PerDatabaseTask<T> {
   readonly title: string;

@@ -6,6 +6,8 @@ import { onOneLine } from '../base/lib/terminal-text.ts';
 
 const REDRAW_INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
+/** How often to print a progress line if stderr is not a terminal. */
+export const PROGRESS_LINE_INTERVAL_MS = 5000;
 
 /** Updates the progress bar. `detail` is shown after the bar. Without it, `done` and `total` must be bytes. */
 type ProgressCallback = (done: number, total: number, detail?: string) => void;

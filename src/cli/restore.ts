@@ -5,7 +5,14 @@ import { isLoopback, isWildcard, nodejsHost, type Protection } from '../base/hos
 import { commandText } from '../base/lib/command-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { checkDirectoryIsFree, checkOutput, clusterListText, shortId, SourceDatabase } from '../recovery/index.ts';
+import {
+  checkDirectoryIsFree,
+  checkOutput,
+  restoreCheckNotes,
+  clusterListText,
+  shortId,
+  SourceDatabase,
+} from '../recovery/index.ts';
 import { listClusters, listMoments } from '../recovery/point-in-time/index.ts';
 import type { PastOptions, PlaceOptions, Span } from '../recovery/point-in-time/index.ts';
 import { openSource } from '../recovery/source/index.ts';
@@ -87,6 +94,7 @@ async function warnOfIndexProblems(file: string): Promise<void> {
   let source: SourceDatabase | undefined;
   try {
     source = await SourceDatabase.open(files);
+    for (const note of restoreCheckNotes(source)) printNotice(`note: ${file}: ${note}`);
     for (const problem of source.indexProblems()) printNotice(`warning: ${file}: ${problem}`);
   } finally {
     source?.close();
@@ -112,7 +120,8 @@ function startInstructions(dir: string, address: string, { secret, secretFile }:
     : '';
   return `Start the node: ${commandText(['serve', ...flags, '--join', address, '--dir', dir, '--address', address, '--no-archive'])}${choice}
 To replace a lost cluster, use the options that its nodes had instead of --no-archive, and list all nodes in --join.
-Then start the other nodes with the same options and empty directories. Never start a node of the lost cluster again.`;
+Then start the other nodes with the same options and empty directories. Never start a node of the lost cluster again.
+If a release with another SQLite wrote this restore point, finish with "dqlite-node check --match '*'".`;
 }
 
 /** Returns the path to write to. Throws UsageError. */

@@ -15,7 +15,7 @@ import {
 import { showChanges } from './changes.ts';
 import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
-import { printErrorText, printLine } from './print.ts';
+import { printErrorText, printLine, printNotice } from './print.ts';
 import { restorePointOption, parsedTargetText } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -142,11 +142,13 @@ async function undo(past: Past, database: string, given: UndoOptions, command: s
     else if (differences.some(({ added }) => added > 0))
       printLine('To revert one commit and keep later writes, use --entry.');
   }
+  const checkNotes = await past.checkNotes(database);
   if (!(await confirmUndo(command))) return 1;
   showNotes(await withRestoreProgress(past, () => past.undo(database, options)), shown);
   const except = shown.size > 0 ? ', except as noted' : '';
   if (missing) printLine(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
   else printLine(`Restored ${name} to entry ${past.entry}${except}.`);
+  for (const note of checkNotes) printNotice(`note: ${note}`);
   return reportStillMissing(stillMissing, 'The other changes were committed');
 }
 

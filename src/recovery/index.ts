@@ -2,6 +2,8 @@
 
 export { clusterListText, shortId, type RestoreTarget } from './archive/index.ts';
 export type { DamagedPages } from '../core/log/index.ts';
+export { restoreCheckNotes } from './check/advice.ts';
+export { checkDatabase, type CheckResult } from './check/check.ts';
 export { assessDirectory, type DirectoryState } from './directory/assess.ts';
 export { convertToFullSnapshot } from './directory/convert.ts';
 export { dumpDatabase, type DirectoryDumpOptions } from './directory/dump.ts';

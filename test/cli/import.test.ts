@@ -129,16 +129,18 @@ test('import and export copy databases in and out of a cluster', async t => {
       CREATE INDEX on_column ON t (a); CREATE INDEX on_stored ON t (stored)`;
     const indexes = "CREATE INDEX on_virtual ON t (a, virtual); CREATE INDEX on_expression ON t (a || 'old')";
     const fileWith = (sql: string): Buffer => new Database(':memory:').exec(sql).serialize();
-    assert.doesNotMatch(await importAs('plain', fileWith(schema), 3_040_001), /note/);
+    assert.doesNotMatch(await importAs('plain', fileWith('CREATE TABLE t (a UNIQUE)'), 3_040_001), /note/);
     assert.doesNotMatch(await importAs('current', fileWith(`${schema}; ${indexes}`)), /note/);
     const rebuilt = await importAs('rebuilt', fileWith(`PRAGMA page_size = 1024; ${schema}; ${indexes}`), 3_040_001);
-    assert.doesNotMatch(rebuilt, /REINDEX/);
+    assert.doesNotMatch(rebuilt, /dqlite-node check/);
 
     // Changing the expression makes the index's entries stale.
     const stale = fileWith(`${schema}; ${indexes}`);
     stale.write("'new'", stale.indexOf("'old'"));
-    const note = /^note: .* SQLite 3\.40\.1, .*: "on_virtual", "on_expression"\. Repair them with (.*)$/m;
-    const [, repair] = note.exec(await importAs('stale', stale, 3_040_001))!;
+    const note =
+      /^note: .* SQLite 3\.40\.1, .*: "on_expression", "on_virtual", "t"\."stored"\. Run "dqlite-node check"/m;
+    assert.match(await importAs('stale', stale, 3_040_001), note);
+    const [repair] = /^REINDEX .*(?=;$)/m.exec((await dqliteNode('check', '-s', address, 'stale')).stdout)!;
     const lookup = "SELECT count(*) FROM t WHERE a || 'new' = '1new'";
     const repaired = await dqliteNode('sql', '-s', address, 'stale', `${lookup}; ${repair}; ${lookup}`);
     assert.equal(repaired.stdout, '0\n1\n', repaired.stderr);

@@ -18,7 +18,19 @@ import { until } from '../support/wait.ts';
 
 const WITHOUT_ARCHIVE = ['0.1.0', '0.2.0'];
 const FORMAT_1 = ['0.3.0', '0.3.0-encrypted', '0.3.0-restored', '0.3.0-two-histories'];
-const WITH_ARCHIVE = [...FORMAT_1, '0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.1', '0.10.0', '0.11.1'];
+const WITH_ARCHIVE = [
+  ...FORMAT_1,
+  '0.4.0',
+  '0.5.0',
+  '0.6.0',
+  '0.7.0',
+  '0.8.0',
+  '0.9.1',
+  '0.10.0',
+  '0.11.1',
+  '1.0.0-rc.4',
+  '1.0.0-rc.5',
+];
 /** The archive is maintained on a thread of low priority. */
 const MAINTENANCE_DEADLINE_MS = 180_000;
 

@@ -1,4 +1,5 @@
 export { TreeCursor } from './cursor.ts';
+export { affinityOf } from './defaults.ts';
 export { diffRows } from './diff.ts';
 export { BtreeFile, isSameBytes, isSameCell, rowidOf, TreePage, type Cell } from './file.ts';
 export { PageHints } from './hints.ts';

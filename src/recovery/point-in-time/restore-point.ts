@@ -13,6 +13,7 @@ import {
   requireDatabaseKey,
   previewUndo,
   openRestoredState,
+  restoreCheckNotes,
   RestoredSource,
   undo,
   withRestoredGrants,
@@ -157,6 +158,11 @@ export class Past implements AsyncDisposable {
         return hasTable ? source.queryStrings('SELECT database FROM erasing').flat() : [];
       }),
     );
+  }
+
+  /** Returns a note that recommends `dqlite-node check`, if the database has values that depend on SQLite's version. @internal */
+  checkNotes(database: string): Promise<string[]> {
+    return this.#withSource(database, false, source => source.withFetchRetry(() => restoreCheckNotes(source)));
   }
 
   /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */

@@ -15,7 +15,7 @@ import { DqliteError, messageOf, isError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { hasReason } from '../../protocol/wire/index.ts';
-import { expressionIndexNotes } from './expression-indexes.ts';
+import { importCheckNotes } from '../check/advice.ts';
 import { fts5CopyProblem } from './fts5-rows.ts';
 import { hasAutoVacuum, layoutNotes, planImport, findRejectedDefinition } from './import-plan.ts';
 import type { ImportPlan, RowCopyPlan, ImportedObject } from './import-plan.ts';
@@ -193,7 +193,7 @@ class ImportRun {
   async #uploadAsIs(): Promise<ImportResult | undefined> {
     const { source, replace } = this.#options;
     if (!replace) await this.#checkTarget();
-    const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: expressionIndexNotes(source) };
+    const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: importCheckNotes(source) };
     try {
       return (await this.#upload(source)) ? imported : undefined;
     } catch (error) {
@@ -207,7 +207,7 @@ class ImportRun {
     const { source, target, replace, temporaryDirectory } = this.#options;
     if (temporaryDirectory === undefined) return undefined;
     if (!replace) await this.#checkTarget();
-    const notes = [...layoutNotes(source), ...expressionIndexNotes(source)];
+    const notes = [...layoutNotes(source), ...importCheckNotes(source)];
     const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes };
     const copy = await convertPages(source, target.host, temporaryDirectory).catch((error: unknown) => {
       throw appendOutcome(error, NOTHING_CHANGED);
