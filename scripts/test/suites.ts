@@ -94,6 +94,7 @@ const STRESS_IN_GATE = [
   'test/stress/compatibility-data/',
   'test/stress/compatibility-functions.',
   'test/stress/compatibility-programs.',
+  'test/stress/compatibility-scalars.',
   'test/stress/compatibility-surface.',
   'test/stress/hung-disk.',
   'test/stress/package.',
