@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { PLAN_ROUTES, ROUTES } from '../../test/differential/routes.ts';
+import { ROUTES } from '../../test/differential/routes.ts';
 import { SIMULATIONS } from '../../test/simulation/kinds.ts';
 import { ROOT } from '../../test/support/paths.ts';
 import { describeFailures, runTestProcess, testFileArguments, type ProcessResult } from '../test/process.ts';
@@ -19,7 +19,9 @@ const SIMULATION_BATCH_MS = 45_000;
 const SIMULATION_LIMIT_MS = 600_000;
 const DIFFERENTIAL = 'test/differential/differential.test.ts';
 const CACHED_STATEMENTS = 'test/differential/cached-statements.test.ts';
+const PLANNER = 'test/differential/planner.test.ts';
 const DIFFERENTIAL_SEEDS = 8;
+const PLANNER_SEEDS = 200;
 
 function failureOf(label: string, result: ProcessResult, command: string): Failure | undefined {
   const [first] = result.failures;
@@ -62,11 +64,19 @@ function routesKind(name: string, file: string, routes: readonly string[], weigh
   return { name, unit: 'seeds', weight, run };
 }
 
+function plannerKind(weight: number): SearchKind {
+  const run = async ({ seed }: Batch): Promise<BatchResult> => {
+    const { passed, failure } = await runFile(PLANNER, { SEED: String(seed), SEEDS: String(PLANNER_SEEDS) });
+    return { passed: passed * PLANNER_SEEDS, failure };
+  };
+  return { name: 'planner', unit: 'seeds', weight, run };
+}
+
 /** Runs the test files that import `module` in rotation. */
 function importersKind(name: string, module: string, weight: number): SearchKind {
   const files = [...filesOf('unit'), ...filesOf('system')].filter(
     file =>
-      ![DIFFERENTIAL, CACHED_STATEMENTS].includes(file) &&
+      ![DIFFERENTIAL, CACHED_STATEMENTS, PLANNER].includes(file) &&
       readFileSync(path.join(ROOT, file), 'utf8').includes(`/${module}';`),
   );
   const run = ({ seed, turn }: Batch): Promise<BatchResult> =>
@@ -78,7 +88,8 @@ export function searchKinds(): SearchKind[] {
   return [
     importersKind('randomized', 'support/seeds.ts', 2),
     routesKind('differential', DIFFERENTIAL, Object.keys(ROUTES), 1.5),
-    routesKind('cached-statements', CACHED_STATEMENTS, Object.keys(PLAN_ROUTES), 0.75),
+    routesKind('cached-statements', CACHED_STATEMENTS, Object.keys(ROUTES), 0.75),
+    plannerKind(1.5),
     ...Object.keys(SIMULATIONS).map(simulationKind),
     importersKind('property', 'support/fast-check.ts', 0.5),
   ];

@@ -1,12 +1,12 @@
 /**
- * Statements that run many times with changing parameters, on every route. The reference compiles each call anew, and has no
- * indexes or statistics. `SEED=7 SEEDS=1 ROUTE=sync npm test -- cached-statements` repeats a run.
+ * Statements that run many times with changing parameters, on every route. The workload and the reference are those of
+ * `planner.test.ts`, which covers `:memory:`. `SEED=7 SEEDS=1 ROUTE=sync npm test -- cached-statements` repeats a run.
  */
 
 import assert from 'node:assert/strict';
 import { gateTestIf, repetitions } from '../support/gate.ts';
 import { FIRST_SEED, seedCount } from '../support/seeds.ts';
-import { PLAN_ROUTES } from './routes.ts';
+import { ROUTES } from './routes.ts';
 import { runRoute } from './run-route.ts';
 
 const { ROUTE } = process.env;
@@ -20,10 +20,9 @@ const GATE_ROUTES = new Set([
   'http',
   'sync',
   'sqlite3',
-  'memory',
 ]);
 
-for (const route of ROUTE === undefined ? Object.keys(PLAN_ROUTES) : [ROUTE]) {
+for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
   const routeTest = gateTestIf(GATE_ROUTES.has(route));
   routeTest(
     `cached statements on route ${route} return the same results as fresh ones (SEED=${FIRST_SEED})`,

@@ -1,10 +1,13 @@
 /** Runs the workload of one seed on a route and on plain SQLite, and compares every result and the final content. */
 
 import assert from 'node:assert/strict';
+import { rmSync } from 'node:fs';
+import path from 'node:path';
 import { inspect } from 'node:util';
 import type { CommitGate } from './commit-gate.ts';
-import { PlanWorkload } from './plan-workload.ts';
-import { Reference, type Answer } from './reference.ts';
+import { NativeReference } from './plans/reference.ts';
+import { PlanWorkload } from './plans/workload.ts';
+import { inOrder, Reference, type Answer, type Oracle } from './reference.ts';
 import { committedOf, withObjects, type Subject } from './subjects.ts';
 import { EDIT, plain, SCHEMA, Workload, type Step, type TransactionUnit, type Unit } from './workload.ts';
 
@@ -35,18 +38,38 @@ export interface Counts {
   early: number;
 }
 
-/** `general` is the workload of the differential test, and `plans` that of the test of cached statements. */
+/** `general` is the workload of the differential test, and `plans` that of the tests of the planner and of cached statements. */
 export type WorkloadName = 'general' | 'plans';
 
-/** Rejects with the first difference. */
-export async function play(workload: WorkloadName, seed: number, stage: Stage, counts: Counts): Promise<void> {
-  const player = new Player(stage, counts);
+/** Rejects with the first difference. `directory` is for the reference's files. */
+export async function play(
+  workload: WorkloadName,
+  seed: number,
+  stage: Stage,
+  counts: Counts,
+  directory: string,
+): Promise<void> {
+  const history: string[] = [];
   try {
-    if (workload === 'plans') await player.playPlans(new PlanWorkload(seed));
-    else await player.playGeneral(new Workload(seed, stage.hasFunctions));
+    if (workload === 'plans') {
+      const file = path.join(directory, 'reference.db');
+      rmSync(file, { force: true });
+      using mine = new NativeReference(file);
+      using other = new NativeReference(file);
+      await new Player(stage, counts, history, mine, other).playPlans(new PlanWorkload(seed));
+    } else {
+      const mine = new Reference();
+      const other = new Reference(mine.file);
+      await new Player(stage, counts, history, mine, other).playGeneral(new Workload(seed, stage.hasFunctions));
+      const [ours, theirs] = [new Reference(await stage.download()), new Reference(mine.file)];
+      assert.deepEqual(ours.dump(), theirs.dump());
+      ours.close(true);
+      theirs.close();
+      other.close();
+      mine.close(true);
+    }
   } catch (error) {
-    const history = player.history.join('\n');
-    throw new Error(`${history}\n\nSEED=${seed}: ${(error as Error).message}`, { cause: error });
+    throw new Error(`${history.join('\n')}\n\nSEED=${seed}: ${(error as Error).message}`, { cause: error });
   }
 }
 
@@ -61,18 +84,19 @@ const withoutLimitHint = (answer: Answer): Answer =>
     : answer;
 
 class Player {
-  readonly history: string[] = [];
+  readonly history: string[];
   readonly #stage: Stage;
   readonly #counts: Counts;
-  readonly #mine: Reference;
-  readonly #other: Reference;
+  readonly #mine: Oracle;
+  readonly #other: Oracle;
   #hasTemporary = false;
 
-  constructor(stage: Stage, counts: Counts) {
+  constructor(stage: Stage, counts: Counts, history: string[], mine: Oracle, other: Oracle) {
+    this.history = history;
     this.#stage = stage;
     this.#counts = counts;
-    this.#mine = new Reference();
-    this.#other = new Reference(this.#mine.file);
+    this.#mine = mine;
+    this.#other = other;
   }
 
   async playGeneral(workload: Workload): Promise<void> {
@@ -88,24 +112,22 @@ class Player {
     for (const unit of workload.largeRows()) await this.#unit(withFlushes(unit));
     for (const step of workload.largeResults()) await this.#autocommit(step);
     for (const unit of workload.boundLimits()) await this.#unit(unit);
-    this.#compareContents(new Reference(await this.#stage.download()));
   }
 
   async playPlans(workload: PlanWorkload): Promise<void> {
-    for (const unit of workload.units()) await this.#unit(unit);
+    const { history } = this;
+    for (const unit of workload.setup()) await this.#unit(unit);
+    for (const series of workload.series()) {
+      const start = history.length;
+      for (const unit of series) await this.#unit(unit);
+      // A failure then prints only the tables, the indexes and the series that failed.
+      history.push(
+        ...history.splice(start).filter(line => line.includes('; -- tuning') && !line.includes(' ON cache ')),
+      );
+    }
     const ours = new Reference(await this.#stage.download());
-    ours.exec('DROP TABLE IF EXISTS sqlite_stat1; DROP TABLE IF EXISTS sqlite_stat4');
-    this.#compareContents(ours);
-  }
-
-  /** Closes all references. */
-  #compareContents(ours: Reference): void {
-    const theirs = new Reference(this.#mine.file);
-    assert.deepEqual(ours.dump(), theirs.dump());
+    for (const step of workload.contents()) assert.deepEqual(ours.run(step), this.#mine.run(step));
     ours.close(true);
-    theirs.close();
-    this.#other.close();
-    this.#mine.close(true);
   }
 
   async #unit(unit: Unit): Promise<void> {
@@ -139,11 +161,12 @@ class Player {
     if (ours === undefined) return;
     this.history.push(`${step.sql}; -- live`);
     const theirs = this.#other.run(step);
-    this.#compare(ours, 'rows' in theirs ? { ...theirs, columns: [] } : theirs);
+    this.#compare(inOrder(step, ours), 'rows' in theirs ? { ...theirs, columns: [] } : theirs);
   }
 
   async #upload(): Promise<void> {
-    const fresh = new Reference(this.#mine.file);
+    assert.ok(this.#other instanceof Reference);
+    const fresh = new Reference(this.#other.file);
     const { integrity } = fresh.dump();
     fresh.close();
     // The server rejects files that violate a CHECK constraint.
@@ -153,8 +176,8 @@ class Player {
   }
 
   #ask(run: Subject['run'], step: Step, who = ''): Promise<Answer> {
-    this.history.push(`${step.sql}; -- ${who} ${inspect(step.parameters, { breakLength: Infinity })}`);
-    return run(step);
+    this.history.push(`${step.sql}; -- ${who} ${inspect(step.parameters, { breakLength: Infinity, compact: true })}`);
+    return run(step).then(answer => inOrder(step, answer));
   }
 
   /** Runs a step while another client holds the write lock. Returns undefined if it needed the lock, and had no effect. */

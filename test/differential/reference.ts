@@ -27,6 +27,17 @@ export function counted(sql: string, changes: number, lastInsertId: () => bigint
   };
 }
 
+/** Sorts the rows of a step whose order is undefined. */
+export function inOrder({ isUnordered }: Step, answer: Answer): Answer {
+  if (isUnordered !== true || !('rows' in answer)) return answer;
+  const keyed = answer.rows.map(row => ({ row, key: row.map(String).join('|') }));
+  keyed.sort((a, b) => Number(a.key > b.key) - Number(a.key < b.key));
+  return { ...answer, rows: keyed.map(({ row }) => row) };
+}
+
+/** A connection that supplies the expected results. */
+export type Oracle = Pick<Reference, 'run' | 'exec' | 'inTransaction' | 'isWriting' | 'lastInsertId' | 'dataVersion'>;
+
 export const nameOfCode = (code: number): string => capi.sqlite3_js_rc_str(code) ?? String(code);
 
 const floatsOf = (blob: unknown): number[] => [...new Float32Array((blob as Uint8Array).slice().buffer)];

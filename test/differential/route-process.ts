@@ -8,13 +8,14 @@ import { PLAN_ROUTES } from './routes.ts';
 const [workload, route, first, seeds] = process.argv.slice(2) as [WorkloadName, string, string, string];
 const cleanups: (() => unknown)[] = [];
 const scope = { after: (work: () => unknown) => void cleanups.unshift(work) };
-const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
+const untilExit = { after: (work: () => unknown) => process.once('exit', () => void work()) };
+const [directory, references] = [temporaryDirectory(untilExit), temporaryDirectory(untilExit)];
 const open = await PLAN_ROUTES[route]!.start(scope, directory);
 const counts: Counts = { statements: 0, errors: 0, replays: 0, conflicts: 0, early: 0 };
 try {
   for (let seed = Number(first); seed < Number(first) + Number(seeds); seed++) {
     const stage = await open(`random-${seed}.db`);
-    await play(workload, seed, stage, counts);
+    await play(workload, seed, stage, counts, references);
     await Promise.all([stage.subject.close(), stage.other.close(), stage.uncommitted?.reader.close()]);
   }
   console.log(JSON.stringify(counts));

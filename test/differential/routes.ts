@@ -396,7 +396,7 @@ const memoryRoute: Route = {
   },
 };
 
-/** The routes of the test of cached statements. Its workload does not need a second connection. */
+/** The routes of the workload `plans`, which does not need a second connection. */
 export const PLAN_ROUTES: Readonly<Record<string, Route>> = { ...ROUTES, memory: memoryRoute };
 
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;

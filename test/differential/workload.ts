@@ -14,6 +14,8 @@ export interface Step {
   readonly parameters: readonly Value[];
   /** It only reads or changes rows of ordinary tables, so an optimistic transaction runs it without the lock. */
   readonly isPlain: boolean;
+  /** SQL does not define the order of its rows. */
+  readonly isUnordered?: boolean;
 }
 
 export interface TransactionUnit {
