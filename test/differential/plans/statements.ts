@@ -1,7 +1,13 @@
 /**
  * Random statements whose results do not depend on the plan. Conditions and orders follow an index, because others test only scans.
  *
- * A form that SQLite is known to get wrong is avoided where it would be generated, with the check-in that fixes it.
+ * These forms are not generated, because SQLite gets them wrong until the check-in in parentheses:
+ *
+ * - a COLLATE clause in an indexed expression or an aggregate (206c53214f, ab454a6a58)
+ * - an OR on a view that has a subquery column (f9884ece39)
+ * - compound queries of mixed types (b5f2e17bb1), and a row value with IN (65cc447947, f2fd51a4b5)
+ * - USING in a FULL JOIN (703546f2fc, 599178df52, 0d9bcf5746)
+ * - a trigger that changes the rows of the UPDATE that fires it (deb2b9a47f)
  */
 
 import type { Dice } from './dice.ts';
