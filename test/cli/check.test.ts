@@ -150,11 +150,12 @@ const ODD_SCHEMA = `
   CREATE INDEX late ON "1 'a"" " (n) WHERE n = 300 AND "a,b" <> 'old';
   CREATE TABLE w (a, b COLLATE NOCASE, c, PRIMARY KEY (b DESC, a)) WITHOUT ROWID;
   CREATE UNIQUE INDEX w_unique ON w (replace(c, 'old', '') COLLATE NOCASE, 1 + 1) WHERE a > 0;
+  CREATE INDEX w_partial ON w (a) WHERE b = 'old';
   CREATE VIRTUAL TABLE search USING fts5(body); INSERT INTO search VALUES ('a');
   CREATE VIRTUAL TABLE place USING rtree(id, x, y); INSERT INTO place VALUES (1, 2, 3);
   WITH RECURSIVE s (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM s WHERE i < 300)
     INSERT INTO "1 'a"" " ("a,b", "rowid") SELECT iif(i = 300, 'ol' || 'd', 'k' || i), i FROM s;
-  INSERT INTO w VALUES (1, 'x', 'k'), (2, 'y', 'Knew'), (0, 'z', 'k'), (3, 'n', NULL), (4, 'n', NULL)`;
+  INSERT INTO w VALUES (1, 'x', 'k'), (2, 'y', 'Knew'), (0, 'z', 'k'), (3, 'n', NULL), (4, 'new', NULL)`;
 
 test('finds every stale index behind the first 100 errors, with any names and kinds of table', async t => {
   await using node = await start(t);
@@ -162,7 +163,8 @@ test('finds every stale index behind the first 100 errors, with any names and ki
   assert.deepEqual(await node.check('correct'), CLEAN);
   await node.load('odd', db => db.exec(ODD_SCHEMA));
   const { findings, script } = await node.check('odd');
-  assert.deepEqual(staleIndexes(findings), ['late', 'nocase', 'w_unique']);
+  assert.deepEqual(staleIndexes(findings), ['late', 'nocase', 'w_partial', 'w_unique']);
+  assert.match(findings.join('\n'), /"w_partial" .*: 1 entry is missing/);
   const duplicates = findings.filter(line => line.includes('duplicate'));
   assert.equal(duplicates.length, 1);
   assert.match(duplicates[0]!, /2 rows of "w" .*"b" = 'y' AND "a" = 2/);
@@ -184,6 +186,16 @@ test("names what needs the application's functions, and compares the other index
   assert.match(script, /^--.*\n-- If your application overrides upper\(\).*\nREINDEX main\."overridden";$/);
   await node.databases.get('app').exec('DROP INDEX overridden');
   assert.equal((await node.check('app')).code, 3);
+});
+
+test('warns of an override before an UPDATE that writes to an index on that function', async t => {
+  await using node = await start(t);
+  await node.load('app', db =>
+    db.exec(`CREATE TABLE t (a, s AS (a || 'old') STORED, price TEXT DEFAULT 1.50); CREATE INDEX i ON t (lower(a || price));
+      INSERT INTO t (a) VALUES (1); ANALYZE`),
+  );
+  const { script } = await node.check('app');
+  assert.equal(script.match(/overrides lower\(\).*\n.*triggers.*\nUPDATE/g)?.length, 2, script);
 });
 
 test('does not pass a table that exceeds the time limit, or external content', async t => {

@@ -8,8 +8,6 @@ import { failedRead, needsApplication, type CheckFinding } from './findings.ts';
 import { applicationNameIn, overrideWarnings } from './functions.ts';
 import type { CheckedColumn, CheckedTable, CheckQuery } from './table.ts';
 
-const TRIGGER_WARNING = "The next statement fires the table's UPDATE triggers.";
-
 export async function checkColumn(
   query: CheckQuery,
   table: CheckedTable,
@@ -28,6 +26,18 @@ export async function checkColumn(
 async function countRows(query: CheckQuery, { scan }: CheckedTable, condition: string): Promise<number> {
   return (await query<{ dqlite_count: number }>(`SELECT count(*) AS dqlite_count FROM ${scan} WHERE ${condition}`))[0]!
     .dqlite_count;
+}
+
+/** Returns the keys and conditions of all indexes, and the expressions of all generated columns. */
+const expressionsOf = ({ indexes, columns }: CheckedTable): string[] => [
+  ...indexes.flatMap(({ keys, condition }) => [condition, ...keys.map(({ sql }) => sql)]),
+  ...columns.flatMap(({ expression }) => expression ?? []),
+];
+
+/** An UPDATE also writes to indexes that have nothing to do with the finding. */
+async function updateWarnings(query: CheckQuery, table: CheckedTable): Promise<string[]> {
+  const overrides = await overrideWarnings(query, table, expressionsOf(table).join(', '));
+  return [...overrides, "The next statement fires the table's UPDATE triggers."];
 }
 
 async function checkStoredValues(
@@ -52,7 +62,7 @@ async function checkStoredValues(
   const assignments = inputsOf(table, expressions).map(input => `${input} = ${input}`);
   const repair = {
     sql: `UPDATE ${quoteName(table.name)} SET ${assignments.join(', ')} WHERE ${isStale};`,
-    warnings: [...(await overrideWarnings(query, table, expressions)), TRIGGER_WARNING],
+    warnings: await updateWarnings(query, table),
   };
   return [
     { kind: 'problem', text: `${subject} differs from its expression in ${countWithNoun(count, 'row')}`, repair },
@@ -84,16 +94,13 @@ async function checkNegativeZeros(
   { name }: CheckedColumn,
   subject: string,
 ): Promise<CheckFinding[]> {
-  const expressions = [
-    ...table.indexes.flatMap(({ keys, condition }) => [condition, ...keys.map(({ sql }) => sql)]),
-    ...table.columns.flatMap(({ expression }) => expression ?? []),
-  ].filter(sql => sql !== quoteName(name));
+  const expressions = expressionsOf(table).filter(sql => sql !== quoteName(name));
   if (!wordsOf(expressions.join(', ')).some(word => word.name === foldCase(name))) return [];
   const count = await countRows(query, table, isRealZero(name));
   if (count === 0) return [];
   const repair = {
     sql: `UPDATE ${quoteName(table.name)} SET ${quoteName(name)} = 0 WHERE ${isRealZero(name)};`,
-    warnings: [...(await overrideWarnings(query, table, expressions.join(', '))), TRIGGER_WARNING],
+    warnings: await updateWarnings(query, table),
   };
   const text = `${subject} has a negative zero in ${countWithNoun(count, 'row')}, which an UPDATE can convert without updating the indexes`;
   return [{ kind: 'problem', text, repair }];
@@ -128,7 +135,7 @@ async function checkDefault(
   if (count === 0) return [];
   const warnings = [
     `Limit the next statement to the rows that are older than the column. Skip it if there are none, or if ${now} is acceptable.`,
-    TRIGGER_WARNING,
+    ...(await updateWarnings(query, table)),
   ];
   return [
     {
