@@ -72,14 +72,14 @@ export async function readTable(query: CheckQuery, name: string, sql: string): P
     keyRows.filter(row => !row.isTable),
     row => row.indexName,
   );
-  // A WITHOUT ROWID table is its own primary key index. SQLite ignores NOT INDEXED for it.
-  const primary = keyRows.find(row => row.isTable)?.indexName;
+  // A WITHOUT ROWID table is its own primary key index.
+  const hasRowid = !keyRows.some(row => row.isTable);
   return {
     name,
     columns,
     indexes: [...secondary.values()].map(indexOf),
-    rowKey: rowKeyOf(columns, primary === undefined),
-    scan: `${quoteName(name)} ${primary === undefined ? 'NOT INDEXED' : `INDEXED BY ${quoteName(primary)}`}`,
+    rowKey: rowKeyOf(columns, hasRowid),
+    scan: `${quoteName(name)} NOT INDEXED`,
   };
 }
 
