@@ -198,6 +198,45 @@ test('warns of an override before an UPDATE that writes to an index on that func
   assert.equal(script.match(/overrides lower\(\).*\n.*triggers.*\nUPDATE/g)?.length, 2, script);
 });
 
+test('prints no repair that deletes a row through ON CONFLICT REPLACE', async t => {
+  await using node = await start(t);
+  await node.load('app', db =>
+    db.exec(`CREATE TABLE t (a, s AS (replace(a, 'old', '')) STORED UNIQUE ON CONFLICT REPLACE);
+      INSERT INTO t VALUES ('k'), ('knew')`),
+  );
+  const { stderr } = await node.run('sql', 'app', `SELECT 1;\n${(await node.check('app')).script}`);
+  assert.deepEqual(await node.databases.get('app').query('SELECT a FROM t'), [{ a: 'k' }, { a: 'knew' }]);
+  assert.match(stderr, /UNIQUE constraint failed/);
+});
+
+test('finds and repairs a negative zero in a REAL column that an indexed expression reads', async t => {
+  await using node = await start(t);
+  // A column without a type keeps the sign.
+  await node.load('app', db => {
+    db.enableDefensive(false);
+    db.exec(`CREATE TABLE t (y BLOB, note); CREATE INDEX i ON t (atan2(y, -1)); INSERT INTO t (y) VALUES (0 * -1.5), (0.0);
+      PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = replace(sql, 'BLOB', 'REAL')`);
+  });
+  const { findings, script } = await node.check('app');
+  assert.match(findings.join('\n'), /^problem: the column "y" of "t" has a negative zero in 1 row[^\n]*$/);
+  await node.repair('app', `${script}\nUPDATE t SET note = 'updated'`);
+  assert.deepEqual(await node.check('app'), CLEAN);
+});
+
+test('repairs one column without damaging the index on another', async t => {
+  await using node = await start(t);
+  await node.load('app', db => {
+    db.enableDefensive(false);
+    db.exec(`CREATE TABLE t (m BLOB, n BLOB, a, s AS (a || 'old') STORED); INSERT INTO t VALUES (0 * -1.5, 0 * -1.5, 1);
+      CREATE INDEX i_m ON t (m || ''); CREATE INDEX i_n ON t (n || ''); CREATE INDEX i_s ON t (s);
+      PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = replace(sql, 'BLOB', 'INT')`);
+  });
+  const { findings, script } = await node.check('app');
+  assert.equal(findings.filter(line => line.includes('negative zero')).length, 2);
+  await node.repair('app', script);
+  assert.deepEqual(await node.check('app'), CLEAN);
+});
+
 test('does not pass a table that exceeds the time limit, or external content', async t => {
   await using node = await start(t, undefined, { engine: { maxStatementMs: 300 } });
   const db = node.databases.get('app');

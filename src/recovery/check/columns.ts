@@ -17,7 +17,7 @@ export async function checkColumn(
   try {
     if (column.isStored) return await checkStoredValues(query, table, column, subject);
     if (column.expression !== undefined) return [];
-    return await (convertsZero(column) ? checkNegativeZeros : checkDefault)(query, table, column, subject);
+    return await (isNumeric(column) ? checkNegativeZeros : checkDefault)(query, table, column, subject);
   } catch (error) {
     return [failedRead(subject, error)];
   }
@@ -33,6 +33,28 @@ const expressionsOf = ({ indexes, columns }: CheckedTable): string[] => [
   ...indexes.flatMap(({ keys, condition }) => [condition, ...keys.map(({ sql }) => sql)]),
   ...columns.flatMap(({ expression }) => expression ?? []),
 ];
+
+/** Whether an indexed or generated expression, or the condition of an index, reads the column. */
+function isInput(table: CheckedTable, name: string): boolean {
+  const expressions = expressionsOf(table).filter(sql => sql !== quoteName(name));
+  return wordsOf(expressions.join(', ')).some(word => word.name === foldCase(name));
+}
+
+/**
+ * Any UPDATE computes the row's generated columns again and converts its negative zeros, but SQLite maintains only the indexes
+ * that depend on an assigned column. A repair therefore also assigns each input to itself.
+ */
+function updateSql(table: CheckedTable, condition: string, change?: { name: string; value: string }): string {
+  const ordinary = table.columns.filter(({ expression }) => expression === undefined).map(({ name }) => name);
+  const assigned = ordinary.filter(name => name === change?.name || isInput(table, name));
+  const assignments = (assigned.length > 0 ? assigned : ordinary).map(
+    name => `${quoteName(name)} = ${name === change?.name ? change.value : quoteName(name)}`,
+  );
+  // ON CONFLICT REPLACE would delete the row that already has the new value. Other tables get no OR ABORT, because it also
+  // overrides the OR REPLACE and OR IGNORE in their triggers.
+  const verb = table.resolvesConflicts ? 'UPDATE OR ABORT' : 'UPDATE';
+  return `${verb} ${quoteName(table.name)} SET ${assignments.join(', ')} WHERE ${condition};`;
+}
 
 /** An UPDATE also writes to indexes that have nothing to do with the finding. */
 async function updateWarnings(query: CheckQuery, table: CheckedTable): Promise<string[]> {
@@ -54,14 +76,11 @@ async function checkStoredValues(
     affinityOf(type) === 'real'
       ? `CASE WHEN +${expression} = CAST(${expression} AS NUMERIC) THEN CAST(${expression} AS REAL) ELSE ${expression} END`
       : `+${expression}`;
-  const isStale = `${quoteName(name)} COLLATE BINARY IS NOT ${value}${convertsZero(column) ? ` OR ${isRealZero(name)}` : ''}`;
+  const isStale = `${quoteName(name)} COLLATE BINARY IS NOT ${value}${isNumeric(column) ? ` OR ${isNegativeZero(column)}` : ''}`;
   const count = await countRows(query, table, isStale);
   if (count === 0) return [];
-  // An UPDATE computes all generated columns again.
-  const expressions = table.columns.flatMap(other => other.expression ?? []).join(', ');
-  const assignments = inputsOf(table, expressions).map(input => `${input} = ${input}`);
   const repair = {
-    sql: `UPDATE ${quoteName(table.name)} SET ${assignments.join(', ')} WHERE ${isStale};`,
+    sql: updateSql(table, isStale),
     warnings: await updateWarnings(query, table),
   };
   return [
@@ -69,37 +88,33 @@ async function checkStoredValues(
   ];
 }
 
-/** SQLite updates the indexes of a generated column only if the statement assigns one of the column's inputs. */
-function inputsOf({ columns }: CheckedTable, expressions: string): string[] {
-  const names = new Set(wordsOf(expressions).map(({ name }) => name));
-  const ordinary = columns.filter(({ expression }) => expression === undefined);
-  const inputs = ordinary.filter(({ name }) => names.has(foldCase(name)));
-  return (inputs.length > 0 ? inputs : ordinary).map(({ name }) => quoteName(name));
-}
-
-/** Whether the column stores a zero as an integer. ANY does not in a STRICT table. */
-const convertsZero = ({ type }: CheckedColumn): boolean =>
-  ['integer', 'numeric'].includes(affinityOf(type)) && foldCase(type) !== 'any';
+/** Whether the column converts a negative zero. ANY does not in a STRICT table. */
+const isNumeric = ({ type }: CheckedColumn): boolean =>
+  ['integer', 'numeric', 'real'].includes(affinityOf(type)) && foldCase(type) !== 'any';
 
 /** Without the plus, SQLite replaces the column in `typeof` with the integer 0, and no row matches. */
-const isRealZero = (column: string): string => `+${quoteName(column)} = 0 AND typeof(${quoteName(column)}) = 'real'`;
+function isNegativeZero({ name, type }: CheckedColumn): string {
+  const column = quoteName(name);
+  // Every zero of a REAL column is a REAL, and neither a comparison nor its text shows the sign.
+  return `+${column} = 0 AND ${affinityOf(type) === 'real' ? `atan2(${column}, -1) < 0` : `typeof(${column}) = 'real'`}`;
+}
 
 /**
- * An unpatched SQLite 3.55.0 stores a negative zero as a REAL. Any UPDATE of the row converts it to an integer, without
+ * An unpatched SQLite 3.55.0 stores a negative zero as a REAL. Any UPDATE of the row converts it to zero, without
  * updating the indexes on expressions that tell the two apart.
  */
 async function checkNegativeZeros(
   query: CheckQuery,
   table: CheckedTable,
-  { name }: CheckedColumn,
+  column: CheckedColumn,
   subject: string,
 ): Promise<CheckFinding[]> {
-  const expressions = expressionsOf(table).filter(sql => sql !== quoteName(name));
-  if (!wordsOf(expressions.join(', ')).some(word => word.name === foldCase(name))) return [];
-  const count = await countRows(query, table, isRealZero(name));
+  const { name } = column;
+  if (!isInput(table, name)) return [];
+  const count = await countRows(query, table, isNegativeZero(column));
   if (count === 0) return [];
   const repair = {
-    sql: `UPDATE ${quoteName(table.name)} SET ${quoteName(name)} = 0 WHERE ${isRealZero(name)};`,
+    sql: updateSql(table, isNegativeZero(column), { name, value: '0' }),
     warnings: await updateWarnings(query, table),
   };
   const text = `${subject} has a negative zero in ${countWithNoun(count, 'row')}, which an UPDATE can convert without updating the indexes`;
@@ -141,7 +156,7 @@ async function checkDefault(
     {
       kind: 'unchecked',
       text: `${subject} has a changed default: ${countWithNoun(count, 'row reads', 'rows read')} ${now}, but SQLite before 3.55 read ${before} in those that are older than the column`,
-      repair: { sql: `UPDATE ${quoteName(table.name)} SET ${name} = ${before} WHERE ${condition};`, warnings },
+      repair: { sql: updateSql(table, condition, { name: column.name, value: before }), warnings },
     },
   ];
 }

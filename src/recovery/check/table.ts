@@ -34,6 +34,8 @@ export interface CheckedTable {
   readonly rowKey: readonly string[];
   /** A FROM clause that reads the rows themselves, never a secondary index. */
   readonly scan: string;
+  /** Whether a constraint has an ON CONFLICT clause. */
+  readonly resolvesConflicts: boolean;
 }
 
 interface ColumnRow extends Omit<CheckedColumn, 'isStored' | 'expression'> {
@@ -80,6 +82,9 @@ export async function readTable(query: CheckQuery, name: string, sql: string): P
     indexes: [...secondary.values()].map(indexOf),
     rowKey: rowKeyOf(columns, hasRowid),
     scan: `${quoteName(name)} NOT INDEXED`,
+    resolvesConflicts: definitions.some(terms =>
+      terms.some((term, i) => isKeyword(term, 'conflict') && isKeyword(terms[i - 1], 'on')),
+    ),
   };
 }
 
