@@ -2,7 +2,6 @@
 
 import { sqliteCodeName, STEP_TIMEOUT_HINT, withLimitHint } from '../../base/lib/errors.ts';
 import {
-  SQLITE_BUSY,
   SQLITE_IOERR_LEADERSHIP_LOST,
   SQLITE_IOERR_NOT_LEADER,
   SQLITE_OK,
@@ -60,14 +59,22 @@ export const outcomeUnknownError = (reason: string): HttpFailure =>
   new HttpFailure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
 
 /**
- * Returns the error for a script that failed after one of its statements committed. Clients retry after a busy or handover error,
- * which would repeat that statement. The status stays 400, because some clients retry every 5xx response.
+ * Describes a failure that clients retry, and returns undefined for any other. It avoids the original message, because some
+ * clients recognize these errors by their text.
+ */
+export function retryableCause(failure: HttpFailure): string | undefined {
+  const { code, status } = failure;
+  if (code === 'SQLITE_BUSY') return 'another client was writing';
+  return code === 'NOT_LEADER' || status >= 500 || hasReason(failure, 'handover') ? 'the leader changed' : undefined;
+}
+
+/**
+ * Returns the error for a script that failed after one of its statements committed. A retry would repeat that statement. The
+ * status stays 400, because some clients retry every 5xx response.
  */
 export function partialScriptError(error: SqlError): SqlError | HttpFailure {
-  const isBusy = (error.code & 0xff) === SQLITE_BUSY;
-  if (!isBusy && !hasReason(error, 'handover')) return error;
-  // Avoid the original message too, because some clients recognize these errors by their text.
-  const cause = isBusy ? 'another client was writing' : 'the leader changed';
+  const cause = retryableCause(failureOf(error));
+  if (cause === undefined) return error;
   const message = `the script stopped because ${cause}, but earlier statements may have been committed: check the data before you run it again`;
   return new HttpFailure('OUTCOME_UNKNOWN', message);
 }

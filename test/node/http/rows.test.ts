@@ -155,3 +155,20 @@ test('a script of short statements lets other requests run before it ends', asyn
   const [longestMs, totalMs] = [delay.max / 1e6, performance.now() - startMs];
   assert.ok(longestMs < totalMs / 2, `the node was blocked for ${longestMs} of ${totalMs} ms`);
 });
+
+test('a script that has committed does not invite a retry when the leader changes', async t => {
+  const { cluster, address, counts } = await start(t);
+  // The node waits for the client to read this result, so leadership moves before the last statement.
+  const large =
+    'WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT zeroblob(9999) FROM n LIMIT 3000';
+  const sql = `BEGIN; INSERT INTO parent VALUES (3); COMMIT; ${large}; SELECT * FROM parent`;
+  const body = JSON.stringify({ sql, script: true, changes: true });
+  const headers = { 'content-type': 'application/json' };
+  const response = await fetch(`http://${address}/app/rows`, { method: 'POST', headers, body });
+  await (await cluster.leader()).node.handover();
+  const { error } = JSON.parse((await response.text()).trimEnd().split('\n').at(-1)!) as { error: Line };
+  assert.deepEqual(Object.keys(error), ['message', 'code']);
+  assert.equal(error['code'], 'OUTCOME_UNKNOWN');
+  assert.match(String(error['message']), /^the script's transaction was committed, .* the leader changed: do not run/);
+  assert.deepEqual(await counts(), [3, 2]);
+});

@@ -3,13 +3,14 @@
 import { ByteWriter, decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { spreadsheetRecord, type StoredValue } from '../../../base/lib/value-text.ts';
 import { SavepointStack } from '../../../base/sql/savepoints.ts';
+import { isTransactionControl } from '../../../base/sql/statements.ts';
 import { noDatabaseError, UnreadResponse } from '../../../core/engine/index.ts';
 import type { Parameters, RowStyle, Session } from '../../../core/engine/index.ts';
 import type { JsonValue } from '../../../recovery/restore/first-rows.ts';
 import { peerOf } from '../access.ts';
 import { sendChunk, sendResultHead, type HttpExchange } from '../exchange.ts';
 import { clientDisconnected, failureOf, HttpFailure, invalidRequest, MisdirectedRequest } from '../failure.ts';
-import { needsLeader, outcomeUnknownError } from '../failure.ts';
+import { needsLeader, outcomeUnknownError, retryableCause } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { stringField, type JsonFields } from '../shape.ts';
 import { runSql, type JsonOutput, type SqlHost } from '../statement.ts';
@@ -137,8 +138,9 @@ async function runStatements(
   const [slicer, savepoints] = [new TimeSlicer(clock), new SavepointStack()];
   /** The number of changed rows at each open savepoint, by its depth. */
   const savedCounts: number[] = [];
-  let isCommitted = false;
-  for (const [position, { text: sql, kind }] of statements.entries()) {
+  let [hasWritten, isCommitted] = [false, false];
+  for (const [position, statement] of statements.entries()) {
+    const { text: sql, kind } = statement;
     if (position > 0) await slicer.yieldIfDue();
     if (session.client.isDisconnected) throw clientDisconnected();
     try {
@@ -151,7 +153,8 @@ async function runStatements(
       if (statements.length === 1 || (position === 0 && needsLeader(error, false))) throw error;
       throw scriptFailure(failureOf(error), sql, isCommitted);
     }
-    isCommitted ||= kind === 'commit';
+    hasWritten ||= !statement.isRead && !isTransactionControl(statement);
+    isCommitted ||= hasWritten && kind === 'commit';
     savepoints.record(sql, { kind });
     if (kind === 'savepoint') savedCounts[savepoints.depth] = last.rowsAffected;
     else if (kind === 'rollbackTo') last.rowsAffected = savedCounts[savepoints.depth]!;
@@ -162,6 +165,11 @@ async function runStatements(
 
 function scriptFailure(failure: HttpFailure, sql: string, isCommitted: boolean): HttpFailure {
   const { code, message, status, extendedCode } = failure;
+  const cause = isCommitted ? retryableCause(failure) : undefined;
+  if (cause !== undefined) {
+    const text = `the script's transaction was committed, but "${abbreviated(sql)}" failed because ${cause}: do not run the script again`;
+    return new HttpFailure('OUTCOME_UNKNOWN', text);
+  }
   if (code === 'OUTCOME_UNKNOWN') return failure;
   const outcome = isCommitted ? 'the transaction before it was committed' : 'nothing was changed';
   return new HttpFailure(code, `${message}, in "${abbreviated(sql)}"; ${outcome}`, status, extendedCode);
