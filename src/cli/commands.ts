@@ -3,6 +3,7 @@
 import { inspect } from 'node:util';
 import { FileError } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
+import { useEntryPoint } from '../base/lib/setting-names.ts';
 import { VERSION } from '../base/lib/version.ts';
 import { printText, printErrorText } from './print.ts';
 import { didYouMean, HelpRequest, UsageError } from './usage.ts';
@@ -113,6 +114,7 @@ async function main(args: string[]): Promise<number> {
 
 /** Runs a command, and sets the exit code of the process. */
 export async function runCommandLine(args: string[]): Promise<void> {
+  useEntryPoint('command');
   // A node must keep running if its output pipe is closed or the disk that holds its log file is full.
   process.stdout.on('error', () => {});
   process.stderr.on('error', () => {});

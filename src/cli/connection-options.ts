@@ -13,7 +13,7 @@ import {
 } from '../base/host/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import { withoutQuotes } from '../base/lib/user-text.ts';
-import { secretFileVariable, serversVariable } from './environment.ts';
+import { secretVariable, serversVariable } from './environment.ts';
 import { section, text, repeated, type OptionValues, type OptionTable } from './options.ts';
 import { UsageError } from './usage.ts';
 
@@ -25,13 +25,16 @@ export const TLS_OPTIONS: OptionTable<Record<'tls-cert' | 'tls-key' | 'tls-ca', 
 
 export interface CredentialValues extends OptionValues<typeof TLS_OPTIONS> {
   readonly 'secret-file'?: string | undefined;
+  /** The contents of DQLITE_SECRET, where `serve` or `run` has filled them in. */
+  readonly secret?: string | undefined;
 }
 
 interface ClientValues extends CredentialValues {
   readonly servers?: string[] | undefined;
+  readonly insecure?: boolean | undefined;
 }
 
-export const CONNECTION_OPTIONS: OptionTable<ClientValues> = section('Connection', {
+export const CONNECTION_OPTIONS: OptionTable<Omit<ClientValues, 'secret' | 'insecure'>> = section('Connection', {
   servers: {
     ...repeated('LIST')`comma-separated server addresses; one reachable server is enough (or DQLITE_SERVERS)`,
     short: 's',
@@ -53,7 +56,7 @@ export function clusterTargetOf(
   return { servers, host: createClientHost(nodejsHost(), clientProtectionOf(values), mayBePlain) };
 }
 
-/** Loads the secret or certificates from the flags or DQLITE_SECRET. Throws UsageError or DqliteError CONFIGURATION. */
+/** Loads the secret or certificates from the flags. Throws UsageError or DqliteError CONFIGURATION. */
 export function protectionOf(
   values: CredentialValues & { readonly 'tls-member-ca'?: string },
   read: CredentialReader = readCredentialFile,
@@ -68,16 +71,14 @@ export function protectionOf(
     const tls = { cert: read(cert), key: read(key), ca: read(ca) };
     return { tls: { ...tls, memberCa: memberCa === undefined ? undefined : read(memberCa) } };
   }
-  if (secretFile !== undefined) return { secretFile };
-  const secret = process.env['DQLITE_SECRET'];
-  return { secret: secret === '' ? undefined : secret };
+  return secretFile === undefined ? { secret: values.secret } : { secretFile };
 }
 
-/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. */
+/** Like `protectionOf`, but falls back to the environment. */
 export function clientProtectionOf(values: ClientValues): Protection {
   const protection = protectionOf(values);
   if (Object.values(protection).some(value => value !== undefined)) return protection;
-  return { secretFile: secretFileVariable(values.servers && serversOption(values.servers)) };
+  return secretVariable(values.servers && serversOption(values.servers), values.insecure === true);
 }
 
 /** Returns the servers from `-s`, or else from the environment. Throws UsageError or DqliteError CONFIGURATION. */

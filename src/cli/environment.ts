@@ -1,6 +1,13 @@
 /** Defaults for options from `DQLITE_*` variables. An option on the command line always takes precedence. */
 
-import { readEnvAddresses, readEnvStrict, readEnvOptional, withConfigErrors } from '../base/lib/environment.ts';
+import type { Protection } from '../base/host/index.ts';
+import {
+  readEnvAddresses,
+  readEnvList,
+  readEnvSecret,
+  readEnvStrict,
+  withConfigErrors,
+} from '../base/lib/environment.ts';
 import type { Environment } from '../base/lib/environment.ts';
 import { withUsageErrors } from './usage.ts';
 
@@ -24,17 +31,16 @@ export function serversVariable(): { readonly name: string; readonly servers: re
 }
 
 /**
- * Returns DQLITE_SECRET_FILE, unless it belongs to a different cluster than `servers` (from `-s`). A script in an
- * application's environment may target an unencrypted cluster, and would fail if it used the application's secret.
+ * Returns the secret in the environment. It omits DQLITE_SECRET_FILE if that belongs to a different cluster than `servers` (from
+ * `-s`): a script in an application's environment may target an unencrypted cluster, and would fail with the application's secret.
+ * Throws DqliteError CONFIGURATION for an empty variable, unless `isOptional`.
  */
-export function secretFileVariable(servers: readonly string[] | undefined): string | undefined {
-  // Parse without validation, because a malformed variable must not fail a command that does not need it.
-  const listed = (name: string): string[] =>
-    readEnvOptional(process.env, name)
-      ?.split(/[\s,"']+/)
-      .filter(Boolean) ?? [];
-  const application = DRIVER_SERVER_VARIABLES.flatMap(listed);
-  const known = [...application, ...listed('DQLITE_SERVERS')];
+export function secretVariable(servers: readonly string[] | undefined, isOptional: boolean): Protection {
+  const { env } = process;
+  const application = DRIVER_SERVER_VARIABLES.flatMap(name => readEnvList(env, name));
+  const known = [...application, ...readEnvList(env, 'DQLITE_SERVERS')];
   const isOther = application.length > 0 && servers?.some(server => known.includes(server)) === false;
-  return isOther ? undefined : readEnvOptional(process.env, 'DQLITE_SECRET_FILE');
+  return (
+    withConfigErrors(() => readEnvSecret(isOther ? { ...env, DQLITE_SECRET_FILE: undefined } : env, isOptional)) ?? {}
+  );
 }

@@ -8,6 +8,7 @@ import { createTemporaryDirectory, type Logger } from '../base/host/index.ts';
 import { readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { pathWithShim, envWithHook, repairFiles } from '../drivers/register/index.ts';
+import { DEFAULT_DIRECTORY } from '../node/startup/default-directory.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { printErrorText } from './print.ts';
 import { parseEndpoint, probeEndpoint, spawnFailure } from './supervisor/index.ts';
@@ -99,7 +100,7 @@ export async function run(args: string[]): Promise<number> {
     throw new UsageError(`unexpected argument "${positionals[0]}": put -- before the command`);
   if (!program) throw new UsageError('missing the command, such as: -- npm run reset-password');
   const directory =
-    values.dir ?? withUsageErrors(() => readEnvStrict(process.env, 'DQLITE_DIRECTORY')) ?? 'dqlite-data';
+    values.dir ?? withUsageErrors(() => readEnvStrict(process.env, 'DQLITE_DIRECTORY')) ?? DEFAULT_DIRECTORY;
   const env = await loadEnvironment(path.resolve(directory));
   if (values.repair !== true) return runCommand(program, words, env);
   const service = env['DQLITE_REPLICATE_SERVICE'];

@@ -4,10 +4,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { formatBytes } from '../base/lib/bytes-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
+import { archiveOf } from '../node/options.ts';
+import { storesOf } from '../node/startup/environment.ts';
 import { importDatabase, MAX_SINGLE_TRANSACTION_BYTES, SourceDatabase } from '../recovery/index.ts';
 import type { ImportResult, DatabaseImportOptions } from '../recovery/index.ts';
 import { openSource, type SourceFiles } from '../recovery/source/index.ts';
 import { addressOption, clusterTargetOf, CONNECTION_OPTIONS, clientProtectionOf } from './connection-options.ts';
+import { readVariables } from './environment.ts';
 import { checkDependentOptions, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { printLine } from './print.ts';
 import { startTemporaryNode } from './temporary-node.ts';
@@ -23,6 +26,7 @@ const OPTIONS = {
     directory, and stops it afterwards`,
   address: text('HOST:PORT')`with --dir, the address of that node`,
   insecure: flag`with --dir, start that node without a secret, even on a non-loopback address`,
+  'no-archive': flag`with --dir, bootstrap a new cluster even if the archive in DQLITE_ARCHIVE has data or is unreadable`,
   ...CONNECTION_OPTIONS,
 };
 
@@ -63,13 +67,14 @@ export async function run(args: string[]): Promise<number> {
   if ((directory === undefined) !== (address === undefined)) {
     throw new UsageError('--dir and --address must be used together');
   }
-  checkDependentOptions(values, 'dir', ['insecure']);
+  checkDependentOptions(values, 'dir', ['insecure', 'no-archive']);
   const files = openSource(file);
   let stopNode: (() => Promise<void>) | undefined;
   try {
     if (directory !== undefined) {
       const nodeOptions = { directory, address: addressOption(address!, '--address'), insecure: values.insecure };
-      stopNode = await startTemporaryNode({ ...clientProtectionOf(values), ...nodeOptions, servers });
+      const archive = values['no-archive'] ? undefined : archiveOf(readVariables(env => storesOf({}, env)));
+      stopNode = await startTemporaryNode({ ...clientProtectionOf(values), ...nodeOptions, servers, archive });
     }
     const target = { host, servers, database };
     const { tables, rows, notes } = await importFile(files, { ...modes, target, sourceName: path.basename(file) });

@@ -5,8 +5,9 @@ import type { CredentialReader, Logger, LogLevel } from '../base/host/index.ts';
 import { hasEmptyEntry } from '../base/lib/environment.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { isClusterPrefix, NODE_OPTION_RANGES } from '../node/options.ts';
-import { archiveVariableOf, protectionOf } from '../node/startup/environment.ts';
-import { readTokens } from '../node/token-file.ts';
+import { archiveVariableOf, httpTokenFileOf, protectionOf } from '../node/startup/environment.ts';
+import { ignoredVariableWarnings, type UnusedVariables } from '../node/startup/ignored-variables.ts';
+import { readTokens } from '../node/startup/token-file.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { addressOption, checkMemberAddress, serversOption, TLS_OPTIONS } from './connection-options.ts';
 import type { CredentialValues } from './connection-options.ts';
@@ -58,8 +59,9 @@ const SECURITY_SECTION = section('Security (see docs/operations/security.md)', {
 
 const HTTP_SECTION = section('HTTP (see docs/reference/http-api.md)', {
   http: text('HOST:PORT')`serve the HTTP API (JSON and libSQL), the web console, health checks and metrics`,
-  'http-token-file': text('FILE')`accepted bearer tokens, one per line, at least 16 characters each. Without
-    authentication, --http must be a loopback address, and a node with a secret serves only health checks and metrics`,
+  'http-token-file': text('FILE')`accepted bearer tokens, one per line, at least 16 characters each (or
+    DQLITE_HTTP_TOKEN_FILE). Without authentication, --http must be a loopback address, and a node with a secret
+    serves only health checks and metrics`,
   'http-cert': text('FILE')`serve HTTPS with this PEM certificate`,
   'http-key': text('FILE')`private key for --http-cert`,
   'http-client-ca': text('FILE')`accept client certificates issued by this CA instead of a token`,
@@ -157,22 +159,38 @@ export interface NodeValues extends CredentialValues {
   readonly address?: string | undefined;
   readonly dir?: string | undefined;
   readonly join?: string[] | undefined;
+  readonly insecure?: boolean | undefined;
   readonly http?: string | undefined;
   readonly 'http-token-file'?: string | undefined;
   readonly 'log-level'?: LogLevel | undefined;
 }
 
-export const NODE_OPTIONS: OptionTable<NodeValues> = ALL_OPTIONS;
+export const NODE_OPTIONS: OptionTable<Omit<NodeValues, 'secret'>> = ALL_OPTIONS;
 
-/** Fills in the secret file and the archive from the environment. Throws UsageError. */
+/** Fills in the secret, the HTTP token file and the archive from the environment. Throws UsageError. */
 export function withNodeVariables<Values extends NodeValues>(given: Values): Values {
   const values: AllValues = given;
+  const { insecure } = values;
   const hasCertificates = Object.keys(values).some(name => name.startsWith('tls-'));
-  const { secretFile } = protectionOf({ secretFile: values['secret-file'] }, hasCertificates ? {} : process.env) ?? {};
+  const { secret, secretFile } =
+    readVariables(env => protectionOf({ secretFile: values['secret-file'], insecure }, hasCertificates ? {} : env)) ??
+    {};
+  const http = values.http === undefined ? undefined : { address: values.http, clientCa: values['http-client-ca'] };
+  const tokenFile = values['http-token-file'] ?? readVariables(env => httpTokenFileOf({ http, insecure }, env));
   if (values['no-archive'] && values.archive !== undefined)
     throw new UsageError('--no-archive cannot be combined with --archive');
   const archive = values['no-archive'] ? undefined : (values.archive ?? readVariables(archiveVariableOf));
-  return { ...given, 'secret-file': secretFile, archive };
+  return { ...given, secret, 'secret-file': secretFile, 'http-token-file': tokenFile, archive };
+}
+
+/** Warns of the variables that neither `serve` nor `run` reads, and of `others`. */
+export function warnOfIgnoredVariables(values: NodeValues, logger: Logger, others: UnusedVariables): void {
+  const unused = {
+    DQLITE_INSECURE: values.insecure !== true && 'pass --insecure',
+    DQLITE_HTTP: values.http === undefined && 'pass --http',
+    ...others,
+  };
+  for (const warning of ignoredVariableWarnings(unused, process.env)) logger.warn({}, warning);
 }
 
 /** Returns the node options, except for the secret and certificates. Throws UsageError. */

@@ -1,7 +1,8 @@
 /** Implements `dqlite-node run --replicate`: loads the hook into the application, imports its files, and keeps local copies. */
 
+import { fileURLToPath } from 'node:url';
 import { nodejsHost, waitAtMost, type Logger } from '../base/host/index.ts';
-import { readEnvOptional } from '../base/lib/environment.ts';
+import { readEnvOptional, withConfigErrors } from '../base/lib/environment.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Cluster } from '../client/index.ts';
 import {
@@ -23,12 +24,13 @@ import {
   type InvalidateImportOptions,
 } from '../drivers/register/index.ts';
 import type { Node } from '../node/index.ts';
+import { checkDefaultDirectory } from '../node/startup/default-directory.ts';
 import type { OptionValues } from './options.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
 import { addressText, probeEndpoint } from './supervisor/index.ts';
 import type { Endpoint, Machine, InstanceMonitor, StartingInstance } from './supervisor/index.ts';
 import { durationOption } from './units.ts';
-import { UsageError } from './usage.ts';
+import { UsageError, withUsageErrors } from './usage.ts';
 
 const WEEK_SECONDS = 7 * 86_400;
 /** How long starting the application waits for fresh database copies. The hook also refreshes a copy on access. */
@@ -54,6 +56,7 @@ interface LaunchOptions {
   readonly command: readonly string[];
   /** The node's data directory. */
   readonly directory: string;
+  readonly hasDefaultDirectory: boolean;
   /** The paths that the node itself uses. No `--replicate-files` glob may match them. */
   readonly reservedPaths: readonly string[];
 }
@@ -72,6 +75,20 @@ const storeOptionsOf = (
   record: new GlobHistory(nodeOptions.directory, files),
   connect: (database, epoch) => node.connect(database, { epoch }),
 });
+
+const localFilesOf = ({ local }: OptionValues<typeof RUN_OPTIONS>): string[] =>
+  splitLists(local ?? [readEnvOptional(process.env, 'DQLITE_LOCAL') ?? '']);
+
+const withNodejsOption = (option: string): string => `${process.env['NODE_OPTIONS'] ?? ''} ${option}`.trim();
+
+/** Returns the variables that load the hook, which then only rejects unlisted databases, into an application without files. Throws UsageError. */
+export function envWithoutFiles(values: OptionValues<typeof RUN_OPTIONS>): NodeJS.ProcessEnv {
+  const { local } = withUsageErrors(() =>
+    withConfigErrors(() => new ReplicatedFiles([], process.cwd(), localFilesOf(values))),
+  );
+  const hook = fileURLToPath(new URL('../../src/cli/optional-hook.cjs', import.meta.url));
+  return { NODE_OPTIONS: withNodejsOption(`--require ${JSON.stringify(hook)}`), DQLITE_LOCAL: local.join() };
+}
 
 /** Runs before each start of an application that has neither `--replicate` nor `--replicate-files`. */
 export async function prepareWithoutFiles(
@@ -99,7 +116,7 @@ export class FileReplication {
   /** Resolves with undefined if no files are to be replicated. Rejects with UsageError. */
   static async open(
     values: OptionValues<typeof RUN_OPTIONS>,
-    { reservedPaths, ...launch }: LaunchOptions,
+    { reservedPaths, hasDefaultDirectory, ...launch }: LaunchOptions,
   ): Promise<FileReplication | undefined> {
     const { env } = process;
     const lists = values.replicate ?? [readEnvOptional(env, 'DQLITE_REPLICATE') ?? []].flat();
@@ -108,7 +125,6 @@ export class FileReplication {
     const text = values['file-age-seconds'];
     const age = text === 'off' ? text : durationOption('file-age-seconds', text, [1, WEEK_SECONDS])?.toString();
     const patterns = splitLists(lists);
-    const local = splitLists(values.local ?? [readEnvOptional(env, 'DQLITE_LOCAL') ?? '']);
     const globs = splitLists(globLists);
     if (lists.length > 0 && patterns.length === 0)
       throw new UsageError('--replicate requires the path of a database file');
@@ -116,7 +132,8 @@ export class FileReplication {
     if (globs.length > 0 && values.all === true)
       throw new UsageError('--replicate-files cannot be combined with --all: only one machine may write the files');
     try {
-      const databases = new ReplicatedFiles(patterns, process.cwd(), local);
+      const databases = new ReplicatedFiles(patterns, process.cwd(), localFilesOf(values));
+      if (hasDefaultDirectory) checkDefaultDirectory(databases.roots);
       const fileGlobs =
         globs.length === 0 ? undefined : new FileGlobs(parseGlobs(globs, databases.local, reservedPaths), databases);
       const service = fileGlobs && new FileService(fileGlobs);
@@ -141,7 +158,7 @@ export class FileReplication {
     this.#service = service;
     this.#files = files;
     this.env = {
-      NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} ${hookRequireFlag()}`.trim(),
+      NODE_OPTIONS: withNodejsOption(hookRequireFlag()),
       DQLITE_REPLICATE: String(files),
       DQLITE_LOCAL: files.local.join(),
       DQLITE_FILE_AGE: age,

@@ -11,15 +11,17 @@ import { checkHasJoinList } from '../node/bootstrap/single-node.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { runningNodeOf } from '../node/node.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
+import { DEFAULT_DIRECTORY } from '../node/startup/default-directory.ts';
 import { memberIdentityOf } from '../node/startup/environment.ts';
-import { waitForCluster } from '../node/startup/wait.ts';
+import { otherServers } from '../node/startup/ignored-variables.ts';
+import { waitForCluster, waitUntilJoined, type StartupWait } from '../node/startup/wait.ts';
 import { leaseTimeouts } from '../protocol/lease/index.ts';
 import { protectionOf } from './connection-options.ts';
 import { readVariables } from './environment.ts';
 import { writeExecSettings } from './exec.ts';
-import { NODE_OPTIONS, nodeOptionsOf, withNodeVariables } from './node-options.ts';
+import { NODE_OPTIONS, nodeOptionsOf, warnOfIgnoredVariables, withNodeVariables } from './node-options.ts';
 import { optionsHelp, parseArguments, type OptionValues } from './options.ts';
-import { prepareWithoutFiles, FileReplication } from './run-files.ts';
+import { envWithoutFiles, FileReplication, prepareWithoutFiles } from './run-files.ts';
 import { parseApplicationOptions, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
 import { startNode, type StartedNode } from './serve.ts';
 import { commandTask, Machine } from './supervisor/index.ts';
@@ -56,20 +58,20 @@ type PrepareInstance = Parameters<Machine['run']>[1];
 const SPARE_LEADER_POLL_MS = 1000;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, command } = parseCommandLine(args);
+  const { values, command, hasDefaultDirectory } = parseCommandLine(args);
   const logger = stderrLogger(values['log-level'] ?? 'info');
   const baseOptions = nodeOptionsOf(values, logger);
   const application = parseApplicationOptions(values, baseOptions.address, baseOptions.join !== undefined);
   const options = supervisedOptionsOf(values, baseOptions, application.application);
   await checkHasJoinList(options, nodejsHost().files);
+  warnOfIgnoredVariables(values, logger, otherServers([options.address, ...(options.join ?? [])], process.env));
   const protection = protectionOf(values);
   const reservedPaths = reservedPathsOf(options, protection);
-  const files = await FileReplication.open(values, { command, directory: options.directory, reservedPaths });
+  const launch = { command, directory: options.directory, hasDefaultDirectory, reservedPaths };
+  const files = await FileReplication.open(values, launch);
   const host = createClientHost(nodejsHost(), protection);
   const times = leaseTimeouts(timingOf(options).electionTimeoutMs);
-  const env = { ...applicationEnvOf(options, protection), ...files?.env };
-  if (files === undefined)
-    logger.warn({}, "without --replicate, only databases of dqlite-node's own drivers are replicated");
+  const env = { ...applicationEnvOf(options, protection), ...(files?.env ?? envWithoutFiles(values)) };
   let started: StartedNode | undefined;
   const machine = new Machine({
     ...{ ...application, host, logger, command, env, times },
@@ -131,7 +133,11 @@ function reservedPathsOf(options: NodeOptions, { secretFile }: Protection): stri
 }
 
 /** Splits the options from the command, and fills in options from the environment. Throws UsageError. */
-function parseCommandLine(args: string[]): { readonly values: RunValues; readonly command: readonly string[] } {
+function parseCommandLine(args: string[]): {
+  readonly values: RunValues;
+  readonly command: readonly string[];
+  readonly hasDefaultDirectory: boolean;
+} {
   const end = args.includes('--') ? args.indexOf('--') : args.length;
   const { values, positionals } = parseArguments(args.slice(0, end), OPTIONS);
   const command = args.slice(end + 1);
@@ -143,8 +149,9 @@ function parseCommandLine(args: string[]): { readonly values: RunValues; readonl
   }
   if (process.platform === 'win32') throw new UsageError('run requires process groups, which Windows does not have');
   const explicit = { address: values.address, directory: values.dir, join: values.join };
-  const { address, directory: dir = 'dqlite-data', join } = readVariables(env => memberIdentityOf(explicit, env));
-  return { values: withNodeVariables({ ...values, address, dir, join: join && [...join] }), command };
+  const { address, directory, join } = readVariables(env => memberIdentityOf(explicit, env));
+  const member = { address, dir: directory ?? DEFAULT_DIRECTORY, join: join && [...join] };
+  return { values: withNodeVariables({ ...values, ...member }), command, hasDefaultDirectory: directory === undefined };
 }
 
 /** Returns the application's environment. Its children may change their working directory, so paths are absolute. */
@@ -163,7 +170,7 @@ function applicationEnvOf(
   };
 }
 
-/** Resolves when the node is a member, or when `signal` aborts. Bootstraps the cluster if none exists. */
+/** Resolves when the node is a member and has the data, or when `signal` aborts. Bootstraps the cluster if none exists. */
 async function joinCluster(
   node: Node,
   { join }: NodeOptions,
@@ -172,15 +179,23 @@ async function joinCluster(
   signal: AbortSignal,
 ): Promise<void> {
   if (join === undefined) return;
+  // A deadline would close the node, whose vote the other members may need.
+  const wait: StartupWait = {
+    clock: host.clock,
+    timeoutMs: Infinity,
+    signal,
+    report: (text, hint) => logger.warn({ hint }, text),
+  };
   try {
     const isNew = await waitForCluster({
-      ...{ clock: host.clock, timeoutMs: Infinity, signal, servers: join },
+      ...wait,
+      servers: join,
       connect: async acquireTimeoutMs => new LeaderAccess(host, join, false, undefined, { acquireTimeoutMs }),
       mayBootstrap: () => true,
       isReady: () => node.role !== undefined,
-      report: (text, hint) => logger.warn({ hint }, text),
     });
     if (isNew) await recordVotingOnlyNodes(node, join, host, logger);
+    await waitUntilJoined(() => runningNodeOf(node).state.joining, wait);
   } catch (error) {
     if (!signal.aborted) throw error;
   }

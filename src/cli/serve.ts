@@ -1,14 +1,25 @@
 /** `dqlite-node serve`: runs one node until it receives SIGTERM or SIGINT. */
 
-import { flushCompileCache, isLoopback, stderrLogger, terminate } from '../base/host/index.ts';
+import { flushCompileCache, isLoopback, nodejsHost, stderrLogger, terminate } from '../base/host/index.ts';
 import type { Logger, Protection } from '../base/host/index.ts';
+import { isSameAddress, listsOnly } from '../base/lib/address-text.ts';
+import { readEnvList } from '../base/lib/environment.ts';
 import { DqliteError } from '../base/lib/errors.ts';
+import { isUnusedDirectory } from '../node/bootstrap/single-node.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
+import { otherServers, replicatedFiles } from '../node/startup/ignored-variables.ts';
 import { worldReadableKeyFiles, protectionOf } from './connection-options.ts';
-import { NODE_OPTIONS, nodeOptionsOf, withNodeVariables, type NodeValues } from './node-options.ts';
+import {
+  NODE_OPTIONS,
+  nodeOptionsOf,
+  warnOfIgnoredVariables,
+  withNodeVariables,
+  type NodeValues,
+} from './node-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
 import { printText } from './print.ts';
 import { rehearseCommand } from './rehearsal.ts';
+import { UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node serve --address <host:port> --dir <path> [--join <host:port,...>] [options]
 
@@ -33,7 +44,14 @@ const SHUTDOWN_TIMEOUT_MS = 60_000;
 export async function run(args: string[]): Promise<number> {
   const values = withNodeVariables(parseOptions(args, NODE_OPTIONS));
   const logger = stderrLogger(values['log-level'] ?? 'info');
+  checkIdentityFlags(values);
   const options = nodeOptionsOf(values, logger);
+  await checkMayBootstrapAlone(options);
+  warnOfIgnoredVariables(values, logger, {
+    DQLITE_JOIN: options.join === undefined && 'pass --join',
+    ...otherServers([options.address, ...(options.join ?? [])], process.env),
+    ...replicatedFiles(),
+  });
   const stopped = waitForStopSignal();
   void stopped.then(startShutdownTimer);
   const { node, failed, close } = await startNode(values, { ...options, isStandalone: true }, logger);
@@ -45,6 +63,33 @@ export async function run(args: string[]): Promise<number> {
   if (outcome === 'stopped') return 0;
   if (outcome instanceof DqliteError) throw outcome;
   return 1;
+}
+
+/** `serve` takes a node's identity only from flags. Otherwise a rehearsal in an application's shell would contact production. */
+function checkIdentityFlags(values: NodeValues): void {
+  for (const [flag, name] of [
+    ['address', 'DQLITE_ADDRESS'],
+    ['dir', 'DQLITE_DIRECTORY'],
+  ] as const) {
+    if (values[flag] === undefined && process.env[name] !== undefined)
+      throw new UsageError(`serve does not read ${name}: pass --${flag}`);
+  }
+}
+
+/** Rejects with UsageError if a new node would bootstrap its own cluster, although the environment expects it to be one of several. */
+async function checkMayBootstrapAlone({ address, directory, join, id }: NodeOptions): Promise<void> {
+  if (join !== undefined || id !== undefined || !(await isUnusedDirectory(directory, nodejsHost().files))) return;
+  for (const name of ['DQLITE_JOIN', 'DQLITE_SERVERS']) {
+    const list = readEnvList(process.env, name);
+    // Off loopback, a join list may name this node in another way, or through DNS.
+    const mayBeListed =
+      list.some(other => isSameAddress(other, address)) || (name === 'DQLITE_JOIN' && !isLoopback(address));
+    if (!mayBeListed || listsOnly(list, address)) continue;
+    throw new UsageError(
+      `${name} lists other nodes, but serve does not read it, so this node would bootstrap its own cluster: ` +
+        `pass --join ${list.join()}, or --join ${address} for a single node`,
+    );
+  }
 }
 
 /** Kills the process if it does not exit in time. `process.exit` would wait for a hung file system call. */

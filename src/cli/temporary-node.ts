@@ -1,9 +1,13 @@
 /** Starts the embedded node of a stopped application, so that a command can use its databases. */
 
-import { nodejsHost, sleep, type Protection } from '../base/host/index.ts';
+import { createClientHost, nodejsHost, sleep, type Protection } from '../base/host/index.ts';
 import { listsOnly } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { Node } from '../node/index.ts';
+import { surveyCluster } from '../client/cluster/index.ts';
+import { checkArchive } from '../node/bootstrap/archive-check.ts';
+import { isUnusedDirectory } from '../node/bootstrap/single-node.ts';
+import { Node, type NodeOptions } from '../node/index.ts';
+import type { ArchiveOptions } from '../recovery/archive/index.ts';
 import { printErrorText } from './print.ts';
 
 /** How long to wait for a majority of the cluster. */
@@ -21,10 +25,17 @@ export interface TemporaryNodeOptions extends Protection {
   readonly insecure: boolean | undefined;
   /** The cluster's servers, in the same order as on the other nodes. */
   readonly servers: readonly string[];
+  /** The application's archive. The node only reads it, because its retention period is in the application's code. */
+  readonly archive: ArchiveOptions | undefined;
 }
 
 /** Starts the node, waits for a leader, and returns a function that stops the node. Does nothing if it already runs. */
-export async function startTemporaryNode({ servers, ...options }: TemporaryNodeOptions): Promise<() => Promise<void>> {
+export async function startTemporaryNode({
+  servers,
+  archive,
+  ...options
+}: TemporaryNodeOptions): Promise<() => Promise<void>> {
+  if (archive !== undefined) await checkArchiveBeforeBootstrap(options, servers, archive);
   const isAlone = listsOnly(servers, options.address);
   const start = async (): Promise<Node> =>
     Node.start({ ...options, ...(isAlone ? {} : { join: servers }), thread: false, stderrLevel: 'error' });
@@ -39,6 +50,26 @@ export async function startTemporaryNode({ servers, ...options }: TemporaryNodeO
     throw error;
   }
   return () => node.close();
+}
+
+/** Rejects like `checkArchive` if this start would bootstrap a cluster. A node with data, or one that joins, needs no archive. */
+async function checkArchiveBeforeBootstrap(
+  options: NodeOptions,
+  servers: readonly string[],
+  archive: ArchiveOptions,
+): Promise<void> {
+  const host = nodejsHost();
+  if (!(await isUnusedDirectory(options.directory, host.files))) return;
+  const replies = await surveyCluster(createClientHost(host, options), servers, undefined);
+  if (replies.some(({ members = [] }) => members.length > 0)) return;
+  try {
+    await checkArchive({ host, options, archive }, [options.address, ...servers]);
+  } catch (cause) {
+    if (!(cause instanceof DqliteError)) throw cause;
+    const hint =
+      'if the archive has the data of this application, use "dqlite-node restore --dir". Otherwise pass --no-archive';
+    throw new DqliteError(cause.code, cause.message, { cause, hint });
+  }
 }
 
 /** Starts the node, retrying while its directory is locked. Returns undefined if another process keeps the lock. */

@@ -19,6 +19,7 @@ import {
   type SecretFile,
   type Timer,
 } from '../base/host/index.ts';
+import { setting } from '../base/lib/setting-names.ts';
 import type { EncryptionReport } from '../client/cluster/index.ts';
 import { EVERYBODY, MEMBER_IDENTITY, UNVERIFIED_IDENTITY } from '../core/engine/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
@@ -80,8 +81,15 @@ export class ConnectionSecurity {
     if (this.#net !== undefined && options.plainTextUntil !== undefined) {
       const until = options.plainTextUntil.toISOString();
       if (host.clock.wallMs() < this.#plainTextUntilMs)
-        logger.info({ until }, 'unencrypted connections are accepted until the --plain-text-until deadline');
-      else logger.warn({ until }, 'the --plain-text-until deadline has passed: unencrypted connections are rejected');
+        logger.info(
+          { until },
+          `unencrypted connections are accepted until the deadline in ${setting('plain-text-until')}`,
+        );
+      else
+        logger.warn(
+          { until },
+          `the deadline in ${setting('plain-text-until')} has passed: unencrypted connections are rejected`,
+        );
     }
     if (this.#net !== undefined && host.clock.wallMs() < this.#plainTextUntilMs) {
       this.#plaintextNet = new PlaintextDeadlineNet(this.#net, this.#plainTextUntilMs, host.clock, logger);
@@ -188,9 +196,9 @@ export class ConnectionSecurity {
     if (this.isOn || insecure === true || isLoopback(exposed)) return;
     throw new DqliteError('CONFIGURATION', `anyone who can reach ${exposed} could read and write all databases`, {
       hint:
-        'run "dqlite-node secret > cluster.secret" once, and give the file to every node with --secret-file (secretFile). ' +
-        'If the cluster is running without a secret, add --plain-text-until (docs/operations/security.md). ' +
-        'Or accept the risk with --insecure (insecure: true)',
+        `run "dqlite-node secret > cluster.secret" once, and give the file to every node with ${setting('secret-file')}. ` +
+        `If the cluster is running without a secret, add ${setting('plain-text-until')} (docs/operations/security.md). ` +
+        `Or accept the risk with ${setting('insecure')}`,
     });
   }
 
@@ -201,7 +209,7 @@ export class ConnectionSecurity {
       'CONFIGURATION',
       `${directory}: its node was encrypted, but is now being started without a secret`,
       {
-        hint: 'start the node with --secret-file or its certificates as before, or pass --insecure to disable encryption',
+        hint: `start the node with ${setting('secret-file')} or its certificates as before, or use ${setting('insecure')} to disable encryption`,
       },
     );
   }

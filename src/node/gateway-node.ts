@@ -1,5 +1,6 @@
 /** Implements what client connections need from the node (`GatewayNode`). */
 
+import { setting } from '../base/lib/setting-names.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
 import { ByteWriter } from '../base/lib/bytes.ts';
@@ -125,14 +126,16 @@ export function asGatewayNode(
     clientIdentified: id => joiner?.onClientNonce(id),
     addLocalReader: () => replica.addLocalReader(),
     handleBootstrap: (question, finished) => {
-      if (joiner === undefined) return finished({ code: SQLITE_ERROR, message: 'it was started without --join' });
+      if (joiner === undefined)
+        return finished({ code: SQLITE_ERROR, message: `it was started without ${setting('join')}` });
       joiner.handleBootstrapRequest(question).then(
         () => finished(),
         ({ sqliteCode, message }: DqliteError) => finished({ code: sqliteCode!, message }),
       );
     },
     verifyArchive: (user, finished) => {
-      if (archiver === undefined) return finished(undefined, 'this node has no archive: start it with --archive');
+      if (archiver === undefined)
+        return finished(undefined, `this node has no archive: start it with ${setting('archive')}`);
       const hasDetails = mayReadDetails(engine.permissions, user);
       archiver.verify().then(
         proof => finished(toJson(hasDetails ? proof : redactVerification(proof)), ''),

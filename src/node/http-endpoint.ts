@@ -2,6 +2,7 @@
 
 import { lazyImport, warnOfLoopbackName, type Connection } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { setting } from '../base/lib/setting-names.ts';
 import type { HttpListener, HttpNode, HttpService } from './http/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import type { ProtocolHandler } from '../core/server/index.ts';
@@ -33,7 +34,7 @@ export class HttpEndpoint {
       throw certificateError(error);
     }
     const address = await this.#listener.listen(this.#options.address);
-    warnOfLoopbackName(this.#node.logger, address, this.#listener.ipAddress, '--http');
+    warnOfLoopbackName(this.#node.logger, address, this.#listener.ipAddress, setting('http'));
     return address;
   }
 

@@ -2,6 +2,7 @@
 
 import { isMainThread, nodejsHost, silentLogger, waitAtMost, warnOfLoopbackName } from '../base/host/index.ts';
 import type { MonitoredTask, ByteStream, Logger, PeerKind, Protection, Timer } from '../base/host/index.ts';
+import { setting } from '../base/lib/setting-names.ts';
 import { bytesToKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
 import { withLogThread } from '../base/host/log-thread-host.ts';
 import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
@@ -23,7 +24,6 @@ import { EventJournal } from './report/journal.ts';
 import { LoggedFailures } from './report/logged-failures.ts';
 import type { NodeIdAndAddresses, NodeState, RunningNode } from './running-node.ts';
 import { createAppliedWaiters, closeAfterFailedStart, createServices, type Services } from './services.ts';
-import { JoinProgress } from './startup/join-progress.ts';
 
 /** A stopping leader hands over only if it has heard from another voter within this time. */
 const MAX_SUCCESSOR_SILENCE_MS = 1000;
@@ -44,7 +44,6 @@ export class LocalNode implements RunningNode {
   #joined: Promise<void> = Promise.resolve();
   /** A removed member does not receive the configuration that omits it, so this one is outdated. */
   #configurationAtRemoval: Configuration | undefined = undefined;
-  readonly #joinProgress: JoinProgress | undefined;
   #roleManager: RoleManager | undefined = undefined;
   #leaseExpiryTimer: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error. It then does not transfer leadership. */
@@ -107,7 +106,7 @@ export class LocalNode implements RunningNode {
       }
       const listenAddress = options.bind ?? options.address;
       const boundAddress = await acceptor.listen(listenAddress);
-      warnOfLoopbackName(logger, listenAddress, boundAddress, '--bind (the bind option)');
+      warnOfLoopbackName(logger, listenAddress, boundAddress, setting('bind'));
       if (options.dial === undefined) await acceptor.listen(options.address, parts.encryption.channels);
       const httpAddress = await http.listen(options.insecure === true);
       await Promise.race([startRefused, Promise.resolve()]);
@@ -126,7 +125,6 @@ export class LocalNode implements RunningNode {
     this.#parts = parts;
     this.#services = services;
     this.#appliedWaiters = createAppliedWaiters(services.replica);
-    this.#joinProgress = services.joiner && new JoinProgress(services.replica, services.joiner);
     this.self = self;
   }
 
@@ -153,8 +151,7 @@ export class LocalNode implements RunningNode {
       role,
       clusterId: this.#services.replica.identity.id,
       configuration,
-      joinProgress: this.#joinProgress?.value,
-      joinObstacle: this.#services.joiner?.failureReason,
+      joining: this.#services.reporter.joinProgress?.state,
     };
   }
 

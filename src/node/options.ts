@@ -157,6 +157,8 @@ export interface NodeOptions extends Protection {
   readonly supervisedApplication?: string | undefined;
   /** Set by `dqlite-node serve`, whose process runs no application. @internal */
   readonly isStandalone?: boolean | undefined;
+  /** Set by `embed`, so that the node's thread names its variables in hints. @internal */
+  readonly isEmbedded?: boolean | undefined;
   /** Set if `server` was given without `tls.memberCa`. @internal */
   readonly serverHasNoMemberCa?: boolean | undefined;
 
@@ -268,6 +270,7 @@ const OPTION_CHECKS: Readonly<Record<keyof NodeOptions, OptionCheck>> = {
   snapshotTrailing: rangeCheck(0, MAX_INTEGER),
   supervisedApplication: typeCheck('string'),
   isStandalone: typeCheck('boolean'),
+  isEmbedded: typeCheck('boolean'),
   serverHasNoMemberCa: typeCheck('boolean'),
   host: typeCheck('object'),
 };

@@ -1,6 +1,7 @@
 /** The interface behind `Node`. It is implemented in the caller's thread (`LocalNode`) or as a proxy (`RemoteNode`). */
 
 import type { ReplicaPosition } from '../protocol/read-token.ts';
+import type { JoinState } from '../protocol/report.ts';
 import type { ReadEvidence } from '../protocol/wire/index.ts';
 import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
 import type { MonitoredTask, ByteStream, Net, PeerKind, Protection } from '../base/host/index.ts';
@@ -25,10 +26,8 @@ export interface NodeState {
   readonly role: ServerRole | undefined;
   readonly clusterId: string | undefined;
   readonly configuration: Configuration;
-  /** See `JoinProgress.value`. */
-  readonly joinProgress: number | undefined;
-  /** Why the last attempt to join failed. */
-  readonly joinObstacle: string | undefined;
+  /** Undefined once the node has its role and its data. */
+  readonly joining: JoinState | undefined;
 }
 
 export interface RunningNode {

@@ -60,6 +60,14 @@ export interface Recovery {
   readonly excluded: readonly string[];
 }
 
+/** The state of a node that does not have its role or its data yet. */
+export interface JoinState {
+  /** A number that changes whenever data arrives. */
+  readonly progress: number;
+  /** Why the last attempt to join has failed. */
+  readonly obstacle?: string | undefined;
+}
+
 export interface NodeReport {
   /** The version of dqlite-node. */
   readonly version: string;
@@ -69,6 +77,8 @@ export interface NodeReport {
   readonly recovery?: Recovery | undefined;
   /** Why the node has not joined a cluster yet, or undefined if it has. */
   readonly waits?: string | undefined;
+  /** Undefined once the node has its role and its data. @internal */
+  readonly joining?: JoinState | undefined;
   readonly state: 'follower' | 'candidate' | 'leader';
   /** The current leader, and how long the node has known about it. */
   readonly leader?: { readonly id: bigint; readonly address: string; readonly forMs: number } | undefined;

@@ -1,14 +1,17 @@
 /** Commands take their servers, secret and archive settings from `DQLITE_*` variables. */
 
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { archiveLocationOf } from '../../src/cli/archive-options.ts';
 import { createSecret } from '../../src/base/host/index.ts';
 import { FakeS3 } from '../support/archive/fake-s3.ts';
+import { Child } from '../support/child.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
+import { MAIN } from '../support/paths.ts';
+import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
@@ -88,4 +91,50 @@ test('an S3 option overrides its environment variable and the variables for othe
   assert.deepEqual([region, keysFile, profile], ['eu-west-1', 'keys', undefined]);
   const given = archiveLocationOf('s3://b', { 's3-region': 'r', 's3-token-file': 'token' });
   assert.deepEqual([given.region, given.keysFile, given.tokenFile], ['r', undefined, 'token']);
+});
+
+test('serve does not bootstrap a cluster that a variable lists with other nodes, but restarts with its data', async t => {
+  const address = `127.0.0.1:${await freePort()}`;
+  const directory = path.join(temporaryDirectory(t), 'data');
+  const start = (variables: object, ...flags: string[]): Child =>
+    new Child(t, process.execPath, [MAIN, 'serve', '--address', address, '--dir', directory, ...flags], {
+      env: { ...variables },
+    });
+  const servers = `127.0.0.1:1,${address}`;
+  for (const name of ['DQLITE_JOIN', 'DQLITE_SERVERS']) {
+    const refused = start({ [name]: servers });
+    assert.equal((await refused.end()).code, 2);
+    assert.ok(refused.stderr.includes(`${name} lists other nodes`) && !existsSync(directory), refused.stderr);
+  }
+  // A scratch node in an application's shell is not in the list. Afterwards the directory has data.
+  for (const list of ['127.0.0.1:1,127.0.0.1:2', `${servers},`]) {
+    const node = start({ DQLITE_JOIN: list });
+    await Promise.all([node.line(/^ready /), node.line(/DQLITE_JOIN is ignored: pass --join/)]);
+    node.signal('SIGTERM');
+    await node.end();
+  }
+});
+
+test('serve requires the tokens of DQLITE_HTTP_TOKEN_FILE, and may have an empty secret if it is insecure', async t => {
+  const cwd = temporaryDirectory(t);
+  const token = 'a-token-0123456789';
+  writeFileSync(path.join(cwd, 'tokens'), token, { mode: 0o600 });
+  const args = [
+    MAIN,
+    'serve',
+    '--address',
+    `127.0.0.1:${await freePort()}`,
+    '--dir',
+    'data',
+    '--http',
+    '127.0.0.1:0',
+    '--insecure',
+  ];
+  const node = new Child(t, process.execPath, args, {
+    cwd,
+    env: { DQLITE_HTTP_TOKEN_FILE: 'tokens', DQLITE_SECRET: '' },
+  });
+  const url = `http://${(await node.line(/^http /)).slice(5)}/metrics`;
+  assert.equal((await fetch(url)).status, 401);
+  assert.equal((await fetch(url, { headers: { authorization: `Bearer ${token}` } })).status, 200);
 });

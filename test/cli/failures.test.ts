@@ -199,7 +199,7 @@ test('serve reports the file and offset of damage and changes nothing', async t 
 test('serve rejects an ID or address that contradicts the directory, with a hint that preserves the data', async t => {
   const directory = await usedDirectory(t);
   const otherId = await refusal({ directory, id: 2n });
-  assert.match(otherId, /it belongs to node 1 node\.test:1, not 2 node\.test:1\n {2}hint: omit --id \(id\)/);
+  assert.match(otherId, /it belongs to node 1 node\.test:1, not 2 node\.test:1\n {2}hint: omit --id:/);
   const moved = { directory, address: 'other.test:1', bind: '127.0.0.1:0' };
   for (const args of [[], ['--join', 'other.test:1']]) {
     const otherAddress = await refusal({ ...moved, args });

@@ -230,7 +230,10 @@ test('retention uses the longest period among the members, even while that membe
   await world.run(async () => {
     restart(careful, { days: 9 });
     const [oldest] = await writeFor(world, 3);
-    assert.match(warnings(world), /^the members disagree on --archive-days \(n1 has 1, n2 has 1, n3 has 9\).*$/);
+    assert.match(
+      warnings(world),
+      /^the members disagree on the option archive\.days \(n1 has 1, n2 has 1, n3 has 9\).*$/,
+    );
     for (const node of world.nodes) node.kill();
     for (const node of world.nodes.slice(0, 2)) node.start();
     world.elect(world.nodes[1]!);

@@ -326,7 +326,7 @@ test('a new secret decrypts the whole archive as soon as an entry is written und
     world.commit();
     await world.sleep(20 * MINUTE_MS);
     world.secrets = [];
-    await assert.rejects(world.restore(undefined), { message: /no secret was given/, hint: /--secret-file/ });
+    await assert.rejects(world.restore(undefined), { message: /no secret was given/, hint: /the option secretFile/ });
     world.secrets = [new Uint8Array(32).fill(1)];
     await assert.rejects(world.restore(undefined), /is encrypted, and none of the supplied secrets can decrypt it/);
     world.commit();

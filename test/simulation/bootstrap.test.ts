@@ -157,7 +157,7 @@ class BootstrapWorld extends World {
       mayBootstrap: () => node.role === undefined,
       ...(way === 'run' && { isReady: () => node.role !== undefined }),
     });
-    if (way !== 'run') await waitUntilJoined(() => runningNodeOf(node).state, wait);
+    await waitUntilJoined(() => runningNodeOf(node).state.joining, wait);
     return true;
   }
 

@@ -7,6 +7,7 @@ import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import { isBytes } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
+import { setting } from '../lib/setting-names.ts';
 
 const MAGIC = Buffer.from('dqpack1\n');
 const CHECKSUM_BYTES = 16;
@@ -100,7 +101,7 @@ export function encrypt(content: Uint8Array, key: Uint8Array): Uint8Array {
 export function decrypt(content: Uint8Array, name: string, keys: readonly Uint8Array[]): Uint8Array {
   if (keys.length === 0) {
     throw new DqliteError('CONFIGURATION', `${name} is encrypted, and no secret was given`, {
-      hint: 'pass the cluster secret with --secret-file or DQLITE_SECRET_FILE, or with the "secretFile" option in the API',
+      hint: `pass the cluster secret with ${setting('secret-file')}`,
     });
   }
   const tagEnd = NONCE_BYTES + TAG_BYTES;
@@ -117,6 +118,6 @@ export function decrypt(content: Uint8Array, name: string, keys: readonly Uint8A
     }
   }
   throw new DqliteError('CONFIGURATION', `${name} is encrypted, and none of the supplied secrets can decrypt it`, {
-    hint: 'use --secret-file to pass the cluster secret that was in use when the archive was written, or a secret that replaced it. A client secret cannot decrypt the archive',
+    hint: `use ${setting('secret-file')} to pass the cluster secret that was in use when the archive was written, or a secret that replaced it. A client secret cannot decrypt the archive`,
   });
 }

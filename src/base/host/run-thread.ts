@@ -1,6 +1,7 @@
 /** The startup code of each thread: loads the thread's program and passes messages to it. */
 
 import { parentPort, workerData } from 'node:worker_threads';
+import { useEntryPoint } from '../lib/setting-names.ts';
 import { useEnvOf } from './application-env.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { flushCompileCache } from './compile-cache.ts';
@@ -27,9 +28,11 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
       },
     );
   }
-  const { release, programUrl, port, isBackground, env, osThreadId, directories } = workerData as ThreadStartData;
+  const { release, programUrl, port, isBackground, env, entryPoint, osThreadId, directories } =
+    workerData as ThreadStartData;
   adoptRelease(release);
   useEnvOf({ env });
+  useEntryPoint(entryPoint);
   if (directories !== undefined) setDirectoryOpener(useSharedDirectories(directories));
   const name = programUrl.slice(programUrl.lastIndexOf('/') + 1);
   const main = bundled[name] ?? ((await import(programUrl)) as { readonly main: ThreadMain }).main;

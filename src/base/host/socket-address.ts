@@ -3,23 +3,24 @@
 import { randomBytes } from 'node:crypto';
 import type net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
+import { setting } from '../lib/setting-names.ts';
 import { isSrvName, parseAddress, type ParsedAddress } from './address.ts';
 import { errorCodeOf, systemErrorText } from './system-text.ts';
 
 /** The maximum length of an abstract name in bytes, without the leading NUL. */
 const ABSTRACT_NAME_SIZE = 107;
 
-const LISTEN_HINTS: Readonly<Record<string, string>> = {
+const listenHints = (): Readonly<Record<string, string>> => ({
   EADDRINUSE: 'choose another address, or stop the process that is using this one',
   EADDRNOTAVAIL:
     'this address does not belong to this machine: choose a local address. If other nodes must connect to this ' +
-    'address, set the listen address separately with --bind (bind)',
+    `address, set the listen address separately with ${setting('bind')}`,
   ENOTFOUND: 'this host name cannot be resolved: correct it, or use the IP address',
   EACCES: 'ports below 1024 require root: choose a higher port',
-};
+});
 
 export function listenError(address: string, error: Error): DqliteError {
-  const hint = LISTEN_HINTS[errorCodeOf(error)] ?? 'choose another address';
+  const hint = listenHints()[errorCodeOf(error)] ?? 'choose another address';
   return new DqliteError('IO', `cannot listen on ${address}: ${systemErrorText(error)}`, { cause: error, hint });
 }
 

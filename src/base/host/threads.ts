@@ -7,6 +7,7 @@ import { MessageChannel, receiveMessageOnPort, Worker } from 'node:worker_thread
 import type { MessagePort, Transferable, WorkerOptions } from 'node:worker_threads';
 import { isError, DqliteError, messageOf } from '../lib/errors.ts';
 import type { Environment } from '../lib/environment.ts';
+import { currentEntryPoint, type EntryPoint } from '../lib/setting-names.ts';
 import { applicationEnv } from './application-env.ts';
 import { shareDirectories } from './shared-directories.ts';
 import { cpuTimeMs, lowerPriority } from './cpu-time.ts';
@@ -27,6 +28,7 @@ export interface ThreadStartData {
   readonly isBackground: boolean;
   /** The application's variables. A thread inherits those of the process, not those of a test's sandbox. */
   readonly env: Environment;
+  readonly entryPoint: EntryPoint;
   /** Shared memory that receives the thread's operating system id, once the thread has loaded its program. */
   readonly osThreadId: Int32Array;
   /** See `ThreadProgram.borrowsDirectories`. */
@@ -80,6 +82,7 @@ export class NodejsThreads implements Threads {
       port: threadPort,
       isBackground,
       env: { ...applicationEnv() },
+      entryPoint: currentEntryPoint(),
       osThreadId,
       directories: channel?.port2,
     };

@@ -40,6 +40,28 @@ export function readEnvAddresses(env: Environment, name: string): string[] | und
   return (addresses.length > 0 ? addresses : ['']).map(text => readEnvStrict({ [name]: text }, name)!);
 }
 
+/** Splits a list of addresses without validating it, for a variable whose mistakes must not fail the caller. */
+export const readEnvList = (env: Environment, name: string): string[] =>
+  (env[name] ?? '').split(/[\s,"']+/).filter(Boolean);
+
+/** Throws TypeError if a credential's variable is set but empty. That usually comes from a failed substitution, and would leave data open. */
+export function rejectEmptyCredential(env: Environment, name: string): void {
+  if (env[name] !== undefined && readEnvOptional(env, name) === undefined)
+    throw new TypeError(`${name} is empty: set a value, or remove the variable`);
+}
+
+/** Returns the cluster secret or its file, or undefined if neither variable has a value. Throws TypeError for an empty one, unless `isOptional`. */
+export function readEnvSecret(
+  env: Environment,
+  isOptional = false,
+): { readonly secret: string } | { readonly secretFile: string } | undefined {
+  if (readEnvOptional(env, 'DQLITE_SECRET') !== undefined) return { secret: env['DQLITE_SECRET']! };
+  const secretFile = readEnvOptional(env, 'DQLITE_SECRET_FILE');
+  if (secretFile !== undefined) return { secretFile };
+  if (!isOptional) for (const name of ['DQLITE_SECRET', 'DQLITE_SECRET_FILE']) rejectEmptyCredential(env, name);
+  return undefined;
+}
+
 /** Whether a comma-separated list has an empty entry. If `$PEERS` is unset in `$SELF,$PEERS`, each machine would bootstrap alone. */
 export const hasEmptyEntry = (list: string): boolean =>
   withoutQuotes(list)

@@ -3,7 +3,7 @@
 import type { Clock } from '../../base/host/types.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { RAISE_TIMEOUT } from '../../base/lib/timeout-advice.ts';
+import { longerTimeoutAdvice } from '../../base/lib/setting-names.ts';
 import type { ClientSettings } from '../options.ts';
 import { isBusy, unwrapOrmError, withOutcome } from '../transport/failure.ts';
 import { isAtConnectionLimit } from '../transport/leader.ts';
@@ -67,11 +67,13 @@ export class PoolTimeouts<Waiter extends TimedWaiter> {
     const expired = `no connection became available within ${Math.round(acquireTimeoutMs + refundedMs)} ms`;
     const message = `${expired}: ${describeUses(admission.inUse)}`;
     if (use === 'read' && admission.inUse.read > 0 && !admission.admits(use)) {
-      const hint = `earlier reads are still running: check for slow queries, or ${RAISE_TIMEOUT.acquireOrPoolSize}`;
+      const hint = `earlier reads are still running: check for slow queries, or ${longerTimeoutAdvice('acquireTimeoutMs or maxConnections')}`;
       return timeoutError(message, hint);
     }
     if (admission.hasPendingWrite && admission.isBehindWriters(use)) {
-      const raise = isAcquireTimeoutExplicit ? RAISE_TIMEOUT.acquireAndBusy : 'raise busyTimeoutMs';
+      const raise = longerTimeoutAdvice(
+        isAcquireTimeoutExplicit ? 'acquireTimeoutMs and busyTimeoutMs' : 'busyTimeoutMs',
+      );
       const hint = `earlier writes are still running or waiting for the write lock: ${raise} to outlast a long write`;
       return timeoutError(message, hint);
     }
@@ -128,7 +130,7 @@ export class PoolTimeouts<Waiter extends TimedWaiter> {
 export function noResponseError(acquireTimeoutMs: number): DqliteError {
   return timeoutError(
     `no server responded within ${acquireTimeoutMs} ms`,
-    `check whether the servers are overloaded, or ${RAISE_TIMEOUT.acquire}`,
+    `check whether the servers are overloaded, or ${longerTimeoutAdvice('acquireTimeoutMs')}`,
   );
 }
 

@@ -2,7 +2,7 @@
 
 import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { RAISE_TIMEOUT } from '../../base/lib/timeout-advice.ts';
+import { longerTimeoutAdvice } from '../../base/lib/setting-names.ts';
 
 const TICK_MS = 250;
 /** Shorter delays of a timer are ordinary load. */
@@ -60,7 +60,7 @@ function blockedError(error: DqliteError, blockedMs: number): DqliteError {
   const { code, committed, sqliteCode } = error;
   const cause = `the event loop of this process was blocked for ${Math.round(blockedMs)} ms, so the servers may be healthy`;
   return new DqliteError(code, `${cause} (${error.message})`, {
-    hint: `move long synchronous work to a worker thread, or ${RAISE_TIMEOUT.acquire}`,
+    hint: `move long synchronous work to a worker thread, or ${longerTimeoutAdvice('acquireTimeoutMs')}`,
     cause: error.cause,
     committed,
     sqliteCode,

@@ -10,6 +10,7 @@ import { isSameAddress } from '../../base/lib/address-text.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { currentEntryPoint } from '../../base/lib/setting-names.ts';
 import { SQLITE_BUSY, SQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import type { Server, ServerRole } from '../../protocol/report.ts';
 import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index.ts';
@@ -504,6 +505,8 @@ function noLeaderHint(replies: LeaderReplies): string {
   if (!isNew && full.length > 0)
     return `free some disk space on ${full.join(', ')}, and check that a majority of the servers are running`;
   if (!isNew) return 'check that a majority of the servers are running';
+  if (currentEntryPoint() === 'embed' || currentEntryPoint() === 'driver')
+    return 'start the application on every machine in the join list: the cluster is then bootstrapped automatically';
   return `a new cluster must be bootstrapped: start all of its nodes, then run dqlite-node bootstrap -s ${reached[0]![0]}`;
 }
 

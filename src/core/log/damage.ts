@@ -4,6 +4,7 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 
 export interface Damage {
   readonly directory: string;
@@ -18,7 +19,7 @@ export function damageError({ directory, file, offset, problem, impact }: Damage
   const where = offset === undefined ? file : `${file} at offset ${offset}`;
   return new DqliteError('DAMAGED', `${directory}: ${where}: ${problem}; ${impact}`, {
     hint:
-      'in a cluster, start this node with --join and the addresses of the other nodes: it will move the ' +
+      `in a cluster, start this node with ${setting('join')} and the addresses of the other nodes: it will move the ` +
       'damaged files aside and fetch its data from the cluster. Otherwise restore the directory from a backup, ' +
       'or salvage the readable data with "dqlite-node inspect --dump --salvage". No file was changed',
     cause,

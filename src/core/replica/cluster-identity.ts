@@ -9,6 +9,7 @@
 import type { Clock, Logger, Random } from '../../base/host/types.ts';
 import { decodeHex, encodeHex, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import { PeerWarnings, type Peers } from '../peers/index.ts';
 import type { RaftPeer, Raft, Term } from '../raft/index.ts';
 
@@ -136,7 +137,7 @@ export class ClusterIdentity {
   /** Returns whether to refuse a peer's connection, and logs the reason if so. */
   isRefused({ id, address }: RaftPeer, cluster: string | undefined, isExcluded: boolean): boolean {
     if (isExcluded) {
-      const reason = '"recover" has excluded it: stop it, move its directory aside, and start it with --join';
+      const reason = `"recover" has excluded it: stop it, move its directory aside, and start it with ${setting('join')}`;
       this.#warnings.warn(address, reason, 'a peer was refused');
       return true;
     }
@@ -149,7 +150,7 @@ export class ClusterIdentity {
     if (cluster === undefined || this.#id === undefined || cluster === this.#id) return false;
     const reason =
       `it belongs to cluster ${cluster}, but this node belongs to ${this.#id}: if one cluster was bootstrapped ` +
-      'by mistake, stop its nodes, move their directories aside, and start them with --join; otherwise remove ' +
+      `by mistake, stop its nodes, move their directories aside, and start them with ${setting('join')}; otherwise remove ` +
       'the member whose address belongs to the other cluster';
     this.#warnings.warn(address, reason, 'a peer was refused');
     return true;

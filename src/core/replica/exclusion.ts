@@ -5,6 +5,7 @@
 
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import type { Recovery } from '../../protocol/report.ts';
 import { findServer, type Configuration, type Raft, type RaftPeer, type ServerId } from '../raft/index.ts';
 import { decodeLine, nextVersion, type KeyValueFile } from './witness/notes.ts';
@@ -119,13 +120,13 @@ export function checkNotExcluded(file: KeyValueFile): void {
 const excludedError = (): DqliteError =>
   new DqliteError('CONFIGURATION', 'this node is excluded: its cluster was recovered or restored without it', {
     hint:
-      'move its data directory aside, and start it with --join and an empty one. The old directory may have writes that the ' +
+      `move its data directory aside, and start it with ${setting('join')} and an empty one. The old directory may have writes that the ` +
       'cluster has lost: see docs/operations/disaster-recovery.md, "A lost node returns"',
   });
 
 const oldCopyError = (evidence: string): DqliteError =>
   new DqliteError('CONFIGURATION', `the data directory is an old copy, or has diverged from its cluster: ${evidence}`, {
     hint:
-      'if you have restored this directory, move it aside, and start the node with --join and an empty one. If you have restored ' +
+      `if you have restored this directory, move it aside, and start the node with ${setting('join')} and an empty one. If you have restored ` +
       'that of the other member, this one may have the only copy of some commits. See docs/reference/data-directory.md, "Outdated copies"',
   });

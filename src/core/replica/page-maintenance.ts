@@ -6,6 +6,7 @@
 import type { MonitoredTask } from '../../base/host/index.ts';
 import { FileError } from '../../base/host/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import type { PageStorage, PageTableRef } from '../log/index.ts';
 import { DamagedSlotError, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
 import { Defragmenter } from './defragmenter.ts';
@@ -41,9 +42,9 @@ const MAINTENANCE_TASK: MonitoredTask = {
 /** The minimum interval between attempts to reread a damaged slot. */
 const RECHECK_MS = 10_000;
 
-const REPAIR_HINT =
+const repairHint = (): string =>
   'the leader replaces the data of this node as soon as the other voters have a quorum. If the leader runs C dqlite, ' +
-  'create an empty file "pages-suspect" in the data directory, and restart this node with --join';
+  `create an empty file "pages-suspect" in the data directory, and restart this node with ${setting('join')}`;
 const DEMOTE_HINT =
   'the cluster needs this node for its quorum. Use "dqlite-node cluster assign" to make another member a voter, and ' +
   'then this node a standby. The leader then replaces its data';
@@ -315,7 +316,7 @@ export class PageMaintenance {
     this.#damagedSlot = error instanceof DamagedSlotError ? error.slot : undefined;
     this.#nextRecheckMs = clock.monotonicMs() + RECHECK_MS;
     const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
-    const hint = isAlone ? RESTORE_HINT : this.#isNeededForQuorum ? DEMOTE_HINT : REPAIR_HINT;
+    const hint = isAlone ? RESTORE_HINT : this.#isNeededForQuorum ? DEMOTE_HINT : repairHint();
     this.damage = `${reason}: ${hint}`;
     raft.isDamaged = this.#pages.isDamaged = true;
     logger.error({ error: reason, hint }, 'the page file is damaged');

@@ -3,6 +3,7 @@
  * `ClientHandler` takes the messages one by one. Reading pauses when too many bytes are buffered.
  */
 
+import { setting } from '../../base/lib/setting-names.ts';
 import { STALLED_REQUEST_MESSAGE, SMALL_REQUEST_BYTES } from './request-memory.ts';
 import type { RequestMemory, RequestSender } from './request-memory.ts';
 import type { Clock, Connection, ConnectionHandlers, Timer } from '../../base/host/types.ts';
@@ -62,11 +63,13 @@ const TLS_MISMATCH =
 
 /** The first four characters of each HTTP method, used to detect an HTTP client on this port. */
 const HTTP_METHODS: readonly string[] = ['GET ', 'HEAD', 'POST', 'PUT ', 'PATC', 'DELE', 'OPTI'];
-const HTTP_MISMATCH = 'the client sent HTTP to the dqlite protocol port: use the --http address';
-const HTTP_RESPONSE = encodeUtf8(
-  'HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n' +
-    'This port serves the dqlite protocol. For HTTP, start the node with --http and use that address.\n',
-);
+const httpMismatch = (): string =>
+  `the client sent HTTP to the dqlite protocol port: use the address in ${setting('http')}`;
+const httpResponse = (): Uint8Array =>
+  encodeUtf8(
+    'HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n' +
+      `This port serves the dqlite protocol. For HTTP, start the node with ${setting('http')} and use that address.\n`,
+  );
 
 /** A connection is dropped if its protocol version, or a rejected client's first request, takes longer than this. */
 const HANDSHAKE_TIMEOUT_MS = 10_000;
@@ -244,10 +247,10 @@ export class InboundStream implements ConnectionHandlers, RequestSender {
       const isTls = (version & 0xffn) === TLS_HANDSHAKE;
       const first = [0n, 8n, 16n, 24n].map(bits => Number((version >> bits) & 0xffn));
       const isHttp = HTTP_METHODS.includes(String.fromCharCode(...first));
-      const reason = isHttp ? HTTP_MISMATCH : 'the client is not using the dqlite protocol';
+      const reason = isHttp ? httpMismatch() : 'the client is not using the dqlite protocol';
       this.#options.onUnknownProtocol(isTls ? TLS_MISMATCH : reason);
       if (isHttp) {
-        this.connection.send(HTTP_RESPONSE);
+        this.connection.send(httpResponse());
         this.finish();
       } else {
         this.drop();

@@ -118,6 +118,11 @@ export class ReplicatedFiles {
     return this.#patterns.toSorted((a, b) => (a.entry < b.entry ? -1 : 1)).map(({ text }) => text);
   }
 
+  /** The listed files, and the directories in which the globs begin. */
+  get roots(): string[] {
+    return this.#patterns.map(({ root }) => root);
+  }
+
   /** The directories that directly contain replicated files. Omits globs that match directory names. */
   get directories(): string[] {
     return this.#patterns.flatMap(({ root, glob, depth }) => {

@@ -63,7 +63,10 @@ for (const [name, clusters, ...expected] of CASES) {
       try {
         return chooseCluster(clusters, ['n1:1', 'n2:1'], 'backup', autoRestore)?.cluster[0] ?? 'bootstrap';
       } catch (error) {
-        assert.match((error as { hint: string }).hint, /restore --from backup --cluster .*--archive-ignore \w{8}/);
+        assert.match(
+          (error as { hint: string }).hint,
+          /restore --from backup --cluster .*archive\.ignore set to \w{8}/,
+        );
         return 'refuse';
       }
     });

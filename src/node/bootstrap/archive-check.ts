@@ -1,6 +1,7 @@
 /** Decides whether a node may bootstrap an empty cluster, given the clusters in its archive location (design rules, "Bootstrap"). */
 
 import { argumentText } from '../../base/lib/command-text.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import { listClusterIds, listClusters, shortId } from '../../recovery/archive/index.ts';
 import type { ArchivedCluster, ArchiveOptions } from '../../recovery/archive/index.ts';
 import { waitAtMost, type Host, type ObjectStore } from '../../base/host/index.ts';
@@ -103,7 +104,7 @@ export function chooseCluster(
   if (rival === undefined) return newest;
   throw rejection(
     `has two clusters that could be restored: ${describeCluster(newest)}; ${describeCluster(rival)}. ` +
-      'To choose one, pass the ID of the other to --archive-ignore',
+      `To choose one, put the ID of the other in ${setting('archive-ignore')}`,
     newest,
   );
 }
@@ -144,6 +145,6 @@ function remedyHint(location: string, likely: ArchivedCluster, obstacles: readon
   const command = `"dqlite-node restore --from ${argumentText(location)} --cluster ${shortId(likely.cluster)} --dir DIRECTORY --address ADDRESS"`;
   return (
     `to restore the data, run ${command} on one stopped node, with --secret-file if the cluster has a secret. To start empty, use another archive ` +
-    `location, or add --archive-ignore ${obstacles.map(({ cluster }) => shortId(cluster)).join(',')} (archive.ignore)`
+    `location, or add ${setting('archive-ignore', obstacles.map(({ cluster }) => shortId(cluster)).join())}`
   );
 }

@@ -1,5 +1,6 @@
 /** Restores an archived cluster into the empty directory of this node (design rules, "Bootstrap"). */
 
+import { setting } from '../../base/lib/setting-names.ts';
 import { openArchiveLocation, updateClusterRecord, type ArchivedCluster } from '../../recovery/archive/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Log, ReceivedSnapshot } from '../../core/log/index.ts';
@@ -105,7 +106,7 @@ export async function restoreSingleNode(context: RestoreContext): Promise<boolea
   if ((source.addresses?.length ?? 0) > 1) {
     const message = `cannot restore cluster ${source.cluster}, because its other members may still have their data`;
     throw new DqliteError('CONFIGURATION', message, {
-      hint: `start all nodes with --join ${source.addresses!.join(',')}, or use "dqlite-node restore --dir"`,
+      hint: `start all nodes with ${setting('join', source.addresses!.join())}, or use "dqlite-node restore --dir"`,
     });
   }
   const staged = await stageRestore(context, source);

@@ -3,9 +3,10 @@
  * several members (design rules, "Bootstrap"). These checks use only the text of the options, because DNS may be down at startup.
  */
 
-import { isLoopback, isWildcard, type Files } from '../../base/host/index.ts';
+import { isLoopback, isMissingFile, isWildcard, type Files } from '../../base/host/index.ts';
 import { listsOnly } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import type { Configuration } from '../../core/raft/index.ts';
 import { ID_FILE } from '../../core/replica/id-file.ts';
 import type { NodeOptions } from '../options.ts';
@@ -23,7 +24,7 @@ export function admissionObstacle(options: NodeOptions): string | undefined {
   if (isWildcard(options.address))
     return `${options.address} accepts no members, because they cannot connect to that address: use an address of its machine`;
   if (!bootstrapsAlone(options)) return undefined;
-  return `${options.address} accepts no members, because it ${RISK}: restart it with the addresses of all nodes in --join (DQLITE_JOIN)`;
+  return `${options.address} accepts no members, because it ${RISK}: restart it with the addresses of all nodes in ${setting('join')}`;
 }
 
 /** Throws DqliteError CONFIGURATION if a node that bootstraps alone belongs to a larger cluster. */
@@ -34,9 +35,14 @@ export function checkCanRejoin(options: NodeOptions, { servers }: Configuration)
     'CONFIGURATION',
     `${options.directory}: this node is one of ${servers.length} members, but ${RISK}`,
     {
-      hint: `start it with --join ${members} (join, DQLITE_JOIN, or -s for import). If an application such as LXD manages the members, pass its --id instead`,
+      hint: `start it with ${setting('join', members)} (-s for import). If an application such as LXD manages the members, set ${setting('id')} instead`,
     },
   );
+}
+
+/** Whether no node has used the directory. An unreadable one counts as used, so that the start reports the real cause. */
+export async function isUnusedDirectory(directory: string, files: Files): Promise<boolean> {
+  return files.list(directory).then(names => !USED_DIRECTORY_FILES.some(name => names.includes(name)), isMissingFile);
 }
 
 /**
@@ -44,14 +50,12 @@ export function checkCanRejoin(options: NodeOptions, { servers }: Configuration)
  * join list, because each machine would then serve its own data.
  */
 export async function checkHasJoinList({ address, directory, join }: NodeOptions, files: Files): Promise<void> {
-  if (join !== undefined || isLoopback(address)) return;
-  const names = await files.list(directory).catch((): string[] => []);
-  if (USED_DIRECTORY_FILES.some(name => names.includes(name))) return;
+  if (join !== undefined || isLoopback(address) || !(await isUnusedDirectory(directory, files))) return;
   throw new DqliteError(
     'CONFIGURATION',
     `the new node at ${address} has no join list, so it would bootstrap its own cluster`,
     {
-      hint: `set DQLITE_JOIN to the addresses of all nodes. For a single node, set it to ${address}`,
+      hint: `set ${setting('join')} to the addresses of all nodes. For a single node, set it to ${address}`,
     },
   );
 }

@@ -80,15 +80,25 @@ test('the error for a changed node address explains how to keep the data', async
   };
   for (const file of ['5 n5:1\n', undefined]) assert.ok((await hintFor(file, {}, 1)).includes(recover), file);
   assert.ok((await hintFor(undefined, { id: 5n }, 1)).includes(recover));
-  assert.match(await hintFor('5 n5:1\n', {}, 3), /start it with --join .* without --id\. Its data is preserved/);
-  assert.match(await hintFor('5 n5:1\n', { id: 5n, join: ['n6:1'] }, 3), /without --id\. Its data is preserved/);
+  assert.match(
+    await hintFor('5 n5:1\n', {}, 3),
+    /start it with the option join .* without the option id\. Its data is preserved/,
+  );
+  assert.match(
+    await hintFor('5 n5:1\n', { id: 5n, join: ['n6:1'] }, 3),
+    /without the option id\. Its data is preserved/,
+  );
   const alone = await hintFor('5 n5:1\n', { join: ['n6:1'] }, 2);
   assert.ok(
-    alone.startsWith('the other members cannot accept the address change: start this node with --address n5:1') &&
-      alone.includes(recover),
+    alone.startsWith(
+      'the other members cannot accept the address change: start this node with the option address set to n5:1',
+    ) && alone.includes(recover),
   );
-  assert.match(await hintFor('5 n5:1\n', { id: 6n }, 3), /omit --id \(id\)/);
-  assert.match(await hintFor(undefined, {}, 3), /start the node with the --id \(id\) and address of the member/);
+  assert.match(await hintFor('5 n5:1\n', { id: 6n }, 3), /omit the option id:/);
+  assert.match(
+    await hintFor(undefined, {}, 3),
+    /start the node with the option id and the option address of the member/,
+  );
 });
 
 test('warns if the startup options could later bootstrap a second cluster', () => {

@@ -11,6 +11,7 @@ import { isSameAddress, knownSpelling, listsOnly } from '../../base/lib/address-
 import { uint32At } from '../../base/lib/bytes.ts';
 import { commandText } from '../../base/lib/command-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import type { Configuration, ServerId } from '../../core/raft/index.ts';
 import { witnessLocationOf } from '../../core/replica/index.ts';
 import { BOOTSTRAP_IDS, RESTORING_STATE, type IdFile, type Identity } from '../../core/replica/id-file.ts';
@@ -37,7 +38,7 @@ export function startModeOf(
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
   if (isUsed && options.new === true) {
     throw new DqliteError('CONFIGURATION', `${directory} already belongs to a node`, {
-      hint: 'remove --new (new: true), which is only for the first start of a node',
+      hint: `remove ${setting('new')}, which is only for the first start of a node`,
     });
   }
   if (!isEmpty && state === 'joining') {
@@ -54,7 +55,7 @@ export function startModeOf(
   if (options.new === true) return 'wait';
   if (isWaiting) {
     throw new DqliteError('CONFIGURATION', `${directory}: this node has not joined its cluster yet`, {
-      hint: 'start the node with --join (join: [...]) and the addresses of the cluster members',
+      hint: `start the node with ${setting('join')} and the addresses of the cluster members`,
     });
   }
   const nodeId = id ?? info?.id ?? BOOTSTRAP_IDS[0]!;
@@ -63,8 +64,8 @@ export function startModeOf(
   if (info?.id === nodeId) return 'wait';
   throw new DqliteError('CONFIGURATION', `${directory} is empty: node ${nodeId} may have lost its data`, {
     hint:
-      'start the node with --join (join: [...]) and the addresses of the cluster members. If no member ever had this id, you ' +
-      'can instead start it once with --new (new: true) and add it to the cluster manually',
+      `start the node with ${setting('join')} and the addresses of the cluster members. If no member ever had this id, you ` +
+      `can instead start it once with ${setting('new')} and add it to the cluster manually`,
   });
 }
 
@@ -73,7 +74,7 @@ export function checkNewAddress({ address }: NodeOptions, startMode: StartMode, 
   const isKept = startMode === 'continue' && isSameAddress(idFile.self?.address ?? address, address);
   if (isKept || !isWildcard(address)) return;
   throw new DqliteError('CONFIGURATION', `${address} cannot be a node's address, because others cannot connect to it`, {
-    hint: 'use the IP address or name of this machine. To listen on all interfaces, also set --bind (bind)',
+    hint: `use the IP address or name of this machine. To listen on all interfaces, also set ${setting('bind')}`,
   });
 }
 
@@ -118,7 +119,7 @@ export function storedIdentity(
     const [only, ...others] = servers;
     if (only !== undefined && others.length === 0)
       throw rejection(problem, addressChangeHint(options, only, servers, hasWitness));
-    throw rejection(problem, 'start the node with the --id (id) and address of the member that owns this directory');
+    throw rejection(problem, ownerHint());
   }
   const self = { id, address };
   const byId = servers.find(server => server.id === id);
@@ -128,18 +129,18 @@ export function storedIdentity(
     const hint =
       noted.id === id
         ? addressChangeHint(options, noted, servers, hasWitness)
-        : 'omit --id (id): the node reads its id from the directory and keeps its data';
+        : `omit ${setting('id')}: the node reads its id from the directory and keeps its data`;
     const copied =
       owner === undefined
         ? ''
-        : `. If you copied the directory to this node after "dqlite-node recover", add --id ${owner.id} for the first start`;
+        : `. If you copied the directory to this node after "dqlite-node recover", add ${setting('id', String(owner.id))} for the first start`;
     throw rejection(`it belongs to node ${noted.id} ${noted.address}, not ${id} ${address}`, `${hint}${copied}`);
   }
   if (servers.length === 0 || (byId === undefined && noted !== undefined)) return self;
   if (byId === undefined) {
     throw rejection(
       `id ${id} is not a member of the cluster in this directory; the members are ${members}`,
-      'start the node with the --id (id) and address of the member that owns this directory',
+      ownerHint(),
     );
   }
   throw rejection(
@@ -147,6 +148,9 @@ export function storedIdentity(
     addressChangeHint(options, byId, servers, hasWitness),
   );
 }
+
+const ownerHint = (): string =>
+  `start the node with ${setting('id')} and ${setting('address')} of the member that owns this directory`;
 
 /** Returns a hint on keeping the data after an address change. `former` is the id and address that the cluster knows. */
 function addressChangeHint(
@@ -157,21 +161,21 @@ function addressChangeHint(
 ): string {
   if (length > 1 && (join === undefined || id !== undefined)) {
     return (
-      'if the address of this node has changed, start it with --join (join: [...]) and the addresses of the cluster members, and ' +
-      `without --id. Its data is preserved. Otherwise start it with --address ${former.address}`
+      `if the address of this node has changed, start it with ${setting('join')} and the addresses of the cluster members, and ` +
+      `without ${setting('id')}. Its data is preserved. Otherwise start it with ${setting('address', former.address)}`
     );
   }
   const recover = commandText(['recover', '--dir', directory, '--member', `${former.id},${address},voter`]);
   if (length > 1 && hasWitness) {
     // Do not suggest `recover`: the other node has probably taken over, and its writes would be discarded.
     return (
-      `start this node with --address ${former.address}. If that address is permanently unavailable, run "dqlite-node status". ` +
-      'If another node leads, start this one with --join and an empty directory. Otherwise see docs/guides/two-machines.md, "When a node waits"'
+      `start this node with ${setting('address', former.address)}. If that address is permanently unavailable, run "dqlite-node status". ` +
+      `If another node leads, start this one with ${setting('join')} and an empty directory. Otherwise see docs/guides/two-machines.md, "When a node waits"`
     );
   }
   return length > 1
-    ? `the other members cannot accept the address change: start this node with --address ${former.address}. If that address is ` +
-        `permanently unavailable, keep the data with "${recover}", then start the other nodes with --join and ` +
+    ? `the other members cannot accept the address change: start this node with ${setting('address', former.address)}. If that address is ` +
+        `permanently unavailable, keep the data with "${recover}", then start the other nodes with ${setting('join')} and ` +
         'empty directories'
     : `if the address of this node has changed, run "${recover}" and start the node again. Its data is preserved`;
 }
@@ -187,7 +191,7 @@ export function warnOfSecondCluster(
   if (!mayBootstrap || servers.length < 2) return;
   logger.warn(
     { join: servers.map(server => server.address).join(',') },
-    'start this node with --join and these addresses, or it bootstraps a second cluster if it loses its directory. ' +
-      'If an application such as LXD manages the members, omit --join, and never restart this node with an empty directory',
+    `start this node with ${setting('join')} and these addresses, or it bootstraps a second cluster if it loses its directory. ` +
+      `If an application such as LXD manages the members, omit ${setting('join')}, and never restart this node with an empty directory`,
   );
 }

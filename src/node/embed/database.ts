@@ -2,20 +2,19 @@
 
 import { applicationEnv, createLazyClientHost, nodejsHost, stderrLogger } from '../../base/host/index.ts';
 import { withErrField, withNet, type Host, type Logger, type Net } from '../../base/host/index.ts';
+import { commandText } from '../../base/lib/command-text.ts';
+import { countWithNoun } from '../../base/lib/counted.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { Client } from '../../client/client.ts';
 import type { CallGate } from '../../client/host.ts';
 import { instanceEpochOf, type ClientHost } from '../../client/internal.ts';
+import type { MigrationStatusOptions } from '../../client/migrations/migrate.ts';
 import { clientNetOf, evidenceSamplerOf, runningNodeOf, type Node } from '../node.ts';
-import { EMBED_SETTINGS, errorWithSettingNames, loggerWithSettingNames } from '../startup/hints.ts';
-import { waitForCluster, waitUntilJoined, type StartupWait } from '../startup/wait.ts';
-import { runningAddressOf } from './development.ts';
+import { MEMBER_WAIT_MS, waitForCluster, waitUntilJoined, type StartupWait } from '../startup/wait.ts';
+import { developmentNet, notRunningError } from './development.ts';
 import type { ManagedNode } from './managed-node.ts';
 import type { EmbedOptions } from './options.ts';
-import { resolveEmbedSettings, type EmbedSettings } from './settings.ts';
-
-/** How long `start` waits for the other members. Their machines may be deployed or rebooted one after the other. */
-const MEMBER_WAIT_MS = 600_000;
+import { embedWarnings, resolveEmbedSettings, type EmbedSettings } from './settings.ts';
 
 type Target = EmbedSettings & { readonly host: ReturnType<typeof createLazyClientHost> };
 type NodeTarget = Exclude<Target, { readonly mode: 'client' }>;
@@ -65,8 +64,7 @@ export class DatabaseStartup implements CallGate {
 
   get #logger(): Logger {
     const { logger, stderrLevel = 'warn' } = this.options.node ?? {};
-    const given = logger === undefined ? stderrLogger(stderrLevel, 'dqlite-node') : withErrField(logger);
-    return loggerWithSettingNames(given, EMBED_SETTINGS);
+    return logger === undefined ? stderrLogger(stderrLevel, 'dqlite-node') : withErrField(logger);
   }
 
   /** Reads the settings on first use, because a build has none. Throws DqliteError CONFIGURATION or USAGE. */
@@ -120,8 +118,9 @@ export class DatabaseStartup implements CallGate {
   ): ReturnType<Net['connect']> {
     let { node } = this.#managed;
     if (node === undefined) {
-      const address = runningAddressOf(directory);
-      const open = address && (await host.net.connect(address, timeoutMs).catch(() => undefined));
+      const open = await developmentNet(host.net, directory)
+        .connect('', timeoutMs)
+        .catch(() => undefined);
       if (open) return open;
       node = await this.#takeOver?.();
     }
@@ -149,7 +148,7 @@ export class DatabaseStartup implements CallGate {
       signal.throwIfAborted();
       this.#isStarted = true;
     } catch (error) {
-      const cause: unknown = signal.aborted ? signal.reason : errorWithSettingNames(error, EMBED_SETTINGS);
+      const cause: unknown = signal.aborted ? signal.reason : error;
       if (!signal.aborted && !this.#isStarted) this.#failure = { cause };
       throw cause;
     } finally {
@@ -159,35 +158,40 @@ export class DatabaseStartup implements CallGate {
 
   async #prepare(signal: AbortSignal): Promise<void> {
     const target = this.#target;
-    const { database, migrations } = this.options;
+    const { migrations, migrate } = this.options;
     const logger = this.#logger;
+    if (!this.#isStarted)
+      for (const warning of embedWarnings(target, this.options, applicationEnv())) logger.warn({}, warning);
+    const wait: StartupWait = {
+      clock: target.host.clock,
+      timeoutMs: MEMBER_WAIT_MS,
+      signal: migrate?.signal === undefined ? signal : AbortSignal.any([signal, migrate.signal]),
+      report: (text, hint) => logger.warn({ hint }, text),
+    };
+    const clusterWait = {
+      ...wait,
+      servers: target.servers,
+      connect: async (waitMs: number) => this.#createSetupClient(waitMs),
+    };
     if (target.mode === 'client') {
       target.host.loadCredentials?.();
-      if (migrations === undefined || this.#isStarted) return;
-      const hint = `apply them with: dqlite-node migrate ${database} ${migrations}`;
-      return logger.warn({ database, hint }, 'skipping the migrations, because this process embeds no node');
+      if (migrations === undefined) return;
+      await waitForCluster({ ...clusterWait, mayBootstrap: () => false });
+      await using setup = this.#createSetupClient(MEMBER_WAIT_MS);
+      return await checkNothingPending(setup, this.options.database, migrations, {
+        ignoreHistory: migrate?.ignoreHistory,
+        signal: wait.signal,
+      });
     }
     const node = await this.#startNode(target, signal);
     this.#takeOver = node === undefined ? () => this.#startNode(target, signal) : undefined;
     if (node === undefined && !this.#isStarted)
       logger.warn({ directory: target.node.directory }, 'using the development node of another process');
-    const cancel = this.options.migrate?.signal;
-    const wait: StartupWait = {
-      clock: target.host.clock,
-      timeoutMs: MEMBER_WAIT_MS,
-      signal: cancel === undefined ? signal : AbortSignal.any([signal, cancel]),
-      report: (text, hint) => logger.warn({ hint }, text),
-    };
-    await waitForCluster({
-      ...wait,
-      servers: target.servers,
-      connect: async waitMs => this.#createSetupClient(waitMs),
-      mayBootstrap: () => target.mode === 'member' && node?.role === undefined,
-    });
-    await waitUntilJoined(() => this.#managed.node && runningNodeOf(this.#managed.node).state, wait);
+    await waitForCluster({ ...clusterWait, mayBootstrap: () => target.mode === 'member' && node?.role === undefined });
+    await waitUntilJoined(() => this.#managed.node && runningNodeOf(this.#managed.node).state.joining, wait);
     if (migrations === undefined) return;
     await using setup = this.#createSetupClient(MEMBER_WAIT_MS);
-    await setup.migrate(migrations, { ...this.options.migrate, signal: wait.signal });
+    await setup.migrate(migrations, { ...migrate, signal: wait.signal });
   }
 
   #startNode({ mode, node, httpTokenFile }: NodeTarget, signal: AbortSignal): Promise<Node | undefined> {
@@ -219,12 +223,28 @@ export class DatabaseStartup implements CallGate {
   }
 }
 
+/** Rejects unless every file is applied. A changed or newer migration is no obstacle, so that a deployment can roll back. */
+async function checkNothingPending(
+  db: Client,
+  database: string,
+  directory: string,
+  options: MigrationStatusOptions,
+): Promise<void> {
+  const files = await db.migrationStatus(directory, options);
+  const pending = files.filter(({ state }) => state === 'pending' || state === 'blocked' || state === 'failed');
+  if (pending.length === 0) return;
+  throw new DqliteError(
+    'CONFIGURATION',
+    `${database} is missing ${countWithNoun(pending.length, 'migration')}, starting with ${pending[0]!.name}`,
+    {
+      hint:
+        `a process without a node does not migrate: run "${commandText(['migrate', database, directory])}" first. ` +
+        'To start on the old schema, omit the option migrations',
+    },
+  );
+}
+
 /** The node has already logged the error. */
 function exitProcess(): never {
   process.exit(1);
 }
-
-const notRunningError = (directory: string): DqliteError =>
-  new DqliteError('CONNECTION', `the development node is not running in ${directory}`, {
-    hint: "call start() in your framework's startup hook, or at the beginning of your script",
-  });

@@ -2,7 +2,7 @@
 
 import { mkdirSync, readFileSync, realpathSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { nodejsHost } from '../../base/host/index.ts';
+import { nodejsHost, type Net } from '../../base/host/index.ts';
 import { errorCodeOf } from '../../base/host/system-text.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
@@ -43,6 +43,22 @@ export function runningAddressOf(directory: string): string | undefined {
     return undefined;
   }
 }
+
+export const notRunningError = (directory: string): DqliteError =>
+  new DqliteError('CONNECTION', `the development node is not running in ${directory}`, {
+    hint: "call start() in your framework's startup hook, or at the beginning of your script",
+  });
+
+/** Returns a network that leads to the directory's node, because the address that a client asks for may belong to another project's. */
+export const developmentNet = (net: Net, directory: string): Net => ({
+  listen: (address, accept) => net.listen(address, accept),
+  flush: () => net.flush(),
+  async connect(_address, timeoutMs) {
+    const address = runningAddressOf(directory);
+    if (address === undefined) throw notRunningError(directory);
+    return net.connect(address, timeoutMs);
+  },
+});
 
 /** Call this before the node closes, because its process may keep running. */
 export function withdrawAddress(directory: string): void {

@@ -1,13 +1,14 @@
 /** The one node that all embedded databases of a thread share. It also stops when the process exits. */
 
-import { readCredentialFile, realClock, sleep, stopNodeAtExit } from '../../base/host/index.ts';
-import type { CredentialReader, Logger } from '../../base/host/index.ts';
+import { realClock, sleep, stopNodeAtExit } from '../../base/host/index.ts';
+import type { Logger } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { canonicalPath } from '../../recovery/source/canonical-path.ts';
 import { Node, runningNodeOf } from '../node.ts';
 import type { NodeOptions } from '../options.ts';
-import { reloadOnChange } from '../rehearsal/reload.ts';
+import { threadNodes } from '../startup/thread-nodes.ts';
+import { startWithTokenFile } from '../startup/token-file.ts';
 import type { RemoteNode } from '../thread/remote-node.ts';
-import { readTokens } from '../token-file.ts';
 import { runningAddressOf, startForDevelopment, withdrawAddress } from './development.ts';
 
 /** The previous process may still be finishing its requests. */
@@ -42,30 +43,28 @@ export class ManagedNode {
 
   async #start(start: NodeStart): Promise<Node | undefined> {
     const { options, httpTokenFile, isDevelopment, logger, onFailure, signal } = start;
-    const loadHttp = (read: CredentialReader): NodeOptions['http'] =>
-      httpTokenFile === undefined ? options.http : { ...options.http!, tokens: readTokens(httpTokenFile, read) };
-    const complete: NodeOptions = {
+    const complete = {
       ...options,
-      http: loadHttp(readCredentialFile),
       logger,
-      onFailure: error => {
+      isEmbedded: true,
+      onFailure: (error: unknown) => {
         this.node = undefined;
         onFailure(error);
       },
     };
-    const node = await retryWhileLocked(() => (isDevelopment ? startUnlessRunning : Node.start)(complete), signal);
+    const { address, directory, join, secret, secretFile, tls } = options;
+    if (threadNodes().driverDirectory === canonicalPath(directory)) throw driverFirstError(directory);
+    const record = { options: { address, directory, join, secret, secretFile, tls }, isDevelopment };
+    const startOnce = isDevelopment ? startUnlessRunning : Node.start;
+    threadNodes().embedded = { ...record, isRunning: false };
+    const node = await startWithTokenFile(complete, httpTokenFile, withTokens =>
+      retryWhileLocked(() => startOnce(withTokens), signal),
+    ).finally(() => (threadNodes().embedded = undefined));
+    threadNodes().embedded = { ...record, isRunning: true };
     if (node === undefined) return undefined;
     if (this.#latest === undefined) stopNodeAtExit(check => this.#latest!.closeAndBlock(check));
     this.node = node;
     this.#latest = runningNodeOf(node) as RemoteNode;
-    if (httpTokenFile !== undefined) {
-      reloadOnChange(runningNodeOf(node), logger, {
-        subject: 'its HTTP tokens',
-        first: complete.http,
-        load: loadHttp,
-        renew: http => node.renewHttp(http!),
-      });
-    }
     if (isDevelopment) {
       this.#developmentDirectory = options.directory;
       const fields = { address: node.boundAddress, directory: options.directory };
@@ -84,10 +83,16 @@ export class ManagedNode {
     await this.#starting?.catch(() => {});
     const { node } = this;
     this.node = undefined;
+    threadNodes().embedded = undefined;
     if (node !== undefined && this.#developmentDirectory !== undefined) withdrawAddress(this.#developmentDirectory);
     await node?.close();
   }
 }
+
+const driverFirstError = (directory: string): DqliteError =>
+  new DqliteError('USAGE', `a drop-in driver in this process has already started a node in ${directory}`, {
+    hint: "await start() before the driver opens its first database. The driver then uses embed()'s node",
+  });
 
 /** The lock decides, because a record can outlive its node: its thread may have been terminated, or its process id reused. */
 function startUnlessRunning(options: NodeOptions): Promise<Node | undefined> {

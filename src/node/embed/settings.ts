@@ -7,7 +7,19 @@ import type { Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { checkServers } from '../../client/options.ts';
 import { archiveOf, normalizeOptions, type NodeOptions } from '../options.ts';
-import { memberIdentityOf, protectionOf, storesOf, type MemberIdentity } from '../startup/environment.ts';
+import {
+  httpTokenFileOf,
+  memberIdentityOf,
+  protectionOf,
+  storesOf,
+  type MemberIdentity,
+} from '../startup/environment.ts';
+import {
+  ignoredVariableWarnings,
+  otherServers,
+  replicatedFiles,
+  type UnusedVariables,
+} from '../startup/ignored-variables.ts';
 import type { EmbedNodeOptions, EmbedOptions } from './options.ts';
 
 const DEVELOPMENT_ADDRESS = '127.0.0.1:9019';
@@ -33,6 +45,14 @@ export function resolveEmbedSettings(
     if (Object.values(member).some(value => value !== undefined)) return memberSettings(node, member, env);
     const servers = client.servers ?? readEnvAddresses(env, 'DQLITE_SERVERS');
     if (servers !== undefined) {
+      // The tutorial exports that variable for the commands, so a seed script would otherwise write to production.
+      if (development && client.servers === undefined) {
+        throwConfigurationError(
+          `embed() has development: true, but DQLITE_SERVERS names the cluster at ${servers.join(', ')}`,
+          'to use that cluster, pass development: false. To use the development node, unset DQLITE_SERVERS, DQLITE_SECRET, ' +
+            'DQLITE_SECRET_FILE and DQLITE_ARCHIVE',
+        );
+      }
       const protection = protectionOf(client, {}) ?? protectionOf(node, env) ?? {};
       return { mode: 'client', servers: checkServers(servers, true), protection };
     }
@@ -43,6 +63,21 @@ export function resolveEmbedSettings(
         'DQLITE_SERVERS. On a development machine, pass development: true',
     );
   });
+}
+
+/** Returns a warning for each setting that has no effect, but that says where data lives or who may reach it. */
+export function embedWarnings(settings: EmbedSettings, { development }: EmbedOptions, env: Environment): string[] {
+  const noNode = settings.mode === 'client' && 'this process embeds no node, so configure the servers instead';
+  const unused: UnusedVariables = {
+    ...{ DQLITE_ARCHIVE: noNode, DQLITE_HTTP: noNode, DQLITE_HTTP_TOKEN_FILE: noNode },
+    DQLITE_INSECURE: noNode || 'an embedded node needs a secret, except in development',
+    ...otherServers(settings.servers, env),
+    ...replicatedFiles(),
+  };
+  const warnings = ignoredVariableWarnings(unused, env);
+  if (development === true && settings.mode === 'client')
+    warnings.push(`development: true is ignored, because client.servers names ${settings.servers.join(', ')}`);
+  return warnings;
 }
 
 function memberSettings(explicit: EmbedNodeOptions, member: MemberIdentity, env: Environment): EmbedSettings {
@@ -82,12 +117,6 @@ function httpOf({ http }: EmbedNodeOptions, env: Environment): EmbedNodeOptions[
   if (http !== undefined && typeof http !== 'object') return http;
   const address = http?.address ?? readEnvOptional(env, 'DQLITE_HTTP');
   return address === undefined ? undefined : { ...http, address };
-}
-
-function httpTokenFileOf({ http }: NodeOptions, env: Environment): string | undefined {
-  if (http === undefined || http.tokens !== undefined) return undefined;
-  const file = readEnvOptional(env, 'DQLITE_HTTP_TOKEN_FILE');
-  return file && absolutePath(file);
 }
 
 /** The options in the code also serve production, so those that would reach its cluster or its archive are left out. */

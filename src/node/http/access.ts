@@ -3,6 +3,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { TLSSocket } from 'node:tls';
+import { setting } from '../../base/lib/setting-names.ts';
 import { EVERYBODY, UNVERIFIED_IDENTITY, type Permissions } from '../../core/engine/index.ts';
 import { clientIdOfCertificate } from '../../base/host/index.ts';
 import { HttpFailure } from './failure.ts';
@@ -11,10 +12,9 @@ import type { HttpOptions } from './options.ts';
 
 const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/i;
 
-const NO_TOKENS_MESSAGE =
+const noTokensMessage = (): string =>
   'this node has a secret or certificates, so HTTP requires a token, but none is configured: create one with ' +
-  '"openssl rand -hex 32 > http.token", and restart the node with --http-token-file, DQLITE_HTTP_TOKEN_FILE for embed(), ' +
-  'or the http.tokens option';
+  `"openssl rand -hex 32 > http.token", and restart the node with ${setting('http-token-file')}`;
 
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
 
@@ -140,7 +140,7 @@ export class HttpAuthenticator {
       throw new HttpFailure('UNAUTHORIZED', message, 401);
     }
     if (this.#requiresAuthentication && !isMetricsRequest(request))
-      throw new HttpFailure('FORBIDDEN', NO_TOKENS_MESSAGE, 403);
+      throw new HttpFailure('FORBIDDEN', noTokensMessage(), 403);
     this.#checkBrowserRequest(headers);
     return EVERYBODY;
   }
@@ -151,7 +151,7 @@ export class HttpAuthenticator {
     if (sender === 'otherPage') {
       throw new HttpFailure(
         'FORBIDDEN',
-        'browser requests require a token: start the node with --http-token-file',
+        `browser requests require a token: start the node with ${setting('http-token-file')}`,
         403,
       );
     }

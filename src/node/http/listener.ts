@@ -15,6 +15,7 @@ import {
   sleep,
 } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import { EVERYBODY } from '../../core/engine/index.ts';
 import { HttpAuthenticator } from './access.ts';
 import { consoleFile, consoleFileName } from '../console/index.ts';
@@ -264,7 +265,7 @@ function createServer(options: HttpOptions, isInsecure: boolean): http.Server {
   const isProtected = (options.tokens ?? []).length > 0 || options.clientCa !== undefined;
   if (!isProtected && !isInsecure && !isLoopback(address)) {
     throw new DqliteError('CONFIGURATION', `anyone who can reach ${address} could read and write all databases`, {
-      hint: 'put a token of at least 16 characters in a file and pass it with --http-token-file, or accept the risk with --insecure',
+      hint: `give the node a token of at least 16 characters with ${setting('http-token-file')}, or accept the risk with ${setting('insecure')}`,
     });
   }
   return cert === undefined

@@ -4,6 +4,7 @@ import type { MonitoredTask, BackgroundTasks } from '../../base/host/index.ts';
 import { formatBytes } from '../../base/lib/bytes-text.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 import type { Finding } from '../../base/lib/finding.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import { pingMember } from '../../client/cluster/dial.ts';
 import type { Archiver } from '../../recovery/archive/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
@@ -73,7 +74,7 @@ export class LeadershipRehearsal {
     if (maxDatabaseBytes === 0 || engine.databaseBytes <= maxDatabaseBytes || !receivesLog(raft, raft.id)) return [];
     const message =
       `the databases (${formatBytes(engine.databaseBytes)}) exceed this node's limit of ${formatBytes(maxDatabaseBytes)}, ` +
-      'so it rejects writes that need space while it leads: raise --max-database-bytes (maxDatabaseBytes)';
+      `so it rejects writes that need space while it leads: raise ${setting('max-database-bytes')}`;
     return [{ kind: 'limit-exceeded', severity: 'problem', message }];
   }
 }

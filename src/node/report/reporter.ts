@@ -11,6 +11,7 @@ import { readRecovery, type FollowerMonitor, type ReplicaEvent, type Replica } f
 import type { Leases } from '../../core/server/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 import { rolesOf, timingOf } from '../options.ts';
+import { JoinProgress } from '../startup/join-progress.ts';
 import { configuredWitness } from '../witness.ts';
 import { redactReport } from './redaction.ts';
 import type { StorageMonitor } from './storage.ts';
@@ -31,10 +32,12 @@ interface ReportedNode extends NodeParts {
 export class Reporter {
   readonly #node: ReportedNode;
   readonly #startMs: number;
+  readonly joinProgress: JoinProgress | undefined;
   #leaderSinceMs: number;
 
   constructor(node: ReportedNode) {
     this.#node = node;
+    this.joinProgress = node.joiner && new JoinProgress(node.replica, node.joiner);
     this.#startMs = node.host.clock.monotonicMs();
     this.#leaderSinceMs = this.#startMs;
   }
@@ -55,6 +58,7 @@ export class Reporter {
       cluster: replica.identity.id,
       recovery: readRecovery(this.#node.idFile),
       waits: this.#waitReason,
+      joining: this.joinProgress?.state,
       state: raft.role,
       leader: leader && { id: leader.id, address: leader.address, forMs: Math.round(nowMs - this.#leaderSinceMs) },
       members: raft.configuration.servers.map(server => this.#memberReport(server, nowMs)),

@@ -2,7 +2,14 @@
 
 import path from 'node:path';
 import type { Protection } from '../../base/host/index.ts';
-import { readEnvJoin, readEnvOptional, readEnvStrict, type Environment } from '../../base/lib/environment.ts';
+import {
+  readEnvJoin,
+  readEnvOptional,
+  readEnvSecret,
+  readEnvStrict,
+  rejectEmptyCredential,
+} from '../../base/lib/environment.ts';
+import type { Environment } from '../../base/lib/environment.ts';
 import type { ArchiveOptions } from '../../recovery/archive/index.ts';
 import { witnessOf, type NodeOptions } from '../options.ts';
 import { withS3Variables } from './s3-variables.ts';
@@ -24,13 +31,27 @@ export function memberIdentityOf(explicit: MemberIdentity, env: Environment): Me
   };
 }
 
-/** Returns the explicit secret or certificates, or else the secret in the environment. Undefined if there is none. */
-export function protectionOf({ secret, secretFile, tls }: Protection, env: Environment): Protection | undefined {
+/**
+ * Returns the explicit secret or certificates, or else the secret in the environment. Undefined if there is none. Throws TypeError
+ * for an empty variable, unless the node is meant to run without a secret.
+ */
+export function protectionOf(
+  { secret, secretFile, tls, insecure }: Protection & Pick<NodeOptions, 'insecure'>,
+  env: Environment,
+): Protection | undefined {
   const explicit = Object.entries({ secret, secretFile, tls }).filter(([, value]) => value !== undefined);
-  if (explicit.length > 0) return Object.fromEntries(explicit);
-  if (readEnvOptional(env, 'DQLITE_SECRET') !== undefined) return { secret: env['DQLITE_SECRET'] };
-  const file = readEnvOptional(env, 'DQLITE_SECRET_FILE');
-  return file === undefined ? undefined : { secretFile: file };
+  return explicit.length > 0 ? Object.fromEntries(explicit) : readEnvSecret(env, insecure);
+}
+
+/** Returns the token file for a node that serves HTTP and has no explicit tokens. Throws TypeError like `protectionOf`. */
+export function httpTokenFileOf(
+  { http, insecure }: Pick<NodeOptions, 'http' | 'insecure'>,
+  env: Environment,
+): string | undefined {
+  if (http === undefined || http.tokens !== undefined) return undefined;
+  if (insecure !== true && http.clientCa === undefined) rejectEmptyCredential(env, 'DQLITE_HTTP_TOKEN_FILE');
+  const file = readEnvOptional(env, 'DQLITE_HTTP_TOKEN_FILE');
+  return file && path.resolve(file);
 }
 
 /** Throws TypeError for a relative path, because the processes that share the variable may have different working directories. */

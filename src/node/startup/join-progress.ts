@@ -3,6 +3,7 @@
 import type { Joiner } from '../../client/cluster/index.ts';
 import { findServer } from '../../core/raft/index.ts';
 import type { Replica } from '../../core/replica/index.ts';
+import type { JoinState } from '../../protocol/report.ts';
 
 export class JoinProgress {
   readonly #replica: Replica;
@@ -21,13 +22,17 @@ export class JoinProgress {
     return (findServer(configuration, id)?.role ?? 'spare') !== 'spare';
   }
 
-  /** Undefined once the node has joined. Until then, a number that changes whenever data arrives. */
-  get value(): number | undefined {
+  /** Undefined once the node has joined. */
+  get state(): JoinState | undefined {
     const { raft, engine, appliedIndex, receivedSnapshotBytes } = this.#replica;
     const { role } = this.#joiner;
     // The entry that made this node a replica follows all earlier commits, so no report of the leader is needed.
     const hasData = this.#isListedAsReplica && appliedIndex >= raft.configurationIndex;
     this.#isJoined ||= engine.isLeading || role === 'spare' || (role !== undefined && hasData);
-    return this.#isJoined ? undefined : appliedIndex + raft.log.lastIndex + receivedSnapshotBytes;
+    if (this.#isJoined) return undefined;
+    return {
+      progress: appliedIndex + raft.log.lastIndex + receivedSnapshotBytes,
+      obstacle: this.#joiner.failureReason,
+    };
   }
 }

@@ -7,12 +7,14 @@ import { sleep, type Clock } from '../../base/host/index.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { hasTrait } from '../../base/lib/retryable.ts';
 import type { Cluster } from '../../client/index.ts';
-import type { NodeState } from '../running-node.ts';
+import type { JoinState } from '../../protocol/report.ts';
 
 /** How long one attempt waits for a leader or for the other nodes. The reason is reported after that. */
 const ATTEMPT_MS = 3000;
 const REPORT_SILENCE_AFTER_MS = 2 * ATTEMPT_MS;
 const POLL_MS = 50;
+/** How long a start waits for the other members. Their machines may be deployed or rebooted one after the other. */
+export const MEMBER_WAIT_MS = 600_000;
 
 export interface StartupWait {
   readonly clock: Clock;
@@ -92,18 +94,21 @@ function isWorthWaiting(error: unknown, isBootstrapping: boolean): error is Dqli
 
 /**
  * Waits until a joining node has its role and its data. Otherwise a rollout would replace the next machine while this one
- * cannot vote yet. `stateOf` returns undefined if this process has no node. Rejects with DqliteError TIMEOUT if the join stalls.
+ * cannot vote yet. `stateOf` returns undefined once it has joined. Rejects with DqliteError TIMEOUT if the join stalls.
  */
-export async function waitUntilJoined(stateOf: () => NodeState | undefined, wait: StartupWait): Promise<void> {
+export async function waitUntilJoined(
+  stateOf: () => JoinState | undefined | Promise<JoinState | undefined>,
+  wait: StartupWait,
+): Promise<void> {
   const { clock, timeoutMs, signal } = wait;
   const reportOnce = withoutRepetitions(wait);
   const startMs = clock.monotonicMs();
   let last = { progress: -1, ms: startMs };
-  for (let state = stateOf(); state?.joinProgress !== undefined; state = stateOf()) {
+  for (let state = await stateOf(); state !== undefined; state = await stateOf()) {
     if (signal?.aborted) throw abortError(signal);
     const nowMs = clock.monotonicMs();
-    const reason = state.joinObstacle ?? 'it does not have the data yet';
-    if (state.joinProgress !== last.progress) last = { progress: state.joinProgress, ms: nowMs };
+    const reason = state.obstacle ?? 'it does not have the data yet';
+    if (state.progress !== last.progress) last = { progress: state.progress, ms: nowMs };
     if (nowMs - last.ms >= timeoutMs) {
       throw new DqliteError(
         'TIMEOUT',

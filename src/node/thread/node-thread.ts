@@ -14,6 +14,7 @@ import {
   type StreamMessage,
 } from '../../base/host/index.ts';
 import { packError, unpackError } from '../../base/lib/packed-error.ts';
+import { useEntryPoint } from '../../base/lib/setting-names.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeState, NodeIdAndAddresses } from '../running-node.ts';
 import { METRIC_ORDER } from './messages.ts';
@@ -85,6 +86,7 @@ class HostedNode {
   };
 
   async #start({ options, has, shared }: NodeThreadData): Promise<NodeIdAndAddresses> {
+    if (options.isEmbedded === true) useEntryPoint('embed');
     const node = await LocalNode.start({
       dedicatedThread: true,
       ...options,

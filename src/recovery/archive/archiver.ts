@@ -8,6 +8,7 @@
  */
 
 import { waitAtMost } from '../../base/host/index.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import type { ArchiveVerification } from '../../client/index.ts';
 import type { ArchiveReport } from '../../client/cluster/index.ts';
 import type { Timer } from '../../base/host/types.ts';
@@ -409,7 +410,7 @@ export class Archiver {
     if (clock.monotonicMs() - (this.#archiveAheadSinceMs ?? Infinity) < MAX_ARCHIVE_AHEAD_MS) return;
     writer.invalidateArchiveEnd();
     throw new DqliteError('CONFIGURATION', 'the archive has entries that this node does not have', {
-      hint: 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
+      hint: `if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with ${setting('archive')}`,
     });
   }
 

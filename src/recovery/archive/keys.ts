@@ -3,6 +3,7 @@
 import { decrypt, encrypt, wrappingKeyId, type ObjectStore, type Random } from '../../base/host/index.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import { randomBytes } from './archived-node.ts';
 
 const KEY_BYTES = 32;
@@ -48,7 +49,7 @@ export async function decryptionKeys(
   if (byId.size > 0) return [...byId.values()];
   if (damagedPath === undefined) return [new Uint8Array(KEY_BYTES)];
   throw new DqliteError('DAMAGED', `${damagedPath} is damaged: its secret does not decrypt it`, {
-    hint: 'pass an earlier secret of the cluster with --secret-file, or restore this object from a copy',
+    hint: `pass an earlier secret of the cluster with ${setting('secret-file')}, or restore this object from a copy`,
   });
 }
 

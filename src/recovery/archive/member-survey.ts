@@ -1,6 +1,7 @@
 /** Queries the members' archive settings, and remembers the responses to compare their retention periods. */
 
 import type { Finding } from '../../base/lib/finding.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import type { ServerId } from '../../core/raft/index.ts';
 import type { ArchivedNode, MemberArchiveInfo } from './archived-node.ts';
 
@@ -21,7 +22,7 @@ export class MemberSurvey {
     const longest = Math.max(...known.map(({ days }) => days!));
     if (daysOf(self) === undefined || daysOf(self) === (daysOf(leaderId) ?? longest)) return [];
     const values = known.map(({ address, days }) => `${address} has ${days}`).join(', ');
-    const message = `the members disagree on --archive-days (${values}): retention applies the longest period`;
+    const message = `the members disagree on ${setting('archive-days')} (${values}): retention applies the longest period`;
     return [{ kind: 'archive-retention', severity: 'warning', message }];
   }
 

@@ -1,8 +1,12 @@
-/** Under `run --replicate`, the application cannot write to a database that a failover would lose. */
+/** Under `run` or the hook, the application cannot write to a database that a failover would lose. */
 
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
 import { test, type TestContext } from 'node:test';
 import { HookReports } from '../../../src/drivers/register/evidence.ts';
+import { Child } from '../../support/child.ts';
+import { MAIN } from '../../support/paths.ts';
+import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { Machine, outputOf } from './machine.ts';
 
@@ -66,4 +70,43 @@ test('a temporary directory that contains a replicated database is not exempt', 
 
 test('a command under exec may write to an unlisted database', async t => {
   await outputOf(instance(t).machine.start(`new Database('export.db');`, { DQLITE_INSTANCE: undefined }));
+});
+
+test('without a supervisor, the error names the variables, and a package manager is exempt', async t => {
+  const machine = new Machine(t, '127.0.0.1:1', { DQLITE_LOCAL: 'cache.db', TMPDIR: temporaryDirectory(t) });
+  const code = `new Database('cache.db'); assert.throws(() => new Database('app.db'), /DQLITE_REPLICATE.*DQLITE_LOCAL/);`;
+  await outputOf(machine.start(code));
+  writeFileSync(machine.at('npm-cli.js'), "new (require('better-sqlite3'))('index.db')");
+  const env = { DQLITE_REPLICATE: 'data/app.db', TMPDIR: temporaryDirectory(t) };
+  const args = ['--import', 'dqlite-node/register', 'npm-cli.js'];
+  await outputOf(new Child(t, process.execPath, args, { cwd: machine.directory, env }));
+});
+
+/** Runs a program once under `run` without `--replicate`, and returns what it has printed. */
+async function superviseOnce(t: TestContext, flags: readonly string[], command: readonly string[]): Promise<string> {
+  const args = [MAIN, 'run', '--address', `127.0.0.1:${await freePort()}`, ...flags, '--', ...command];
+  const env = { ...process.env, TMPDIR: temporaryDirectory(t) };
+  const supervisor = new Child(t, process.execPath, args, { cwd: temporaryDirectory(t), env });
+  const line = await supervisor.line(/^result /, 60_000);
+  supervisor.signal('SIGTERM');
+  await supervisor.end(60_000);
+  return line;
+}
+
+const OPEN_EACH = `
+  const results = ['app.db', 'cache.db'].map(file => {
+    try { new (require('node:sqlite').DatabaseSync)(file); return 'opened'; } catch { return 'refused'; }
+  });
+  console.log('result', ...results); setInterval(() => {}, 1000)`;
+
+test('run without --replicate rejects a database that is not declared as local', async t => {
+  assert.equal(
+    await superviseOnce(t, ['--local', 'cache.db'], [process.execPath, '-e', OPEN_EACH]),
+    'result refused opened',
+  );
+});
+
+test('run without --replicate starts a program that cannot load the hook', async t => {
+  const command = [process.execPath, '--no-require-module', '-e', OPEN_EACH];
+  assert.equal(await superviseOnce(t, [], command), 'result opened opened');
 });

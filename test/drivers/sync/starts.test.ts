@@ -1,13 +1,15 @@
 /** Instances of an application that start and stop together, or one after the other. */
 
 import assert from 'node:assert/strict';
-import { rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { connect } from '../../../src/client/index.ts';
 import Database from '../../../src/drivers/sync/index.ts';
-import { Child } from '../../support/child.ts';
+import { Node } from '../../../src/node/index.ts';
+import { Child, run } from '../../support/child.ts';
+import { TestNode } from '../../support/cluster/node.ts';
 import { ROOT } from '../../support/paths.ts';
 import { freePort, freePorts } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -54,7 +56,53 @@ test('the first instance of a new cluster does not ask for a manual bootstrap', 
   const machines = await twoMachines(t);
   const first = program(t, machines[0]!, SERVE);
   await first.line(/waits to become a member.*hint=.*bootstrapped automatically/, 60_000);
+  await first.line(/is waiting up to 600 s for the other nodes/);
   await Promise.all([first, program(t, machines[1]!, SERVE)].map(child => child.line(/^serves$/)));
+});
+
+/** Opens a database for each line of stdin, and prints the outcome with the number of threads. */
+const OPEN_ON_DEMAND = `import Database from '${DRIVER}'; import { createInterface } from 'node:readline';
+  for await (const line of createInterface({ input: process.stdin })) {
+    let outcome = 'opened';
+    try { new Database('app.db', JSON.parse(line)); } catch (error) { outcome = error.message; }
+    console.log(outcome);
+  }
+  while (process.report.getReport().workers.length > Number(process.argv[1])) await new Promise(resolve => setTimeout(resolve, 20));`;
+
+test('a failed open leaves no thread behind, and the next one may use other options', async t => {
+  const occupant = await TestNode.start();
+  t.after(() => occupant.close());
+  const directory = temporaryDirectory(t);
+  const attempts = Array.from({ length: 3 }, () => JSON.stringify({ address: occupant.address, directory }));
+  const start = (lines: readonly string[], threads: number): ReturnType<typeof run> =>
+    run(t, process.execPath, ['--input-type=module', '-e', OPEN_ON_DEMAND, String(threads)], {
+      input: lines.join('\n'),
+    });
+  const failed = await start(attempts, 0);
+  assert.deepEqual([failed.code, failed.stdout.match(/^cannot listen/gm)?.length], [0, 3]);
+  const other = JSON.stringify({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
+  assert.match((await start([attempts[0]!, other], Infinity)).stdout, /^cannot listen.*\nopened\n$/);
+});
+
+test('a retry uses the node that a failed open has started, and closes it at exit', async t => {
+  const [directory, archive] = [temporaryDirectory(t), temporaryDirectory(t)];
+  const address = `127.0.0.1:${await freePort()}`;
+  // The bootstrap fails at once beside another cluster's data, but the node keeps running.
+  const other = await Node.start({ address, directory: temporaryDirectory(t), archive });
+  await (await other.connect('app.db')).exec('CREATE TABLE t (a)');
+  await other.close();
+  const child = new Child(t, process.execPath, ['--input-type=module', '-e', OPEN_ON_DEMAND, 'Infinity']);
+  const request = `${JSON.stringify({ address, join: [address], directory, archive })}\n`;
+  child.process.stdin.write(request);
+  assert.match(await child.line(/^cannot bootstrap/), /add the option archive\.ignore set to/);
+  for (const name of readdirSync(archive)) rmSync(path.join(archive, name), { recursive: true });
+  child.input(request);
+  await child.line(/^opened$/);
+  assert.equal((await child.end()).code, 0);
+  assert.deepEqual(
+    readdirSync(directory).filter(name => name.startsWith('open-')),
+    [],
+  );
 });
 
 test('no instance starts with an empty database while another machine has an existing file', async t => {

@@ -202,7 +202,11 @@ test('a previously encrypted node does not start without its secret unless expli
   const run = async (more: Partial<NodeOptions>): Promise<void> => (await Node.start({ ...options, ...more })).close();
   await run({});
   await run({ secret: createSecret() });
-  await assert.rejects(run({}), { code: 'CONFIGURATION', message: /its node was encrypted/, hint: /--secret-file/ });
+  await assert.rejects(run({}), {
+    code: 'CONFIGURATION',
+    message: /its node was encrypted/,
+    hint: /the option secretFile/,
+  });
   await run({ insecure: true });
   await run({});
 });

@@ -166,7 +166,7 @@ test("a node that bootstrapped a second cluster by mistake reports the mistake w
   const second = await Node.start({ ...options, join: [real, lost], logger: { ...silentLogger, error } });
   t.after(() => second.close());
   await until(() => errors.length > 0, 'the error', DEADLINE_MS);
-  assert.match(errors[0]!, /bootstrapped by mistake.* start them with --join/);
+  assert.match(errors[0]!, /bootstrapped by mistake.* start them with the option join/);
   assert.ok(errors[0]!.includes(`"servers":"${real}"`), errors[0]);
   assert.deepEqual(first.configuration.servers.length, 1, 'it did not join with the data of another cluster');
 });

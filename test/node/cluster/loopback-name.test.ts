@@ -50,7 +50,7 @@ for (const [name, isExplained] of [
       const { cluster } = new LeaderAccess(host, [server], false, undefined, { acquireTimeoutMs: 1 });
       await assert.rejects(cluster.bootstrap(), {
         message: /ECONNREFUSED/,
-        hint: isExplained ? /loopback.*--bind/ : undefined,
+        hint: isExplained ? /loopback.*the option bind/ : undefined,
       });
     }
   });

@@ -55,7 +55,7 @@ test('a single node refuses to bootstrap over its existing archive unless told t
   const { cluster } = (await listClusters(to))[0]!;
   await assert.rejects(withNode(t, { address, archive: to }, namesIn), {
     code: 'CONFIGURATION',
-    hint: new RegExp(`restore --from .*--archive-ignore ${cluster.slice(0, 8)}`),
+    hint: new RegExp(`restore --from .*archive.ignore set to ${cluster.slice(0, 8)}`),
   });
 
   await withNode(t, { address, archive: { to, autoRestore: true } }, async db => {

@@ -27,7 +27,7 @@ for (const listsItself of [false, true]) {
       await using node = await Node.start(alone);
       id = node.id;
       await cluster.bootstrap();
-      await assert.rejects(cluster.add({ id: 2n, address: other }), /accepts no members, .* --join/);
+      await assert.rejects(cluster.add({ id: 2n, address: other }), /accepts no members, .* the option join/);
       assert.equal(node.configuration.servers.length, 1);
     }
     {
@@ -35,7 +35,10 @@ for (const listsItself of [false, true]) {
       await using second = await Node.start({ ...QUIET, address: other, directory: temporaryDirectory(t), join: all });
       await until(() => second.role === 'standby', 'the second node joins');
     }
-    await assert.rejects(Node.start(alone), { code: 'CONFIGURATION', hint: new RegExp(`--join ${all.join()} `) });
+    await assert.rejects(Node.start(alone), {
+      code: 'CONFIGURATION',
+      hint: new RegExp(`the option join set to ${all.join()} `),
+    });
     await using withId = await Node.start({ ...alone, id });
     assert.equal(withId.configuration.servers.length, 2);
   });

@@ -6,6 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { administer, type DqliteError } from '../../../src/client/index.ts';
+import { Node } from '../../../src/node/index.ts';
 import { dqliteNode } from '../../support/cluster/serve.ts';
 import { ROOT } from '../../support/paths.ts';
 import { until } from '../../support/wait.ts';
@@ -199,11 +200,16 @@ test('three instances', async t => {
     (await cluster.servers()).filter(({ role }) => role === 'voter').length === 3;
   await until(hasThreeVoters, 'all members are voters');
 
-  await t.test('DQLITE_SERVERS gives a plain client, which does not migrate', async () => {
-    addMigration(project, '2_tag.sql', 'CREATE TABLE tag (name);');
+  await t.test('DQLITE_SERVERS gives a plain client, which does not start while a migration is pending', async () => {
     const plain = new Application(t, project, { DQLITE_SERVERS: servers.join(), DQLITE_SECRET_FILE: secretFile });
+    addMigration(project, '2_tag.sql', 'CREATE TABLE tag (name);');
+    await assert.rejects(plain.start(), { code: 'CONFIGURATION', message: /missing 1 migration, starting with 2_tag/ });
+    await assert.rejects(plain.query('SELECT * FROM note'), /has not started/);
+    rmSync(path.join(project, 'migrations/2_tag.sql'));
+    // An edited file is no obstacle, and neither is one that only a newer release has.
+    addMigration(project, '1_note.sql', 'CREATE TABLE note (text, author);');
     await plain.start();
-    await plain.line(/skipping the migrations/);
+    addMigration(project, '1_note.sql', 'CREATE TABLE note (text);');
     await assert.rejects(plain.query('SELECT * FROM tag'), /no such table/);
     assert.equal(await plain.run(({ database }) => database.node === undefined), true);
   });
@@ -297,4 +303,29 @@ test('the archive has the last commit of a process that exits at once', async t 
     ['last', 'uncommitted'].map(text => readFileSync(restored).includes(text)),
     [true, false],
   );
+});
+
+test('a client with migrations waits for its servers, and creates no database', async t => {
+  const { project, servers, secretFile } = await createProject(t);
+  const plain = new Application(t, project, { DQLITE_SERVERS: servers[0], DQLITE_SECRET_FILE: secretFile });
+  const refused = assert.rejects(plain.start(), { message: /missing 1 migration, starting with 1_note/ });
+  await plain.line(/waiting up to 600 s for the cluster/);
+  const node = await Node.start({ address: servers[0]!, directory: path.join(project, 'server'), secretFile });
+  t.after(() => node.close());
+  await refused;
+  assert.deepEqual(await administer({ servers, secretFile }).databases(), []);
+});
+
+test('hints name the variables and options of embed, and leave paths as they are', async t => {
+  const { project, members } = await createProject(t);
+  const archive = '/dev/null/shop--archive';
+  const app = new Application(t, project, { ...members[0], DQLITE_ARCHIVE: archive });
+  app.start().catch(() => {});
+  assert.ok((await app.line(/cannot determine whether/)).includes(archive));
+  const wildcard = new Application(t, project, {
+    ...members[0],
+    DQLITE_ADDRESS: '0.0.0.0:1',
+    DQLITE_DIRECTORY: path.join(project, 'other'),
+  });
+  await assert.rejects(wildcard.start(), { hint: /also set node\.bind$/ });
 });

@@ -91,8 +91,8 @@ test('options for an archive without its location are an error', () => {
   assert.throws(() => resolve(MEMBER, { node: { archive: { autoRestore: true } } }), { code: 'USAGE' });
 });
 
-test('DQLITE_SERVERS alone selects a plain client, also in development', () => {
-  assert.deepEqual(resolve({ ...SERVERS, DQLITE_SECRET_FILE: 'a.secret' }, { development: true }), {
+test('DQLITE_SERVERS alone selects a plain client', () => {
+  assert.deepEqual(resolve({ ...SERVERS, DQLITE_SECRET_FILE: 'a.secret' }), {
     mode: 'client',
     servers: ['127.0.0.1:9005'],
     protection: { secretFile: 'a.secret' },
@@ -103,6 +103,15 @@ test('DQLITE_SERVERS alone selects a plain client, also in development', () => {
     servers: client.servers,
     protection: { secretFile: 'b.secret' },
   });
+});
+
+test('development: true with DQLITE_SERVERS is an error that says how to choose either', () => {
+  assert.throws(() => resolve(SERVERS, { development: true }), {
+    code: 'CONFIGURATION',
+    message: /development: true, but DQLITE_SERVERS names the cluster at 127\.0\.0\.1:9005/,
+    hint: /pass development: false.*unset DQLITE_SERVERS/,
+  });
+  assert.equal(resolve({ ...SERVERS, ...MEMBER }, { development: true }).mode, 'member');
 });
 
 test("a development node needs the flag, and uses neither production's archive nor its secret", () => {

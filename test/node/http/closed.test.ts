@@ -52,7 +52,7 @@ test('a node with a secret and no tokens serves only probes, metrics and the sta
   for (const [target, question] of closed) {
     const { status, text } = await ask(address, target, question);
     assert.equal(status, 403, target);
-    assert.match(text, /openssl rand .*--http-token-file/, target);
+    assert.match(text, /openssl rand .*the option http\.tokens/, target);
   }
 });
 

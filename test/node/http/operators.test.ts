@@ -167,7 +167,7 @@ test("the HTTP API shows a table's past state and later changes, and restores it
 test('HTTP requests for historical data fail if there is no archive', async t => {
   const { status, text } = await post(await httpNode(t), '/app/past', { do: 'changes' });
   assert.equal(status, 404);
-  assert.match(text, /start it with --archive/);
+  assert.match(text, /start it with the option archive/);
 });
 
 test('an undo stops if it would change more than the confirmed preview', async t => {

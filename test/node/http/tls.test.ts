@@ -57,6 +57,6 @@ test("clients verify the node's certificate and authenticate with a token or a c
 test('rejects an HTTP endpoint that would be open to the network without authentication', async () => {
   await assert.rejects(
     TestNode.start({ http: { address: '0.0.0.0:0' } }),
-    (error: unknown) => error instanceof DqliteError && error.hint?.includes('--http-token-file') === true,
+    (error: unknown) => error instanceof DqliteError && error.hint?.includes('the option http.tokens') === true,
   );
 });

@@ -74,7 +74,7 @@ test('the error for an invalid secret names the file and the command to run, but
     );
   }
   for (const path of ['cluster.secret', '/etc/dqlite/secret', 'C:\\dqlite\\my.txt']) {
-    assert.throws(() => parseSecretFile(path, 'the secret'), { hint: /--secret-file/ });
+    assert.throws(() => parseSecretFile(path, 'the secret'), { hint: /the option secretFile/ });
   }
   const whole = formatClientFile(parseSecretFile(createSecret(), ''));
   const withoutMembers = whole.slice(0, whole.lastIndexOf('-----BEGIN'));

@@ -17,6 +17,7 @@ import {
   X509Certificate,
 } from 'node:crypto';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { setting } from '../../lib/setting-names.ts';
 import { parseValueLines, withoutQuotes } from '../../lib/user-text.ts';
 import type { KeyPair } from '../types.ts';
 import { issueCertificate, clientIdOfKey, createSelfSigned } from './certificate.ts';
@@ -79,7 +80,7 @@ function parseSecrets(text: string, source: string): Buffer[] {
     const isPath = /^(?:[A-Za-z]:|\.{0,2})[\\/]|\.secret$/.test(wrong?.text ?? '');
     throw new DqliteError('CONFIGURATION', `${source}: ${what}`, {
       hint: isPath
-        ? 'this option takes the contents of the secret file. To pass a path, use --secret-file or secretFile'
+        ? `this option takes the contents of the secret file. To pass a path, use ${setting('secret-file')}`
         : 'check that the text is UTF-8, or generate a secret with: dqlite-node secret > cluster.secret',
     });
   }

@@ -34,6 +34,10 @@ export interface FileManagerOptions {
   readonly hookReports: HookReports | undefined;
   /** Whether a supervisor runs the node, the first import and the periodic publishing. */
   readonly isSupervised: boolean;
+  /** Why the node must not create `directory`. */
+  readonly directoryError: string | undefined;
+  /** Whether the process may write to a database that is neither replicated nor declared as local. */
+  readonly allowsUnlisted: boolean;
 }
 
 /** Returns a `callSync` callback that aborts the blocking call when the thread has exited, or after `limitMs`. */
@@ -133,17 +137,17 @@ export class DatabaseFileManager {
     print(`dqlite-node: ${file} is not in DQLITE_REPLICATE, so it stays on this machine`);
   }
 
-  /** Throws if an instance under `run --replicate` must not write to a database, because nobody has said where it belongs. */
+  /** Throws if the application must not write to a database, because nobody has said where it belongs. */
   checkMayWrite(given: string): void {
-    const { hookReports, isSupervised } = this.#options;
-    // A command under `exec` has no reports. It does not fail over, and may export a database.
-    if (!isSupervised || hookReports === undefined || this.files.entries.length === 0) return;
+    const { hookReports, isSupervised, allowsUnlisted } = this.#options;
+    if (allowsUnlisted) return;
     const file = path.resolve(given);
     this.unguarded(() => {
       if (!this.files.isUnlisted(file) || this.files.isTemporary(file)) return;
-      hookReports.recordUnlisted(file);
+      hookReports?.recordUnlisted(file);
+      const [replicate, local] = isSupervised ? ['--replicate', '--local'] : ['DQLITE_REPLICATE', 'DQLITE_LOCAL'];
       rejectOpen(
-        `cannot open ${file} for writing, because it is not replicated and a failover would lose its data: correct the application's path, add the file to --replicate, or declare it with --local`,
+        `cannot open ${file} for writing, because it is not replicated and a failover would lose its data: correct the application's path, add the file to ${replicate}, or declare it with ${local}`,
       );
     });
   }
@@ -269,7 +273,8 @@ export class DatabaseFileManager {
   }
 
   #startPublisher(): Host.Rpc<PublisherMethods> {
-    const { files, maxAgeMs, isSupervised } = this.#options;
+    const { files, maxAgeMs, isSupervised, directoryError } = this.#options;
+    if (directoryError !== undefined) rejectOpen(directoryError);
     const node = (loadModule('../../sync/replicated/options.js') as typeof SyncOptions).withEnvironmentDefaults(
       {},
       process.env,

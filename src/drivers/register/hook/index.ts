@@ -4,14 +4,15 @@
  * until the process uses a replicated path.
  */
 
-import { realpathSync } from 'node:fs';
+import { existsSync, realpathSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { checkNodeVersion } from '../../../base/host/runtime.ts';
-import { readEnvOptional } from '../../../base/lib/environment.ts';
-import { directoryOf } from '../../sync/replicated/options.ts';
+import { readEnvOptional, readEnvStrict } from '../../../base/lib/environment.ts';
+import { DEFAULT_DIRECTORY, defaultDirectoryRisk } from '../../../node/startup/default-directory.ts';
+import { threadNodes } from '../../../node/startup/thread-nodes.ts';
 import { maxFileAgeOf, envList, isDeleteAllowed, envWithHook } from '../environment.ts';
 import { HookReports } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
@@ -46,36 +47,56 @@ function install(env: NodeJS.ProcessEnv): void {
   }
   const files = new ReplicatedFiles(envList(env, 'DQLITE_REPLICATE'), process.cwd(), envList(env, 'DQLITE_LOCAL'));
   const service = readEnvOptional(env, 'DQLITE_REPLICATE_SERVICE');
-  if (files.entries.length === 0 && service === undefined)
+  const isSupervised = env['DQLITE_SUPERVISED'] === '1';
+  const hasFiles = files.entries.length > 0 || service !== undefined;
+  if (!hasFiles && !isSupervised)
     throw new TypeError('no file to replicate: set DQLITE_REPLICATE, for example to data/app.db');
   if (readEnvOptional(env, 'DQLITE_REPLICATE_FILES') !== undefined && service === undefined)
     throw new TypeError('DQLITE_REPLICATE_FILES works only under "dqlite-node run"');
   const instance = readEnvOptional(env, 'DQLITE_INSTANCE');
   const hookReports = instance === undefined ? undefined : new HookReports(instance);
-  const directory = path.resolve(directoryOf({}, env));
+  const configured = readEnvStrict(env, 'DQLITE_DIRECTORY');
+  const directory = path.resolve(configured ?? DEFAULT_DIRECTORY);
+  // Only the first use fails, because a build tool may have inherited the hook.
+  const directoryRisk = configured === undefined ? defaultDirectoryRisk(files.roots) : undefined;
+  const directoryError = existsSync(directory) ? undefined : directoryRisk;
   const manager = new DatabaseFileManager({
     files,
     directory,
     hookReports,
     maxAgeMs: maxFileAgeOf(env),
     mayDelete: isDeleteAllowed(env),
-    isSupervised: env['DQLITE_SUPERVISED'] === '1',
+    isSupervised,
+    directoryError,
+    // A command under `exec` does not fail over, and may export a database. A package manager's databases are caches.
+    allowsUnlisted: (isSupervised && hookReports === undefined) || isPackageManager(),
   });
+  threadNodes().hasHook = true;
+  redirectDrivers(manager, envList(env, 'DQLITE_SQLITE3_PACKAGES'));
+  guardAddons(manager);
+  if (hasFiles) replicateFiles(manager, env, service, directoryError === undefined ? directory : undefined);
+  syncBuiltinESMExports();
+  if (isMainThread && !isPackageManager()) hookReports?.recordHookLoaded();
+}
+
+function replicateFiles(
+  manager: DatabaseFileManager,
+  env: NodeJS.ProcessEnv,
+  service: string | undefined,
+  directory: string | undefined,
+): void {
+  const { files } = manager;
   // Child processes need the hook too, and may run in another directory.
   env['DQLITE_REPLICATE'] = String(files);
   if (files.local.length > 0) env['DQLITE_LOCAL'] = files.local.join();
-  env['DQLITE_DIRECTORY'] = directory;
+  if (directory !== undefined) env['DQLITE_DIRECTORY'] = directory;
   const secretFile = readEnvOptional(env, 'DQLITE_SECRET_FILE');
   if (secretFile !== undefined) env['DQLITE_SECRET_FILE'] = path.resolve(secretFile);
   env['NODE_OPTIONS'] = envWithHook(env)['NODE_OPTIONS'];
   keepHookInChildren();
-  redirectDrivers(manager, envList(env, 'DQLITE_SQLITE3_PACKAGES'));
-  guardAddons(manager);
   onChildExit(() => manager.onChildExit());
   guardFiles(manager);
   if (service !== undefined) installFileCommitter(manager, service);
-  syncBuiltinESMExports();
-  if (isMainThread && !isPackageManager()) hookReports?.recordHookLoaded();
 }
 
 // `module.register` runs the hooks of other tools on a thread without a parent port, and loads this module there too.

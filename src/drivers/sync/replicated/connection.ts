@@ -86,7 +86,7 @@ export class ReplicatedConnection implements SyncConnection {
   constructor(file: string, options: OpenSettings) {
     const { database = path.basename(file), isReadOnly, timeoutMs } = options;
     this.#readMode = readModeOf(options, applicationEnv());
-    const thread = ensureNodeThread(nodeOptionsOf(options));
+    const thread = ensureNodeThread(nodeOptionsOf(options), [file]);
     this.openRequest = { database, timeoutMs, isReadOnly };
     this.#pragmaState = new PragmaState(timeoutMs, isReadOnly);
     this.#handle = DatabaseHandle.open(thread, this.openRequest);

@@ -95,8 +95,13 @@ export type DriverMethod = keyof DriverCalls;
 export type DriverArguments<M extends DriverMethod> = Parameters<DriverCalls[M]>;
 export type MethodResult<M extends DriverMethod> = ReturnType<DriverCalls[M]>;
 
+/** Who runs this machine's node. Only with `driver` may the thread start it, or take it over from a process that has exited. */
+export type NodeOwner = 'driver' | 'supervisor' | 'embed' | 'development';
+
 export interface ThreadMethods {
-  start(options: ThreadNodeOptions, threadStatus: Int32Array): Promise<CallReply>;
+  /** Can be repeated after a failure. */
+  start(options: ThreadNodeOptions, owner: NodeOwner, threadStatus: Int32Array): Promise<CallReply>;
+  hasNode(): boolean;
   /** Opens a database. The reply's value is the `id` to pass to `call`. */
   open(request: OpenRequest): Promise<CallReply>;
   /** The values are separate arguments, because `Rpc` does not transfer a nested `MessagePort`. */

@@ -3,6 +3,7 @@
  * `DatabaseHandle` sends its calls through the proxy.
  */
 
+import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { deserialize, serialize } from 'node:v8';
 import {
@@ -20,12 +21,21 @@ import {
 import type { Thread, Timer } from '../../../base/host/index.ts';
 import type { Environment } from '../../../base/lib/environment.ts';
 import { withClusterChange } from '../../../base/lib/errors.ts';
+import { checkDefaultDirectory, defaultDirectoryRisk } from '../../../node/startup/default-directory.ts';
+import { threadNodes } from '../../../node/startup/thread-nodes.ts';
+import { canonicalPath } from '../../../recovery/source/canonical-path.ts';
 import { SqlFailure } from '../connection.ts';
 import { printNotice } from '../print.ts';
 import { Confirmations } from './confirmations.ts';
 import { HEARTBEAT_SLOT, SOLE_VOTER_SLOT, STATUS_SLOT_COUNT } from './messages.ts';
-import type { CallReply, ThreadMethods, ThreadCallbacks } from './messages.ts';
-import { withEnvironmentDefaults, type ThreadNodeOptions } from './options.ts';
+import type { CallReply, NodeOwner, ThreadMethods, ThreadCallbacks } from './messages.ts';
+import {
+  driverWarnings,
+  embeddedNodeFor,
+  namesNode,
+  withEnvironmentDefaults,
+  type ThreadNodeOptions,
+} from './options.ts';
 import { SiblingProcesses } from './siblings.ts';
 import { TimeZoneCheck } from './time-zone.ts';
 
@@ -45,39 +55,56 @@ const threadExitedError = (): SqlFailure =>
 export class NodeThreadProxy {
   readonly threadStatus: Int32Array = new Int32Array(new SharedArrayBuffer(4 * STATUS_SLOT_COUNT));
   readonly rpc: Rpc<ThreadMethods>;
+  readonly #thread: Thread;
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
   #keepAliveTimer: Timer | undefined = undefined;
   /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isReplicaBehind`. */
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only under `register` or `run`: such applications expect to see every commit. */
-  readonly siblings: SiblingProcesses | undefined;
+  siblings: SiblingProcesses | undefined = undefined;
   /** The databases to which a sibling has committed since their replica last caught up. */
   readonly changedBySiblings: Set<string> = new Set();
   readonly confirmations: Confirmations = new Confirmations();
   /** Whether this process belongs to the single instance under `run`, and learns of its siblings' commits. */
-  readonly #isSingleInstance: boolean;
+  #isSingleInstance = false;
   readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) =>
     this.request(rpc => rpc.call('queryWithoutZone', ...query)),
   );
 
-  /** Starts the node and blocks until it is ready. Throws SqlFailure. */
-  constructor(options: ThreadNodeOptions) {
-    this.rpc = new Rpc({ post: (...message) => thread.post(...message) });
-    const thread: Thread = new NodejsThreads().start(
+  constructor(directory: string) {
+    this.rpc = new Rpc({ post: (...message) => this.#thread.post(...message) });
+    this.#thread = new NodejsThreads().start(
       { module: new URL('../thread/sync-thread.js', import.meta.url).href },
       {
         received: this.rpc.serve<ThreadCallbacks>({ print: notice => printNotice(notice) }),
         ended: error => {
+          if (this.#hasExited) return;
           this.#hasExited = true;
           this.rpc.rejectAll(threadExitedError());
-          publishUnhandledFailure(new Error(`the thread of the node in ${options.directory} exited`, { cause: error }));
+          publishUnhandledFailure(new Error(`the thread of the node in ${directory} exited`, { cause: error }));
         },
       },
     );
-    unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, this.threadStatus));
+  }
+
+  /** Ends the thread after a failed start, unless it runs a node: machines that are still booting need its vote. Returns whether it has ended. */
+  endUnlessRunningNode(): boolean {
+    try {
+      if (this.rpc.callSync(this.livenessCheck(), 'hasNode')) return false;
+    } catch {
+      // The thread has exited, which the failed start has reported.
+    }
+    this.#hasExited = true;
+    this.#thread.stop();
+    return true;
+  }
+
+  /** Starts the node and blocks until it is ready. Throws SqlFailure. */
+  start(options: ThreadNodeOptions, owner: NodeOwner): void {
+    unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, owner, this.threadStatus));
     const env = applicationEnv();
-    const isSupervised = env['DQLITE_SUPERVISED'] === '1';
+    const isSupervised = owner === 'supervisor';
     const isUnmodified = Boolean(env['DQLITE_REPLICATE']) || isSupervised;
     this.siblings = isUnmodified ? SiblingProcesses.join(options.directory) : undefined;
     // Instances under `run --all` and commands under `exec` have no epoch.
@@ -121,6 +148,11 @@ interface RunningNode {
   readonly thread: NodeThreadProxy;
   /** The environment when the node started. */
   readonly env: Environment;
+  readonly owner: NodeOwner;
+  /** Whether the node uses the default directory, and nobody has been warned of that. */
+  mayWarnOfDirectory: boolean;
+  /** False after a failed start that has left the node running. */
+  isReady: boolean;
 }
 
 let runningNode: RunningNode | undefined;
@@ -143,29 +175,72 @@ const isSameOption = (a: unknown, b: unknown): boolean =>
 
 export const runningNodeOptions = (): ThreadNodeOptions => runningNode!.options;
 
-/**
- * Returns the node's thread, which starts on the first call. Throws SqlFailure if the node does not start, and TypeError if the
- * options conflict with those of the running node.
- */
-export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThreadProxy {
-  if (runningNode === undefined) {
-    checkNodeVersion();
-    const options = withEnvironmentDefaults(explicit, applicationEnv());
-    const thread = new NodeThreadProxy(options);
-    runningNode = { options, thread, env: { ...applicationEnv() } };
-    // Signal the end of startup on the next tick. Until then, long waits are acceptable, because the application is not
-    // serving requests yet.
-    nextTick(() => thread.rpc.send('started'));
-    // Transfer leadership before exiting, so that clients see no error.
-    stopNodeAtExit(check => thread.rpc.callSync(check, 'end'));
-    return thread;
+function createNode(explicit: Partial<ThreadNodeOptions>, files: readonly string[]): RunningNode {
+  checkNodeVersion();
+  const env = { ...applicationEnv() };
+  const embedded = embeddedNodeFor(explicit, env);
+  const options = embedded?.options ?? withEnvironmentDefaults(explicit, env);
+  const isSupervised = env['DQLITE_SUPERVISED'] === '1';
+  const embedOwner = embedded && (embedded.isDevelopment ? 'development' : 'embed');
+  const owner = embedOwner ?? (isSupervised ? 'supervisor' : 'driver');
+  const hasDefaultDirectory = owner === 'driver' && (explicit.directory ?? env['DQLITE_DIRECTORY']) === undefined;
+  if (hasDefaultDirectory) checkDefaultDirectory(files);
+  if (owner === 'driver') for (const warning of driverWarnings(options, env)) printNotice(`dqlite-node: ${warning}`);
+  const thread = new NodeThreadProxy(options.directory);
+  return { options, thread, env, owner, mayWarnOfDirectory: hasDefaultDirectory, isReady: false };
+}
+
+function startNode(node: RunningNode): void {
+  const { options, thread, owner } = node;
+  let isKept = true;
+  try {
+    thread.start(options, owner);
+  } catch (error) {
+    isKept = node === runningNode || !thread.endUnlessRunningNode();
+    throw error;
+  } finally {
+    if (isKept && node !== runningNode) {
+      runningNode = node;
+      if (owner === 'driver') threadNodes().driverDirectory = canonicalPath(path.resolve(options.directory));
+      // Transfer leadership before exiting, so that clients see no error.
+      stopNodeAtExit(check => thread.rpc.callSync(check, 'end'));
+    }
   }
-  if (isEnvSandboxed()) checkSameEnvironment(runningNode, explicit);
+  node.isReady = true;
+  // Signal the end of startup on the next tick. Until then, long waits are acceptable, because the application is not
+  // serving requests yet.
+  nextTick(() => thread.rpc.send('started'));
+}
+
+function checkSameOptions(node: RunningNode, explicit: Partial<ThreadNodeOptions>): void {
+  if (isEnvSandboxed()) checkSameEnvironment(node, explicit);
+  if (node.owner === 'embed' || node.owner === 'development') {
+    // The options of `embed` apply, so the driver's must only name the same node.
+    if (namesNode(explicit, node.options)) return;
+    throw new TypeError(
+      "this process's drivers already use the node of embed(): use the same options for all databases",
+    );
+  }
   for (const [name, value] of Object.entries(explicit)) {
-    if (value === undefined || isSameOption(runningNode.options[name as keyof ThreadNodeOptions], value)) continue;
+    if (value === undefined || isSameOption(node.options[name as keyof ThreadNodeOptions], value)) continue;
     throw new TypeError(
       `the node in this process is already running with a different ${name}: use the same options for all databases`,
     );
   }
-  return runningNode.thread;
+}
+
+/**
+ * Returns the node's thread, which starts on the first call. `files` has the path of the database that is being opened. Throws
+ * SqlFailure if the node does not start, and TypeError if the options are invalid or conflict with those of the running node.
+ */
+export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>, files: readonly string[] = []): NodeThreadProxy {
+  if (runningNode !== undefined) checkSameOptions(runningNode, explicit);
+  const node = runningNode ?? createNode(explicit, files);
+  const risk = node.mayWarnOfDirectory ? defaultDirectoryRisk(files) : undefined;
+  if (risk !== undefined) {
+    node.mayWarnOfDirectory = false;
+    printNotice(`dqlite-node: ${risk}`);
+  }
+  if (!node.isReady) startNode(node);
+  return node.thread;
 }

@@ -1,12 +1,16 @@
 /** Builds the node's options from the environment and from the options of the first database that is opened. */
 
+import path from 'node:path';
 import { commandText } from '../../../base/lib/command-text.ts';
-import { readEnvOptional, readEnvStrict, type Environment } from '../../../base/lib/environment.ts';
+import { readEnvOptional, type Environment } from '../../../base/lib/environment.ts';
 import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
-import { memberIdentityOf, protectionOf } from '../../../node/startup/environment.ts';
+import { DEFAULT_DIRECTORY } from '../../../node/startup/default-directory.ts';
+import { memberIdentityOf, protectionOf, type MemberIdentity } from '../../../node/startup/environment.ts';
+import { ignoredVariableWarnings, otherServers, replicatedFiles } from '../../../node/startup/ignored-variables.ts';
+import { threadNodes, type EmbeddedNodeRecord } from '../../../node/startup/thread-nodes.ts';
+import { canonicalPath } from '../../../recovery/source/canonical-path.ts';
 
-const DEFAULT_DIRECTORY = 'dqlite-data';
-/** How long the application waits at startup for the other nodes. */
+/** How long the application waits at startup for a leader or a lock, once its node has data. */
 export const STARTUP_TIMEOUT_MS = 60_000;
 /** The database of clients that run no statements. It is never created. */
 export const PLACEHOLDER_DATABASE = 'dqlite-node-sync';
@@ -95,17 +99,13 @@ export function readModeOf({ reads }: ClusterOptions, env: Environment): ReadMod
   );
 }
 
-/** Returns the data directory of the node. Throws TypeError. */
-export const directoryOf = (explicit: Partial<ThreadNodeOptions>, env: Environment): string =>
-  explicit.directory ?? readEnvStrict(env, 'DQLITE_DIRECTORY') ?? DEFAULT_DIRECTORY;
-
 /** Fills in omitted options from the environment. The node's thread adds the archive. Throws TypeError if there is no address. */
 export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
   const { address, directory = DEFAULT_DIRECTORY, join } = memberIdentityOf(explicit, env);
   if (address === undefined) {
     throw new TypeError(
       'the node needs an address, such as 10.0.0.1:9001: set DQLITE_ADDRESS or the "address" option (see ' +
-        'docs/guides/synchronous-driver.md)',
+        'docs/guides/synchronous-driver.md). To use the node of embed(), await its start() first',
     );
   }
   const insecure = explicit.insecure ?? isInsecure(env);
@@ -115,9 +115,42 @@ export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, en
     directory,
     ...(join && { join }),
     ...(insecure && { insecure }),
-    ...protectionOf(explicit, env),
+    ...protectionOf({ ...explicit, insecure }, env),
   };
 }
+
+/** Whether the driver's settings name this node, or none. */
+export const namesNode = ({ address, directory }: MemberIdentity, node: ThreadNodeOptions): boolean =>
+  directory === undefined
+    ? address === undefined || address === node.address
+    : canonicalPath(path.resolve(directory)) === canonicalPath(node.directory);
+
+/**
+ * Returns the node of this thread's `embed`, unless the driver is configured with another one. Throws TypeError while that node is
+ * starting, because its start needs the event loop that the driver would block.
+ */
+export function embeddedNodeFor(
+  explicit: Partial<ThreadNodeOptions>,
+  env: Environment,
+): EmbeddedNodeRecord | undefined {
+  const { embedded } = threadNodes();
+  if (embedded === undefined || !namesNode(memberIdentityOf(explicit, env), embedded.options)) return undefined;
+  if (embedded.isRunning) return embedded;
+  throw new TypeError(
+    "embed() is still starting this process's node: await its start() before the driver opens a database",
+  );
+}
+
+/** Returns a warning for each variable that the drivers do not use, but that says where data lives or who may reach it. */
+export const driverWarnings = ({ address, join = [], http }: ThreadNodeOptions, env: Environment): string[] =>
+  ignoredVariableWarnings(
+    {
+      DQLITE_HTTP: http === undefined && 'a drop-in driver serves HTTP only with its option http',
+      ...otherServers([address, ...join], env),
+      ...replicatedFiles(),
+    },
+    env,
+  );
 
 function isInsecure(env: Environment): boolean {
   const text = readEnvOptional(env, 'DQLITE_INSECURE') ?? '0';

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError } from '../../../base/lib/errors.ts';
+import { useEntryPoint } from '../../../base/lib/setting-names.ts';
 import { SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
-import { RAISE_TIMEOUT } from '../../../base/lib/timeout-advice.ts';
 import { noResponseError } from '../../../client/pool/timeouts.ts';
 import { toCallError } from './failures.ts';
 
@@ -27,16 +27,11 @@ test('the error for a database that stays locked advises a longer timeout', () =
 });
 
 test("the error for a cluster that does not respond names the driver's timeout", () => {
+  useEntryPoint('driver');
   const error = noResponseError(5000);
+  useEntryPoint('api');
   assert.equal(
     toCallError(error, undefined).message,
     'no server responded within 5000 ms: check whether the servers are overloaded, or open the database with a longer timeout',
   );
-});
-
-test("each advice to raise a timeout of the client is replaced with the driver's", () => {
-  for (const advice of Object.values(RAISE_TIMEOUT)) {
-    const error = new DqliteError('TIMEOUT', 'timed out', { hint: `wait, or ${advice}` });
-    assert.equal(toCallError(error, undefined).message, 'timed out: wait, or open the database with a longer timeout');
-  }
 });

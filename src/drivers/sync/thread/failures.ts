@@ -8,7 +8,6 @@ import {
   SQLITE_ERROR,
   SQLITE_MISUSE,
 } from '../../../base/lib/sqlite-codes.ts';
-import { withTimeoutAdvice } from '../../../base/lib/timeout-advice.ts';
 import type { CallError } from '../replicated/messages.ts';
 
 /** `outcome` is what the session knows about the transaction. It takes precedence over the error's `committed`. */
@@ -48,7 +47,6 @@ function hintOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' 
   if (outcome === 'rolled back' && (code !== 'SQLITE' || sqliteCode === SQLITE_ABORT_ROLLBACK)) {
     return 'the transaction was not committed. Retry it from the beginning';
   }
-  // The driver has only `timeout` in place of the client's timeout options.
-  if (code !== 'SQLITE') return hint && withTimeoutAdvice(hint, 'open the database with a longer timeout');
+  if (code !== 'SQLITE') return hint;
   return sqliteCode === SQLITE_BUSY ? 'run the statement again, or open the database with a longer timeout' : undefined;
 }

@@ -12,29 +12,35 @@ import {
   Rpc,
   stderrLogger,
   waitAtMost,
+  withNet,
   type ThreadHost,
   type ThreadPort,
 } from '../../../base/host/index.ts';
 import { backoffDelayMs } from '../../../base/lib/backoff.ts';
-import { readEnvOptional, withConfigErrors } from '../../../base/lib/environment.ts';
+import { withConfigErrors } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
+import { useEntryPoint } from '../../../base/lib/setting-names.ts';
+import { fetchReport } from '../../../client/cluster/index.ts';
 import { Client } from '../../../client/index.ts';
 import { EvidenceSampler, fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
 import { checkHasJoinList } from '../../../node/bootstrap/single-node.ts';
+import { developmentNet } from '../../../node/embed/development.ts';
 import { Node } from '../../../node/index.ts';
 import { runningNodeOf } from '../../../node/node.ts';
-import { storesOf } from '../../../node/startup/environment.ts';
-import {
-  DRIVER_SETTINGS,
-  errorWithSettingNames,
-  loggerWithSettingNames,
-  renameSettings,
-} from '../../../node/startup/hints.ts';
-import { waitForCluster, waitUntilJoined } from '../../../node/startup/wait.ts';
+import { httpTokenFileOf, storesOf } from '../../../node/startup/environment.ts';
+import { startWithTokenFile } from '../../../node/startup/token-file.ts';
+import { MEMBER_WAIT_MS, waitForCluster, waitUntilJoined } from '../../../node/startup/wait.ts';
+import type { JoinState } from '../../../protocol/report.ts';
 import { printNotice } from '../print.ts';
 import { takeActiveHandles } from '../replicated/activity.ts';
 import { HEARTBEAT_SLOT, SOLE_VOTER_SLOT } from '../replicated/messages.ts';
-import type { DriverArguments, DriverMethod, ThreadMethods, ThreadCallbacks } from '../replicated/messages.ts';
+import type {
+  DriverArguments,
+  DriverMethod,
+  NodeOwner,
+  ThreadMethods,
+  ThreadCallbacks,
+} from '../replicated/messages.ts';
 import { PLACEHOLDER_DATABASE, STARTUP_TIMEOUT_MS, type ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { EvidenceConnection } from './evidence-connection.ts';
@@ -51,15 +57,15 @@ const KEEP_ALIVE_MS = 5000;
 const TAKEOVER_BACKOFF = { firstMs: 30, maxMs: 500 };
 
 export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => void {
+  useEntryPoint('driver');
   const application = new Rpc<ThreadCallbacks>(port);
   let thread: SyncThread;
   return application.serve<ThreadMethods>({
-    start(options, threadStatus) {
-      thread = new SyncThread(options, threadStatus, application, host);
-      return thread.databases.respond(() =>
-        thread.start().catch((error: unknown) => Promise.reject(errorWithSettingNames(error, DRIVER_SETTINGS))),
-      );
+    start(options, owner, threadStatus) {
+      thread ??= new SyncThread(options, owner, threadStatus, application, host);
+      return thread.databases.respond(() => thread.start());
     },
+    hasNode: () => thread.node() !== undefined,
     open: request => thread.databases.respond(() => thread.databases.open(request)),
     call: (id, method, ...values) => thread.databases.call(id, method, ...(values as DriverArguments<DriverMethod>)),
     queryWithoutZone: (...query) => thread.databases.respond(() => thread.databases.queryWithoutZone(...query)),
@@ -74,8 +80,7 @@ class SyncThread implements NodeAccess {
   readonly clock: ThreadHost['clock'];
   readonly random: ThreadHost['random'];
   readonly databases: OpenDatabases;
-  /** Whether this process runs under `dqlite-node run`. If so, the supervisor runs the node and bootstraps the cluster. */
-  readonly #isSupervised = readEnvOptional(applicationEnv(), 'DQLITE_SUPERVISED') === '1';
+  readonly #owner: NodeOwner;
   readonly #applicationRpc: Rpc<ThreadCallbacks>;
   readonly #threadStatus: Int32Array;
   readonly #options: ThreadNodeOptions;
@@ -92,6 +97,7 @@ class SyncThread implements NodeAccess {
 
   constructor(
     options: ThreadNodeOptions,
+    owner: NodeOwner,
     threadStatus: Int32Array,
     application: Rpc<ThreadCallbacks>,
     { clock, random }: ThreadHost,
@@ -101,6 +107,7 @@ class SyncThread implements NodeAccess {
     this.#applicationRpc = application;
     this.#threadStatus = threadStatus;
     this.#options = options;
+    this.#owner = owner;
     this.#evidenceConnection = new EvidenceConnection(clock, options.address, () => this.#createClientHost().net);
     this.#evidenceSampler = new EvidenceSampler(clock, options.address, this.#evidenceConnection.ask);
     this.databases = new OpenDatabases(this);
@@ -128,12 +135,26 @@ class SyncThread implements NodeAccess {
     const { join, address } = this.#options;
     const wait = {
       clock: this.clock,
-      timeoutMs: STARTUP_TIMEOUT_MS,
-      report: (text: string) => this.report(`dqlite-node is ${renameSettings(text, DRIVER_SETTINGS)}`),
+      timeoutMs: (await this.#joinState()) === undefined ? STARTUP_TIMEOUT_MS : MEMBER_WAIT_MS,
+      report: (text: string) => this.report(`dqlite-node is ${text}`),
     };
-    const mayBootstrap = (): boolean => join !== undefined && !this.#isSupervised && this.#node?.role === undefined;
+    const mayBootstrap = (): boolean =>
+      join !== undefined && this.#owner !== 'supervisor' && this.#node?.role === undefined;
     await waitForCluster({ ...wait, servers: join ?? [address], connect, mayBootstrap });
-    await waitUntilJoined(() => this.#node && runningNodeOf(this.#node).state, wait);
+    await waitUntilJoined(() => this.#joinState(), wait);
+  }
+
+  /** Returns the state of this machine's node while it has no data, whichever process runs it. A supervisor has already waited. */
+  async #joinState(): Promise<JoinState | undefined> {
+    const { address, join } = this.#options;
+    if (join === undefined || this.#owner === 'supervisor') return undefined;
+    if (this.#node !== undefined) return runningNodeOf(this.#node).state.joining;
+    try {
+      return (await fetchReport(this.#createClientHost(), address))?.joining;
+    } catch {
+      // The node's process may have exited. If it is only unreachable, the other members can still serve this process.
+      return (await this.#ensureNodeStarted().catch(() => false)) ? this.#joinState() : undefined;
+    }
   }
 
   async end(): Promise<void> {
@@ -167,7 +188,7 @@ class SyncThread implements NodeAccess {
 
   /** Polls for a leader, and starts the node if there is none. The primary process may have exited during the call. */
   startNodeIfLost(): () => void {
-    if (this.#isSupervised) return () => {};
+    if (this.#owner !== 'driver') return () => {};
     let isDone = false;
     let attempt = 0;
     const checkForLeader = async (): Promise<boolean> => {
@@ -198,27 +219,19 @@ class SyncThread implements NodeAccess {
 
   async #startNode(): Promise<boolean> {
     if (this.#node !== undefined) return true;
-    if (this.#isSupervised) return false;
+    if (this.#owner !== 'driver') return false;
     const onFailure = (error: unknown): void => {
       // This thread is useless without its node. The application gets an error on its next call.
       printNotice(`the node has stopped ${inspect(error)}`);
       process.exit(1);
     };
     const stores = withConfigErrors(() => storesOf(this.#options, applicationEnv()));
+    const tokenFile = withConfigErrors(() => httpTokenFileOf(this.#options, applicationEnv()));
     await checkHasJoinList(this.#options, nodejsHost().files);
     try {
-      const logger = loggerWithSettingNames(
-        stderrLogger(this.#options.stderrLevel ?? 'warn', 'dqlite-node'),
-        DRIVER_SETTINGS,
-      );
-      this.#node = await Node.start({
-        ...this.#options,
-        ...stores,
-        logger,
-        thread: false,
-        dedicatedThread: true,
-        onFailure,
-      });
+      const logger = stderrLogger(this.#options.stderrLevel ?? 'warn', 'dqlite-node');
+      const options = { ...this.#options, ...stores, logger, thread: false, dedicatedThread: true, onFailure };
+      this.#node = await startWithTokenFile(options, tokenFile, Node.start);
       return true;
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'LOCKED') return false;
@@ -256,6 +269,9 @@ class SyncThread implements NodeAccess {
   }
 
   #createClientHost(): ReturnType<typeof createClientHost> & ClientHost {
-    return { ...createClientHost(nodejsHost(), this.#options), clusterId: this.#clusterId };
+    const host = nodejsHost();
+    const base =
+      this.#owner === 'development' ? withNet(host, developmentNet(host.net, this.#options.directory)) : host;
+    return { ...createClientHost(base, this.#options), clusterId: this.#clusterId };
   }
 }

@@ -1,5 +1,6 @@
 /** Historical queries and undo. Reading the archive is slow, so the response starts with progress lines. */
 
+import { setting } from '../../../base/lib/setting-names.ts';
 import { historyLimitOf, type Engine, type HistoryLimit } from '../../../core/engine/index.ts';
 import { parseRestorePoint, realClock, formatLocalTime } from '../../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
@@ -50,7 +51,7 @@ export async function handleHistory(
   };
   authorize();
   if (reader === undefined) {
-    throw new HttpFailure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
+    throw new HttpFailure('NO_ARCHIVE', `this node has no archive: start it with ${setting('archive')}`, 404);
   }
   const at = ['read', 'compare', 'undo'].includes(task.kind) ? restorePointField(fields, 'at') : undefined;
   const resolvedTime = typeof at === 'string' ? `,"at":"${formatLocalTime(new Date(at))}"` : '';

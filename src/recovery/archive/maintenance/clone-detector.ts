@@ -6,6 +6,7 @@
 
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
+import { setting } from '../../../base/lib/setting-names.ts';
 import { MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { readClusterRecord, updateClusterRecord } from '../cluster-record.ts';
 import { listClusterIds } from '../read/clusters.ts';
@@ -33,7 +34,7 @@ export class CloneDetector {
       severity: 'warning',
       message:
         `cluster ${copy.slice(0, 8)} is a copy of this cluster and archives to the same location, so an automatic restore may refuse to choose: ` +
-        `if it has replaced this cluster, stop this one. If it is a test, give it its own --archive, and delete ${this.#options.objects.name}/${copy}`,
+        `if it has replaced this cluster, stop this one. If it is a test, give it another location in ${setting('archive')}, and delete ${this.#options.objects.name}/${copy}`,
     }));
   }
 

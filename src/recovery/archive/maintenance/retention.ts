@@ -7,6 +7,7 @@
 import { encodeHex } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
+import { setting } from '../../../base/lib/setting-names.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, randomBytes, type ArchiverOptions, type MemberArchiveInfo } from '../archived-node.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
@@ -56,8 +57,8 @@ export class ArchiveRetention {
       if (days !== undefined && days <= own) return [];
       const message =
         days === undefined
-          ? `retention is paused until ${address} responds to its hourly check or is removed, because its --archive-days is not known`
-          : `retention keeps ${days} days instead of ${own}, because ${address} last ran with --archive-days ${days}`;
+          ? `retention is paused until ${address} responds to its hourly check or is removed, because its value of ${setting('archive-days')} is not known`
+          : `retention keeps ${days} days instead of ${own}, because ${address} last ran with ${setting('archive-days', String(days))}`;
       return [{ kind: 'archive-retention', severity: 'warning', message }];
     });
     const step = this.#clockStep;

@@ -6,6 +6,7 @@
  * appends, it checks that the newest archived entry belongs to its own history.
  */
 
+import { setting } from '../../../base/lib/setting-names.ts';
 import type { ArchiveReport } from '../../../client/cluster/index.ts';
 import { wrappingKeyId } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
@@ -262,7 +263,7 @@ export class ChunkWriter {
         {
           hint: this.#hasStartedTimeline
             ? 'a copy of this cluster writes to the same archive: stop one of the two clusters, and restart the other'
-            : 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
+            : `if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with ${setting('archive')}`,
         },
       );
     }
