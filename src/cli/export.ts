@@ -5,7 +5,7 @@ import { exportDatabase, exportMatching, type ExportedDatabase } from '../recove
 import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, runOnMatchingDatabases } from './match.ts';
 import { flag, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
-import { printLine } from './print.ts';
+import { printErrorText, printLine } from './print.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -35,7 +35,7 @@ export async function run(args: string[]): Promise<number> {
       title: 'exporting',
       resumeHint: force ? 'run the command again' : 'to continue, run the command again with --resume',
       run: options => exportMatching(host, { ...options, servers, directory, force, resume }),
-      formatResult: ({ file, isKept }) => (isKept ? [] : [file]),
+      formatResult: ({ file, isKept, warning }) => (isKept ? [] : [file, ...(warning ? [`warning: ${warning}`] : [])]),
       summary: results => {
         const kept = results.filter(({ isKept }) => isKept).length;
         const others = kept === 0 ? '' : `, and kept ${countWithNoun(kept, 'existing file')}`;
@@ -45,9 +45,10 @@ export async function run(args: string[]): Promise<number> {
   }
   checkDependentOptions(values, 'match', ['resume']);
   const [database, path] = positionalArguments(positionals, ['database', 'file']);
-  const pages = await withProgress('exporting', onProgress =>
+  const { pages, warning } = await withProgress('exporting', onProgress =>
     exportDatabase({ host, servers, database, path, force, onProgress }),
   );
   printLine(`${database}: ${pages} pages written to ${path}`);
+  if (warning !== undefined) printErrorText(`warning: ${warning}`);
   return 0;
 }

@@ -1,6 +1,7 @@
 /** Implements what client connections need from the node (`GatewayNode`). */
 
 import { setting } from '../base/lib/setting-names.ts';
+import { openToMembersObstacle } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
 import { ByteWriter } from '../base/lib/bytes.ts';
@@ -118,6 +119,9 @@ export function asGatewayNode(
         ),
       ];
     },
+    // A silent member must not block a grant, so `status` reports it when it is back.
+    grantObstacles: async () =>
+      (await reporter.status()).members.flatMap(member => openToMembersObstacle(member) ?? []),
     admissionObstacle: () => admissionObstacle(options),
     freezeObstacle: () => freezeObstacle(raft),
     quotaObstacle: () => quotaObstacle(raft),

@@ -25,7 +25,9 @@ const sources = readdirSync(path.join(ROOT, 'src'), { recursive: true, encoding:
 test('the documented log messages exist in the code', () => {
   const messages = [...quotedIn('message | level'), ...quotedIn('message | cause and solution')];
   assert.ok(messages.length > 15, `${messages.length} messages were found`);
-  for (const message of messages) assert.ok(sources.includes(message), message);
+  // The manual has the messages of `serve`, which name each setting by its flag.
+  const withFlags = sources.replaceAll(/\$\{setting\('([\w-]+)'\)\}/g, '--$1');
+  for (const message of messages) assert.ok(withFlags.includes(message), message);
 });
 
 const exposition = readFileSync(path.join(ROOT, 'src/node/report/prometheus.ts'), 'utf8');

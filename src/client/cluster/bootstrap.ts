@@ -9,6 +9,7 @@ import type { Logger } from '../../base/host/types.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { isLoopbackMember, resolveServers, type ClientHost } from '../host.ts';
 import type { WireConnection } from '../transport/connection.ts';
@@ -181,7 +182,7 @@ export class Bootstrap {
     const name = servers.find(server => !isLoopbackMember(server) && !isSameAddress(server, address));
     if (name === undefined) return;
     throw new DqliteError('IO', `${name} leads only to this node, so DNS may not list the other nodes yet`, {
-      hint: `list the address of each node in --join (DQLITE_JOIN). For a single node, list ${address}`,
+      hint: `list the address of each node in ${setting('join')}. For a single node, list ${address}`,
     });
   }
 

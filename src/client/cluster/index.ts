@@ -1,7 +1,7 @@
 export type { BootstrapArchive } from './bootstrap.ts';
 export { sendWitnessSync, fetchCommitIndex, fetchMembers, probeShrinking } from './dial.ts';
 export { isNodeRunningAt, reportOf, surveyCluster, type SurveyReply } from './survey.ts';
-export { clusterStatus, deriveStatus } from './status.ts';
+export { clusterStatus, deriveStatus, openToMembersObstacle } from './status.ts';
 export { writesText } from './write-availability.ts';
 export type {
   ClusterFinding,

@@ -11,6 +11,7 @@
 import type { Logger } from '../../base/host/types.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 import type { NodeReport, Recovery } from '../../protocol/report.ts';
 import { resolveServers, sleep, type ClientHost } from '../host.ts';
 import type { Server, ServerRole } from '../index.ts';
@@ -318,7 +319,7 @@ export class Joiner {
         onRemoved();
         this.#options.logger.warn(
           { id: String(this.#options.node.id) },
-          'this node was removed from its cluster: stop it permanently. If it restarts with --join, it rejoins',
+          `this node was removed from its cluster: stop it permanently. If it restarts with ${setting('join')}, it rejoins`,
         );
       });
     });
@@ -350,8 +351,8 @@ export class Joiner {
     if (foreign.length === 0 || signal.aborted) return;
     logger.error(
       { servers: foreign.join(','), cluster: node.clusterId },
-      'these servers of --join belong to another cluster: one of the two clusters was bootstrapped by mistake. ' +
-        'Stop the nodes of the unwanted cluster, export any data written to it, move their directories aside, and start them with --join',
+      `these servers of ${setting('join')} belong to another cluster: one of the two clusters was bootstrapped by mistake. ` +
+        `Stop the nodes of the unwanted cluster, export any data written to it, move their directories aside, and start them with ${setting('join')}`,
     );
   }
 

@@ -76,19 +76,26 @@ function archiveStatus(
   return writing && { ...writing, proof, ...(restoredFrom && { restoredFrom }) };
 }
 
+/** Returns why a client's certificate has full access at this member, whatever its grants. */
+export const openToMembersObstacle = ({ address, encryption }: MemberStatus): string | undefined =>
+  encryption?.isOpenToMembers === true
+    ? `${address} accepts any trusted certificate as a member's: set --tls-member-ca`
+    : undefined;
+
 function permissionsStatus(members: readonly MemberStatus[], replies: readonly SurveyReply[]): PermissionsStatus {
   const reports = members.map(member => reportOf(replies, member));
   const isEnforced = reports.some(report => report?.rights?.isOn === true);
   const hasLimitedClients = !isEnforced && reports.some(report => report?.rights?.hasLimitedClients === true);
-  const obstacles = members.flatMap(({ address, hasAnswered, encryption }, position) => {
+  const obstacles = members.flatMap((member, position) => {
+    const { address, hasAnswered, encryption } = member;
     if (!hasAnswered) return [];
     if (reports[position]?.rights === undefined) {
       return [`${address} does not enforce them, because it runs C dqlite`];
     }
-    const { isOn, isOpenToMembers, plainTextUntil } = encryption!;
+    const { isOn, plainTextUntil } = encryption!;
     if (!isOn) return [`${address} does not use encryption, so it accepts any connection as a member`];
-    if (isOpenToMembers === true)
-      return [`${address} accepts any trusted certificate as a member's: set --tls-member-ca`];
+    const open = openToMembersObstacle(member);
+    if (open !== undefined) return [open];
     return plainTextUntil === undefined ? [] : [`${address} accepts unencrypted connections until ${plainTextUntil}`];
   });
   return { isOn: isEnforced, ...(hasLimitedClients && { hasLimitedClients }), obstacles };

@@ -14,8 +14,9 @@ import type { StatementExecutor } from '../coordination/database.ts';
 import type { ClientHost } from '../host.ts';
 import { isHandoverAbort } from '../transport/failure.ts';
 import type { CallOptions } from '../types.ts';
+import { mayUseQuotedStrings } from './double-quotes.ts';
 import { RECORDS_TABLE } from './history.ts';
-import type { ToolFormat, Migration } from './migration.ts';
+import type { Migration } from './migration.ts';
 import { KeptCounters } from './kept-counters.ts';
 import { LostTriggerCheck, type TriggerAtRisk } from './lost-triggers.ts';
 import {
@@ -40,6 +41,8 @@ export interface ApplyContext {
   readonly db: MigrationTarget;
   readonly host: ClientHost;
   readonly call: CallOptions;
+  /** All migrations of the directory, in order. */
+  readonly migrations: readonly Migration[];
   /** Returns a new client for the same database that treats an unknown double-quoted name as a string. */
   readonly openLenientClient: () => MigrationTarget & AsyncDisposable;
   readonly warn: (message: string) => void;
@@ -73,8 +76,6 @@ const FIND_UPDATE_ACTION_SQL = `SELECT 1 FROM sqlite_master AS t, pragma_foreign
 const FIND_INDIRECT_CHANGE_SQL = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
 const RETRY_DELAY_MS = 100;
 const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a string literal/;
-/** The formats in which a double-quoted string stays an error. The others fall back to accepting it, like their tools. */
-const STRICT_QUOTING_FORMATS: ReadonlySet<ToolFormat> = new Set(['plain', 'Drizzle']);
 
 /** Applies and records a migration. `later` are the migrations that will run after it. */
 export async function applyMigration(
@@ -297,15 +298,12 @@ function buildTransaction(
   const orphanCheck = keys === 'off' ? orphanCheckOf(migration, statements) : undefined;
   // Inside a transaction, this PRAGMA cannot turn foreign keys off. It only makes DROP TABLE fail if that would change rows
   // in child tables (design rules, "Foreign keys that stay on").
-  const body = statements.flatMap(statement =>
-    keys === 'on' && statement.head.startsWith('DROP TABLE')
-      ? `PRAGMA foreign_keys=OFF; ${statement.text} PRAGMA foreign_keys=ON;`
-      : [
-          withoutResultRows(statement.text, recordCondition),
-          ...(check?.statementsAfter(statement) ?? []),
-          ...(counters?.statementsAfter(statement) ?? []),
-        ],
-  );
+  const body = statements.flatMap(statement => [
+    ...(keys === 'on' && statement.head.startsWith('DROP TABLE')
+      ? [`PRAGMA foreign_keys=OFF; ${statement.text} PRAGMA foreign_keys=ON;`]
+      : [withoutResultRows(statement.text, recordCondition), ...(check?.statementsAfter(statement) ?? [])]),
+    ...(counters?.statementsAfter(statement) ?? []),
+  ]);
   return [
     'BEGIN IMMEDIATE;',
     recorder.prologueSql(migration),
@@ -341,7 +339,7 @@ function withoutResultRows(text: string, recordCondition: string): string {
 
 async function runWithQuoteFallback(
   context: ApplyContext,
-  { name, format }: Migration,
+  migration: Migration,
   attempt: Attempt,
   repeatsAfterCrash = true,
 ): Promise<boolean> {
@@ -349,12 +347,14 @@ async function runWithQuoteFallback(
     return await retryOnLeader(context, attempt, repeatsAfterCrash);
   } catch (error) {
     const quoted = error instanceof DqliteError ? DOUBLE_QUOTED_STRING_ERROR.exec(error.message)?.[1] : undefined;
-    if (quoted === undefined || STRICT_QUOTING_FORMATS.has(format)) throw error;
+    if (quoted === undefined) throw error;
+    const before = await readOnLeader(context, connection => readSchemaState(connection, context.call));
+    if (!mayUseQuotedStrings(migration, context.migrations, before)) throw error;
     await using db = context.openLenientClient();
     const isApplied = await retryOnLeader({ ...context, db }, attempt, repeatsAfterCrash);
     if (isApplied)
       context.warn(
-        `the migration ${name} uses the double-quoted name ${quoted}, which is not a column, so it was treated as a string`,
+        `the migration ${migration.name} uses the double-quoted name ${quoted}, which is not a column, so it was treated as a string`,
       );
     return isApplied;
   }
@@ -406,7 +406,8 @@ function migrationError(error: DqliteError, { name }: Migration): DqliteError {
     hint = 'add PRAGMA foreign_keys=OFF to the file to leave those rows unchanged';
   } else if (DOUBLE_QUOTED_STRING_ERROR.test(message)) {
     hint =
-      'if the double-quoted text is meant as a string, use single quotes, or pass --double-quoted-strings (doubleQuotedStrings in connect)';
+      'that column does not exist: check whether an earlier migration has renamed or dropped it. Only if the text is meant as a string, ' +
+      'use single quotes, or pass --double-quoted-strings (doubleQuotedStrings in connect)';
   }
   return new DqliteError(error.code, `the migration ${name} failed: ${message}`, {
     hint,

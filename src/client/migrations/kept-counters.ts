@@ -1,6 +1,7 @@
 /** Carries the AUTOINCREMENT counter of a rebuilt table over to its replacement, so that the ids of deleted rows are not reused. */
 
 import { foldCase, quoteText } from '../../base/sql/quote.ts';
+import { wordsOf } from '../../base/sql/words.ts';
 import { effectsOf } from './effects.ts';
 import { TableRebuilds, type RowCopy, type SchemaState } from './rebuilds.ts';
 import type { MigrationStatement } from './script.ts';
@@ -23,15 +24,35 @@ function copiesIn(before: SchemaState, statements: readonly MigrationStatement[]
 function setsCounter(statements: readonly MigrationStatement[], { source, target }: RowCopy): boolean {
   const names = (text: string, name: string): boolean =>
     [quoteText(name), `"${name}"`].some(literal => foldCase(text).includes(literal));
-  return statements.some(({ head, text }) => {
+  return statements.some(statement => {
+    const { head, text } = statement;
     // Files also delete the counter of a scratch table that they have renamed.
     const isNamed = names(text, source) || (names(text, target) && !head.startsWith('DELETE'));
-    return (
-      isNamed &&
-      /^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)\b/.test(head) &&
-      effectsOf(text)[0]!.target === 'sqlite_sequence'
-    );
+    return isNamed && isWrite(statement) && effectsOf(text)[0]!.target === 'sqlite_sequence';
   });
+}
+
+const isWrite = ({ head }: MigrationStatement): boolean => /^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)\b/.test(head);
+
+const callsChanges = ({ text }: MigrationStatement): boolean =>
+  wordsOf(text).some(({ name }, i, words) => name === 'changes' && words[i + 1]?.keyword === '(');
+
+/**
+ * Returns where a copy's counter is raised. That write replaces the value of `changes()`, so it waits for the statements that read the
+ * value. It never waits for another insert into the table, because a right counter matters more.
+ */
+function afterCallsOfChanges(statements: readonly MigrationStatement[], copy: RowCopy): RowCopy {
+  const following = statements.slice(statements.indexOf(copy.statement) + 1);
+  let delayed = copy;
+  let { target } = copy;
+  for (const statement of following) {
+    const [effect] = effectsOf(statement.text);
+    if (effect?.verb === 'insert' && effect.target === target) break;
+    target = new TableRebuilds([statement]).finalName(target);
+    if (callsChanges(statement)) delayed = { ...copy, statement, target };
+    else if (isWrite(statement)) break;
+  }
+  return delayed;
 }
 
 /** The statements to add to a migration's transaction. They read the counters under its lock. */
@@ -40,7 +61,9 @@ export class KeptCounters {
 
   constructor(before: SchemaState, statements: readonly MigrationStatement[]) {
     const copies = before.tables.has('sqlite_sequence') ? copiesIn(before, statements) : [];
-    this.#copies = copies.filter(copy => !setsCounter(statements, copy));
+    this.#copies = copies
+      .filter(copy => !setsCounter(statements, copy))
+      .map(copy => afterCallsOfChanges(statements, copy));
   }
 
   get saveSql(): string {
@@ -50,7 +73,7 @@ export class KeptCounters {
   }
 
   /**
-   * Raises the counter directly after the copy, because the file may then insert new rows. Any INSERT, even of no rows, gives a
+   * Raises the counter soon after the copy, because the file may then insert new rows. Any INSERT, even of no rows, gives a
    * table with AUTOINCREMENT its row in `sqlite_sequence`.
    */
   statementsAfter(statement: MigrationStatement): string[] {

@@ -81,7 +81,18 @@ export async function migrate(
 ): Promise<string[]> {
   const { warning: warn = emitMigrationWarning, online, building, built, signal, timeoutMs } = options;
   const call = { signal, timeoutMs };
-  const context = { ...clients, host, call, warn, online, building, built, isStrict: strictnessOf(options.strict) };
+  const { migrations } = directory;
+  const context = {
+    ...clients,
+    host,
+    call,
+    migrations,
+    warn,
+    online,
+    building,
+    built,
+    isStrict: strictnessOf(options.strict),
+  };
   const progress: Progress = { applied: [], done: new Set(), needLock: new Set(), lostTriggers: [] };
   try {
     return await migrateUntilCurrent(context, directory, options, progress);

@@ -85,6 +85,8 @@ export interface GatewayNode {
   logAdminRequest(by: Requester, request: WireRequest, isRefused: boolean): void;
   /** Resolves with the reasons why permissions would be ineffective in this cluster, one sentence each. */
   permissionObstacles(): Promise<readonly string[]>;
+  /** Resolves with a sentence for each responding member at which a limited certificate could still act as a member. */
+  grantObstacles?(): Promise<readonly string[]>;
   /** Returns why this node accepts no further member, or undefined. */
   admissionObstacle?(): string | undefined;
   /** Returns why a future leader might accept writes to a frozen database, or undefined. */

@@ -44,7 +44,13 @@ export function handlePermissions(
   text: string,
   node: Pick<
     GatewayNode,
-    'engine' | 'appliedIndex' | 'erasureRequests' | 'permissionObstacles' | 'freezeObstacle' | 'quotaObstacle'
+    | 'engine'
+    | 'appliedIndex'
+    | 'erasureRequests'
+    | 'permissionObstacles'
+    | 'grantObstacles'
+    | 'freezeObstacle'
+    | 'quotaObstacle'
   >,
   user: string,
   finished: (answer: string | RequestFailure) => void,
@@ -79,8 +85,12 @@ export function handlePermissions(
     if (rejection !== undefined) return finished(rejection);
     return changePermissions(engine, withExistingName(change, permissions.state), changed);
   };
-  if (change.kind !== 'enforce' || !change.isOn || permissions.state.isOn) return apply();
-  node.permissionObstacles().then(
+  const isEnabling = change.kind === 'enforce' && change.isOn && !permissions.state.isOn;
+  const obstacles = isEnabling
+    ? node.permissionObstacles()
+    : limitsCertificate(change, permissions.state) && node.grantObstacles?.();
+  if (!obstacles) return apply();
+  obstacles.then(
     ([obstacle]) => {
       if (obstacle === undefined) apply();
       else finished({ code: SQLITE_ERROR, message: `permissions would not protect the databases: ${obstacle}` });
@@ -88,6 +98,14 @@ export function handlePermissions(
     (error: unknown) => finished({ code: SQLITE_ERROR, message: messageOf(error) }),
   );
 }
+
+/** Whether a grant takes full access from a certificate. An `admin` grant takes nothing, and prepares `permissions on`. */
+const limitsCertificate = (change: PermissionChange, state: PermissionState): boolean =>
+  change.kind === 'grant' &&
+  change.client.startsWith('key:') &&
+  change.right !== 'admin' &&
+  !state.limited.includes(change.client) &&
+  limitsClient(change, state);
 
 /** Parses a freeze change, or returns undefined for other kinds of changes. Throws an Error if the database name is invalid. */
 function parseFreezeChange({ kind, frozen }: Record<string, unknown>): FreezeChange | undefined {

@@ -98,9 +98,11 @@ function* filesBelow(directory: string, depth: number): Generator<string> {
 export class ReplicatedFiles {
   readonly #patterns: readonly Pattern[];
   readonly #localPatterns: readonly Pattern[];
+  readonly #cwd: string;
 
   /** `local` lists files that are deliberately not replicated. It overrides globs, but not plain paths. Throws TypeError. */
   constructor(patterns: readonly string[], cwd: string = process.cwd(), local: readonly string[] = []) {
+    this.#cwd = cwd;
     this.#localPatterns = local.map(pattern => parsePattern(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
     // Plain paths take precedence over globs, and globs with longer name prefixes over those with shorter ones.
     const rank = ({ glob, name }: Pattern): number => (glob === undefined ? Number.MAX_SAFE_INTEGER : name.length);
@@ -193,11 +195,11 @@ export class ReplicatedFiles {
     return this.nameOf(file) === undefined && !this.#isLocal(file);
   }
 
-  /** Whether a file is in the temporary directory. That directory does not count if it also has replicated files. */
+  /** Whether a file is in the temporary directory. That directory does not count if it also has the replicated files, or else the application. */
   isTemporary(given: string): boolean {
     const prefix = directoryPrefixOf(tmpdir());
     const isInside = (file: string): boolean => directoryPrefixOf(file).startsWith(prefix);
-    return isInside(given) && !this.#patterns.some(({ root }) => isInside(root));
+    return isInside(given) && !(this.#patterns.length > 0 ? this.roots : [this.#cwd]).some(isInside);
   }
 
   /** The entries for DQLITE_LOCAL, which are valid in any working directory. */

@@ -86,6 +86,7 @@ export class PublishedFile {
   readonly record: CopyRecord;
   /** The directory for temporary files: the node's, if possible, so that a `cp -r` of the application's never sees one vanish. */
   #tempDirectory: string;
+  #reportedDamage: string | undefined = undefined;
 
   constructor(options: FilesOptions, replicated: ReplicatedFile) {
     this.#options = options;
@@ -115,7 +116,9 @@ export class PublishedFile {
     // Accept the original imported file only before the first copy is published. Later, it means that someone restored it.
     const isImported = async (content: string): Promise<boolean> =>
       (published === undefined && (await catalog.hasImported(this.#database, content))) ||
-      (await this.#databaseFingerprint()) === content;
+      // An imported original has the database's unused bytes, and a copy or an export has none.
+      (await this.#databaseFingerprint(true)) === content ||
+      (await this.#databaseFingerprint(false)) === content;
     // Reject our copy if it is in WAL mode: we publish in rollback mode, so another program is about to write to it.
     const isKnown =
       fingerprint !== undefined &&
@@ -137,9 +140,9 @@ export class PublishedFile {
   }
 
   /** Exports the database to get its fingerprint. A disk error becomes `FileChanged`: the file may have unreplicated writes. */
-  async #databaseFingerprint(): Promise<string> {
+  async #databaseFingerprint(isRaw: boolean): Promise<string> {
     try {
-      return await this.#withExport(async (_temporary, copy) => copy.fingerprint);
+      return await this.#withExport(async (_temporary, copy) => copy.fingerprint, isRaw);
     } catch (error) {
       if (error instanceof DqliteError) throw error;
       const message = `${this.#file} was written outside the cluster, and cannot be compared with the database ${this.#database}: ${messageOf(error)}`;
@@ -238,18 +241,21 @@ export class PublishedFile {
     }
   }
 
-  async #withExport<T>(use: (temporary: string, copy: CopyIdentity) => Promise<T>): Promise<T> {
+  async #withExport<T>(use: (temporary: string, copy: CopyIdentity) => Promise<T>, isRaw = false): Promise<T> {
     fs.mkdirSync(this.record.directory, { recursive: true, mode: 0o700 });
     removeAbandonedTempFiles(this.#tempDirectory);
     const temporary = path.join(this.#tempDirectory, TEMP_PREFIX + randomUUID());
     try {
-      await exportDatabase({
+      const { warning } = await exportDatabase({
         ...transferTargetOf(this.#options, this.#database),
         path: temporary,
         force: true,
         onProgress: () => {},
         stallMs: STALL_TIMEOUT_MS,
+        isRaw,
       });
+      if (warning !== undefined && warning !== this.#reportedDamage) this.#options.report(`dqlite-node: ${warning}`);
+      this.#reportedDamage = warning;
       markCopy({ database: this.#database, file: temporary });
       return await use(temporary, {
         stat: statSignature(temporary)!,

@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
+import { nodejsHost } from '../../base/host/index.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
 import { SQLITE_CORRUPT } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import { seeds } from '../../../test/support/seeds.ts';
 import { temporaryDirectory } from '../../../test/support/temporary.ts';
+import { scrubUnlessDamaged } from '../../recovery/transfer/scrub.ts';
 import Database from './index.ts';
 import { scrubContent, scrubFile } from './scrub.ts';
 
@@ -70,5 +72,37 @@ test('rejects a copy whose freelist names a page that is in use or does not exis
       { sqliteCode: SQLITE_CORRUPT, message: /dqlite-node export/ },
       `${page}`,
     );
+  }
+});
+
+/** Returns the file's content afterwards, and the damage that was found. */
+async function scrubbedForExport(t: TestContext, content: Buffer): Promise<[Buffer, string | undefined]> {
+  const { files, clock } = nodejsHost();
+  const name = path.join(temporaryDirectory(t), 'export.db');
+  writeFileSync(name, content);
+  const file = await files.open(name, { mode: 'write' });
+  const damage = await scrubUnlessDamaged(file, clock).finally(() => file.close());
+  return [readFileSync(name), damage];
+}
+
+test("an export is scrubbed like a driver's copy, and a damaged one stays unchanged", async t => {
+  for (const seed of seeds(6)) {
+    const original = randomDatabase(seed);
+    assert.deepEqual(
+      await scrubbedForExport(t, original),
+      [scrubContent(Buffer.from(original)), undefined],
+      `seed ${seed}`,
+    );
+    const trunk = (original.readUInt32BE(32) - 1) * PAGE_SIZE;
+    for (const [offset, value, reason] of [
+      [trunk + 8, 1, /used twice/],
+      [32, 0, /nothing uses it/],
+    ] as const) {
+      const damaged = Buffer.from(original);
+      damaged.writeUInt32BE(value, offset);
+      const [content, damage] = await scrubbedForExport(t, damaged);
+      assert.match(damage!, reason, `seed ${seed}`);
+      assert.ok(content.equals(damaged), `seed ${seed}`);
+    }
   }
 });

@@ -12,6 +12,7 @@ import { FAILURES } from '../../protocol/wire/index.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
 import { fileNamesFor, foldFileName } from '../restore/file-names.ts';
 import { readDumpedPages } from './dumped-pages.ts';
+import { scrubUnlessDamaged } from './scrub.ts';
 import type { DatabaseAddress } from './server-connection.ts';
 
 /** The stall timeout for each database, so that one hung server cannot hold up the export of all other databases. */
@@ -24,10 +25,18 @@ export interface ExportOptions extends DatabaseAddress {
   readonly onProgress: (written: number, total: number) => void;
   /** Fails the export if it makes no progress for this long. By default, the export waits forever for a hung server. */
   readonly stallMs?: number;
+  /** Keeps the deleted rows in the file's unused bytes, for a caller that scrubs the file itself or compares it with another. */
+  readonly isRaw?: boolean;
 }
 
-/** Returns the number of pages. Rejects with DqliteError or `FileError`, and creates no file in that case. */
-export async function exportDatabase(options: ExportOptions): Promise<number> {
+export interface ExportResult {
+  readonly pages: number;
+  /** Set if the database is damaged. The file is then an exact copy, which can contain deleted rows. */
+  readonly warning: string | undefined;
+}
+
+/** Rejects with DqliteError or `FileError`, and creates no file in that case. */
+export async function exportDatabase(options: ExportOptions): Promise<ExportResult> {
   const { host, servers, database, path, force } = options;
   await checkOutput({ files: host.files, path, force });
   const access = new LeaderAccess(host, servers);
@@ -43,6 +52,8 @@ export interface ExportedDatabase {
   readonly file: string;
   /** True if `resume` has kept an existing file. */
   readonly isKept: boolean;
+  /** Set if the database is damaged. The file is then an exact copy, which can contain deleted rows. */
+  readonly warning?: string | undefined;
 }
 
 export interface ExportManyOptions extends EachOptions<ExportedDatabase> {
@@ -81,24 +92,24 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
     const abort = (): void => connection.close(abortError(signal));
     signal.addEventListener('abort', abort);
     try {
-      await dumpToFile(
+      const { warning } = await dumpToFile(
         connection,
         { host, database, path, force: force || (resume && isAmbiguous), onProgress() {}, stallMs: STALL_TIMEOUT_MS },
         missing,
       );
+      return { file: path, isKept: false, ...(warning && { warning }) };
     } finally {
       signal.removeEventListener('abort', abort);
     }
-    return { file: path, isKept: false };
   });
 }
 
-/** Dumps a database to a file and closes the connection. Returns the number of pages. */
+/** Dumps a database to a file and closes the connection. */
 async function dumpToFile(
   connection: WireConnection,
   { host, database, path, ...options }: Omit<ExportOptions, 'servers'>,
   noDatabase: () => Promise<DqliteError>,
-): Promise<number> {
+): Promise<ExportResult> {
   const output = { files: host.files, random: host.random, path, force: options.force };
   const stalled = (): void =>
     connection.close(new DqliteError('TIMEOUT', `${connection.address} stopped sending the database "${database}"`));
@@ -113,14 +124,18 @@ async function dumpToFile(
       throw error instanceof DqliteError && error.sqliteCode === DQLITE_NOTFOUND ? await noDatabase() : error;
     });
     let pageCount = 0;
+    let damage: string | undefined;
     await createOutput(output, async file => {
       pageCount = await writeDump(dump, file, (written, total) => {
         progressed();
         options.onProgress(written, total);
       });
       if (pageCount === 0) throw await noDatabase();
+      timer?.cancel();
+      if (options.isRaw !== true) damage = await scrubUnlessDamaged(file, host.clock);
     });
-    return pageCount;
+    const warning = damage && `${database} is damaged (${damage}), so its copy is exact, and can contain deleted rows`;
+    return { pages: pageCount, warning };
   } finally {
     timer?.cancel();
     connection.close();

@@ -81,6 +81,61 @@ test('a migration may use double-quoted strings, with a warning, if its original
   await assert.rejects(db.query('SELECT "ab"'), /no such column/);
 });
 
+const prismaFiles = (...files: string[]): Record<string, string> => ({
+  'migration_lock.toml': '',
+  ...Object.fromEntries(files.map((sql, i) => [`${i + 1}/migration.sql`, sql])),
+});
+
+test('a missing column is never replaced by its name', async () => {
+  const created = `CREATE TABLE user (name, age); INSERT INTO user VALUES ('Ada', 36);`;
+  const renamed = 'ALTER TABLE user RENAME COLUMN "name" TO "title";';
+  const copy = (column: string): string => `CREATE TABLE copy (a); INSERT INTO copy SELECT "${column}" FROM user;`;
+  for (const files of [
+    [`${copy('nme')} DROP TABLE user;`],
+    [
+      `ALTER TABLE user RENAME TO old; CREATE TABLE user (name); INSERT INTO user SELECT "nme" FROM old; DROP TABLE old;`,
+    ],
+    [`ALTER TABLE user ADD title; UPDATE user SET title = "nme"; ALTER TABLE user DROP name;`],
+    [renamed, copy('name'), 'DROP TABLE user;'],
+    [renamed, 'UPDATE user SET age = length("harmless"), title = trim("NAME");'],
+  ]) {
+    const db = await database();
+    await assert.rejects(
+      db.migrate(directory(prismaFiles(created, ...files))),
+      { message: /no such column/, hint: /^that column does not exist/ },
+      files.join(),
+    );
+    assert.deepEqual(await db.query('SELECT * FROM user', [], { rows: 'array' }), [['Ada', 36]]);
+  }
+});
+
+test('dropping an index or a missing table does not rule out double-quoted strings', async () => {
+  const db = await database();
+  const sql = `DROP TABLE IF EXISTS tag; DROP INDEX IF EXISTS i; CREATE TABLE tag (name); INSERT INTO tag VALUES ("new");`;
+  await db.migrate(directory(prismaFiles(sql)), { warning: () => {} });
+  assert.deepEqual(await db.query('SELECT name FROM tag'), [{ name: 'new' }]);
+});
+
+test('changes() after a table copy counts its rows, and the counter is kept', async () => {
+  const first = `CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a); INSERT INTO t (a) VALUES (1), (2), (3), (4);
+    DELETE FROM t WHERE id = 4; CREATE TABLE seen (n);`;
+  const record = 'INSERT INTO seen VALUES (changes());';
+  const swap = 'DROP TABLE t; ALTER TABLE copy RENAME TO t;';
+  for (const [rest, seen] of [
+    [`${record} ${swap}`, [3]],
+    [`${swap} ${record}`, [3]],
+    [`${record} ${record} ${swap}`, [3, 1]],
+    [`INSERT INTO seen VALUES (0), (0); ${record} ${swap}`, [0, 0, 2]],
+  ] as const) {
+    const db = await database();
+    const second = `CREATE TABLE copy (id INTEGER PRIMARY KEY AUTOINCREMENT, a); INSERT INTO copy SELECT * FROM t; ${rest}
+      INSERT INTO t (a) VALUES ('new');`;
+    await db.migrate(directory({ '1.sql': first, '2.sql': second }));
+    assert.deepEqual((await db.query('SELECT n FROM seen', [], { rows: 'array' })).flat(), seen, rest);
+    assert.deepEqual(await db.query("SELECT id FROM t WHERE a = 'new'"), [{ id: 5 }], rest);
+  }
+});
+
 const FAMILY = `CREATE TABLE user (id INTEGER PRIMARY KEY); CREATE TABLE post (user REFERENCES user ON DELETE CASCADE);
   INSERT INTO user VALUES (1), (2); INSERT INTO post VALUES (1), (2)`;
 const rebuild = (where = ''): string => `CREATE TABLE new_user (id INTEGER PRIMARY KEY, name);

@@ -30,7 +30,7 @@ test('the driver hook opens replicated paths in the cluster and all other paths 
     db.exec('CREATE TABLE t (a)').add('subclass');
     assert.equal(db.pragma('auto_vacuum', { simple: true }), 2);
     assert.throws(() => db.exec('wrong'), error => error instanceof Database.SqliteError);
-    const local = Database('cache.db');
+    const local = Database('cache.db', { readonly: true });
     assert.ok(db instanceof Store && db instanceof Database && local instanceof Database);
     assert.deepEqual([local.prepare(), new Database(':memory:').prepare()], ['real', 'real']);
     new DatabaseSync(new URL('data/app.db', import.meta.url)).exec("INSERT INTO t VALUES ('node:sqlite')");
@@ -47,7 +47,7 @@ test('the driver hook opens replicated paths in the cluster and all other paths 
 });
 
 test('the driver hook redirects sqlite3 and its forks, and supports auto_vacuum, writable_schema and VACUUM INTO', async t => {
-  const env = { DQLITE_SQLITE3_PACKAGES: 'fork', DQLITE_WRITABLE_SCHEMA: '1' };
+  const env = { DQLITE_SQLITE3_PACKAGES: 'fork', DQLITE_WRITABLE_SCHEMA: '1', DQLITE_LOCAL: 'cache.db' };
   const machine = new Machine(t, await freeAddress(), env);
   const real = `exports.Database = class extends require('events') { run() { return 'real'; } backup() {} };
     exports.Statement = class {}; exports.verbose = () => exports;`;
@@ -90,7 +90,7 @@ test('the driver hook recognizes a driver by its package, and stays active in a 
     const options = { env: { ...process.env, NODE_OPTIONS: '' } };
     require('child_process').execFileSync(process.execPath, ['child.cjs'], options);
     await require('util').promisify(require('child_process').execFile)(process.execPath, ['child.cjs'], options);`;
-  await outputOf(machine.start(source));
+  await outputOf(machine.start(source, { DQLITE_LOCAL: 'other.db' }));
   assert.deepEqual(valuesIn(machine.file), [1, 2, 2]);
 });
 
@@ -130,7 +130,7 @@ test('the driver hook rejects a replicated path in a bundled native driver, with
     process.dlopen(addon, 'linux-x64.node');
     new addon.exports.Database('cache.db');
     try { new addon.exports.Database('./data/app.db'); } catch { process.exit(7); }`;
-  const output = await outputOf(machine.start(source, {}, ['--require', './addon.cjs']), 7);
+  const output = await outputOf(machine.start(source, { DQLITE_LOCAL: 'cache.db' }, ['--require', './addon.cjs']), 7);
   assert.match(output, /app\.db would not be replicated.*mark it as external/);
   assert.ok(!fs.existsSync(machine.at('dqlite-data')));
 });

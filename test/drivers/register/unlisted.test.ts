@@ -85,8 +85,8 @@ test('without a supervisor, the error names the variables, and a package manager
 /** Runs a program once under `run` without `--replicate`, and returns what it has printed. */
 async function superviseOnce(t: TestContext, flags: readonly string[], command: readonly string[]): Promise<string> {
   const args = [MAIN, 'run', '--address', `127.0.0.1:${await freePort()}`, ...flags, '--', ...command];
-  const env = { ...process.env, TMPDIR: temporaryDirectory(t) };
-  const supervisor = new Child(t, process.execPath, args, { cwd: temporaryDirectory(t), env });
+  // The temporary directory is not exempt, because the application is in it.
+  const supervisor = new Child(t, process.execPath, args, { cwd: temporaryDirectory(t) });
   const line = await supervisor.line(/^result /, 60_000);
   supervisor.signal('SIGTERM');
   await supervisor.end(60_000);

@@ -222,11 +222,15 @@ test('instances under run --all see the writes of other machines', async t => {
   await assertSeesLogins(follower, db, 'newest', 1).finally(() => follower.child.signal('SIGCONT'));
 });
 
-test('the single instance under run reads without asking its node', async t => {
+test('the single instance under run sees the writes of other clients', async t => {
   const command = (port: string): string[] => [MAIN, 'run', '--', process.execPath, READER, port];
-  const reader = await Reader.start(t, await newMachine(t), command);
-  const id = await reader.value('login');
-  assert.deepEqual(await reader.value('observed'), [id]);
-  reader.child.signal('SIGSTOP');
-  assert.equal(await reader.value('newest').finally(() => reader.child.signal('SIGCONT')), id);
+  const machines = await newCluster(t);
+  const reader = await Promise.any(machines.map(machine => Reader.start(t, machine, command)));
+  const db = await clientOf(t, machines[0]!);
+  await untilAllVote(db, 3);
+  await assertSeesLogins(reader, db);
+  // The application's node now learns of each commit after the client does.
+  const { address } = await db.cluster.leader();
+  await db.cluster.transfer((await db.cluster.servers()).find(server => server.address !== address)!.id);
+  await assertSeesLogins(reader, db);
 });

@@ -39,7 +39,7 @@ for (const [name, isExplained] of [
       host,
     });
     assert.equal(node.boundAddress, `127.0.0.1:${port}`);
-    for (const option of ['--bind', '--http'])
+    for (const option of ['the option bind', 'the option http.address'])
       assert.equal(
         warnings.some(line => line.includes(option) && line.includes('loopback')),
         isExplained,
@@ -50,7 +50,7 @@ for (const [name, isExplained] of [
       const { cluster } = new LeaderAccess(host, [server], false, undefined, { acquireTimeoutMs: 1 });
       await assert.rejects(cluster.bootstrap(), {
         message: /ECONNREFUSED/,
-        hint: isExplained ? /loopback.*the option bind/ : undefined,
+        hint: isExplained ? /loopback.*--bind/ : undefined,
       });
     }
   });

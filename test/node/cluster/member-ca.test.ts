@@ -52,6 +52,24 @@ test('with permissions on, a node without a member CA serves no client until it 
   await (await cluster.client('app', { tls: certified('client') })).exec('DELETE FROM t');
 });
 
+test('a grant that would limit a certificate is refused while a responding member has no member CA', async t => {
+  const cluster = await TestCluster.start(t, 1, { tls: WITH_MEMBER_CA });
+  const second = await cluster.prepare();
+  await second.start({ tls: WITHOUT_MEMBER_CA });
+  const admin = administer({ servers: cluster.servers, tls: WITH_MEMBER_CA });
+  await admin.add({ id: second.id, address: second.address, role: 'standby' });
+  const client = `key:${'a'.repeat(64)}`;
+  await assert.rejects(admin.grant({ client, right: 'read', database: 'app' }), {
+    message: new RegExp(`would not protect the databases: ${second.address} accepts any trusted certificate`),
+  });
+  assert.deepEqual((await admin.permissions()).grants, []);
+  await admin.grant({ client: `token:${'a'.repeat(64)}`, right: 'read', database: 'app' });
+  await admin.grant({ client: `key:${'b'.repeat(64)}`, right: 'admin' });
+
+  await second.stop();
+  await admin.grant({ client, right: 'read', database: 'app' });
+});
+
 test('such a node rejects forwarded HTTP requests, hands over leadership, and keeps replicating', async t => {
   const http = { address: '127.0.0.1:0', tokens: [TOKEN] };
   const cluster = await TestCluster.start(t, 1, { tls: WITH_MEMBER_CA, http });

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
+import type * as Driver from '../../../src/drivers/sync/index.ts';
 import { ROOT } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
 import { Application, createProject, hasOpenSegment } from './application.ts';
@@ -14,9 +15,7 @@ const DRIVER = pathToFileURL(path.join(ROOT, 'dist/lib/drivers/sync/index.js')).
 const addNote = (app: Application, text: string, options: object = {}): Promise<unknown[]> =>
   app.run(
     async ({ load }, given: { url: string; text: string; options: object }) => {
-      const { default: Database } = (await load(
-        given.url,
-      )) as never as typeof import('../../../src/drivers/sync/index.ts');
+      const { default: Database } = (await load(given.url)) as never as typeof Driver;
       const db = new Database('app.db', { timeout: 500, ...given.options });
       db.exec('CREATE TABLE IF NOT EXISTS note (text)');
       db.prepare('INSERT INTO note VALUES (?)').run(given.text);

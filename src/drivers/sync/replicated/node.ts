@@ -66,8 +66,6 @@ export class NodeThreadProxy {
   /** The databases to which a sibling has committed since their replica last caught up. */
   readonly changedBySiblings: Set<string> = new Set();
   readonly confirmations: Confirmations = new Confirmations();
-  /** Whether this process belongs to the single instance under `run`, and learns of its siblings' commits. */
-  #isSingleInstance = false;
   readonly timeZone: TimeZoneCheck = new TimeZoneCheck((...query) =>
     this.request(rpc => rpc.call('queryWithoutZone', ...query)),
   );
@@ -103,17 +101,13 @@ export class NodeThreadProxy {
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   start(options: ThreadNodeOptions, owner: NodeOwner): void {
     unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, owner, this.threadStatus));
-    const env = applicationEnv();
-    const isSupervised = owner === 'supervisor';
-    const isUnmodified = Boolean(env['DQLITE_REPLICATE']) || isSupervised;
+    const isUnmodified = owner === 'supervisor' || Boolean(applicationEnv()['DQLITE_REPLICATE']);
     this.siblings = isUnmodified ? SiblingProcesses.join(options.directory) : undefined;
-    // Instances under `run --all` and commands under `exec` have no epoch.
-    this.#isSingleInstance = isSupervised && Boolean(env['DQLITE_EPOCH']) && this.siblings !== undefined;
   }
 
   /** Whether this thread learns of commits without asking the leader (design rules, "Confirmed reads"). */
   get observesAllCommits(): boolean {
-    return this.#isSingleInstance || Atomics.load(this.threadStatus, SOLE_VOTER_SLOT) === 1;
+    return Atomics.load(this.threadStatus, SOLE_VOTER_SLOT) === 1;
   }
 
   /** Makes a call that does not block. Rejects with SqlFailure if the thread has exited. */

@@ -27,8 +27,7 @@ export interface ClusterOptions extends Partial<ThreadNodeOptions> {
   readonly database?: string;
   /**
    * What a read outside a transaction sees.
-   * `confirmed` (default): every write that was acknowledged before the read's callback began. The single instance under `run` sees
-   * the writes of other clients only once they are replicated.
+   * `confirmed` (default): every write that was acknowledged before the read's callback began.
    * `leader`: every write that was acknowledged before the read itself began.
    * `local`: this thread's writes, but not always recent writes by others. Only these reads work without a quorum.
    */

@@ -256,7 +256,15 @@ class SyncThread implements NodeAccess {
   async export(database: string, path: string): Promise<void> {
     const { exportDatabase } = await loadRecovery();
     const source = { host: this.#createClientHost(), servers: this.#servers, database };
-    await exportDatabase({ ...source, path, force: false, onProgress: () => {}, stallMs: EXPORT_STALL_MS });
+    // The application's thread scrubs the file, because this one runs the node.
+    await exportDatabase({
+      ...source,
+      path,
+      force: false,
+      isRaw: true,
+      onProgress: () => {},
+      stallMs: EXPORT_STALL_MS,
+    });
   }
 
   follow(request: MirrorRequest, receiver: MirrorReceiver): Promise<MirrorStream> {
