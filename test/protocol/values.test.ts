@@ -231,7 +231,7 @@ test('declared column types determine how values are sent', async () => {
     ["x'0102'", blob, blob, blob],
     ['1.5', float, float, float],
     ['9e999', float, float, float],
-    ['NULL', nullType, iso8601, boolean],
+    ['NULL', nullType, nullType, nullType],
   ];
   for (const [value, ordinary, date, bool] of cases) {
     await connection.exec(
@@ -258,7 +258,7 @@ test('values in DATETIME and BOOLEAN columns have the expected wire encoding', a
   await insert('17', '17');
   assert.deepEqual(await row(), Buffer.concat([header(0xb9), words(17, 17)]));
   await insert('NULL', 'NULL');
-  assert.deepEqual(await row(), Buffer.concat([header(0xba), words(0, 0)]));
+  assert.deepEqual(await row(), Buffer.concat([header(0x55), words(0, 0)]));
   await insert("'123'", '-5');
   assert.deepEqual(await row(), Buffer.concat([header(0xb9), words(123, -5)]));
   await insert('1.0', '2.0');
@@ -291,8 +291,8 @@ test("only a direct column reference has the column's declared type", async () =
     rows.map(row => row.map(({ type }) => type)),
     [
       [9, 11],
-      [10, 11],
-      [10, 11],
+      [10, 5],
+      [5, 11],
       [2, 4],
     ],
   );
@@ -392,7 +392,7 @@ test('a client can request values as they are stored, without conversion by decl
     assert.deepEqual([stored.type, stored.schema, stored.body], [responseType.rows, STORED_ROWS_SCHEMA, part]);
     // Another client shares the statement, and its results are unchanged.
     assert.deepEqual(await usual.query(select), [
-      [false, null, null, 1],
+      [null, null, null, 1],
       [true, 5, 1, 1],
     ]);
   }
@@ -406,6 +406,6 @@ test('a client can request values as they are stored, without conversion by decl
     const other = await server.raw();
     assert.deepEqual(await other.call(request), { ...welcome, features: undefined });
     await other.open(name);
-    assert.deepEqual(await other.query('SELECT b FROM s'), [[false], [true]]);
+    assert.deepEqual(await other.query('SELECT b FROM s'), [[null], [true]]);
   }
 });

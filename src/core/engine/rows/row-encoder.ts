@@ -201,9 +201,8 @@ export class RowEncoder implements RowWriter {
         return valueType.blob;
       case VALUE_NULL:
       default:
-        // NULL in a date column is sent as an empty string, and in a BOOLEAN column as 0. Each is eight zero bytes.
         writer.uint32Pair(0, 0);
-        return nullType(declared);
+        return valueType.null;
     }
   }
 
@@ -275,9 +274,4 @@ function writeBlob(writer: ByteWriter, heap: Heap, blob: Pointer, size: number):
 function integerType(declared: DeclaredKind): ValueType {
   if (declared === declaredKind.date) return valueType.unixtime;
   return declared === declaredKind.boolean ? valueType.boolean : valueType.integer;
-}
-
-function nullType(declared: DeclaredKind): ValueType {
-  if (declared === declaredKind.date) return valueType.iso8601;
-  return declared === declaredKind.boolean ? valueType.boolean : valueType.null;
 }
