@@ -218,6 +218,24 @@ export const CASES: readonly Case[] = [
     },
   },
   {
+    name: 'a template whose text has parameters',
+    run: (db, note) => {
+      const store = db.createTagStore(10);
+      note(() => store.get`SELECT ? AS a, ${1} AS b`);
+      note(() => store.get`SELECT :a AS a`);
+      note(() => store.get`SELECT '${1}' AS a`);
+      note(() => store.get`SELECT '?' AS a, ${1} AS b`);
+    },
+  },
+  {
+    name: 'a function returns an ArrayBuffer',
+    run: (db, note) => {
+      db.function('plain', () => new Uint8Array([1, 2]).buffer);
+      db.function('shared', () => new SharedArrayBuffer(1));
+      note(() => db.prepare('SELECT hex(plain()) AS a, hex(shared()) AS b').get());
+    },
+  },
+  {
     name: 'the sqlite-type symbol',
     run: (db, note) => note(() => Reflect.get(db, Symbol.for('sqlite-type'))),
   },

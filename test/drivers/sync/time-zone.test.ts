@@ -140,3 +140,20 @@ test('no driver warns if the offsets are equal, or if UTC is only a value', asyn
   const stores = inBothDrivers('plain.db', "INSERT INTO t VALUES (datetime('now'), 'UTC')");
   assert.deepEqual((await runIn('Asia/Tokyo', stores)).warnings, []);
 });
+
+test('the drivers warn once if SQL uses local time and TZ is a path or a POSIX rule', async t => {
+  const runIn = await startLeader(t, {});
+  const select = (file: string): string => `new Database('${file}').prepare('SELECT ' + LOCAL).get();`;
+  const quiet = ['', ':UTC', 'UTC0', 'JST-9', ':/etc/localtime', 'Europe/Berlin'];
+  const inQuietZones = quiet.map(zone => `process.env.TZ = '${zone}'; ${select(':memory:')}`).join('');
+  const rule = 'CET-1CEST,M3.5.0,M10.5.0/3';
+  assert.deepEqual((await runIn(rule, `new Database(':memory:').exec('SELECT 1'); ${inQuietZones}`)).warnings, []);
+  for (const [zone, file] of [
+    [rule, ':memory:'],
+    [':/usr/share/zoneinfo/Europe/Berlin', 'plain.db'],
+  ] as const) {
+    const { warnings } = await runIn(zone, select(file).repeat(2));
+    assert.equal(warnings.length, 1);
+    assert.ok(warnings[0]!.includes(`TZ=${zone} is not an IANA time zone name`), warnings[0]);
+  }
+});

@@ -1,5 +1,6 @@
 /** Validates the arguments of `function` and `aggregate`. */
 
+import { isAnyArrayBuffer } from 'node:util/types';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure } from '../connection.ts';
 import type { FunctionOptions, RawValue, UserAggregate, UserFunction } from '../connection.ts';
@@ -39,6 +40,7 @@ function checkArguments(values: readonly unknown[], { bigints, name }: FunctionO
 function checkResult(value: unknown, { errorPrefix }: FunctionOptions): unknown {
   if (value === null || ['undefined', 'number', 'string', 'bigint'].includes(typeof value)) return value;
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  if (isAnyArrayBuffer(value)) return new Uint8Array(value);
   const what = value instanceof Promise ? 'a promise' : `a ${typeof value}`;
   throw sqliteFailure(SQLITE_ERROR, `${errorPrefix} ${what}, which SQLite cannot store`);
 }

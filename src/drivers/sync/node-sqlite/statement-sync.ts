@@ -25,6 +25,9 @@ type StatementRow = Record<string, RawValue> | RawValue[];
 /** Prevents applications from calling the constructor. */
 export const CONSTRUCTOR_KEY: unique symbol = Symbol('internal');
 
+/** The key of a statement's parameter count, which node:sqlite does not expose. @internal */
+export const PARAMETER_COUNT: unique symbol = Symbol('parameter count');
+
 function checkedBoolean(value: unknown): boolean {
   if (typeof value !== 'boolean') throw invalidTypeError('the argument must be a boolean');
   return value;
@@ -53,6 +56,11 @@ export class StatementSync {
     this.#compiled = compiled;
     this.#options = options;
     this.#lastValues = compiled.parameters.map(() => null);
+  }
+
+  /** @internal */
+  get [PARAMETER_COUNT](): number {
+    return this.#compiled.parameters.length;
   }
 
   get sourceSQL(): string {
@@ -116,7 +124,10 @@ export class StatementSync {
   #buildRow(names: readonly string[], row: RawValue[]): StatementRow {
     const usesBigInts = this.#options.readBigInts === true;
     const large = usesBigInts ? undefined : row.find(value => typeof value === 'bigint');
-    if (large !== undefined) throw unsafeIntegerError(large);
+    if (large !== undefined) {
+      const isCommitted = !this.#compiled.isReadOnly && !this.#connection().inTransaction;
+      throw Object.assign(unsafeIntegerError(large), isCommitted ? { committed: true } : {});
+    }
     if (this.#options.returnArrays === true) return row;
     const result = Object.create(null) as Record<string, RawValue>;
     for (let i = 0; i < names.length; i++) result[names[i]!] = row[i]!;

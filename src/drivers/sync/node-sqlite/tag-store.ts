@@ -1,6 +1,7 @@
 /** An LRU cache of statements for tagged templates. */
 
-import type { StatementResult, StatementSync } from './statement-sync.ts';
+import { codedError } from './errors.ts';
+import { PARAMETER_COUNT, type StatementResult, type StatementSync } from './statement-sync.ts';
 
 interface StatementPreparer {
   prepare(sql: string): StatementSync;
@@ -28,7 +29,10 @@ export class TagStore {
     this.#statements.delete(sql);
     this.#statements.set(sql, statement);
     if (this.#statements.size > this.capacity) this.#statements.delete(this.#statements.keys().next().value!);
-    return statement;
+    if (statement[PARAMETER_COUNT] === strings.length - 1) return statement;
+    const message =
+      'the parameters of the SQL do not match the values of the template: write each one as ${value}, without quotes';
+    throw codedError(TypeError, 'ERR_INVALID_ARG_VALUE', message);
   }
 
   get(strings: TemplateStringsArray, ...values: unknown[]): ReturnType<StatementSync['get']> {

@@ -6,30 +6,13 @@
 import { realClock } from '../../../base/host/index.ts';
 import { clientZone, fixedZoneName } from '../../../base/lib/time-zones.ts';
 import type { RawValue } from '../connection.ts';
+import { checkZoneVariable, usesTimeZone } from '../local-time.ts';
 import { printNotice } from '../print.ts';
 import type { ThreadMethods } from './messages.ts';
-
-const MODIFIER = /['"](?:localtime|utc)['"]/i;
-const DATE_FUNCTION_CALL = /^(?:date|time|datetime|julianday|unixepoch|strftime)\s*\($/i;
-/** Matches quoted text, comments and parentheses. An opening parenthesis includes the name before it. */
-const TOKEN = /'[^']*'|"[^"]*"|--.*|\/\*[^]*?(?:\*\/|$)|\b\w+\s*\(|[()]/g;
 
 const HALF_YEAR_SECONDS = 182 * 86_400;
 const OFFSET_QUERY = `SELECT (unixepoch(column1, 'unixepoch', 'localtime') - column1) / 60 FROM (VALUES (?), (?))`;
 const DEFINITIONS_QUERY = `SELECT sql FROM sqlite_schema WHERE sql LIKE '%localtime%' OR sql LIKE '%utc%'`;
-
-/** Whether `sql` passes 'localtime' or 'utc' to a date function. Elsewhere, 'UTC' is an ordinary value. */
-function usesTimeZone(sql: string): boolean {
-  if (!MODIFIER.test(sql)) return false;
-  const openCalls: string[] = [];
-  for (const [token] of sql.matchAll(TOKEN)) {
-    if (token === ')') openCalls.pop();
-    else if (/^['"]/.test(token)) {
-      if (MODIFIER.test(token) && openCalls.some(call => DATE_FUNCTION_CALL.test(call))) return true;
-    } else if (/^[\w(]/.test(token)) openCalls.push(token);
-  }
-  return false;
-}
 
 const formatOffset = (minutes: number): string => fixedZoneName(minutes).replace('GMT', 'UTC');
 
@@ -66,6 +49,7 @@ export class TimeZoneCheck {
 
   /** Checks a statement, a script or the definition of a schema object. */
   checkSql(database: string, sql: string): void {
+    checkZoneVariable(sql);
     if (!this.#hasWarned && usesTimeZone(sql)) void this.#compare(database);
   }
 
