@@ -451,6 +451,7 @@ export class Client extends Executor implements AsyncDisposable {
     const { clock } = this.#host;
     const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
+      if (cancellation?.error !== undefined) throw cancellation.error;
       const session = this.#pool.takeIdle('reserve') ?? (await this.#pool.acquire('reserve', cancellation));
       session.hasAlteredState = false;
       session.reservedError = undefined;

@@ -162,6 +162,36 @@ export function checkCallOptions(options: QueryOptions): void {
     throwUsageError('the "after" option must be a read token (a string)', 'get a token with await db.token()');
 }
 
+/** Returns the error for an option that is set but not in `valid` or `tolerated`. */
+export function unknownOptionError(
+  call: string,
+  options: object | undefined,
+  valid: readonly string[],
+  tolerated: readonly string[] = [],
+): DqliteError | undefined {
+  for (const name in options) {
+    if (valid.includes(name) || tolerated.includes(name) || options[name as keyof object] === undefined) continue;
+    return new DqliteError('USAGE', `unknown option "${name}" for ${call}`, {
+      hint: name === 'optimistic' ? ALTERNATIVES[name] : `valid options are ${valid.join(', ')}`,
+      committed: false,
+    });
+  }
+  return undefined;
+}
+
+export const TRANSACTION_OPTIONS: readonly string[] = ['mode', 'retries', 'signal', 'timeoutMs'];
+
+/** The options of the calls that run a transaction or hold a connection. Statements use `checkCallOptions`. */
+const OPTIONS_BY_CALL: Readonly<Record<string, readonly string[]>> = {
+  'transaction()': TRANSACTION_OPTIONS,
+  'once()': ['keepMs', 'signal', 'timeoutMs'],
+  'batch()': ['signal', 'timeoutMs'],
+  'reserve()': ['signal', 'timeoutMs'],
+};
+
+/** Includes the `AttemptOptions` that the adapters pass. */
+const SHARED_OPTIONS: readonly string[] = [...CALL_OPTIONS, ...TOLERATED_OPTIONS, 'needsLock', 'callerRetries'];
+
 /** The options of a client that a call may be given too, including those of `node.connect`. */
 export type ClientOptionValues = ClientSettings & { readonly reads: string; readonly maxStalenessMs: number };
 
@@ -174,7 +204,7 @@ const ALTERNATIVES: Readonly<Record<string, string>> = {
 
 type OptionCheck = [call: string, options: object | undefined, client: ClientOptionValues, used?: readonly string[]];
 
-/** Returns the error for a client option that a call would ignore, unless the client has the same value. `used` lists the options that the call overrides. */
+/** Returns the error for an unknown option, or for a client option that a call would ignore, unless the client has the same value. `used` lists the options that the call overrides. */
 function ignoredOptionError(...[call, options, client, used = CONTROL_OPTIONS]: OptionCheck): DqliteError | undefined {
   for (const name in options) {
     if (!CLIENT_OPTIONS.has(name)) continue;
@@ -196,10 +226,11 @@ function ignoredOptionError(...[call, options, client, used = CONTROL_OPTIONS]: 
       committed: false,
     });
   }
-  return undefined;
+  const valid = OPTIONS_BY_CALL[call];
+  return valid && unknownOptionError(call, options, valid, SHARED_OPTIONS);
 }
 
-/** Throws DqliteError USAGE for a client option that the call would ignore. */
+/** Throws DqliteError USAGE for an option that the call would ignore. */
 export function checkOverrides(...check: OptionCheck): void {
   const error = ignoredOptionError(...check);
   if (error !== undefined) throw error;

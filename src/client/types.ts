@@ -24,7 +24,7 @@ export type NamedParameters = Readonly<Record<string, Parameter>>;
  * text or a number in a DATE, DATETIME or TIMESTAMP column is a Date. The number can be a Unix time in seconds or
  * smaller units, a Julian day, or digits such as 20240305.
  *
- * C dqlite returns NULL in a BOOLEAN column as false, and empty text in a date column as null.
+ * C dqlite returns empty text in a date column as null, and before 1.18.8 NULL in a BOOLEAN column as false.
  */
 export type Value = null | number | bigint | string | boolean | Uint8Array | Date;
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { connect } from '../../src/client/index.ts';
+import { connect, sql as tag } from '../../src/client/index.ts';
 import type { Finished } from '../support/child.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { workspace } from '../support/client/migrations.ts';
@@ -33,15 +33,36 @@ test('$n can be mixed with other parameters if each number matches its position'
   assert.deepEqual(await db.query('SELECT $1::integer', [1], ARRAYS), [[1]]);
 });
 
-test("a query's sql and parameters bind the same values in another call", async () => {
+test("copies of a query's sql and parameters bind the same values in another call", async () => {
   await using db = await database();
-  const query = db.query('SELECT $2, $1', [1, 2]);
-  for (const { sql, parameters } of [query, db.query(query.sql, { 1: 1, 2: 2 }), db.sql`${query} LIMIT 1`])
-    assert.deepEqual(await db.query(sql, parameters, ARRAYS), [[2, 1]]);
+  // A swap would hide a second reordering.
+  const query = db.query('SELECT $2, $3, $1', [1, 2, 3]);
+  const named = db.query(query.sql, { 1: 1, 2: 2, 3: 3 });
+  const prepared = db.prepare(query.sql).query([1, 2, 3]);
+  const embedded = [db.sql`${query} LIMIT 1`, tag`${tag`${named}`}`, tag.join([query]), tag.list([prepared])];
+  for (const fragment of [query, named, prepared, query.with({}), ...embedded]) {
+    assert.deepEqual(fragment.parameters, [1, 2, 3]);
+    const { sql, parameters } = JSON.parse(JSON.stringify(fragment)) as typeof fragment;
+    assert.deepEqual(await db.query(sql, parameters, ARRAYS), [[2, 3, 1]]);
+    assert.deepEqual(await db.sql`${fragment}`.with(ARRAYS), [[2, 3, 1]]);
+    assert.deepEqual(await db.sql`SELECT *, ${4} FROM (${fragment})`.with(ARRAYS), [[2, 3, 1, 4]]);
+  }
+  for await (const rows of query.with(ARRAYS).live()) {
+    assert.deepEqual(rows, [[2, 3, 1]]);
+    break;
+  }
+  await db.exec('CREATE TABLE copied (a, b, c)');
+  await db.transaction(async tx => {
+    const write = tx.query('INSERT INTO copied VALUES ($2, $3, $1)', [1, 2, 3]);
+    await tx.exec(write.sql, write.parameters);
+  });
+  assert.deepEqual(await db.query('SELECT * FROM copied', [], ARRAYS), [[2, 3, 1]]);
 });
 
 test('numberedParameters: false binds $n in order of appearance', async () => {
   await using db = await connect({ servers: [address()], database: 'numbered', numberedParameters: false });
+  const cycle = db.query('SELECT $2, $3, $1', [1, 2, 3], ARRAYS);
+  assert.deepEqual([cycle.parameters, await cycle], [[1, 2, 3], [[1, 2, 3]]]);
   for (const sql of ['SELECT $2, $1', 'SELECT $3, ?']) assert.deepEqual(await db.query(sql, [1, 2], ARRAYS), [[1, 2]]);
 });
 

@@ -1,16 +1,14 @@
 /** PostgreSQL's `$1` and `$2`. To SQLite they are names, which it indexes in the order of their first appearance. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { StatementInfo } from '../../base/sql/statements.ts';
+import { scanSql, type StatementInfo } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
 import type { Parameter } from '../types.ts';
+import { MAX_PARAMETERS } from '../values/parameters.ts';
 import { castHint } from './postgresql-hints.ts';
 
 /** SQLite reads a cast, as in `$1::integer`, as a part of the name. */
 const DOLLAR_NUMBER = /^\$(\d+)(?:$|::)/;
-
-/** The `parameters` of queries, which an application may pass to another call. Reordering them again would swap values. */
-const orderedArrays = new WeakSet<readonly Parameter[]>();
 
 export class NumberedParameters {
   readonly #sql: string;
@@ -31,6 +29,12 @@ export class NumberedParameters {
       indexes.map(([name]) => numberOf(name)),
       isUniform,
     );
+  }
+
+  /** Like `of`, for SQL that has not been scanned. Returns undefined unless it is one statement. */
+  static ofSql(sql: string): NumberedParameters | undefined {
+    const statements = /\$\d/.test(sql) ? scanSql(sql).statements : [];
+    return statements.length === 1 ? NumberedParameters.of(sql, statements[0]!) : undefined;
   }
 
   private constructor(sql: string, numbers: readonly number[], isUniform: boolean) {
@@ -59,12 +63,16 @@ export class NumberedParameters {
       });
     return this.#numbers.map(number => values[number - 1]!);
   }
+
+  /** The inverse of `order`, with null for an unused number. Returns undefined if `order` accepts no array. */
+  byNumber(values: readonly Parameter[]): Parameter[] | undefined {
+    const length = this.#numbers.reduce((a, b) => Math.max(a, b));
+    if (!this.#isUniform || length > MAX_PARAMETERS) return undefined;
+    const numbered = Array.from<unknown, Parameter>({ length }, () => null);
+    for (const [i, number] of this.#numbers.entries()) numbered[number - 1] = values[i]!;
+    return numbered;
+  }
 }
-
-/** Records that the values are in SQLite's order. */
-export const markOrdered = (values: readonly Parameter[]): void => void orderedArrays.add(values);
-
-export const isOrdered = (values: readonly Parameter[]): boolean => orderedArrays.has(values);
 
 const numberOf = (name: string): number => Number(DOLLAR_NUMBER.exec(name)![1]);
 

@@ -7,11 +7,11 @@ import { isTransactionControl, scanSql, type StatementKind, type StatementInfo }
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import type { NamedParameters, Parameter } from '../types.ts';
-import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
+import { buildFragment, Fragment, valuesByIndex, type TemplateValue } from '../values/fragment.ts';
 import { copyParameter, orderNamedValues } from '../values/parameters.ts';
 import type { RowShape } from '../values/row-decoder.ts';
 import { analyzeConnectionStateUse, type ConnectionStateUse } from './connection-state.ts';
-import { isOrdered, markOrdered, NumberedParameters } from './numbered-parameters.ts';
+import { NumberedParameters } from './numbered-parameters.ts';
 import { castHint } from './postgresql-hints.ts';
 
 export interface ParsedSqlOptions {
@@ -83,24 +83,28 @@ export class ParsedSql {
     return firstStatement.returnsRows && (statements.length === 1 || firstStatement.kind !== 'pragma');
   }
 
-  /** Returns the values of a fragment, which are already in parameter index order. Throws DqliteError USAGE. */
-  parametersOf(fragment: Fragment): readonly Parameter[] {
-    this.#checkCount(fragment.parameters.length);
+  /** Binds the values of a fragment. Throws DqliteError USAGE. */
+  bindFragment(fragment: Fragment): BoundSql {
+    const parameters = valuesByIndex(fragment);
+    this.#checkCount(parameters.length);
     fragment.onEmbedded?.();
-    return fragment.parameters;
+    return { plan: this, parameters };
   }
 
-  /** Returns copies of the values, in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */
-  orderParameters(parameters: readonly Parameter[] | NamedParameters, bindsByNumber: boolean): readonly Parameter[] {
-    const values = this.#order(parameters, bindsByNumber).map(copyParameter);
-    if (this.numbered !== undefined) markOrdered(values);
-    return values;
+  /** Binds copies of the values. Throws DqliteError USAGE if they do not match the SQL. */
+  bind(given: readonly Parameter[] | NamedParameters, bindsByNumber: boolean): BoundSql {
+    const numbered = bindsByNumber ? this.numbered : undefined;
+    if (numbered !== undefined && Array.isArray(given)) {
+      const byNumber = given.map(copyParameter);
+      return { plan: this, parameters: numbered.order(byNumber), byNumber };
+    }
+    const parameters = this.#order(given).map(copyParameter);
+    if (numbered === undefined) return { plan: this, parameters };
+    return { plan: this, parameters, byNumber: numbered.byNumber(parameters) };
   }
 
-  #order(parameters: readonly Parameter[] | NamedParameters, bindsByNumber: boolean): readonly Parameter[] {
+  #order(parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
     if (Array.isArray(parameters)) {
-      if (bindsByNumber && this.numbered !== undefined && !isOrdered(parameters))
-        return this.numbered.order(parameters);
       this.#checkCount(parameters.length);
       return parameters;
     }
@@ -160,7 +164,10 @@ function altersConnection(statement: StatementInfo): boolean {
 /** Parsed SQL with its parameter values. */
 export interface BoundSql {
   readonly plan: ParsedSql;
+  /** The values in the order of SQLite's parameter indexes, as they are sent. */
   readonly parameters: readonly Parameter[];
+  /** Set if `$n` are out of order: the array that the application would pass for the same values. */
+  readonly byNumber?: readonly Parameter[] | undefined;
   /** The call's trace, if there are subscribers. */
   readonly trace?: CallTrace | undefined;
   /** Whether the server must run BEGIN IMMEDIATE before the statement. */
@@ -200,7 +207,9 @@ export class ParsedSqlCache {
   }
 
   /** Returns the parsed SQL and the parameters of a fragment. Throws DqliteError USAGE if placeholders and values mismatch. */
-  ofFragment({ sql, parameters }: Fragment): BoundSql {
+  ofFragment(fragment: Fragment): BoundSql {
+    const { sql } = fragment;
+    const parameters = valuesByIndex(fragment);
     const plan = this.of(sql);
     const expected = plan.statements.reduce((sum, { parameterCount }) => sum + parameterCount, 0);
     if (expected !== parameters.length) {
@@ -210,8 +219,9 @@ export class ParsedSqlCache {
         { hint: castHint(sql) ?? 'do not put quotes around ${}, and do not use ? or :name in a template', sql },
       );
     }
-    if (plan.numbered !== undefined) markOrdered(parameters);
-    return { plan, parameters };
+    return parameters === fragment.parameters
+      ? { plan, parameters }
+      : { plan, parameters, byNumber: fragment.parameters };
   }
 }
 

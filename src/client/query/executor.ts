@@ -57,7 +57,7 @@ export abstract class Executor {
           });
         }
         bound = this.#sqlCache.ofTemplate(strings, values);
-        return this.#createQuery<R>(bound.plan, bound.parameters, {});
+        return this.#createQuery<R>(bound, {});
       } catch (error) {
         return rejectedQuery<R>(this, bound?.plan.sql ?? [strings].flat().join('?'), error);
       }
@@ -92,19 +92,19 @@ export abstract class Executor {
     options: QueryOptions = {},
   ): Query<unknown> {
     try {
-      const plan = this.#sqlCache.of(sql);
-      return this.#createQuery(plan, this.#orderParameters(plan, parameters), options);
+      return this.#createQuery(this.#bind(this.#sqlCache.of(sql), parameters), options);
     } catch (error) {
       return rejectedQuery(this, sql, error);
     }
   }
 
-  #orderParameters(plan: ParsedSql, parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
+  #bind(plan: ParsedSql, parameters: readonly Parameter[] | NamedParameters): BoundSql {
     this.unstartedWrites?.markResent(plan.sql, parameters);
-    return plan.orderParameters(parameters, this.defaults.numberedParameters);
+    return plan.bind(parameters, this.defaults.numberedParameters);
   }
 
-  #createQuery<R>(plan: ParsedSql, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
+  #createQuery<R>(bound: BoundSql, options: QueryOptions): Query<R> {
+    const { plan, parameters } = bound;
     if (plan.statements.length > 1) {
       throw new DqliteError(
         'USAGE',
@@ -115,7 +115,7 @@ export abstract class Executor {
     checkParameters(parameters, this.defaults.dateParameters);
     checkCallOptions(options);
     this.checkAllowed(plan);
-    return trackedQuery<R>(this, { plan, parameters }, options);
+    return trackedQuery<R>(this, bound, options);
   }
 
   /**
@@ -128,8 +128,8 @@ export abstract class Executor {
     options: CallOptions = {},
   ): Promise<ExecResult> {
     const plan = this.#sqlCache.of(sql);
-    const values = this.#orderParameters(plan, parameters);
-    checkParameters(values, this.defaults.dateParameters);
+    const bound = this.#bind(plan, parameters);
+    checkParameters(bound.parameters, this.defaults.dateParameters);
     checkCallOptions(options);
     this.checkAllowed(plan);
     for (const statement of plan.statements) {
@@ -139,7 +139,7 @@ export abstract class Executor {
         sql,
       });
     }
-    return (await this.collect({ plan, parameters: values }, options)).result;
+    return (await this.collect(bound, options)).result;
   }
 
   /**
@@ -228,9 +228,8 @@ export abstract class Executor {
     return statements.map((statement, i) => {
       const { sql, parameters = [] } = typeof statement === 'string' ? { sql: statement } : statement;
       const plan = this.#sqlCache.of(sql);
-      const values =
-        statement instanceof Fragment ? plan.parametersOf(statement) : this.#orderParameters(plan, parameters);
-      checkParameters(values, this.defaults.dateParameters);
+      const bound = statement instanceof Fragment ? plan.bindFragment(statement) : this.#bind(plan, parameters);
+      checkParameters(bound.parameters, this.defaults.dateParameters);
       this.checkAllowed(plan, true);
       if (plan.statements.length > 1 || plan.returnsRows) {
         const problem = plan.returnsRows ? 'returns rows' : 'contains several statements';
@@ -239,7 +238,7 @@ export abstract class Executor {
           sql,
         });
       }
-      return { plan, parameters: values };
+      return bound;
     });
   }
 }

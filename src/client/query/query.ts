@@ -4,6 +4,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { parseResume } from '../changes/resume.ts';
 import { checkCallOptions } from '../options.ts';
 import type { CollectingCall } from '../transport/call.ts';
+import { unreadableResultError } from '../transport/failure.ts';
 import { Fragment } from '../values/fragment.ts';
 import { isCompleteWrite } from '../parsing/complete-write.ts';
 import { ParsedSql, type BoundSql } from '../parsing/parsed-sql.ts';
@@ -46,7 +47,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
 
   /** @internal */
   constructor(backend: QueryBackend, bound: BoundSql, options: QueryOptions) {
-    super(bound.plan.sql, bound.parameters, true);
+    super(bound.plan.sql, bound.byNumber ?? bound.parameters, bound.parameters);
     this.#backend = backend;
     this.#bound = bound;
     this.#options = options;
@@ -119,6 +120,16 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
     return Object.assign(result, { columns, rows: rows as R[] });
   }
 
+  /** Like `result`, for an adapter whose conversion can throw after the write has committed. @internal */
+  async convertedResult<T>(convert: (result: QueryResult<R>) => T): Promise<T> {
+    const { rows, columns, result, isCommitted } = await this.#collect();
+    try {
+      return convert(Object.assign(result, { columns, rows: rows as R[] }));
+    } catch (error) {
+      throw isCommitted && error instanceof RangeError ? unreadableResultError(error, true) : error;
+    }
+  }
+
   /** Runs a statement and returns its change counts. Rejects with DqliteError USAGE if it would return rows. */
   async run(): Promise<ExecResult> {
     if (this.#bound.plan.returnsRows) {
@@ -155,8 +166,9 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
 
 /** Returns a query for the application to start. A transaction tracks it, unless it is a read. */
 export function trackedQuery<R>(backend: QueryBackend, bound: BoundSql, options: QueryOptions): Query<R> {
-  if (!bound.plan.isRead) backend.unstartedWrites?.add(bound.parameters, bound.plan.sql);
-  return new Query<R>(backend, bound, options);
+  const query = new Query<R>(backend, bound, options);
+  if (!bound.plan.isRead) backend.unstartedWrites?.add(query.parameters, bound.plan.sql);
+  return query;
 }
 
 const PLACEHOLDER_PLAN = new ParsedSql('BEGIN');

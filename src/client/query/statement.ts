@@ -14,7 +14,7 @@ import type {
   RowOptions,
   Value,
 } from '../types.ts';
-import type { ClientSettings } from '../options.ts';
+import { checkCallOptions, type ClientSettings } from '../options.ts';
 
 type ParameterSettings = Pick<ClientSettings, 'dateParameters' | 'numberedParameters'>;
 
@@ -60,7 +60,7 @@ export class Statement<R> {
   ): Query<R>;
   query(parameters: readonly Parameter[] | NamedParameters = [], options: QueryOptions = {}): Query<unknown> {
     try {
-      return trackedQuery(this.#backend, this.#bind(parameters), { ...this.#options, ...options });
+      return trackedQuery(this.#backend, this.#bind(parameters, options), { ...this.#options, ...options });
     } catch (error) {
       return rejectedQuery(this.#backend, this.plan.sql, error);
     }
@@ -68,16 +68,17 @@ export class Statement<R> {
 
   /** Runs a statement that returns no rows. */
   async run(parameters: readonly Parameter[] | NamedParameters = [], options: CallOptions = {}): Promise<ExecResult> {
-    return new Query<R>(this.#backend, this.#bind(parameters), options).run();
+    return new Query<R>(this.#backend, this.#bind(parameters, options), options).run();
   }
 
-  #bind(parameters: readonly Parameter[] | NamedParameters): BoundSql {
+  #bind(parameters: readonly Parameter[] | NamedParameters, options: QueryOptions): BoundSql {
     const { plan } = this;
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the statement was closed', { sql: plan.sql });
     this.#backend.unstartedWrites?.markResent(plan.sql, parameters);
-    const values = plan.orderParameters(parameters, this.#settings.numberedParameters);
-    checkParameters(values, this.#settings.dateParameters);
-    return { plan, parameters: values };
+    const bound = plan.bind(parameters, this.#settings.numberedParameters);
+    checkParameters(bound.parameters, this.#settings.dateParameters);
+    checkCallOptions(options);
+    return bound;
   }
 
   /** Frees the statement on the servers. */

@@ -16,7 +16,7 @@ import type { OpenedStream } from '../query/row-iterator.ts';
 import { UnstartedWrites } from '../query/unstarted-writes.ts';
 import type { CallTracer } from '../tracing/traces.ts';
 import type { CollectingCall } from '../transport/call.ts';
-import { Cancellation } from '../transport/cancellation.ts';
+import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { withOutcome } from '../transport/failure.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions, TransactionOptions } from '../types.ts';
 import type { Fragment } from '../values/fragment.ts';
@@ -304,6 +304,7 @@ export class Transaction extends Executor {
     statements: readonly (string | BatchStatement | Fragment)[],
     options: CallOptions = {},
   ): Promise<ExecResult> {
+    checkOverrides('batch()', options, this.defaults, CALL_OPTIONS);
     const bound = this.bindAll(statements);
     while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
     // The batch takes one turn in this transaction's queue, so that later statements wait outside its savepoint.
@@ -355,14 +356,20 @@ export class Transaction extends Executor {
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
   async transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T> {
     checkOverrides('transaction()', options, this.defaults);
+    const cancellation = Cancellation.of(this.#services.host.clock, options?.signal, options?.timeoutMs ?? 0);
+    const cancelable = async (inner: Transaction): Promise<T> => {
+      if (cancellation?.error !== undefined) throw withOutcome(cancellation.error, { committed: false });
+      return raceCancellation(inner.runFunction(work), cancellation, false);
+    };
     while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
     const inner = new Transaction(this.#services, this.#sessionSource, this.#cancellation, this);
-    const nested = this.#runInSavepoint(inner, work);
+    const nested = this.#runInSavepoint(inner, cancellation === undefined ? work : cancelable);
     this.#openSavepoint = nested;
     try {
       return await this.#trackStatement(() => nested);
     } finally {
       this.#openSavepoint = undefined;
+      cancellation?.end();
     }
   }
 

@@ -193,6 +193,8 @@ export abstract class StatementCall implements ResponseReceiver {
 
 export class CollectingCall extends StatementCall {
   readonly rows: unknown[] = [];
+  /** Whether the statement was a row change outside a transaction, and has succeeded. */
+  isCommitted = false;
 
   protected override onRows(): void {
     const { decoder, rows } = this;

@@ -235,6 +235,12 @@ export function withOutcome(
   });
 }
 
+/** Returns the error for a result that JavaScript cannot represent, if its write has taken effect or may have. */
+export function unreadableResultError({ message }: RangeError, committed: true | 'unknown'): RangeError {
+  const outcome = committed === true ? 'was committed, so do not repeat it' : 'may have been committed';
+  return Object.assign(new RangeError(`${message}. The write ${outcome}`), { committed });
+}
+
 export function notSentError(error: DqliteError, { sql, isRead }: Pick<SentStatement, 'sql' | 'isRead'>): DqliteError {
   return withOutcome(error, { sql, committed: isRead ? undefined : false });
 }

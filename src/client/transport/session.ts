@@ -31,7 +31,7 @@ import { CollectingCall, type StatementCall, type CallOutcome } from './call.ts'
 import type { Cancellation } from './cancellation.ts';
 import { expectKind, type ReplyOf, type WireConnection } from './connection.ts';
 import { committedAfterFailure, errorFromFailure, notSentError, RetryElsewhere, withOutcome } from './failure.ts';
-import type { SentStatement } from './failure.ts';
+import { unreadableResultError, type SentStatement } from './failure.ts';
 import { notifyIfFenced, sendEpoch, type FencingOptions } from './fencing.ts';
 import { RowStream } from './row-stream.ts';
 
@@ -219,8 +219,13 @@ export class LeaderSession {
       call = new CollectingCall(plan, format);
       end = await this.#sendAndWait(call, bound, false, cancellation);
     }
-    if (end.kind === 'done') return call;
-    throw this.errorOf(plan, end, cancellation);
+    if (end.kind !== 'done') throw this.errorOf(plan, end, cancellation);
+    call.isCommitted = this.#isAutocommitWrite(plan);
+    return call;
+  }
+
+  #isAutocommitWrite(plan: ParsedSql): boolean {
+    return plan.changesRows && !this.inTransaction && this.isIdle;
   }
 
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
@@ -287,7 +292,11 @@ export class LeaderSession {
 
   /** Returns the error for a statement or a stream that did not succeed. */
   errorOf(plan: ParsedSql, end: Exclude<CallOutcome, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
-    if (end.kind === 'unreadable') return end.error;
+    if (end.kind === 'unreadable') {
+      // The call has read the whole response, unless the connection broke after an INTERRUPT.
+      if (!this.#isAutocommitWrite(plan)) return end.error;
+      return unreadableResultError(end.error, this.isBroken ? 'unknown' : true);
+    }
     if (end.kind === 'abandoned') return new RetryElsewhere();
     const onlyBegins = plan.statements.length === 1 && plan.firstStatement.kind === 'begin';
     const sent: SentStatement = {
@@ -502,6 +511,7 @@ export class LeaderSession {
       throw error;
     }
     await this.commit(cancellation);
+    collected.isCommitted = true;
     return collected;
   }
 

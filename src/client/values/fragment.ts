@@ -4,6 +4,7 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { NumberedParameters } from '../parsing/numbered-parameters.ts';
 import type { Parameter } from '../types.ts';
 import { copyParameter } from './parameters.ts';
 import { enableCrossBundleInstanceof } from './real.ts';
@@ -14,20 +15,35 @@ export type TemplateValue = Parameter | Fragment;
 /** An immutable SQL fragment with its parameters. It can be reused in any number of templates. */
 export class Fragment {
   readonly sql: string;
+  /** The values in the order in which `query` and `exec` take them with `sql`. */
   readonly parameters: readonly Parameter[];
+  /** The values in the order of SQLite's parameter indexes, if `$n` make that differ. It is not enumerable. @internal */
+  declare readonly byIndex?: readonly Parameter[];
 
   constructor(sql: string, parameters: readonly Parameter[]);
   /** Takes parameters that are already copies. @internal */
-  constructor(sql: string, parameters: readonly Parameter[], areCopies: true);
-  constructor(sql: string, parameters: readonly Parameter[], areCopies = false) {
+  constructor(sql: string, parameters: readonly Parameter[], byIndex: readonly Parameter[]);
+  constructor(sql: string, parameters: readonly Parameter[], byIndex?: readonly Parameter[]) {
     this.sql = sql;
-    this.parameters = areCopies ? parameters : parameters.map(copyParameter);
+    this.parameters = byIndex === undefined ? parameters.map(copyParameter) : parameters;
+    if (byIndex !== undefined && byIndex !== parameters) Object.defineProperty(this, 'byIndex', { value: byIndex });
   }
 
   /** Called when the fragment becomes part of another statement or of a batch. @internal */
   onEmbedded?(): void;
 }
 enableCrossBundleInstanceof(Fragment, 'Fragment');
+
+export const valuesByIndex = (fragment: Fragment): readonly Parameter[] => fragment.byIndex ?? fragment.parameters;
+
+const isReordered = (part: unknown): boolean =>
+  Array.isArray(part) ? part.some(isReordered) : part instanceof Fragment && part.byIndex !== undefined;
+
+/** Returns the fragment that was assembled from `parts`. `values` are copies, in index order. */
+function assembled(sql: string, values: readonly Parameter[], parts: readonly unknown[]): Fragment {
+  const byNumber = isReordered(parts) ? NumberedParameters.ofSql(sql)?.byNumber(values) : undefined;
+  return new Fragment(sql, byNumber ?? values, values);
+}
 
 export interface SqlHelpers {
   /** Quotes a table or column name. Several parts form a qualified name: `identifier('main', 'user')`. */
@@ -50,14 +66,14 @@ export function buildFragment(strings: readonly string[], values: readonly Templ
   let sql = strings[0]!;
   const parameters: Parameter[] = [];
   for (let i = 0; i < values.length; i++) sql += placeholderFor(values[i]!, parameters, i) + strings[i + 1]!;
-  return new Fragment(sql, parameters, true);
+  return assembled(sql, parameters, values);
 }
 
 /** Returns the SQL for one value, and appends its parameters to `parameters`. */
 function placeholderFor(value: TemplateValue, parameters: Parameter[], position: number): string {
   if (value instanceof Fragment) {
     value.onEmbedded?.();
-    for (const parameter of value.parameters) parameters.push(parameter);
+    for (const parameter of valuesByIndex(value)) parameters.push(parameter);
     return value.sql;
   }
   if (Array.isArray(value)) {
@@ -86,16 +102,12 @@ const helpers: SqlHelpers = {
         ? `(${value.map(inner => placeholderFor(inner, parameters, i)).join(', ')})`
         : placeholderFor(value as TemplateValue, parameters, i),
     );
-    return new Fragment(texts.join(', '), parameters, true);
+    return assembled(texts.join(', '), parameters, values);
   },
   join(fragments, separator = ', ') {
     for (const fragment of fragments) fragment.onEmbedded?.();
     const sql = fragments.map(fragment => fragment.sql).join(separator);
-    return new Fragment(
-      sql,
-      fragments.flatMap(fragment => fragment.parameters),
-      true,
-    );
+    return assembled(sql, fragments.flatMap(valuesByIndex), fragments);
   },
   raw: sql => new Fragment(sql, []),
 };

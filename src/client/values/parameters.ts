@@ -13,7 +13,7 @@ import { Real } from './real.ts';
 export const MAX_SCHEMA_0_PARAMETERS = 255;
 
 /** SQLite's limit on the number of parameters in a statement. */
-const MAX_PARAMETERS = 32_766;
+export const MAX_PARAMETERS = 32_766;
 const MIN_INT64 = -(2n ** 63n);
 const MAX_INT64 = 2n ** 63n - 1n;
 

@@ -2,7 +2,8 @@
 
 import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
 import type { Client, Parameter, Query, QueryResult, Transaction, TransactionOptions } from '../../client/index.ts';
-import { isError } from '../../base/lib/errors.ts';
+import { isDate } from '../../base/host/realm.ts';
+import { DqliteError, isError } from '../../base/lib/errors.ts';
 import { copyParameter, ParsedSqlCache, type AttemptOptions } from '../../client/internal.ts';
 import type { ResultFormat } from './result-format.ts';
 
@@ -20,7 +21,21 @@ export function createQuery(
   parameters: unknown[],
   { options }: ResultFormat,
 ): Query<unknown> {
+  const position = parameters.findIndex(isDate);
+  if (position !== -1) throw unmappedDateError(sql, position);
   return executor.query<unknown>(sql, parameters as Parameter[], options as object);
+}
+
+/** The client would send text, which is greater than every integer, so a comparison with a timestamp would match all rows or none. */
+function unmappedDateError(sql: string, position: number): DqliteError {
+  return new DqliteError('USAGE', `parameter ${position + 1} is a Date that no column has mapped`, {
+    hint:
+      'for a timestamp column, write sql.param(date, table.column). For a text column, or in the toDriver of a customType, pass ' +
+      "the text that the client stores for a Date: date.toISOString().replace('T', ' ').replace(/(\\.000)?Z$/, ''), or " +
+      "date.toISOString() with dateParameters: 'iso'",
+    committed: false,
+    sql,
+  });
 }
 
 /** Copies the parameters of a query that is sent later. */
@@ -34,9 +49,10 @@ export async function fetchResult(
   parameters: unknown[],
   format: ResultFormat,
 ): Promise<QueryResult<unknown>> {
-  const result = await createQuery(executor, sql, parameters, format).result();
-  format.adapt(result.rows);
-  return result;
+  return createQuery(executor, sql, parameters, format).convertedResult(result => {
+    format.adapt(result.rows);
+    return result;
+  });
 }
 
 const batchSqlCache = new ParsedSqlCache();
@@ -50,6 +66,16 @@ export async function runBatch<T>(
   const options: AttemptOptions = { needsLock: queries.some(({ sql }) => batchSqlCache.of(sql).mayTakeLock) };
   return executor.transaction(work, options);
 }
+
+/** The settings of Drizzle's other dialects that every transaction fulfills. Libraries pass the same ones to all dialects. */
+const FULFILLED_SETTINGS: ReadonlyMap<string, readonly unknown[]> = new Map<string, unknown[]>([
+  ['isolationLevel', ['read uncommitted', 'read committed', 'repeatable read', 'serializable']],
+  ['accessMode', ['read write']],
+  ['deferrable', [false]],
+]);
+
+const isUnfulfilled = ([name, value]: [string, unknown]): boolean =>
+  FULFILLED_SETTINGS.get(name)?.includes(typeof value === 'string' ? value.toLowerCase() : value) !== true;
 
 /** Runs `work` in a transaction, or in a savepoint if `executor` is already a transaction. */
 export async function runInTransaction<T>(
@@ -69,7 +95,10 @@ export async function runInTransaction<T>(
     }
   };
   try {
-    return await executor.transaction(run, { ...others, mode });
+    return await executor.transaction(run, {
+      ...Object.fromEntries(Object.entries(others).filter(isUnfulfilled)),
+      mode,
+    });
   } catch (error) {
     throw failure !== undefined && failure.cause === error ? failure : error;
   }

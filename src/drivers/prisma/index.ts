@@ -77,6 +77,15 @@ export interface PrismaTransactionOptions extends RetryOptions {
   readonly isolationLevel?: 'Serializable';
 }
 
+const PRISMA_OPTIONS: readonly string[] = ['maxWait', 'timeout', 'isolationLevel'];
+
+/** Separates the options of `$transaction`, which ignores those that it does not know, from the others. */
+function splitOptions(options: object): [prisma: object, others: object] {
+  const select = (isPrisma: boolean): object =>
+    Object.fromEntries(Object.entries(options).filter(([name]) => PRISMA_OPTIONS.includes(name) === isPrisma));
+  return [select(true), select(false)];
+}
+
 /**
  * Like `prisma.$transaction(work)`, but the transaction is optimistic, and `work` runs again after a conflict or a failover.
  *
@@ -85,9 +94,10 @@ export interface PrismaTransactionOptions extends RetryOptions {
 export function transaction<Tx, T>(
   prisma: { $transaction(work: (transaction: Tx) => Promise<unknown>, options?: object): Promise<unknown> },
   work: (transaction: Tx) => Promise<T>,
-  { mode, retries, ...limits }: PrismaTransactionOptions = {},
+  options: PrismaTransactionOptions = {},
 ): Promise<T> {
-  return retryTransaction(attempt => prisma.$transaction(attempt, limits) as Promise<T>, work, { mode, retries });
+  const [limits] = splitOptions(options);
+  return retryTransaction(attempt => prisma.$transaction(attempt, limits) as Promise<T>, work, options, PRISMA_OPTIONS);
 }
 
 /**
@@ -100,11 +110,12 @@ export function once<Tx, T>(
   prisma: { $transaction(work: (transaction: Tx) => Promise<unknown>, options?: object): Promise<unknown> },
   key: string,
   work: (transaction: Tx) => Promise<T>,
-  { keepMs, signal, timeoutMs, ...limits }: OnceOptions & Pick<PrismaTransactionOptions, 'maxWait' | 'timeout'> = {},
+  options: OnceOptions & Pick<PrismaTransactionOptions, 'maxWait' | 'timeout'> = {},
 ): Promise<OnceResult<T>> {
+  const [limits, others] = splitOptions(options);
   const run = (attempt: (transaction: Tx) => Promise<unknown>): Promise<unknown> =>
     prisma.$transaction(attempt, limits);
-  return onceInOrm(run, key, work, { keepMs, signal, timeoutMs }, onceError) as Promise<OnceResult<T>>;
+  return onceInOrm(run, key, work, others, onceError) as Promise<OnceResult<T>>;
 }
 
 /** A deferred constraint fails at COMMIT, and gets the same code as in `$transaction`. */
@@ -136,23 +147,29 @@ abstract class Queryable implements SqlQueryable {
   async queryRaw(query: SqlQuery): Promise<SqlResultSet> {
     // Noted here, because C dqlite reports no declared types.
     const booleanColumns = new Set<number>();
-    const { columns, rows } = await this.#run(query, (column, stored) => {
+    const isBoolean: BooleanFilter = (column, stored) => {
       booleanColumns.add(column);
       return needsBoolean(stored);
-    });
-    const columnTypes = columnTypesOf(columns, rows, booleanColumns);
-    return {
-      columnNames: columns.map(({ name }) => name),
-      columnTypes,
-      rows: rows.map(row => row.map((value, i) => toPrismaValue(columnTypes[i]!, value))),
     };
+    return this.#run(query, isBoolean, ({ columns, rows }) => {
+      const columnTypes = columnTypesOf(columns, rows, booleanColumns);
+      return {
+        columnNames: columns.map(({ name }) => name),
+        columnTypes,
+        rows: rows.map(row => row.map((value, i) => toPrismaValue(columnTypes[i]!, value))),
+      };
+    });
   }
 
   async executeRaw(query: SqlQuery): Promise<number> {
-    return (await this.#run(query)).rowsAffected;
+    return this.#run(query, undefined, result => result.rowsAffected);
   }
 
-  #run({ sql, args, argTypes }: SqlQuery, isBoolean?: BooleanFilter): Promise<QueryResult<Value[]>> {
+  #run<T>(
+    { sql, args, argTypes }: SqlQuery,
+    isBoolean: BooleanFilter | undefined,
+    convert: (result: QueryResult<Value[]>) => T,
+  ): Promise<T> {
     return withPrismaErrors(this.inTransaction, () => {
       const parameters = args.map((arg, i) => toParameter(arg, argTypes[i]?.scalarType, this.timestampFormat));
       const options = {
@@ -162,7 +179,7 @@ abstract class Queryable implements SqlQueryable {
         blobs: 'bytes',
         [BOOLEAN_FILTER]: isBoolean,
       } as const;
-      return this.executor.query(sql, parameters, options).result();
+      return this.executor.query(sql, parameters, options).convertedResult(convert);
     });
   }
 }

@@ -44,11 +44,12 @@ export const DIFFERENCES: readonly Difference[] = [
   },
   {
     subject: 'An unmapped `Date` parameter',
-    explains: ({ mapping, source, ours }) =>
+    // Drizzle's insert is rejected, so nothing is stored.
+    explains: ({ orm, mapping, source, ours }) =>
       ['none', 'custom'].includes(mapping) &&
       'input' in source &&
       source.input instanceof Date &&
-      /^text "\d{4}-\d\d-\d\d [\d:.]+"$/.test(ours),
+      (orm === 'Drizzle' ? ours === '-' : /^text "\d{4}-\d\d-\d\d [\d:.]+"$/.test(ours)),
   },
   {
     subject: 'A whole `number` parameter',

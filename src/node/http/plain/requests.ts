@@ -3,6 +3,7 @@
 import type { Clock } from '../../../base/host/types.ts';
 import { decodeBase64 } from '../base64.ts';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { NumberedParameters } from '../../../client/internal.ts';
 import { delimiters } from '../../../core/engine/index.ts';
 import type { ExecutionMode, Parameters, RowStyle, Session, BoundValue } from '../../../core/engine/index.ts';
 import { HttpFailure, failureOf, MisdirectedRequest, needsLeader, invalidRequest } from '../failure.ts';
@@ -43,7 +44,8 @@ export class JsonSqlRunner {
   }
 
   /** Runs one statement and writes its rows and effects. */
-  query(statement: unknown, output: JsonOutput): Promise<void> {
+  async query(statement: unknown, output: JsonOutput): Promise<void> {
+    checkParameterOrder(statementOf(statement));
     return this.#requireCommitted(() => this.queryInTransaction(statement, output));
   }
 
@@ -76,6 +78,12 @@ export class JsonSqlRunner {
   async batch(fields: JsonFields, output: JsonOutput): Promise<void> {
     // `listField` treats a missing field as an empty array, so a misspelled name would silently do nothing.
     if (fields['statements'] === undefined) throw invalidRequest('the request is missing "statements"');
+    const slicer = new TimeSlicer(this.#clock);
+    for (const [position, statement] of listField(fields, 'statements').entries()) {
+      if (typeof statement !== 'object' || statement === null) continue;
+      await slicer.yieldIfDue();
+      checkParameterOrder(statement as JsonFields, `statement ${position + 1}: `);
+    }
     if (this.#session.inTransaction) return this.#runStatements(fields, output);
     const { writer } = output;
     const ignored = writer.offset;
@@ -143,6 +151,15 @@ export const statementOf = (statement: unknown): JsonFields =>
 
 const isEmpty = (args: unknown): boolean =>
   args === null || (typeof args === 'object' && Object.keys(args).length === 0);
+
+/** Throws HttpFailure if SQLite would bind an array to other `$n` than the client does. `where` starts the message. */
+export function checkParameterOrder({ sql, args }: JsonFields, where = ''): void {
+  if (typeof sql !== 'string' || !Array.isArray(args) || args.length === 0) return;
+  if (NumberedParameters.ofSql(sql) === undefined) return;
+  throw invalidRequest(
+    `${where}an array in "args" cannot bind $n parameters that are out of order, so nothing was executed: write ?1, ?2 and so on, or pass an object`,
+  );
+}
 
 /** Parses `args`, an array of positional values or an object of named values. `json` is the raw request body. */
 export function parametersOf(fields: JsonFields, json: string): Parameters {

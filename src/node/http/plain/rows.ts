@@ -16,7 +16,7 @@ import { stringField, type JsonFields } from '../shape.ts';
 import { runSql, type JsonOutput, type SqlHost } from '../statement.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 import { idempotencyKeyOf } from './once.ts';
-import { parametersOf, VALUE_STYLE } from './requests.ts';
+import { checkParameterOrder, parametersOf, VALUE_STYLE } from './requests.ts';
 import type { RowsLine } from './responses.ts';
 import { planStatements, type ScriptStatement } from './script.ts';
 
@@ -68,6 +68,7 @@ export class RowsRoute {
     const parameters = parametersOf(fields, json);
     if (statements.length > 1 && parameters.positional.length + parameters.named.size > 0)
       throw invalidRequest('a script cannot have "args": send the statements to /batch');
+    checkParameterOrder(fields);
     const id = this.#claimRequestId(exchange, fields);
     try {
       await this.#stream(exchange, database, { statements, parameters, isCsv, isReader: !allowsWrites(fields) });
