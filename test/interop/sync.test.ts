@@ -35,6 +35,15 @@ test('the synchronous driver sends a C leader no unsupported requests, and a C f
     assert.deepEqual(await application.run('SELECT max(id) FROM login'), [[id]]);
   }
   await other.close();
+  await application.transaction(
+    ['INSERT INTO login VALUES (21) RETURNING id'],
+    ['DELETE FROM login WHERE id < 21 RETURNING id'],
+  );
+  await assert.rejects(
+    application.transaction(['DELETE FROM login RETURNING id'], ['SELECT * FROM missing']),
+    /no such table/,
+  );
+  assert.deepEqual(await application.run('SELECT id FROM login'), [[21]]);
   const unsupported = { code: 'SQLITE_ERROR', message: /not supported while the leader runs C dqlite/ };
   await assert.rejects(application.run('SELECT twice(v) FROM t'), unsupported);
   await assert.rejects(application.run('INSERT INTO t VALUES (twice(1))'), unsupported);

@@ -492,7 +492,9 @@ export class LeaderSession {
       timer?.cancel();
       if (cancellation !== undefined) cancellation.handler = undefined;
     }
-    return this.#runReturningInTransaction(bound, format, cancellation);
+    // The caller may have sent its own BEGIN. The status is only certain once all earlier statements have ended.
+    const isInTransaction = this.#pendingCalls.length === 0 && (await this.transactionStatus(cancellation)) === 'open';
+    return isInTransaction ? undefined : this.#runReturningInTransaction(bound, format, cancellation);
   }
 
   /** Wraps a write with RETURNING in a transaction, or else old C dqlite servers lose the write and then crash (wire spec section 3.6). */
