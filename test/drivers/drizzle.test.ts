@@ -211,3 +211,24 @@ test('a batch that only reads is retried if it loses its connection', async () =
   await restart();
   assert.deepEqual(await batch, [{ state: 'begun' }, { n: 3_000_000 }, { n: 3_000_000 }]);
 });
+
+test('a transaction notifies through its $client, and the pool gives up after one lock timeout', async () => {
+  await using client = await node.connect('notify.db', { busyTimeoutMs: 500, lockTimeoutMs: 500 });
+  const orm = drizzle(client);
+  await orm.transaction(async () => {
+    const startMs = performance.now();
+    await assert.rejects(client.notify('jobs', 0), { message: /database is locked/, committed: false });
+    assert.ok(performance.now() - startMs < 4000);
+  });
+  const ended = await orm.transaction(async tx => {
+    await tx.$client.notify('jobs', 'kept');
+    const nested = tx.transaction(async inner => {
+      await (inner as typeof tx).$client.notify('jobs', 'undone');
+      inner.rollback();
+    });
+    await assert.rejects(nested, /Rollback/);
+    return () => tx.$client.notify('jobs', 'late');
+  });
+  await assert.rejects(async () => ended(), { code: 'CLOSED' });
+  assert.deepEqual(await client.query('SELECT count(*) AS count FROM dqlite_message'), [{ count: 1 }]);
+});

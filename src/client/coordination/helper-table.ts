@@ -11,24 +11,36 @@ const MAX_ATTEMPTS = 10;
 export const isTransient = (error: DqliteError): boolean =>
   hasTrait(error, 'lostLeader') || ((error.sqliteCode ?? 0) & 0xff) === SQLITE_BUSY;
 
+/** Returns whether to try again to create a table. */
+type RetryPolicy = (error: DqliteError) => boolean;
+
+/** For callers that fail on a lock timeout like any write. The lock's holder may be the caller's own transaction. */
+export const isLeaderLoss: RetryPolicy = error => hasTrait(error, 'lostLeader');
+
 /** Runs `work`, which uses `table`. If the table does not exist, creates it and retries. `definition` must be idempotent. */
 export async function withHelperTable<T>(
   db: Pick<StatementExecutor, 'exec'>,
   table: string,
   definition: string,
   work: () => Promise<T>,
+  shouldRetry: RetryPolicy = isTransient,
 ): Promise<T> {
   try {
     return await work();
   } catch (error) {
     if (!(error instanceof DqliteError) || !error.message.includes(`no such table: ${table}`)) throw error;
   }
-  await createTable(db, table, definition);
+  await createTable(db, table, definition, shouldRetry);
   return work();
 }
 
 /** Creates the table. Its errors have `committed: false`, because that flag refers to the caller's work, which has not run. */
-async function createTable(db: Pick<StatementExecutor, 'exec'>, table: string, definition: string): Promise<void> {
+async function createTable(
+  db: Pick<StatementExecutor, 'exec'>,
+  table: string,
+  definition: string,
+  shouldRetry: RetryPolicy,
+): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     try {
       await db.exec(definition);
@@ -36,10 +48,10 @@ async function createTable(db: Pick<StatementExecutor, 'exec'>, table: string, d
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       const { code, sqliteCode } = error;
-      if (attempt < MAX_ATTEMPTS && isTransient(error)) continue;
+      if (attempt < MAX_ATTEMPTS && shouldRetry(error)) continue;
       const outcome = { committed: false, cause: error } as const;
       if (sqliteCode !== SQLITE_PERM) {
-        throw new DqliteError(code, error.message, { ...outcome, sqliteCode });
+        throw new DqliteError(code, error.message, { ...outcome, sqliteCode, hint: error.hint });
       }
       const { message, hint } = missingPermissionError(table, definition);
       throw new DqliteError('SQLITE', message, { hint, ...outcome });

@@ -10,7 +10,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
 import type { CallOptions } from '../types.ts';
 import type { StatementExecutor } from './database.ts';
-import { withHelperTable } from './helper-table.ts';
+import { isLeaderLoss, withHelperTable } from './helper-table.ts';
 
 const RETENTION_MS = 300_000;
 const MAX_RETAINED_MESSAGES = 100_000;
@@ -70,9 +70,8 @@ export async function notify(
   checkChannel(channel);
   const parameters = [channel, serializeMessage(message)];
   const creator = { exec: () => atomically(SCHEMA_STATEMENTS) };
-  await withHelperTable(creator, MESSAGE_TABLE, SCHEMA_STATEMENTS.join(';\n'), () =>
-    db.exec(INSERT_SQL, parameters, options),
-  );
+  const insert = (): Promise<unknown> => db.exec(INSERT_SQL, parameters, options);
+  await withHelperTable(creator, MESSAGE_TABLE, SCHEMA_STATEMENTS.join(';\n'), insert, isLeaderLoss);
 }
 
 function serializeMessage(message: unknown): string {

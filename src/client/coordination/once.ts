@@ -10,7 +10,7 @@ import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
 import type { OnceDatabase, OnceTransaction } from './database.ts';
-import { withHelperTable } from './helper-table.ts';
+import { isLeaderLoss, withHelperTable } from './helper-table.ts';
 import { CLAIM_SQL, DEFAULT_KEY_RETENTION_SECONDS, ONCE_SQL, READ_FENCE_SQL } from './once-table.ts';
 
 export interface OnceOptions extends CallOptions {
@@ -78,7 +78,7 @@ class OnceCall<Transaction extends OnceTransaction> {
     for (;;) {
       this.#isCommitting = false;
       try {
-        return await withHelperTable(creator, ONCE_SQL.table, ONCE_SQL.definition, attempt);
+        return await withHelperTable(creator, ONCE_SQL.table, ONCE_SQL.definition, attempt, isLeaderLoss);
       } catch (error) {
         if (isReturningRejected(error) && this.#usesReturning) {
           this.#usesReturning = false;

@@ -5,7 +5,7 @@ import type { BatchItem, BatchResponse } from 'drizzle-orm/batch';
 import type { SQLiteTransaction } from 'drizzle-orm/sqlite-core';
 import type { ExecResult } from '../../client/index.ts';
 import { Drizzle0Dialect } from './dialect-0.ts';
-import type { DbClient, TransactionConfig } from './executor.ts';
+import type { DbClient, TransactionClient, TransactionConfig } from './executor.ts';
 import { drizzleExports, type Drizzle0 } from './installed.ts';
 import { Drizzle0Session } from './session-0.ts';
 import { watchBuilders } from './unstarted.ts';
@@ -43,7 +43,9 @@ export class Database0<S extends Schema, C extends DbClient> extends BaseSQLiteD
 
   /** Takes the write lock at the start, unless `behavior` or `retries` is set. */
   override transaction<T>(
-    work: (transaction: SQLiteTransaction<'async', ExecResult, S, ExtractTablesWithRelations<S>>) => Promise<T>,
+    work: (
+      transaction: SQLiteTransaction<'async', ExecResult, S, ExtractTablesWithRelations<S>> & TransactionClient,
+    ) => Promise<T>,
     config?: TransactionConfig,
   ): Promise<T> {
     return this.#session.transaction(work, config);

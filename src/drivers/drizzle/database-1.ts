@@ -231,7 +231,7 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
     const { dialect, relations } = this.#settings;
     const wrap = (executor: DbClient): object =>
       new drizzle.SQLiteAsyncTransaction('async', dialect, new Drizzle1Session(executor, this.#settings), relations);
-    return runInTransaction(this.#executor, transaction => work(wrap(transaction)), config);
+    return runInTransaction(this.#executor, $client => work(Object.assign(wrap($client), { $client })), config);
   }
 }
 

@@ -15,6 +15,12 @@ export interface DbClient {
 /** Drizzle's transaction options, plus the client's `retries` and `mode`. `mode` takes precedence over `behavior`. */
 export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOptions, 'mode' | 'retries'>;
 
+/** What a Drizzle transaction has in addition to Drizzle's members. */
+export interface TransactionClient {
+  /** The client's transaction or savepoint, for example for `notify`. */
+  readonly $client: Transaction;
+}
+
 export function createQuery(
   executor: DbClient,
   sql: string,

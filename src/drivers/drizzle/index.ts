@@ -12,7 +12,7 @@ import type * as v1 from './types-1.ts';
 // TypeScript must be able to name these in the declarations of an application that exports its database.
 export type { Database0 } from './database-0.ts';
 export type { Database1 } from './types-1.ts';
-export type { TransactionConfig } from './executor.ts';
+export type { TransactionClient, TransactionConfig } from './executor.ts';
 export { live, type DrizzleLiveOptions } from './live.ts';
 
 /** Selects `Zero` if the application has installed Drizzle 0.x, and `One` for Drizzle 1.0. */

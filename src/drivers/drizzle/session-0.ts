@@ -11,6 +11,7 @@ import {
   runInTransaction,
   fetchResult,
   withCopiedParameters,
+  type TransactionClient,
   type TransactionConfig,
   type DbClient,
 } from './executor.ts';
@@ -107,14 +108,16 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
   }
 
   override transaction<T>(
-    work: (transaction: core.SQLiteTransaction<'async', ExecResult, F, S>) => Promise<T>,
+    work: (transaction: core.SQLiteTransaction<'async', ExecResult, F, S> & TransactionClient) => Promise<T>,
     config?: TransactionConfig,
   ): Promise<T> {
     const { dialect, schema } = this.#settings;
     return runInTransaction(
       this.#executor,
-      transaction =>
-        work(new DqliteTransaction('async', dialect, new Drizzle0Session<F, S>(transaction, this.#settings), schema)),
+      $client => {
+        const session = new Drizzle0Session<F, S>($client, this.#settings);
+        return work(Object.assign(new DqliteTransaction<F, S>('async', dialect, session, schema), { $client }));
+      },
       config,
     );
   }

@@ -9,7 +9,7 @@ import type { BatchItem, BatchResponse } from 'drizzle-orm/batch';
 // @ts-expect-error Drizzle 1.0 only
 import type { DrizzleSQLiteConfig, SQLiteAsyncDatabase, SQLiteAsyncTransaction } from 'drizzle-orm/sqlite-core';
 import type { ExecResult } from '../../client/index.ts';
-import type { TransactionConfig } from './executor.ts';
+import type { TransactionClient, TransactionConfig } from './executor.ts';
 
 export type Relations = AnyRelations;
 export type NoRelations = EmptyRelations;
@@ -22,7 +22,8 @@ export interface Database1<R extends Relations, C> extends SQLiteAsyncDatabase<'
   batch<U extends BatchItem<'sqlite'>, T extends Readonly<[U, ...U[]]>>(queries: T): Promise<BatchResponse<T>>;
   /** Takes the write lock at the start, unless `behavior` or `retries` is set. */
   transaction<T>(
-    work: (transaction: SQLiteAsyncTransaction<'async', ExecResult, R>) => Promise<T>,
+    // oxlint-disable-next-line typescript/no-redundant-type-constituents -- the type resolves only with Drizzle 1.0
+    work: (transaction: SQLiteAsyncTransaction<'async', ExecResult, R> & TransactionClient) => Promise<T>,
     config?: TransactionConfig,
   ): Promise<T>;
 }
