@@ -18,10 +18,7 @@ export function checkRuntime(): void {
   checkNodeVersion();
 }
 
-/**
- * Throws DqliteError UNSUPPORTED on an old Node.js, for which npm only prints a warning. Streamed HTTP responses can hang on
- * 26.1 to 26.4.
- */
+/** Throws DqliteError UNSUPPORTED on an old Node.js, for which npm only prints a warning. */
 export function checkNodeVersion(): void {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
   if (major < 26 || (major === 26 && minor < 5)) {

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { recordPieces } from './sliced-record.ts';
 import { csvRecord, spreadsheetRecord } from './value-text.ts';
 
 const fieldOf = (text: string): string => spreadsheetRecord([text]).slice(0, -1);
@@ -21,4 +22,23 @@ test('a record for a spreadsheet has all other values as the shell writes them',
 
 test('CSV quotes the texts that an import would take for NULL', () => {
   assert.equal(csvRecord(['NULL', String.raw`\N`, 'NULLS']), '"NULL","\\N",NULLS\n');
+});
+
+test('a text has the same CSV wherever it is sliced', () => {
+  const alphabet = [';', '\n', ' ', '"', '=', '-', '1', '.', 'a', '(', '|'];
+  const check = (characters: readonly string[]): void => {
+    const text = characters.join('');
+    const cuts = characters.slice(1).map((_, i) => [text.slice(0, i + 1), text.slice(i + 1)]);
+    for (const slices of [characters, ...cuts]) {
+      const csv = [...recordPieces([{ text: slices.map(slice => () => slice) }])].join('');
+      if (csv !== spreadsheetRecord([text])) assert.fail(`${JSON.stringify(slices)} became ${JSON.stringify(csv)}`);
+    }
+  };
+  const extend = (characters: readonly string[]): void => {
+    if (characters.length > 0) check(characters);
+    if (characters.length < 4) for (const next of alphabet) extend([...characters, next]);
+  };
+  extend([]);
+  for (const text of ['-123.456e+789', '-1.2e+3.4e+5.6', 'a; " -b c1(', 'a;-b (', ';-b;c(', '\0 \0@', 'a,b'])
+    check(text.split(''));
 });

@@ -32,7 +32,8 @@ export function valueText(value: StoredValue, nullText: string): string {
 function csvField(text: string, separator: string, nullText: string): string {
   const needsQuotes =
     /["\r\n]|^$|^\s|\s$/.test(text) || text.includes(separator) || text === nullText || NULL_MARKERS.has(text);
-  return needsQuotes ? `"${text.replaceAll('"', '""')}"` : text;
+  // With a string pattern, V8 builds the result from several objects for each match.
+  return needsQuotes ? `"${text.replace(/"/g, '""')}"` : text;
 }
 
 /** Returns one line of CSV (RFC 4180), but with a "\n" ending. By default, NULL is an empty field, and an empty string is "". */
@@ -50,11 +51,16 @@ const NUMBER = /^[+-]?\d+(?:\.\d+)?(?:e[+-]?\d+)?$/i;
  */
 const FORMULA_AFTER_SEPARATOR = /[;\t\r\n](?=[ "]*(?:[=@＝＠]|[+\-＋－][^;\t\r\n]*(?:\w\(|\|)))/g;
 
-function neutralizeFormulas(text: string): string {
-  const prefix = FORMULA.test(text) && !NUMBER.test(text) ? "'" : '';
-  return prefix + text.replaceAll(FORMULA_AFTER_SEPARATOR, "$&'");
+// For a large text, `sliced-record.ts` shortens the input of these two functions to what their patterns examine.
+export const formulaPrefix = (text: string): string => (FORMULA.test(text) && !NUMBER.test(text) ? "'" : '');
+export const neutralizeAfterSeparators = (text: string): string => text.replaceAll(FORMULA_AFTER_SEPARATOR, "$&'");
+
+export function spreadsheetField(value: StoredValue): string {
+  if (value === null) return '';
+  const text =
+    typeof value === 'string' ? formulaPrefix(value) + neutralizeAfterSeparators(value) : valueText(value, '');
+  return csvField(text, ',', '');
 }
 
 /** Like `csvRecord`, but puts an apostrophe before text that a spreadsheet would run as a formula. */
-export const spreadsheetRecord = (values: readonly StoredValue[]): string =>
-  csvRecord(values.map(value => (typeof value === 'string' ? neutralizeFormulas(value) : value)));
+export const spreadsheetRecord = (values: readonly StoredValue[]): string => `${values.map(spreadsheetField).join()}\n`;

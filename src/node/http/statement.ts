@@ -19,7 +19,7 @@ import { partialScriptError } from './failure.ts';
 /** What SQL requests need from the node. */
 export interface SqlHost {
   /** Omits `open`, which would bypass the settings and guards of `openSession`. */
-  readonly engine: Pick<Engine, 'unread' | 'refusal'>;
+  readonly engine: Pick<Engine, 'unread' | 'refusal' | 'options'>;
   readonly clock: Clock;
   /** Opens a session for an HTTP client. `key` is the database name as a byte string. Throws SqlError. */
   readonly openSession: (

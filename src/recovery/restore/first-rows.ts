@@ -2,6 +2,7 @@
 
 import { isBytes } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { recordPieces, sliced } from '../../base/lib/sliced-record.ts';
 import { realJson, spreadsheetRecord, type StoredValue } from '../../base/lib/value-text.ts';
 import { Cancellation, LeaderAccess, openBatches, ParsedSql, STORED_FORMAT } from '../../client/internal.ts';
 import type { DatabaseAddress } from '../transfer/server-connection.ts';
@@ -55,13 +56,19 @@ export async function firstRows(target: DatabaseAddress, sql: string): Promise<s
 
 /** Rejects with DqliteError, also if the result is too large. */
 export async function exportCsv(target: DatabaseAddress, sql: string): Promise<CsvExport> {
-  let [csv, rowCount] = ['', 0];
+  let [csv, length, rowCount] = ['', 0, 0];
   const columns = await readRows(target, sql, row => {
-    csv += spreadsheetRecord(row);
+    const pieces: string[] = [];
+    for (const piece of recordPieces(row.map(sliced))) {
+      length += piece.length;
+      if (length > MAX_CSV_LENGTH) return false;
+      pieces.push(piece);
+    }
+    csv += pieces.join('');
     rowCount++;
-    return csv.length <= MAX_CSV_LENGTH;
+    return true;
   });
-  if (csv.length <= MAX_CSV_LENGTH) return { csv: spreadsheetRecord(columns) + csv, rowCount };
+  if (length <= MAX_CSV_LENGTH) return { csv: spreadsheetRecord(columns) + csv, rowCount };
   throw new DqliteError('LIMIT', `the CSV of a historical query is limited to ${MAX_CSV_LENGTH / 2 ** 20} MiB`, {
     hint: 'use dqlite-node sql --at TIME --csv',
   });

@@ -1,8 +1,11 @@
 /** Scripts, exports and repeated requests on `/rows`. */
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import http from 'node:http';
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { test, type TestContext } from 'node:test';
+import { spreadsheetRecord } from '../../../src/base/lib/value-text.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask, httpNode } from '../../support/http/http.ts';
 import { until } from '../../support/wait.ts';
@@ -171,4 +174,48 @@ test('a script that has committed does not invite a retry when the leader change
   assert.equal(error['code'], 'OUTCOME_UNKNOWN');
   assert.match(String(error['message']), /^the script's transaction was committed, .* the leader changed: do not run/);
   assert.deepEqual(await counts(), [3, 2]);
+});
+
+const megabytes = (count: number): string =>
+  `WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT ${count * 100}) SELECT printf('%.10000c', 'x') FROM n`;
+
+test('a script commits even if its client reads nothing, and queries after COMMIT have no limit', async t => {
+  const { address, counts, script } = await start(t);
+  const sql = `BEGIN; DELETE FROM child; ${megabytes(7)}; COMMIT; ${megabytes(20)}`;
+  const request = http.request(`http://${address}/app/rows`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+  });
+  request.end(JSON.stringify({ sql, script: true, changes: true }));
+  const [response] = (await once(request, 'response')) as [http.IncomingMessage];
+  assert.deepEqual(await counts(), [2, 0]);
+  const lines = (await response.toArray()).join('').trimEnd().split('\n');
+  assert.equal(lines.length, 2703);
+  assert.match(lines.at(-1)!, /"rowsAffected":2/);
+  assert.equal((await script(`SELECT 1; ${megabytes(9)}`)).length, 904);
+});
+
+test('a script that returns too much under the write lock is rolled back', async t => {
+  const { script, counts } = await start(t);
+  for (const write of ['DELETE FROM child', 'PRAGMA user_version = 1']) {
+    const lines = await script(`${write}; ${megabytes(9)}`);
+    assert.match(JSON.stringify(lines), /^.{0,200}maxSpoolBytes.*after COMMIT.*nothing was changed/, write);
+  }
+  assert.deepEqual(await counts(), [2, 2]);
+  const lines = await script('DELETE FROM child; SELECT 7; SELECT * FROM missing');
+  assert.deepEqual(lines[1], [7]);
+  assert.match(JSON.stringify(lines[2]), /no such table/);
+});
+
+test('an export sends large values in slices', async t => {
+  const { db, rows } = await start(t);
+  const texts = ['é😀\u0001"\\;=', '\uFEFF', ' '].map(unit => `${unit.repeat(100_003)}=`);
+  const values = [...texts, '', null, 1.5, -(2n ** 62n), Buffer.alloc(300_001, 'abcdefg'), Buffer.alloc(0), 'a,b', 7n];
+  await db.exec(`CREATE TABLE large (${values.map((_, i) => `c${i}`).join()})`);
+  for (let i = 0; i < 2; i++) await db.exec(`INSERT INTO large VALUES (${values.map(() => '?').join()})`, values);
+  const lines = await rows({ sql: 'SELECT * FROM large', csv: true });
+  assert.deepEqual(lines.pop(), { rowCount: 2 });
+  const pieces = lines.map(line => line['csv'] as string);
+  assert.ok(pieces.every(piece => piece.length < 200_000 && piece.isWellFormed()));
+  assert.ok(pieces.join('') === spreadsheetRecord(values.map((_, i) => `c${i}`)) + spreadsheetRecord(values).repeat(2));
 });

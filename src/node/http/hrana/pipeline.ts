@@ -119,12 +119,9 @@ export async function serveCursor(
     response.write(`${JSON.stringify({ baton, base_url: holder.baseUrl ?? null })}\n`);
   };
   const send = async (): Promise<void> => {
-    response.cork();
     if (!hasBegun) begin();
     try {
-      const sent = sendChunk(response, writer, unread);
-      response.uncork();
-      await sent;
+      await sendChunk(response, writer, unread);
     } catch (error) {
       // Discard these entries. The client receives the error instead.
       writer.clear();

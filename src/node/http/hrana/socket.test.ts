@@ -8,6 +8,7 @@ import {
   type Engine,
   type Session,
 } from '../../../core/engine/index.ts';
+import { defaultEngineOptions } from '../../../core/engine/options.ts';
 import { nodejsHost, silentLogger } from '../../../base/host/index.ts';
 import { HttpMemoryBudget } from '../body.ts';
 import { HranaSocket } from './socket.ts';
@@ -30,7 +31,7 @@ test('batches queued behind the first cursor count as pending requests until the
     terminate: () => {},
   };
   const unread = new UnreadResponses(MIB, clock, silentLogger);
-  const engine = { unread, refusal: () => undefined };
+  const engine = { unread, refusal: () => undefined, options: defaultEngineOptions };
   const openSession = () => session as unknown as Session;
   const memory = new HttpMemoryBudget(clock);
   const turn = (): Promise<void> => new Promise(resolve => clock.defer(resolve));

@@ -1,23 +1,23 @@
 /** Streams the rows of a statement or a script as they are produced, one per line. */
 
-import { ByteWriter, decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
-import { spreadsheetRecord, type StoredValue } from '../../../base/lib/value-text.ts';
+import { ByteWriter, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { SavepointStack } from '../../../base/sql/savepoints.ts';
 import { isTransactionControl } from '../../../base/sql/statements.ts';
-import { noDatabaseError, UnreadResponse } from '../../../core/engine/index.ts';
+import { noDatabaseError } from '../../../core/engine/index.ts';
 import type { Parameters, RowStyle, Session } from '../../../core/engine/index.ts';
-import type { JsonValue } from '../../../recovery/restore/first-rows.ts';
 import { peerOf } from '../access.ts';
-import { sendChunk, sendResultHead, type HttpExchange } from '../exchange.ts';
+import type { HttpExchange } from '../exchange.ts';
 import { clientDisconnected, failureOf, HttpFailure, invalidRequest, MisdirectedRequest } from '../failure.ts';
 import { needsLeader, outcomeUnknownError, retryableCause } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { stringField, type JsonFields } from '../shape.ts';
 import { runSql, type JsonOutput, type SqlHost } from '../statement.ts';
 import { TimeSlicer } from '../time-slicer.ts';
+import { csvPieces } from './csv.ts';
 import { idempotencyKeyOf } from './once.ts';
 import { checkParameterOrder, parametersOf, VALUE_STYLE } from './requests.ts';
 import type { RowsLine } from './responses.ts';
+import { RowsOutput } from './rows-output.ts';
 import { planStatements, type ScriptStatement } from './script.ts';
 
 const JSON_LINES_STYLE: RowStyle = {
@@ -36,6 +36,8 @@ const CSV_SOURCE_STYLE: RowStyle = {
   head: [{ columns: 'name' }, '\n'],
 };
 
+/** CSV is sent once this many characters are ready. */
+const CSV_LINE_LENGTH = 64 * 1024;
 const MAX_REQUEST_IDS = 1000;
 const MAX_REQUEST_ID_LENGTH = 100;
 
@@ -96,25 +98,19 @@ export class RowsRoute {
     const session = openSession(databaseKey(database), options, user, peerOf(exchange.request, exchange.isForwarded));
     const onClose = (): void => session.disconnected();
     response.once('close', onClose);
-    const writer = new ByteWriter(1024);
-    const unread = new UnreadResponse(engine.unread, () => response.destroy());
-    const flush = async (): Promise<void> => {
-      if (response.destroyed) throw clientDisconnected();
-      if (!response.headersSent) sendResultHead(exchange, { 'content-type': 'application/x-ndjson' });
-      if (writer.offset > 0) await sendChunk(response, writer, unread);
-    };
+    const output = new RowsOutput(exchange, engine);
     try {
-      const last = await (request.isCsv ? runAsCsv : runStatements)(this.#host, session, request, { writer, flush });
-      writeLine(writer, last);
+      writeLine(output.writer, await (request.isCsv ? runAsCsv : runStatements)(this.#host, session, request, output));
     } catch (error) {
-      if (!response.headersSent) throw needsLeader(error, false) ? new MisdirectedRequest() : error;
-      writer.clear();
-      writeLine(writer, { error: failureOf(error).report });
+      if (!output.hasBegun) throw needsLeader(error, false) ? new MisdirectedRequest() : error;
+      output.discardUnflushed();
+      writeLine(output.writer, { error: failureOf(error).report });
     } finally {
       response.off('close', onClose);
       session.terminate(noDatabaseError());
+      output.releaseMemory();
     }
-    await flush();
+    await output.flush();
     response.end();
   }
 }
@@ -133,8 +129,12 @@ async function runStatements(
   { clock }: SqlHost,
   session: Session,
   { statements, parameters }: RowsRequest,
-  output: JsonOutput,
+  rows: RowsOutput,
 ): Promise<RowsLine> {
+  // A slow client must not hold the write lock (design rules, "Slow clients").
+  const isScript = statements.length > 1;
+  const flush = (): Promise<void> | void => (isScript && session.client.ownsWriteLock ? rows.buffer() : rows.flush());
+  const output: JsonOutput = { writer: rows.writer, flush };
   const last = { rowsAffected: 0, lastInsertId: '0' };
   const [slicer, savepoints] = [new TimeSlicer(clock), new SavepointStack()];
   /** The number of changed rows at each open savepoint, by its depth. */
@@ -148,10 +148,10 @@ async function runStatements(
       const effect = await runSql(session, clock, { sql, mode: 'query', style: JSON_LINES_STYLE, parameters }, output);
       last.rowsAffected += effect.affectedRows;
       last.lastInsertId = String(effect.lastInsertId);
-      if (effect.hasRows && statements.length > 1) await output.flush();
+      if (effect.hasRows && isScript) await output.flush();
     } catch (error) {
       // If the first statement finds that this node does not lead, the request is sent to the leader.
-      if (statements.length === 1 || (position === 0 && needsLeader(error, false))) throw error;
+      if (!isScript || (position === 0 && needsLeader(error, false))) throw error;
       throw scriptFailure(failureOf(error), sql, isCommitted);
     }
     hasWritten ||= !statement.isRead && !isTransactionControl(statement);
@@ -187,28 +187,34 @@ async function runAsCsv(
   { clock }: SqlHost,
   session: Session,
   { statements, parameters }: RowsRequest,
-  output: JsonOutput,
+  output: RowsOutput,
 ): Promise<RowsLine> {
   const source = new ByteWriter(1024);
+  const slicer = new TimeSlicer(clock);
   let recordCount = 0;
-  const convert = (): void => {
-    const lines = decodeUtf8(source.written()).split('\n').slice(0, -1);
+  const convert = async (): Promise<void> => {
+    const pieces = csvPieces(source.written());
+    let csv = '';
+    let piece = pieces.next();
+    for (; piece.done !== true; piece = pieces.next()) {
+      csv += piece.value;
+      if (csv.length >= CSV_LINE_LENGTH) {
+        writeLine(output.writer, { csv });
+        csv = '';
+        await output.flush(source.offset);
+      }
+      await slicer.yieldIfDue();
+    }
+    recordCount += piece.value;
     source.clear();
-    recordCount += lines.length;
-    const records = lines.map(line => spreadsheetRecord((JSON.parse(line) as JsonValue[]).map(untag)));
-    writeLine(output.writer, { csv: records.join('') });
+    writeLine(output.writer, { csv });
   };
   const flush = async (): Promise<void> => {
-    convert();
+    await convert();
     await output.flush();
   };
   const request = { sql: statements[0]!.text, mode: 'query', style: CSV_SOURCE_STYLE, parameters } as const;
   await runSql(session, clock, request, { writer: source, flush });
-  convert();
+  await convert();
   return { rowCount: Math.max(0, recordCount - 1) };
-}
-
-function untag(value: JsonValue): StoredValue {
-  if (typeof value !== 'object' || value === null) return value;
-  return 'integer' in value ? BigInt(value.integer) : Buffer.from(value.base64, 'base64');
 }
