@@ -29,6 +29,43 @@ test("a statement waits for another client's lock for as long as the timeout opt
   new Database('lock.db', { ...options, timeout: 0 }).exec('INSERT INTO a VALUES (1)');
 });
 
+/** Far longer than the test may run. */
+const FOREVER = { ...options, timeout: 3_600_000 };
+const OWN_LOCK = { code: 'SQLITE_BUSY', committed: false, message: /another connection of this thread/ };
+
+test('no call waits for the write lock of another connection of its thread', () => {
+  const [holder, other] = [new Database('own.db', FOREVER), new Database('own.db', FOREVER)];
+  holder.exec('CREATE TABLE a (b); BEGIN');
+  const statements = ['BEGIN IMMEDIATE', 'SAVEPOINT s', 'INSERT INTO a VALUES (1)', 'PRAGMA user_version = 1'];
+  for (const sql of [...statements, 'CREATE TABLE c (d); CREATE TABLE e (f)', 'DELETE FROM a RETURNING b'])
+    assert.throws(() => other.exec(sql), OWN_LOCK, sql);
+  assert.throws(() => other.lock('job', () => assert.fail('the function was called')), OWN_LOCK);
+  assert.equal(other.pragma('user_version', { simple: true }), 0);
+  new Database('unrelated.db', FOREVER).exec('CREATE TABLE a (b)');
+  other.exec('BEGIN');
+  assert.throws(() => other.exec('INSERT INTO a VALUES (1)'), OWN_LOCK);
+  holder.exec('COMMIT');
+  other.exec('INSERT INTO a VALUES (2); COMMIT');
+  assert.deepEqual(holder.prepare('SELECT b FROM a').pluck().all(), [2]);
+});
+
+test('lock() rejects a name that its thread holds, and its release does not wait for a transaction of that thread', async () => {
+  const [first, second] = [new Database('named.db', FOREVER), new Database('named.db', FOREVER)];
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const held = first.lock('job', () => promise);
+  assert.throws(() => second.lock('job', () => {}), /already holds the lock job/);
+  second.exec('BEGIN IMMEDIATE');
+  resolve();
+  const startMs = performance.now();
+  await held;
+  assert.ok(performance.now() - startMs < 4000);
+  second.exec('COMMIT');
+  assert.equal(
+    second.lock('job', () => 1),
+    1,
+  );
+});
+
 test('a secondary process can mirror the database and call its own SQL functions on it', () => {
   new Database('at.db', options).exec('CREATE TABLE a (b); INSERT INTO a VALUES (42)');
   const file = path.join(directory, 'nightly.db');

@@ -147,7 +147,7 @@ test('instances, secondary processes and worker threads see acknowledged writes,
     await polled;
   });
 
-  await t.test('without a quorum, one read waits, later ones fail immediately, and local reads continue', async () => {
+  await t.test('without a quorum, one read waits, later calls fail immediately, and local reads continue', async () => {
     const id = await login(db);
     const readers = [follower, secondary];
     for (const reader of readers) assert.equal(await reader.value('newest'), id);
@@ -156,10 +156,12 @@ test('instances, secondary processes and worker threads see acknowledged writes,
     for (const { code, elapsedMs } of await Promise.all(readers.map(reader => reader.ask('newest'))))
       assert.deepEqual([code, elapsedMs >= LEADER_WAIT_MS], ['SQLITE_BUSY', true]);
     for (const reader of readers) {
-      for (const route of ['newest', 'observed', 'serialize']) {
+      for (const route of ['newest', 'observed', 'serialize', 'pragma', 'transaction', 'login', 'open']) {
         const { code, elapsedMs } = await reader.ask(route);
         assert.deepEqual([code, elapsedMs < LEADER_WAIT_MS / 2], ['SQLITE_BUSY', true], route);
       }
+      const { value, elapsedMs } = await reader.ask('begin');
+      assert.deepEqual([value, elapsedMs < LEADER_WAIT_MS / 2], [['SQLITE_BUSY', true], true]);
       assert.equal(await reader.value('local'), id);
     }
     for (const { child } of others) child.signal('SIGCONT');

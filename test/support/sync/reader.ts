@@ -46,6 +46,19 @@ const ROUTES: Record<string, (argument: string) => unknown> = {
   iterate: () => [...db.prepare('SELECT id FROM login').pluck().iterate()].at(-1),
   serialize: () => new Database(db.serialize()).prepare(NEWEST).pluck().get(),
   columns: () => db.prepare('SELECT * FROM login').columns().length,
+  pragma: () => db.pragma('user_version', { simple: true }),
+  transaction: db.transaction(() => newest.get()),
+  open: () => new Database('app.db', { database: 'app.db' }).close().name,
+  begin() {
+    db.exec('BEGIN');
+    try {
+      return newest.get();
+    } catch (error) {
+      return [(error as SqliteError).code, db.inTransaction];
+    } finally {
+      db.exec('ROLLBACK');
+    }
+  },
   observed,
   observedUnderLock,
   poll(id) {

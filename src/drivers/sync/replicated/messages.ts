@@ -117,6 +117,8 @@ export interface ThreadMethods {
   share(database: string, port: MessagePort): void;
   /** Signals that the application has finished starting up and returned to its event loop. */
   started(): void;
+  /** Signals that the application's exit handlers are about to run. */
+  exiting(): void;
   /** Transfers leadership, then stops the node. */
   end(): Promise<CallReply>;
 }

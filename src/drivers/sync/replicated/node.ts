@@ -196,6 +196,7 @@ function startNode(node: RunningNode): void {
     if (isKept && node !== runningNode) {
       runningNode = node;
       if (owner === 'driver') threadNodes().driverDirectory = canonicalPath(path.resolve(options.directory));
+      process.prependOnceListener('exit', () => thread.rpc.send('exiting'));
       // Transfer leadership before exiting, so that clients see no error.
       stopNodeAtExit(check => thread.rpc.callSync(check, 'end'));
     }

@@ -5,9 +5,12 @@
 
 import { sleep } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Client } from '../../../client/index.ts';
 import { STORED_ROW_OPTIONS } from '../../../client/internal.ts';
 import type { Node } from '../../../node/index.ts';
+import { runningNodeOf } from '../../../node/node.ts';
+import type { SharedExpiry } from '../lock-signal.ts';
 import type {
   CallReply,
   BeginResult,
@@ -24,7 +27,8 @@ import { ReplicaSelector, type ReplicaSource } from './replicas.ts';
 import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
 import type { PinnedReplicaVersion, DriverReplica } from './driver-replica.ts';
-import { ReadConfirmer } from './read-confirmer.ts';
+import { checkWriteLockNotOwn, findWriteLockHolder, type LockHolder } from './own-locks.ts';
+import { knownOutageError, ReadConfirmer } from './read-confirmer.ts';
 import { SoleVoterMonitor } from './sole-voter.ts';
 import { DriverSession, sendTimeZone, type CallEffects, type SessionHost } from './session.ts';
 import { STARTUP_TIMEOUT_MS } from '../replicated/options.ts';
@@ -39,19 +43,27 @@ const MIN_CATCH_UP_WAIT_MS = 1000;
 /** A change feed that finds no node for this long emits an error, which may end the application. */
 const FEED_LEADER_WAIT_MS = 30_000;
 
+/** The calls that need a leader, and fail immediately in a known outage unless a transaction is open. */
+const FAIL_FAST_METHODS: ReadonlySet<DriverMethod> = new Set([
+  ...(['run', 'rows', 'iterate', 'script'] as const),
+  ...(['begin', 'blockWriters', 'file', 'export'] as const),
+]);
+
 /** Access to this machine's node, from a primary or a secondary process. */
 export interface NodeAccess extends SessionHost, ReplicaSource {
   /** Returns undefined if the node runs in another process or thread. */
   node(): Node | undefined;
   /** Keeps calling `tryStartNode` while no leader responds. Returns a function that stops the attempts. */
   startNodeIfLost(): () => void;
+  /** Asks the node of this machine whether it knows a leader, if it runs in another process or thread. Never rejects. */
+  nodeKnowsLeader?(): Promise<boolean>;
   /** Tells the application's thread whether this thread's node is the leader and the only voter. */
   publishSoleVoter?(isSoleVoter: boolean): void;
   /** Streams a database from the leader to a new file. Simulated processes have no files. */
   export?(database: string, path: string): Promise<void>;
 }
 
-interface OpenDatabase {
+interface OpenDatabase extends LockHolder {
   readonly id: number;
   readonly session: DriverSession;
   readonly database: string;
@@ -64,18 +76,22 @@ type CallHandlers = {
   [M in DriverMethod]: (opened: OpenDatabase, ...values: DriverArguments<M>) => Promise<MethodResult<M>>;
 };
 
-const leaderWaitMsOf = ({ timeoutMs, minWaitMs }: DriverSession): number =>
+type Timeouts = Pick<DriverSession, 'timeoutMs' | 'minWaitMs'>;
+
+const leaderWaitMsOf = ({ timeoutMs, minWaitMs }: Timeouts): number =>
   Math.max(timeoutMs, minWaitMs, MIN_LEADER_WAIT_MS);
 
 export class OpenDatabases {
   readonly #access: NodeAccess;
   readonly #clock: NodeAccess['clock'];
   readonly #databases = new Map<number, OpenDatabase>();
+  readonly #byName = new Map<string, readonly OpenDatabase[]>();
   readonly #replicas: ReplicaSelector;
   readonly #confirmer: ReadConfirmer;
   readonly #soleVoter: SoleVoterMonitor;
   readonly #ids = new Int32Ids(this.#databases);
   #isStarting = true;
+  #isExiting = false;
 
   constructor(access: NodeAccess) {
     this.#access = access;
@@ -89,6 +105,11 @@ export class OpenDatabases {
   markStarted(): void {
     this.#isStarting = false;
     for (const { session } of this.#databases.values()) session.minWaitMs = 0;
+  }
+
+  /** Makes calls wait for a leader even in a known outage, because an exit handler cannot retry later. */
+  markExiting(): void {
+    this.#isExiting = true;
   }
 
   /** Tells the leader that the application's transaction is still active. */
@@ -133,9 +154,8 @@ export class OpenDatabases {
     rollBack: ({ session }, counters, isFailedCommit) => session.rollBack(counters, isFailedCommit),
     blockWriters: ({ session }) => session.blockWriters(),
     unblockWriters: ({ session }) => session.unblockWriters(),
-    lock: ({ session }, name, expiry) =>
-      session.lock(name, expiry).then(() => this.#replicas.catchUpMirrors(MIN_CATCH_UP_WAIT_MS)),
-    unlock: ({ session }, name) => session.unlock(name),
+    lock: (opened, name, expiry) => this.#lock(opened, name, expiry),
+    unlock: (opened, name) => this.#unlock(opened, name),
     file: ({ session, database }) => session.file(database),
     watch: (opened, options, port) => this.#watch(opened, options, port),
     export: ({ database }, path) => this.#access.export!(database, path),
@@ -150,9 +170,68 @@ export class OpenDatabases {
     // Pass no database to `respond`: no read follows a close, so the replica does not need to catch up.
     if (method === 'close') return this.respond(work);
     if (this.#access.node() === undefined && !isAsync) this.#replicas.recordUse(database);
-    const reply = await (method === 'confirm' ? this.#respondToConfirm(work, opened) : this.respond(work, opened));
+    // The local node learns of an election before the search for a leader does.
+    if (this.#mayFailFast(opened, method, values[0]) && !(await this.#nodeKnowsLeader())) return this.#failFast(opened);
+    const replied = method === 'confirm' ? this.#respondToConfirm(work, opened) : this.respond(work, opened);
+    opened.lastCall = replied;
+    const reply = await replied;
     this.#trackOutage(reply, opened);
     return reply;
+  }
+
+  #isKnownOutage(timeouts: Timeouts, isAsync: boolean): boolean {
+    return !isAsync && !this.#isExiting && this.#confirmer.isKnownOutage(leaderWaitMsOf(timeouts));
+  }
+
+  #mayFailFast({ session, isAsync }: OpenDatabase, method: DriverMethod, firstArgument: unknown): boolean {
+    if (!this.#isKnownOutage(session, isAsync)) return false;
+    const sql = method === 'run' ? (firstArgument as string) : undefined;
+    return FAIL_FAST_METHODS.has(method) && !session.belongsToTransaction(sql);
+  }
+
+  async #nodeKnowsLeader(): Promise<boolean> {
+    const node = this.#access.node();
+    if (node !== undefined) return runningNodeOf(node).state.leader !== undefined;
+    return (await this.#access.nodeKnowsLeader?.()) ?? false;
+  }
+
+  #failFast({ database, session: { leaderRunsC } }: OpenDatabase): CallReply {
+    const failed = toCallError(knownOutageError(), undefined);
+    const isReplicaBehind = this.#replicaOf(database)?.isBehind ?? true;
+    return { value: undefined, failed, inTransaction: false, isReplicaBehind, leaderRunsC };
+  }
+
+  /** Returns this thread's connections to a database. */
+  #connectionsTo(database: string): readonly OpenDatabase[] {
+    return this.#byName.get(database) ?? [];
+  }
+
+  /** Rejects if this thread holds the write lock. Returns undefined if it is known not to, which spares each write an `await`. */
+  #checkWriteLockNotOwn(database: string): Promise<void> | undefined {
+    const holders = this.#connectionsTo(database).filter(({ session }) => session.hasWriteLock);
+    if (holders.length === 0) return undefined;
+    return checkWriteLockNotOwn(holders, () => this.#newClient({ database, isAsync: false }, 0));
+  }
+
+  async #lock({ database, session }: OpenDatabase, name: string, expiry: SharedExpiry): Promise<void> {
+    if (this.#connectionsTo(database).some(other => other.session.holdsLock(name))) {
+      throw new DqliteError('USAGE', `this application already holds the lock ${name}`, {
+        hint: 'wait until the function that holds it has finished',
+      });
+    }
+    // Acquiring a lock is a write.
+    await this.#checkWriteLockNotOwn(database);
+    await session.lock(name, expiry);
+    this.#replicas.catchUpMirrors(MIN_CATCH_UP_WAIT_MS);
+  }
+
+  /** Releasing a lock is a write, so it continues in the background while a transaction of this thread holds the write lock. */
+  async #unlock({ database, session }: OpenDatabase, name: string): Promise<void> {
+    const others = this.#connectionsTo(database).filter(other => other.session !== session);
+    const isBlocked = session.hasWriteLock || (await findWriteLockHolder(others)) !== undefined;
+    const released = session.unlock(name);
+    if (isBlocked) released.catch(() => {});
+    else await released;
   }
 
   /** Like `respond`, but does not wait for the replica again. */
@@ -289,14 +368,21 @@ export class OpenDatabases {
   }
 
   async open({ database, timeoutMs, isReadOnly, isAsync = false }: OpenRequest): Promise<number> {
+    const minWaitMs = this.#isStarting && timeoutMs >= STARTUP_WAIT_THRESHOLD_MS ? STARTUP_TIMEOUT_MS : 0;
+    // Only a secondary process needs a leader to connect.
+    const mayFailFast = this.#access.node() === undefined && this.#isKnownOutage({ timeoutMs, minWaitMs }, isAsync);
+    if (mayFailFast && !(await this.#nodeKnowsLeader())) throw knownOutageError();
     const client = await this.#newClient({ database, isAsync }, timeoutMs);
     // Keep BEGIN deferred for an asynchronous application, whose open transactions could wait for each other's locks.
     const keepsBeginDeferred = isReadOnly || isAsync;
     const session = new DriverSession(client, this.#access, timeoutMs, keepsBeginDeferred);
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
-    if (this.#isStarting && timeoutMs >= STARTUP_WAIT_THRESHOLD_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
+    session.minWaitMs = this.#isStarting ? minWaitMs : 0;
+    if (!isAsync) session.checkLockWait = () => this.#checkWriteLockNotOwn(database);
     const id = this.#ids.next();
-    this.#databases.set(id, { id, session, database, isAsync, pinnedVersion: undefined });
+    const opened = { id, session, database, isAsync, pinnedVersion: undefined, lastCall: undefined };
+    this.#databases.set(id, opened);
+    this.#byName.set(database, [...this.#connectionsTo(database), opened]);
     return id;
   }
 
@@ -339,8 +425,12 @@ export class OpenDatabases {
     this.#databases.delete(opened.id);
     this.#unpin(opened);
     const { database, session } = opened;
-    if (![...this.#databases.values()].some(other => other.database === database))
+    const others = this.#connectionsTo(database).filter(other => other !== opened);
+    if (others.length > 0) this.#byName.set(database, others);
+    else {
+      this.#byName.delete(database);
       this.#replicas.scheduleExpiry(database);
+    }
     await session.close();
   }
 

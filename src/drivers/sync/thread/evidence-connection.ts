@@ -1,4 +1,4 @@
-/** Asks the node of this machine for read evidence, from a secondary process (wire spec section 3.54). */
+/** Asks the node of this machine for read evidence and for its leader, from a secondary process (wire spec section 3.54). */
 
 import type { Clock, Net } from '../../../base/host/types.ts';
 import { WireConnection, type AskForEvidence } from '../../../client/internal.ts';
@@ -30,6 +30,20 @@ export class EvidenceConnection {
     const reply = await connection.callWithTimeout(this.#clock, RESPONSE_TIMEOUT_MS, { kind: 'evidence' });
     return reply.kind === 'evidence' ? reply.evidence : undefined;
   };
+
+  /** Whether the node is reachable and knows a leader. Uses a separate connection, so it may run during `ask`. */
+  async knowsLeader(): Promise<boolean> {
+    let connection: WireConnection | undefined;
+    try {
+      connection = await WireConnection.open(this.#createNet(), this.#address, RESPONSE_TIMEOUT_MS);
+      const reply = await connection.callWithTimeout(this.#clock, RESPONSE_TIMEOUT_MS, { kind: 'leader' });
+      return reply.kind === 'server' && reply.address !== '';
+    } catch {
+      return false;
+    } finally {
+      connection?.close();
+    }
+  }
 
   async #connect(): Promise<WireConnection> {
     const connection = await WireConnection.open(this.#createNet(), this.#address, RESPONSE_TIMEOUT_MS);

@@ -9,6 +9,7 @@ import {
   SQLITE_MISUSE,
 } from '../../../base/lib/sqlite-codes.ts';
 import type { CallError } from '../replicated/messages.ts';
+import { isOwnLockError } from './own-locks.ts';
 
 /** `outcome` is what the session knows about the transaction. It takes precedence over the error's `committed`. */
 export function toCallError(error: unknown, outcome: 'rolled back' | undefined): CallError {
@@ -16,7 +17,7 @@ export function toCallError(error: unknown, outcome: 'rolled back' | undefined):
     const message = messageOf(error);
     return { message, code: 'SQLITE_ERROR', sqliteCode: SQLITE_ERROR, committed: undefined, hasNoLeader: false };
   }
-  const hint = hintOf(error, outcome);
+  const hint = isOwnLockError(error) ? error.hint : hintOf(error, outcome);
   const sqliteCode = sqliteCodeOf(error, outcome);
   const name = sqliteCode === undefined ? undefined : sqliteCodeName(sqliteCode);
   const failed: CallError = {

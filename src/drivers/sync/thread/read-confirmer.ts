@@ -23,6 +23,15 @@ const LEADER_LOOKUP_TIMEOUT_MS = 2000;
 /** How long a read waits for the replica if the leader could serve it instead. */
 const MAX_LAG_MS = 100;
 
+const KNOWN_OUTAGE_REASON = 'no leader has responded since an earlier call timed out';
+
+/** The error for a call that needs the leader, and was not sent. */
+export const knownOutageError = (): DqliteError =>
+  new DqliteError('NO_LEADER', KNOWN_OUTAGE_REASON, {
+    hint: 'retry after a delay, when a majority of the voters is reachable',
+    committed: false,
+  });
+
 const isTransient = (error: unknown): boolean =>
   (error instanceof DqliteError && isBusy(error)) || maySucceedLater(error);
 
@@ -48,7 +57,7 @@ export interface ConfirmRequest {
 }
 
 interface Outage {
-  /** How long a call has waited in vain. A read that is prepared to wait longer still does. */
+  /** How long a call has waited in vain. A call that is prepared to wait longer still does. */
   readonly waitedMs: number;
   /** This thread's node at that time. A takeover may have ended the outage. */
   readonly node: Node | undefined;
@@ -72,9 +81,7 @@ export class ReadConfirmer {
     const { clock } = this.#host;
     const { waitMs, needsReplica } = request;
     const endMs = clock.monotonicMs() + waitMs;
-    const outage = this.#outage;
-    if (outage !== undefined && waitMs <= outage.waitedMs && outage.node === this.#host.node())
-      throw noLeaderError('no leader has responded since an earlier call timed out');
+    if (this.isKnownOutage(waitMs)) throw noLeaderError(KNOWN_OUTAGE_REASON);
     const replica = request.replica();
     if (replica?.member === undefined) return 'unavailable';
     if (!needsReplica && (await this.#isLagging(replica))) return 'lagging';
@@ -145,7 +152,13 @@ export class ReadConfirmer {
     }
   }
 
-  /** Makes reads fail immediately until a leader is found, because each wait would block the application's event loop. */
+  /** Whether a call has waited for at least `waitMs` in vain, and no leader has been found since. */
+  isKnownOutage(waitMs: number): boolean {
+    const outage = this.#outage;
+    return outage !== undefined && waitMs <= outage.waitedMs && outage.node === this.#host.node();
+  }
+
+  /** Makes calls fail immediately until a leader is found, because each wait would block the application's event loop. */
   beginOutage(waitedMs: number): void {
     this.#outage = { waitedMs: Math.max(waitedMs, this.#outage?.waitedMs ?? 0), node: this.#host.node() };
     if (!this.#isProbing) void this.#probe();

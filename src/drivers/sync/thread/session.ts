@@ -15,7 +15,14 @@ import { SavepointStack } from '../../../base/sql/savepoints.ts';
 import type { StatementInfo } from '../../../base/sql/statements.ts';
 import { beginMode } from '../../../base/sql/words.ts';
 import { real, type Client, type Parameter, type Value, type Reserved } from '../../../client/index.ts';
-import { holdLock, STORED_ROW_OPTIONS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
+import {
+  holdLock,
+  STORED_ROW_OPTIONS,
+  withOutcome,
+  isBusy,
+  mayTakeLock,
+  type RowIterator,
+} from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { feature, hasReason, sessionOption } from '../../../protocol/wire/index.ts';
@@ -26,6 +33,7 @@ import { changesConnectionSetting, withSetting } from '../replicated/settings.ts
 import type { RunCounters, RowSet, RawValue } from '../connection.ts';
 import { setExpiry, type SharedExpiry } from '../lock-signal.ts';
 import { isConnectionLoss, LeaderLink, type ConnectionCounters, type LinkHost, type Receipt } from './leader-link.ts';
+import { isOwnLockError } from './own-locks.ts';
 import { beginShipped, commitShipped, recommitShipped, endWithoutPages } from './shipped-transactions.ts';
 import type { ShippedTransactionStart, ShippedPages } from './shipped-transactions.ts';
 
@@ -93,7 +101,13 @@ export class DriverSession {
   #isStreaming = false;
   /** Functions that release the application's locks, by lock name. */
   readonly #locks = new Map<string, () => Promise<void>>();
+  /** Releases that have not finished. */
+  readonly #releases = new Set<Promise<void>>();
+  /** Called before each attempt that may wait for the write lock. Rejects if that wait cannot end. */
+  checkLockWait: (() => Promise<void> | undefined) | undefined = undefined;
   #phase: TransactionPhase = 'none';
+  /** Whether the open transaction has taken the write lock, and whether it runs without it until COMMIT. */
+  #lockState: 'not taken' | 'taken' | 'optimistic' = 'not taken';
   #lossReason = '';
   /** The savepoints of a transaction that the leader runs. Those of a local transaction stay in the application's thread. */
   readonly #savepoints = new SavepointStack();
@@ -132,6 +146,21 @@ export class DriverSession {
 
   get #hasTransaction(): boolean {
     return this.#phase === 'open' || this.#phase === 'lost';
+  }
+
+  /** Whether the open transaction has taken the write lock. The leader may have rolled it back since. */
+  get hasWriteLock(): boolean {
+    return this.#phase === 'open' && this.#lockState === 'taken' && this.#link.connection?.session.isBroken === false;
+  }
+
+  markWriteLockLost(): void {
+    this.#lockState = 'not taken';
+  }
+
+  /** Whether the next call is part of a transaction. That includes a ROLLBACK in `sql` that follows a failed COMMIT. */
+  belongsToTransaction(sql: string | undefined): boolean {
+    if (this.#phase !== 'commit failed') return this.#hasTransaction;
+    return sql !== undefined && toScriptPart(sql).statements[0]?.kind === 'rollback';
   }
 
   /** Must be called once after each call. */
@@ -338,12 +367,16 @@ export class DriverSession {
 
   #endTransaction(phase: 'none' | 'commit failed'): void {
     this.#phase = phase;
+    this.#lockState = 'not taken';
     this.#savepoints.clear();
   }
 
   /** Tracks the connection state that SQL has changed: the transaction, settings and temporary tables. */
-  #recordSuccess({ sql, statements }: ScriptPart): void {
+  #recordSuccess(part: ScriptPart): void {
+    const { sql, statements } = part;
     if (statements.length === 1) this.#trackTransaction(sql, statements[0]!);
+    if (this.#hasTransaction && this.#takesLock(part)) this.#lockState = 'taken';
+    else if (statements[0]?.kind === 'begin' && beginMode(sql) === 'concurrent') this.#lockState = 'optimistic';
     const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
     const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
     if (isQueryOnly || changesConnectionSetting(pragma, this.#hasTransaction))
@@ -356,6 +389,13 @@ export class DriverSession {
     if (kind === 'rollback' || this.#savepoints.commitsTransaction(sql, statement)) return this.#endTransaction('none');
     if (kind === 'begin' || kind === 'savepoint') this.#phase = 'open';
     this.#savepoints.record(sql, statement);
+  }
+
+  /** Whether the first statement takes the write lock. A write that may go to a temporary table does not count. */
+  #takesLock({ sql, statements: [first] }: ScriptPart): boolean {
+    if (first === undefined || this.#lockState !== 'not taken') return false;
+    if (first.kind === 'begin') return mayTakeLock(this.#asImmediate(sql, first), first);
+    return mayTakeLock(sql, first) && !this.#hasTemporaryTables && !createsTempObject(sql);
   }
 
   #commitsTransaction({ sql, statements }: ScriptPart): boolean {
@@ -386,8 +426,11 @@ export class DriverSession {
     this.#effects.needsCatchUp = false;
   }
 
+  holdsLock(name: string): boolean {
+    return this.#locks.has(name);
+  }
+
   async lock(name: string, expiry: SharedExpiry): Promise<void> {
-    if (this.#locks.has(name)) throw new DqliteError('USAGE', `this application already holds the lock ${name}`);
     const timer = this.#host.clock.setTimer(REPORT_WAIT_AFTER_MS, () =>
       this.#host.report?.(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
     );
@@ -402,9 +445,11 @@ export class DriverSession {
   }
 
   async unlock(name: string): Promise<void> {
-    const release = this.#locks.get(name);
+    const released = this.#locks.get(name)?.();
+    if (released === undefined) return;
     this.#locks.delete(name);
-    await release?.();
+    this.#releases.add(released);
+    await released.finally(() => this.#releases.delete(released));
   }
 
   /** Returns the committed state of a database as a SQLite file. */
@@ -421,8 +466,10 @@ export class DriverSession {
   }
 
   async close(): Promise<void> {
-    await Promise.all([...this.#locks.values()].map(release => release()));
+    // End the transaction first, because a release needs the write lock.
     await this.#link.disconnect();
+    await Promise.all([...this.#locks.values()].map(release => release()));
+    await Promise.allSettled(this.#releases);
     await this.#link.client.close();
   }
 
@@ -479,6 +526,8 @@ export class DriverSession {
     for (let attempt = 0; ; attempt++) {
       const { lostResponseCount } = link;
       try {
+        const checked = isWrite && this.#takesLock(part) ? this.checkLockWait?.() : undefined;
+        if (checked !== undefined) await checked;
         const hasNewZone = link.connection !== undefined && this.timeZone !== this.#sentTimeZone;
         if ((isWrite || hasNewZone) && this.#isStreaming) await this.#bufferCursors();
         if (hasNewZone) await link.call(connection => this.#sendTimeZone(connection));
@@ -487,6 +536,7 @@ export class DriverSession {
         this.#recordSuccess(part);
         return result;
       } catch (error) {
+        if (isOwnLockError(error)) throw error;
         this.#areCountersStale = true;
         // Part of the work may have committed: earlier statements of a script, or rows kept by OR FAIL.
         this.#effects.needsCatchUp = isWrite && mayHaveExecuted(error);
@@ -546,7 +596,8 @@ export class DriverSession {
   async switchClient(client: Client, timeoutMs: number): Promise<void> {
     this.timeoutMs = timeoutMs;
     // Keep the current connection if it has a transaction, temporary tables or locks.
-    const hasConnectionState = this.#hasTransaction || this.#hasTemporaryTables || this.#locks.size > 0;
+    const hasConnectionState =
+      this.#hasTransaction || this.#hasTemporaryTables || this.#locks.size + this.#releases.size > 0;
     const unused = hasConnectionState ? client : this.#link.client;
     if (!hasConnectionState) {
       await this.#link.disconnect();

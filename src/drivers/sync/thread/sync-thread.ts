@@ -72,6 +72,7 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
     setTimeZone: (id, name) => thread.databases.setTimeZone(id, name),
     share: (database, end) => thread.databases.share(database, end),
     started: () => thread.databases.markStarted(),
+    exiting: () => thread.databases.markExiting(),
     end: () => thread.databases.respond(() => thread.end()),
   });
 }
@@ -180,6 +181,10 @@ class SyncThread implements NodeAccess {
   node(): Node | undefined {
     // The directory may have been restored or emptied before the takeover.
     return this.#clusterId === undefined || this.#node?.clusterId === this.#clusterId ? this.#node : undefined;
+  }
+
+  nodeKnowsLeader(): Promise<boolean> {
+    return this.#evidenceConnection.knowsLeader();
   }
 
   async tryStartNode(): Promise<boolean> {

@@ -1,0 +1,59 @@
+/**
+ * Rejects a blocking call that would wait for a lock of another connection of the same thread. That connection cannot
+ * release the lock until the call returns (design rules, "Locks of the same thread").
+ */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
+import type { Client } from '../../../client/index.ts';
+import { isBusy } from '../../../client/internal.ts';
+
+export interface LockHolder {
+  readonly session: { readonly hasWriteLock: boolean; markWriteLockLost(): void };
+  /** Resolves when the latest call has ended. A call of the `sqlite3` API may still be running. */
+  lastCall: Promise<unknown> | undefined;
+}
+
+const MESSAGE = 'database is locked: another connection of this thread has an open transaction';
+
+const ownLockError = (): DqliteError =>
+  new DqliteError('SQLITE', MESSAGE, {
+    hint: 'end that transaction first, or use one connection',
+    sqliteCode: SQLITE_BUSY,
+    committed: false,
+  });
+
+/** Whether the error is an SQLITE_BUSY that neither a retry nor a longer timeout can avoid. */
+export const isOwnLockError = (error: unknown): boolean => error instanceof DqliteError && error.message === MESSAGE;
+
+/** Resolves with the connection among `others` that has the write lock, and that only the application can make release it. */
+export async function findWriteLockHolder(others: readonly LockHolder[]): Promise<LockHolder | undefined> {
+  const holder = others.find(({ session }) => session.hasWriteLock);
+  // A COMMIT that has been sent finishes by itself.
+  await holder?.lastCall;
+  return holder?.session.hasWriteLock === true ? holder : undefined;
+}
+
+/**
+ * Rejects with SQLITE_BUSY if one of `others` holds the write lock. `connect` must return a client that does not wait
+ * for the lock. The leader decides, because it may have rolled the holder back, or may do so now if the holder is idle.
+ */
+export async function checkWriteLockNotOwn(
+  others: readonly LockHolder[],
+  connect: () => Promise<Client>,
+): Promise<void> {
+  const holder = await findWriteLockHolder(others);
+  if (holder === undefined) return;
+  const client = await connect();
+  try {
+    await using connection = await client.reserve();
+    await connection.exec('BEGIN IMMEDIATE');
+    holder.session.markWriteLockLost();
+    await connection.exec('ROLLBACK');
+  } catch (error) {
+    // The call itself reports any other error.
+    if (error instanceof DqliteError && isBusy(error)) throw ownLockError();
+  } finally {
+    await client.close();
+  }
+}
