@@ -245,6 +245,7 @@ test('run updates the original database file after the application stops', async
     console.log('written');
     setInterval(() => {}, 1000);`;
   const options = ['--replicate', file, '--file-age-seconds', '3600', '--stop-timeout-seconds', '60'];
+  options.push('--dir', temporaryDirectory(t));
   const child = await single(t, ...options, '--', process.execPath, '--eval', program, file);
   await child.line(/^written$/, START_MS);
   child.signal('SIGTERM');

@@ -154,6 +154,8 @@ export const STATES: readonly State[] = [
         BIG,
         large(35),
         large(35),
+        // The first snapshot may begin before the second insert commits. It is then a whole one, so cause another.
+        'UPDATE big SET bytes = randomblob(length(bytes))',
         'UPDATE big SET bytes = zeroblob(3999) WHERE id % 99 = 0',
       );
     },

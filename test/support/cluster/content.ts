@@ -14,6 +14,7 @@ export interface Content {
   readonly pragmas: readonly WireValue['value'][];
 }
 
+const NULL: WireValue = { type: 5, value: null };
 const PRAGMAS = ['user_version', 'application_id', 'auto_vacuum', 'page_size'];
 
 /** Reads a whole database, and checks its integrity. */
@@ -26,7 +27,11 @@ export async function readContent(address: string, database: string): Promise<Co
     if (type !== 'table' && type !== 'view') continue;
     // In the order of the table's b-tree, which is the same everywhere.
     const { rows } = await client.queryTyped(`SELECT * FROM "${String(name)}"`);
-    tables.set(String(name), rows);
+    // Servers differ in the wire type of a NULL in a date or BOOLEAN column, which is not a property of the stored data.
+    tables.set(
+      String(name),
+      rows.map(row => row.map(cell => (cell.value === null ? NULL : cell))),
+    );
   }
   const pragmas: WireValue['value'][] = [];
   for (const pragma of PRAGMAS) pragmas.push((await client.values(`PRAGMA ${pragma}`))[0]?.[0] ?? null);
