@@ -3,6 +3,7 @@
 import { parseAddress, validateServerAddresses, type Protection } from '../base/host/index.ts';
 import { parseEpoch } from '../base/lib/epoch.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { MAX_TIMER_MS } from './transport/cancellation.ts';
 import type { ConnectOptions, QueryOptions } from './types.ts';
 
 type OptionWithoutDefault = 'lockTimeoutMs' | 'epoch' | 'onFenced';
@@ -47,7 +48,6 @@ const DEFAULTS: Omit<
 /** Only the host gets these, because an application may print the settings with its client (design rules, "Credentials"). */
 const HOST_OPTIONS: readonly string[] = ['secret', 'secretFile', 'tls', 'dial'] satisfies (keyof ConnectOptions)[];
 
-const MAX_TIMER_MS = 2 ** 31 - 1;
 const MAX_CONNECTIONS = 10_000;
 
 /** The minimum and maximum of each option. */
@@ -187,6 +187,10 @@ const OPTIONS_BY_CALL: Readonly<Record<string, readonly string[]>> = {
   'once()': ['keepMs', 'signal', 'timeoutMs'],
   'batch()': ['signal', 'timeoutMs'],
   'reserve()': ['signal', 'timeoutMs'],
+  'migrate()': [
+    ...['applying', 'baseline', 'building', 'built', 'dryRun', 'ignoreHistory', 'online', 'strict', 'warning'],
+    ...['signal', 'timeoutMs'],
+  ],
 };
 
 /** Includes the `AttemptOptions` that the adapters pass. */

@@ -156,11 +156,18 @@ export class Databases implements AsyncDisposable {
   async migrate(folder: string, options: MigrateManyOptions): Promise<Map<string, string[]>> {
     const directory = await readMigrationDirectory(folder);
     const emit = (message: string, database: string): void => emitMigrationWarning(`${database}: ${message}`);
-    const { applying, warning = emit } = { ...options };
+    const {
+      applying,
+      warning = emit,
+      match: _match,
+      concurrency: _concurrency,
+      onProgress: _onProgress,
+      ...others
+    } = { ...options };
     const warned = new Set<string>();
     return this.#forEachDatabase(options, (db, database, signal) =>
       db.migrateFrom(directory, {
-        ...options,
+        ...others,
         signal,
         // The leader runs one online build at a time.
         online: options.online ?? false,

@@ -4,6 +4,8 @@ import type { Clock, Timer } from '../../base/host/types.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { withOutcome } from './failure.ts';
 
+export const MAX_TIMER_MS: number = 2 ** 31 - 1;
+
 export class Cancellation {
   readonly #signal: AbortSignal | undefined;
   readonly #timer: Timer | undefined;
@@ -25,7 +27,9 @@ export class Cancellation {
     }
     signal?.addEventListener('abort', this.#onAbort, { once: true });
     const onTimeout = (): void => this.#cancel(new DqliteError('TIMEOUT', `timed out after ${timeoutMs} ms`));
-    this.#timer = timeoutMs === 0 ? undefined : clock.setTimer(timeoutMs, onTimeout, true);
+    // A longer timer would fire at once.
+    const hasLimit = timeoutMs !== 0 && !(timeoutMs > MAX_TIMER_MS);
+    this.#timer = hasLimit ? clock.setTimer(timeoutMs, onTimeout, true) : undefined;
   }
 
   /** The cancellation error, once the call is canceled. */

@@ -81,6 +81,14 @@ test('a migration may use double-quoted strings, with a warning, if its original
   await assert.rejects(db.query('SELECT "ab"'), /no such column/);
 });
 
+test('rejects a misspelled option before it applies anything', async () => {
+  const db = await database();
+  await assert.rejects(db.migrate(directory({ '1.sql': ONE }), { dryrun: true } as object), {
+    message: /unknown option "dryrun"/,
+  });
+  assert.deepEqual(await logOf(db), []);
+});
+
 const prismaFiles = (...files: string[]): Record<string, string> => ({
   'migration_lock.toml': '',
   ...Object.fromEntries(files.map((sql, i) => [`${i + 1}/migration.sql`, sql])),
