@@ -14,8 +14,15 @@ export interface Content {
   readonly pragmas: readonly WireValue['value'][];
 }
 
-const NULL: WireValue = { type: 5, value: null };
 const PRAGMAS = ['user_version', 'application_id', 'auto_vacuum', 'page_size'];
+
+const NULL_TYPE = 5;
+
+/** Returns NULL as C dqlite before 1.18.8 and the releases up to 1.0.0-rc.5 send it, so that the contents of all servers and fixtures compare. */
+function typedNull(declaredType: string): WireValue {
+  if (/^(?:date|datetime|timestamp)$/i.test(declaredType)) return { type: 10, value: null };
+  return /^boolean$/i.test(declaredType) ? { type: 11, value: false } : { type: NULL_TYPE, value: null };
+}
 
 /** Reads a whole database, and checks its integrity. */
 export async function readContent(address: string, database: string): Promise<Content> {
@@ -27,10 +34,11 @@ export async function readContent(address: string, database: string): Promise<Co
     if (type !== 'table' && type !== 'view') continue;
     // In the order of the table's b-tree, which is the same everywhere.
     const { rows } = await client.queryTyped(`SELECT * FROM "${String(name)}"`);
-    // Servers differ in the wire type of a NULL in a date or BOOLEAN column, which is not a property of the stored data.
+    const columns = await client.values(`PRAGMA table_xinfo("${String(name)}")`);
+    const types = columns.filter(column => Number(column[6]) !== 1).map(column => String(column[2]));
     tables.set(
       String(name),
-      rows.map(row => row.map(cell => (cell.value === null ? NULL : cell))),
+      rows.map(row => row.map((cell, i) => (cell.type === NULL_TYPE ? typedNull(types[i]!) : cell))),
     );
   }
   const pragmas: WireValue['value'][] = [];
