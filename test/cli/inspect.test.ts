@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, test, type TestContext } from 'node:test';
+import { useEntryPoint } from '../../src/base/lib/setting-names.ts';
 import { run as command } from '../../src/cli/inspect.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { copyOf } from '../support/cluster/copies.ts';
@@ -40,6 +41,9 @@ async function inspect(
 }
 
 test('inspect describes intact and damaged directories written by C dqlite', async t => {
+  // The transcript calls the command in this process.
+  useEntryPoint('command');
+  t.after(() => useEntryPoint('api'));
   await playTranscript('test/cli/inspect.txt', async ([line]) => {
     const [word, fixture = '', ...rest] = line!.split(' ');
     if (word === 'empty') {
