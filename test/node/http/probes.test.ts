@@ -172,7 +172,7 @@ test('/caught-up passes on standbys and spares, and fails on a member or a leade
 test('/caught-up passes under a leader of the last release', async t => {
   const address = await newAddress();
   const directory = path.join(temporaryDirectory(t), 'data');
-  const args = ['serve', '--address', address, '--dir', directory];
+  const args = ['serve', '--id', '1', '--address', address, '--dir', directory];
   const leader = new Child(t, process.execPath, [mainOf(lastReleaseDirectory()), ...args]);
   await leader.line(/^ready /, DEADLINE_MS);
   const pod = new Pod(t, await newAddress());
