@@ -16,6 +16,7 @@ export const RUNTIME_PARTS: readonly string[] = [
   'dist/require',
   'dist/src/base/lib/version.js',
   'dist/src/cli/main.js',
+  'dist/src/cli/optional-hook.cjs',
   'dist/src/cli/start.cjs',
 ];
 
