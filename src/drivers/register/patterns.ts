@@ -1,7 +1,7 @@
 /** Parses DQLITE_REPLICATE, and maps files to databases and back. */
 
 import { INTERNAL_PREFIX } from '../../base/lib/internal-databases.ts';
-import { canonicalPath } from '../../recovery/source/canonical-path.ts';
+import { canonicalPath, directoryPrefixOf, isInside } from '../../recovery/source/canonical-path.ts';
 import { readdirSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -30,10 +30,6 @@ interface Pattern {
   readonly depth: number;
   readonly baseName: RegExp;
 }
-
-/** Returns a directory's canonical path with a trailing separator, which is the prefix of every `ReplicatedFile` inside it. */
-export const directoryPrefixOf = (directory: string): string =>
-  path.join(canonicalPath(path.resolve(directory)), path.sep);
 
 export const escapeRegExp = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, String.raw`\$&`);
 
@@ -138,8 +134,7 @@ export class ReplicatedFiles {
     const overlaps = (glob: Pattern, local: Pattern): boolean =>
       local.glob === undefined
         ? databaseForFile(glob, canonicalPath(local.root)) !== undefined
-        : directoryPrefixOf(local.root).startsWith(directoryPrefixOf(glob.root)) ||
-          (local.depth > 1 && directoryPrefixOf(glob.root).startsWith(directoryPrefixOf(local.root)));
+        : isInside(local.root, glob.root) || (local.depth > 1 && isInside(glob.root, local.root));
     const exceptions = this.#patterns.flatMap(glob =>
       this.#localPatterns
         .filter(local => glob.glob !== undefined && overlaps(glob, local))
@@ -195,11 +190,13 @@ export class ReplicatedFiles {
     return this.nameOf(file) === undefined && !this.#isLocal(file);
   }
 
-  /** Whether a file is in the temporary directory. That directory does not count if it also has the replicated files, or else the application. */
+  /**
+   * Whether a file is in the temporary directory. No file counts if a replicated file is there too or, without replicated files, the
+   * working directory.
+   */
   isTemporary(given: string): boolean {
-    const prefix = directoryPrefixOf(tmpdir());
-    const isInside = (file: string): boolean => directoryPrefixOf(file).startsWith(prefix);
-    return isInside(given) && !(this.#patterns.length > 0 ? this.roots : [this.#cwd]).some(isInside);
+    const lasting = this.#patterns.length > 0 ? this.roots : [this.#cwd];
+    return isInside(given, tmpdir()) && !lasting.some(file => isInside(file, tmpdir()));
   }
 
   /** The entries for DQLITE_LOCAL, which are valid in any working directory. */

@@ -32,9 +32,9 @@ function isReadCorrectly(zone: string): boolean {
 let checkedVariable: string | undefined;
 let hasWarned = false;
 
-/** Warns once if `sql` uses local time, and `TZ` is a path or a POSIX rule. */
-export function checkZoneVariable(sql: string): void {
-  if (hasWarned || !usesTimeZone(sql)) return;
+/** Warns once if `TZ` is a path or a POSIX rule. Call this for SQL that uses local time. */
+export function checkZoneVariable(): void {
+  if (hasWarned) return;
   const variable = process.env['TZ'] ?? '';
   if (variable === checkedVariable) return;
   checkedVariable = variable;

@@ -3,12 +3,9 @@
 import { existsSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { canonicalPath } from '../../recovery/source/canonical-path.ts';
+import { canonicalPath, isInside } from '../../recovery/source/canonical-path.ts';
 
 export const DEFAULT_DIRECTORY = 'dqlite-data';
-
-const isInside = (file: string, directory: string): boolean =>
-  path.join(canonicalPath(path.resolve(file)), path.sep).startsWith(path.join(canonicalPath(directory), path.sep));
 
 /**
  * Returns a warning if one of the application's databases is meant to outlive the working directory, as on a volume. A temporary
@@ -26,8 +23,12 @@ export function defaultDirectoryRisk(databases: readonly string[]): string | und
   );
 }
 
-/** Throws TypeError with that warning if the directory would be created. An existing one may hold the node's data. */
+/** Returns that warning only if the directory would be created. An existing one may hold the node's data. */
+export const newDirectoryRisk = (databases: readonly string[]): string | undefined =>
+  existsSync(DEFAULT_DIRECTORY) ? undefined : defaultDirectoryRisk(databases);
+
+/** Throws TypeError if `newDirectoryRisk` returns a warning. */
 export function checkDefaultDirectory(databases: readonly string[]): void {
-  const risk = existsSync(DEFAULT_DIRECTORY) ? undefined : defaultDirectoryRisk(databases);
+  const risk = newDirectoryRisk(databases);
   if (risk !== undefined) throw new TypeError(risk);
 }

@@ -18,6 +18,14 @@ export function canonicalPath(file: string, links = 0): string {
   }
 }
 
+/** Returns a directory's canonical path with a trailing separator, which is the prefix of every canonical path inside it. */
+export const directoryPrefixOf = (directory: string): string =>
+  path.join(canonicalPath(path.resolve(directory)), path.sep);
+
+/** Returns whether `file` is `directory` or is below it, after symbolic links are resolved. */
+export const isInside = (file: string, directory: string): boolean =>
+  directoryPrefixOf(file).startsWith(directoryPrefixOf(directory));
+
 function linkTarget(file: string): string | undefined {
   try {
     return readlinkSync(file);

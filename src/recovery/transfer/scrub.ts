@@ -1,7 +1,7 @@
 /** Zeroes the unused bytes in a private copy of a database, so that it holds no deleted rows (design rules, "Secure delete"). */
 
 import { sleep, type Clock, type File } from '../../base/host/index.ts';
-import { PAGE_SIZE, PageSet, readUint32 } from '../../core/pages/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, PageSet, readUint32 } from '../../core/pages/index.ts';
 import { BtreeFile, decodeRecord, MalformedPageError, TreePage, valueOf } from '../../core/row-diff/index.ts';
 import type { Cell, PageView, Pausable } from '../../core/row-diff/index.ts';
 
@@ -11,10 +11,7 @@ export interface WritablePages extends PageView {
 }
 
 const FIRST_TRUNK_OFFSET = 32;
-const LARGEST_ROOT_OFFSET = 52;
 const ROOT_PAGE_COLUMN = 3;
-/** SQLite never uses the page at 1 GiB. */
-const LOCK_BYTE_PAGE = 2 ** 30 / PAGE_SIZE + 1;
 /** About 2 ms of work, after which the thread serves others. */
 const PAGES_PER_STEP = 256;
 
@@ -51,6 +48,8 @@ export async function scrubUnlessDamaged(file: File, clock: Clock): Promise<stri
 class Scrubber {
   readonly #pages: WritablePages;
   readonly #visited = new PageSet();
+  /** Undefined until `run` has opened it, and for an empty database. */
+  #file: BtreeFile | undefined;
   #pagesInStep = 0;
 
   constructor(pages: WritablePages) {
@@ -61,6 +60,7 @@ class Scrubber {
   *run(): Pausable<void> {
     if (this.#pages.size === 0) return;
     const file = yield* BtreeFile.open(this.#pages);
+    this.#file = file;
     const schema: Cell[] = [];
     yield* this.#scrubTree(file, 1, cell => schema.push(cell));
     for (const cell of schema) {
@@ -73,16 +73,8 @@ class Scrubber {
 
   /** Throws MalformedPageError for a page that neither a tree nor the freelist has. It may belong to a table that a tool can recover. */
   checkAllVisited(): void {
-    const { size } = this.#pages;
-    if (size === 0) return;
-    const header = this.#pages.page(1);
-    // With `auto_vacuum`, page 2 begins a series of pointer maps. One that would be the lock-byte page follows it.
-    const interval =
-      readUint32(header, LARGEST_ROOT_OFFSET) === 0 ? Infinity : Math.floor((PAGE_SIZE - header[20]!) / 5) + 1;
-    const isMapPosition = (number: number): boolean => interval !== Infinity && (number - 2) % interval === 0;
-    for (let number = 2; number <= size; number++) {
-      const isMap = isMapPosition(number) || (number === LOCK_BYTE_PAGE + 1 && isMapPosition(LOCK_BYTE_PAGE));
-      if (!this.#visited.has(number) && !isMap && number !== LOCK_BYTE_PAGE)
+    for (let number = 2; number <= this.#pages.size; number++) {
+      if (!this.#visited.has(number) && number !== LOCK_BYTE_PAGE && !this.#file!.isPointerMap(number))
         throw new MalformedPageError(number, 'nothing uses it');
     }
   }

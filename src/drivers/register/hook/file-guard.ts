@@ -10,7 +10,8 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isBytes } from '../../../base/lib/bytes.ts';
 import { isUrl } from '../../../base/host/realm.ts';
-import { directoryPrefixOf, type ReplicatedFile } from '../patterns.ts';
+import { directoryPrefixOf } from '../../../recovery/source/canonical-path.ts';
+import type { ReplicatedFile } from '../patterns.ts';
 import type { DatabaseFileManager } from './file-manager.ts';
 
 /** How a function uses a path. `tree` reads a file or directory, `remove` deletes or moves it, and `merge` copies onto it. */

@@ -4,14 +4,14 @@
  * until the process uses a replicated path.
  */
 
-import { existsSync, realpathSync } from 'node:fs';
+import { realpathSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { checkNodeVersion } from '../../../base/host/runtime.ts';
 import { readEnvOptional, readEnvStrict } from '../../../base/lib/environment.ts';
-import { DEFAULT_DIRECTORY, defaultDirectoryRisk } from '../../../node/startup/default-directory.ts';
+import { DEFAULT_DIRECTORY, newDirectoryRisk } from '../../../node/startup/default-directory.ts';
 import { threadNodes } from '../../../node/startup/thread-nodes.ts';
 import { maxFileAgeOf, envList, isDeleteAllowed, envWithHook } from '../environment.ts';
 import { HookReports } from '../evidence.ts';
@@ -58,8 +58,7 @@ function install(env: NodeJS.ProcessEnv): void {
   const configured = readEnvStrict(env, 'DQLITE_DIRECTORY');
   const directory = path.resolve(configured ?? DEFAULT_DIRECTORY);
   // Only the first use fails, because a build tool may have inherited the hook.
-  const directoryRisk = configured === undefined ? defaultDirectoryRisk(files.roots) : undefined;
-  const directoryError = existsSync(directory) ? undefined : directoryRisk;
+  const directoryError = configured === undefined ? newDirectoryRisk(files.roots) : undefined;
   const manager = new DatabaseFileManager({
     files,
     directory,

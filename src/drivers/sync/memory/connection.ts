@@ -24,7 +24,7 @@ import {
   type SyncConnection,
   type UserException,
 } from '../connection.ts';
-import { checkZoneVariable } from '../local-time.ts';
+import { checkZoneVariable, usesTimeZone } from '../local-time.ts';
 import { NEVER_ABORTED_SIGNAL, type LockSignal } from '../lock-signal.ts';
 import { FunctionRegistry, type OnError } from './functions.ts';
 import { VirtualTableRegistry } from './tables.ts';
@@ -180,7 +180,7 @@ export class MemoryConnection implements SyncConnection {
   }
 
   compile(sql: string): MemoryStatement {
-    checkZoneVariable(sql);
+    if (usesTimeZone(sql)) checkZoneVariable();
     const { pointer, rest } = withText(this.#sqlite, sql, text => {
       const { pointer, tail } = this.#prepare(text);
       return { pointer, rest: this.#sqlite.heap.string(tail)! };
@@ -270,7 +270,7 @@ export class MemoryConnection implements SyncConnection {
   }
 
   exec(sql: string, log?: (sql: string) => void): void {
-    checkZoneVariable(sql);
+    if (usesTimeZone(sql)) checkZoneVariable();
     const { exports: c, heap } = this.#sqlite;
     withText(this.#sqlite, sql, text => {
       for (let rest = text; ;) {

@@ -184,23 +184,26 @@ function createNode(explicit: Partial<ThreadNodeOptions>, files: readonly string
   return { options, thread, env, owner, mayWarnOfDirectory: hasDefaultDirectory, isReady: false };
 }
 
+/** Makes `node` the node of this thread until the process exits. */
+function keepNode(node: RunningNode): void {
+  const { options, thread, owner } = node;
+  runningNode = node;
+  if (owner === 'driver') threadNodes().driverDirectory = canonicalPath(path.resolve(options.directory));
+  process.prependOnceListener('exit', () => thread.rpc.send('exiting'));
+  // Transfer leadership before exiting, so that clients see no error.
+  stopNodeAtExit(check => thread.rpc.callSync(check, 'end'));
+}
+
 function startNode(node: RunningNode): void {
   const { options, thread, owner } = node;
-  let isKept = true;
+  const isFirstAttempt = node !== runningNode;
   try {
     thread.start(options, owner);
   } catch (error) {
-    isKept = node === runningNode || !thread.endUnlessRunningNode();
+    if (isFirstAttempt && !thread.endUnlessRunningNode()) keepNode(node);
     throw error;
-  } finally {
-    if (isKept && node !== runningNode) {
-      runningNode = node;
-      if (owner === 'driver') threadNodes().driverDirectory = canonicalPath(path.resolve(options.directory));
-      process.prependOnceListener('exit', () => thread.rpc.send('exiting'));
-      // Transfer leadership before exiting, so that clients see no error.
-      stopNodeAtExit(check => thread.rpc.callSync(check, 'end'));
-    }
   }
+  if (isFirstAttempt) keepNode(node);
   node.isReady = true;
   // Signal the end of startup on the next tick. Until then, long waits are acceptable, because the application is not
   // serving requests yet.

@@ -49,8 +49,9 @@ export class TimeZoneCheck {
 
   /** Checks a statement, a script or the definition of a schema object. */
   checkSql(database: string, sql: string): void {
-    checkZoneVariable(sql);
-    if (!this.#hasWarned && usesTimeZone(sql)) void this.#compare(database);
+    if (!usesTimeZone(sql)) return;
+    checkZoneVariable();
+    if (!this.#hasWarned) void this.#compare(database);
   }
 
   /** Checks a database's schema once, for a driver that does not load it. */

@@ -377,6 +377,7 @@ export class OpenDatabases {
     const keepsBeginDeferred = isReadOnly || isAsync;
     const session = new DriverSession(client, this.#access, timeoutMs, keepsBeginDeferred);
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
+    // Startup may have ended while the client was connecting.
     session.minWaitMs = this.#isStarting ? minWaitMs : 0;
     if (!isAsync) session.checkLockWait = () => this.#checkWriteLockNotOwn(database);
     const id = this.#ids.next();

@@ -26,7 +26,7 @@ const ownLockError = (): DqliteError =>
 /** Whether the error is an SQLITE_BUSY that neither a retry nor a longer timeout can avoid. */
 export const isOwnLockError = (error: unknown): boolean => error instanceof DqliteError && error.message === MESSAGE;
 
-/** Resolves with the connection among `others` that has the write lock, and that only the application can make release it. */
+/** Resolves with the connection among `others` that still has the write lock after its latest call has ended. */
 export async function findWriteLockHolder(others: readonly LockHolder[]): Promise<LockHolder | undefined> {
   const holder = others.find(({ session }) => session.hasWriteLock);
   // A COMMIT that has been sent finishes by itself.
