@@ -186,6 +186,7 @@ const OPTIONS_BY_CALL: Readonly<Record<string, readonly string[]>> = {
   'transaction()': TRANSACTION_OPTIONS,
   'once()': ['keepMs', 'signal', 'timeoutMs'],
   'batch()': ['signal', 'timeoutMs'],
+  'lock()': ['leaseMs', 'signal'],
   'reserve()': ['signal', 'timeoutMs'],
   'migrate()': [
     ...['applying', 'baseline', 'building', 'built', 'dryRun', 'ignoreHistory', 'online', 'strict', 'warning'],

@@ -1,6 +1,7 @@
 /** The routes of the differential test: an API, and thresholds that force its statements onto certain execution paths. */
 
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { administer, connect } from '../../src/client/index.ts';
 import { isDqliteNode, LeaderAccess, uploadChunk } from '../../src/client/internal.ts';
@@ -13,6 +14,7 @@ import Database from '../../src/drivers/sync/index.ts';
 import { Database as Libsql } from '../../src/drivers/sync/libsql/index.ts';
 import sqlite3 from '../../src/drivers/sync/sqlite3/index.ts';
 import type { ReadMode } from '../../src/drivers/sync/replicated/options.ts';
+import { exportDatabase } from '../../src/recovery/index.ts';
 import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
@@ -131,6 +133,14 @@ async function upload(address: string, database: string, content: Uint8Array): P
   connection.close();
 }
 
+/** Returns the file that `export` writes, whose unused bytes are zeroed. */
+async function exported(address: string, database: string, file: string): Promise<Uint8Array> {
+  const source = { host: nodejsHost(), servers: [address], database };
+  const { warning } = await exportDatabase({ ...source, path: file, force: true, onProgress() {} });
+  assert.equal(warning, undefined);
+  return new Uint8Array(readFileSync(file));
+}
+
 function serverRoute(
   engine: Engine,
   transactions: Stage['transactions'],
@@ -153,7 +163,11 @@ function serverRoute(
       hasFunctions: false,
       hasTime: engine.maxFastMs === INLINE.maxFastMs && engine.maxFastWriteMs === INLINE.maxFastWriteMs,
     };
-    return async database => stageOf(address, database, await open(database), options);
+    return async database => {
+      const stage = await stageOf(address, database, await open(database), options);
+      if (api !== 'client') return stage;
+      return { ...stage, download: () => exported(address, database, `${directory}/exported`) };
+    };
   };
   return { start, patches: engine.maxFastMs === 1 ? [NO_TIME] : [] };
 }

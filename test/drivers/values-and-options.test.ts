@@ -402,3 +402,8 @@ test("the adapters' transaction() refuses optimistic: false, and a signal that i
     await assert.rejects(call, /dedicated connection/);
   });
 });
+
+test('lock() refuses a misspelled lease', async () => {
+  const call = db.lock('job', async () => assert.fail('the function was called'), { lease: 60_000 } as object);
+  await assert.rejects(call, { code: 'USAGE', hint: /leaseMs/ });
+});

@@ -129,6 +129,11 @@ await db.transaction(
 );
 assert.deepEqual([runs, (await db.select().from(book).get()).price], [2, 11]);
 
+await db.transaction(async tx => {
+  await tx.$client.exec('CREATE TABLE through_client (a)');
+  await tx.run(orm.sql`DROP TABLE through_client`);
+});
+
 // In a transaction of the client.
 const add = () => client.once('key', tx => drizzle(tx, config).insert(author).values({ name: 'Radia' }).returning());
 assert.deepEqual([await add(), await add()], Array(2).fill([{ id: 4, name: 'Radia' }]));
