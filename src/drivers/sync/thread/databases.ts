@@ -272,6 +272,9 @@ export class OpenDatabases {
       // The process that ran the node may have exited, and no other process may have taken over yet.
       const isRetryable = failed.code === 'SQLITE_BUSY' && failed.hasNoLeader && access.node() === undefined;
       if (isRetryable && (await access.tryStartNode())) return this.respond(work, opened);
+      // A call that gives up early, such as a COMMIT during an election, does not prove an outage.
+      const hasWaited = opened !== undefined && this.#clock.monotonicMs() - startMs >= leaderWaitMsOf(opened.session);
+      if (hasWaited && effects?.foundNoLeader === true) failed = { ...failed, hasNoLeader: true };
     } finally {
       stop?.();
     }

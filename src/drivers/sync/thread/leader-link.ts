@@ -27,6 +27,8 @@ export interface LinkOwner {
   /** Restores the settings and counters of the previous connection on a new one. */
   prepare(connection: Reserved): Promise<void>;
   onDisconnect(): void;
+  /** Called with the result of each search for a leader. */
+  onLeaderSearch(isFound: boolean): void;
   /** Called after each write, even a failed one. */
   onProgress(progress: CommitProgress): void;
 }
@@ -93,6 +95,7 @@ export class LeaderLink {
     const checkLeader = async (): Promise<void> => {
       const leader = await this.client.cluster.leader({ timeoutMs: LEADER_CHECK_TIMEOUT_MS }).catch(() => undefined);
       if (isDone) return;
+      this.#owner.onLeaderSearch(leader !== undefined);
       const { connection: socket } = connection.session;
       if (leader === undefined) abortConnection(connection, 'the leader stopped responding');
       else if (leader.address !== socket.memberAddress)
@@ -113,11 +116,10 @@ export class LeaderLink {
   }
 
   /** Looks briefly for a leader, without waiting for an election. */
-  hasLeader(): Promise<boolean> {
-    return this.client.cluster.leader({ timeoutMs: LEADER_LOOKUP_TIMEOUT_MS }).then(
-      () => true,
-      () => false,
-    );
+  async hasLeader(): Promise<boolean> {
+    const leader = await this.client.cluster.leader({ timeoutMs: LEADER_LOOKUP_TIMEOUT_MS }).catch(() => undefined);
+    this.#owner.onLeaderSearch(leader !== undefined);
+    return leader !== undefined;
   }
 
   async #connect(): Promise<Reserved> {
@@ -127,8 +129,11 @@ export class LeaderLink {
         await this.#owner.prepare(connection);
         if (connection.session.isDqliteNode) await this.#renewTag(connection);
       });
+      this.#owner.onLeaderSearch(true);
       return connection;
     } catch (error) {
+      // A deposed leader accepts the connection, and fails only its setup.
+      this.#owner.onLeaderSearch(!isConnectionLoss(error));
       // Otherwise the pool would lend the same connection again.
       if (this.connection !== undefined) abortConnection(this.connection, 'the connection could not be set up');
       await this.disconnect();

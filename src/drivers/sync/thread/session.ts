@@ -51,6 +51,8 @@ export interface CallEffects {
   index?: number;
   /** Set if the call failed and its transaction was rolled back. */
   outcome?: 'rolled back';
+  /** Whether the call's latest search for a leader failed. Its error may still be that of the connection that it lost first. */
+  foundNoLeader?: boolean;
 }
 
 export interface SessionHost extends LinkHost {
@@ -127,6 +129,7 @@ export class DriverSession {
       prepare: connection => this.#restoreConnectionState(connection),
       // Drop the open cursors, or they would appear to end normally even though rows are missing.
       onDisconnect: () => this.#cursors.clear(),
+      onLeaderSearch: isFound => (this.#effects.foundNoLeader = !isFound),
       onProgress: progress => {
         this.#effects.index = progress.index;
         this.#setCounters(progress);
