@@ -12,6 +12,7 @@ export { isProblem } from './migrations/plan.ts';
 export { HISTORY_TABLE_NAME, UNSUPPORTED_HISTORY_TABLE_NAME } from './migrations/tools.ts';
 export { isCompleteWrite } from './parsing/complete-write.ts';
 export { NumberedParameters } from './parsing/numbered-parameters.ts';
+export { objectUses } from './parsing/object-use.ts';
 export { mayTakeLock, ParsedSql, ParsedSqlCache } from './parsing/parsed-sql.ts';
 export { openBatches } from './query/row-batches.ts';
 export type { RowIterator } from './query/row-iterator.ts';

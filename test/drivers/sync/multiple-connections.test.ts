@@ -49,6 +49,39 @@ test('no call waits for the write lock of another connection of its thread', () 
   assert.deepEqual(holder.prepare('SELECT b FROM a').pluck().all(), [2]);
 });
 
+/** Long enough to tell a wait from an immediate failure by its message. */
+const BRIEF = { ...options, timeout: 1000 };
+
+test('the commit of an optimistic transaction does not wait for another connection of its thread', () => {
+  const [holder, other] = [new Database('optimistic.db', BRIEF), new Database('optimistic.db', BRIEF)];
+  holder.exec('CREATE TABLE a (b); CREATE TABLE c (d); BEGIN; INSERT INTO c VALUES (1)');
+  other.exec('BEGIN CONCURRENT; SELECT * FROM a; COMMIT');
+  other.exec('BEGIN CONCURRENT; INSERT INTO a VALUES (1)');
+  assert.throws(() => other.exec('COMMIT'), OWN_LOCK);
+  assert.equal(other.inTransaction, true);
+  holder.exec('COMMIT');
+  other.exec('COMMIT');
+  assert.deepEqual(holder.prepare('SELECT b FROM a').pluck().all(), [1]);
+});
+
+test('with temporary tables, a write to a main table does not wait for its thread, and one to a temporary table succeeds', () => {
+  const [holder, other] = [new Database('temporary.db', BRIEF), new Database('temporary.db', BRIEF)];
+  holder.exec('CREATE TABLE a (b)');
+  // An optimistic transaction runs on the leader, so the temporary tables live there.
+  other.exec('BEGIN CONCURRENT; CREATE TEMP TABLE t (v); COMMIT');
+  other.exec('CREATE TEMP TABLE u (v); ALTER TABLE u RENAME TO w');
+  holder.exec('BEGIN');
+  const mainWrites = ['INSERT INTO a VALUES (1)', 'INSERT INTO a SELECT v FROM t', 'UPDATE main.a SET b = 1'];
+  for (const sql of [...mainWrites, 'CREATE TABLE c (d)', 'DROP TABLE a', 'PRAGMA user_version = 1'])
+    assert.throws(() => other.exec(sql), OWN_LOCK, sql);
+  other.exec(`INSERT INTO t VALUES (1); INSERT INTO "T" SELECT count(*) FROM a; UPDATE temp.t SET v = v + 1;
+    WITH a AS (SELECT 3) INSERT INTO t SELECT * FROM a; CREATE INDEX i ON t (v); DROP INDEX i;
+    CREATE TEMP TABLE x (v); DELETE FROM w; DROP TABLE w`);
+  assert.deepEqual(other.prepare('SELECT v FROM t').pluck().all(), [2, 1, 3]);
+  holder.exec('COMMIT');
+  other.exec('INSERT INTO a SELECT v FROM t');
+});
+
 test('lock() rejects a name that its thread holds, and its release does not wait for a transaction of that thread', async () => {
   const [first, second] = [new Database('named.db', FOREVER), new Database('named.db', FOREVER)];
   const { promise, resolve } = Promise.withResolvers<void>();

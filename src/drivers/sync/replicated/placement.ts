@@ -63,14 +63,47 @@ const mayCreateTempObject = (sql: string): boolean => /temp/i.test(sql) && /crea
 export const createsTempObject = (sql: string): boolean =>
   mayCreateTempObject(sql) && createdObjectOf(tokenNamesOf(sql))?.isTemporary === true;
 
+/** The names of a connection's temporary objects. Dropped ones stay, because a rollback can bring them back. */
+export class TemporaryNames {
+  readonly #names = new Set<string>();
+
+  get isEmpty(): boolean {
+    return this.#names.size === 0;
+  }
+
+  /** Whether the case-folded tokens of a statement include a temporary object, its schema or its catalog. */
+  occurIn(words: readonly string[]): boolean {
+    return words.some(
+      (word, i) => this.#names.has(word) || TEMP_CATALOG_NAMES.has(word) || (word === 'temp' && words[i + 1] === '.'),
+    );
+  }
+
+  /** Records what a successful statement has created or renamed. Returns the type of a new temporary object. */
+  record(sql: string): string | undefined {
+    if (this.isEmpty && !mayCreateTempObject(sql)) return undefined;
+    const words = tokenNamesOf(sql);
+    const created = createdObjectOf(words);
+    if (created === undefined) {
+      const isRename = words[0] === 'alter' && words.some(word => this.#names.has(word));
+      const to = words.findIndex((word, i) => word === 'to' && words[i - 1] === 'rename');
+      if (isRename && to !== -1) this.#names.add(words[to + 1]!);
+      return undefined;
+    }
+    const isOnTemporary = created.type !== 'table' && words.some(word => this.#names.has(word));
+    if (!created.isTemporary && !isOnTemporary) return undefined;
+    this.#names.add(created.name);
+    for (const shadow of shadowTables(created.name, sql)) this.#names.add(shadow);
+    return created.type;
+  }
+}
+
 /** Caches the tokens, so that a prepared statement is tokenized only once. */
 const wordsByStatement = new WeakMap<StatementInfo, readonly string[]>();
 
 export class StatementPlacement {
   /** Which connection has the temporary objects. Undefined until the first one is created. */
   temporaryObjectLocation: 'local' | 'leader' | undefined = undefined;
-  /** The names of all temporary objects. Dropped ones stay in the set, because a rollback can bring them back. */
-  readonly #temporaryNames = new Set<string>();
+  readonly #temporaryNames = new TemporaryNames();
   #hasTemporaryTrigger = false;
   readonly #userDefinedNames = new Set<string>();
   /** User functions that override built-in functions. The leader would use the built-in version, even in triggers and indexes. */
@@ -145,28 +178,14 @@ export class StatementPlacement {
     // ALTER TABLE rewrites the temporary views and triggers that refer to the table.
     if (verb === 'ALTER' || createdObjectOf(words)?.isTemporary === true) return true;
     if (this.#hasTemporaryTrigger && !isRead && (kind === 'change' || verb === 'DROP')) return true;
-    return words.some(
-      (word, i) =>
-        this.#temporaryNames.has(word) || TEMP_CATALOG_NAMES.has(word) || (word === 'temp' && words[i + 1] === '.'),
-    );
+    return this.#temporaryNames.occurIn(words);
   }
 
   /** Tracks the temporary objects that a statement creates or renames. Must be called after each successful CREATE or ALTER. */
   recordSchemaChange(sql: string, location: 'local' | 'leader'): void {
-    if (this.temporaryObjectLocation === undefined && !mayCreateTempObject(sql)) return;
-    const words = tokenNamesOf(sql);
-    const created = createdObjectOf(words);
-    if (created === undefined) {
-      const isRename = words[0] === 'alter' && words.some(word => this.#temporaryNames.has(word));
-      const to = words.findIndex((word, i) => word === 'to' && words[i - 1] === 'rename');
-      if (isRename && to !== -1) this.#temporaryNames.add(words[to + 1]!);
-      return;
-    }
-    const isOnTemporary = created.type !== 'table' && words.some(word => this.#temporaryNames.has(word));
-    if (!created.isTemporary && !isOnTemporary) return;
+    const type = this.#temporaryNames.record(sql);
+    if (type === undefined) return;
     this.temporaryObjectLocation ??= location;
-    this.#temporaryNames.add(created.name);
-    for (const shadow of shadowTables(created.name, sql)) this.#temporaryNames.add(shadow);
-    this.#hasTemporaryTrigger ||= created.type === 'trigger';
+    this.#hasTemporaryTrigger ||= type === 'trigger';
   }
 }

@@ -9,7 +9,11 @@ import type { Client } from '../../../client/index.ts';
 import { isBusy } from '../../../client/internal.ts';
 
 export interface LockHolder {
-  readonly session: { readonly hasWriteLock: boolean; markWriteLockLost(): void };
+  readonly session: {
+    readonly hasWriteLock: boolean;
+    isOpenOn(address: string | undefined): Promise<boolean>;
+    markWriteLockLost(): void;
+  };
   /** Resolves when the latest call has ended. A call of the `sqlite3` API may still be running. */
   lastCall: Promise<unknown> | undefined;
 }
@@ -45,14 +49,20 @@ export async function checkWriteLockNotOwn(
   const holder = await findWriteLockHolder(others);
   if (holder === undefined) return;
   const client = await connect();
+  let leader: string | undefined;
   try {
     await using connection = await client.reserve();
+    leader = connection.session.connection.memberAddress;
     await connection.exec('BEGIN IMMEDIATE');
     holder.session.markWriteLockLost();
     await connection.exec('ROLLBACK');
   } catch (error) {
     // The call itself reports any other error.
-    if (error instanceof DqliteError && isBusy(error)) throw ownLockError();
+    if (!(error instanceof DqliteError && isBusy(error))) return;
+    if (await holder.session.isOpenOn(leader)) throw ownLockError();
+    // The lock belongs to another connection, perhaps to the caller's optimistic transaction.
+    holder.session.markWriteLockLost();
+    await checkWriteLockNotOwn(others, connect);
   } finally {
     await client.close();
   }

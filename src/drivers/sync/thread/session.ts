@@ -13,7 +13,7 @@ import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqli
 import { pragmaOf } from '../../../base/sql/pragma.ts';
 import { SavepointStack } from '../../../base/sql/savepoints.ts';
 import type { StatementInfo } from '../../../base/sql/statements.ts';
-import { beginMode } from '../../../base/sql/words.ts';
+import { beginMode, wordsOf } from '../../../base/sql/words.ts';
 import { real, type Client, type Parameter, type Value, type Reserved } from '../../../client/index.ts';
 import {
   holdLock,
@@ -21,13 +21,14 @@ import {
   withOutcome,
   isBusy,
   mayTakeLock,
+  objectUses,
   type RowIterator,
 } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { feature, hasReason, sessionOption } from '../../../protocol/wire/index.ts';
 import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
-import { createsTempObject } from '../replicated/placement.ts';
+import { createsTempObject, TemporaryNames } from '../replicated/placement.ts';
 import { toScriptPart, type ScriptPart } from '../replicated/script.ts';
 import { changesConnectionSetting, withSetting } from '../replicated/settings.ts';
 import type { RunCounters, RowSet, RawValue } from '../connection.ts';
@@ -108,8 +109,8 @@ export class DriverSession {
   /** Called before each attempt that may wait for the write lock. Rejects if that wait cannot end. */
   checkLockWait: (() => Promise<void> | undefined) | undefined = undefined;
   #phase: TransactionPhase = 'none';
-  /** Whether the open transaction has taken the write lock, and whether it runs without it until COMMIT. */
-  #lockState: 'not taken' | 'taken' | 'optimistic' = 'not taken';
+  /** Whether the open transaction has taken the write lock, or runs without it. After an optimistic write, COMMIT needs it. */
+  #lockState: 'not taken' | 'taken' | 'optimistic' | 'needed at commit' = 'not taken';
   #lossReason = '';
   /** The savepoints of a transaction that the leader runs. Those of a local transaction stay in the application's thread. */
   readonly #savepoints = new SavepointStack();
@@ -117,7 +118,7 @@ export class DriverSession {
   #settings: string[] = [];
   /** Whether other writers are blocked for a local read. */
   isBlockingWriters = false;
-  #hasTemporaryTables = false;
+  readonly #temporaryNames = new TemporaryNames();
   #effects: CallEffects = {};
   /** Whether the last known leader is too old to accept shipped pages. */
   leaderRunsC = false;
@@ -154,6 +155,17 @@ export class DriverSession {
   /** Whether the open transaction has taken the write lock. The leader may have rolled it back since. */
   get hasWriteLock(): boolean {
     return this.#phase === 'open' && this.#lockState === 'taken' && this.#link.connection?.session.isBroken === false;
+  }
+
+  /** Asks the leader at `address` whether the transaction is still open. The request does not reset its idle time. */
+  async isOpenOn(address: string | undefined): Promise<boolean> {
+    const socket = this.#link.connection?.session.connection;
+    if (socket === undefined || socket.memberAddress !== address) return false;
+    // The request would hang behind unread rows.
+    if (this.#cursors.size > 0) return true;
+    const reply = await this.#link.call(() => socket.call({ kind: 'leader' })).catch(() => undefined);
+    // C dqlite reports no status.
+    return reply !== undefined && (socket.transactionStatus ?? 'open') === 'open';
   }
 
   markWriteLockLost(): void {
@@ -380,11 +392,12 @@ export class DriverSession {
     if (statements.length === 1) this.#trackTransaction(sql, statements[0]!);
     if (this.#hasTransaction && this.#takesLock(part)) this.#lockState = 'taken';
     else if (statements[0]?.kind === 'begin' && beginMode(sql) === 'concurrent') this.#lockState = 'optimistic';
+    else if (this.#lockState === 'optimistic' && statements.some(isDefiniteWrite)) this.#lockState = 'needed at commit';
     const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
     const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
     if (isQueryOnly || changesConnectionSetting(pragma, this.#hasTransaction))
       this.#settings = withSetting(this.#settings, sql);
-    this.#hasTemporaryTables ||= createsTempObject(sql);
+    if (statements[0]?.kind === 'other') this.#temporaryNames.record(sql);
   }
 
   #trackTransaction(sql: string, statement: StatementInfo): void {
@@ -395,10 +408,22 @@ export class DriverSession {
   }
 
   /** Whether the first statement takes the write lock. A write that may go to a temporary table does not count. */
-  #takesLock({ sql, statements: [first] }: ScriptPart): boolean {
+  #takesLock(part: ScriptPart): boolean {
+    if (this.#lockState === 'needed at commit') return this.#commitsTransaction(part);
+    const [sql, first] = [part.sql, part.statements[0]];
     if (first === undefined || this.#lockState !== 'not taken') return false;
     if (first.kind === 'begin') return mayTakeLock(this.#asImmediate(sql, first), first);
-    return mayTakeLock(sql, first) && !this.#hasTemporaryTables && !createsTempObject(sql);
+    return mayTakeLock(sql, first) && !this.#mayWriteTemporary(sql, first);
+  }
+
+  #mayWriteTemporary(sql: string, { kind }: StatementInfo): boolean {
+    if (createsTempObject(sql)) return true;
+    const names = this.#temporaryNames;
+    if (names.isEmpty) return false;
+    const table = kind === 'change' ? objectUses(sql)[0]?.writtenTable : undefined;
+    if (table === undefined) return names.occurIn(wordsOf(sql).map(({ name }) => name));
+    // The temporary schema has its own internal tables, such as `sqlite_sequence`.
+    return names.occurIn([table]) || table.startsWith('sqlite_');
   }
 
   #commitsTransaction({ sql, statements }: ScriptPart): boolean {
@@ -600,7 +625,7 @@ export class DriverSession {
     this.timeoutMs = timeoutMs;
     // Keep the current connection if it has a transaction, temporary tables or locks.
     const hasConnectionState =
-      this.#hasTransaction || this.#hasTemporaryTables || this.#locks.size + this.#releases.size > 0;
+      this.#hasTransaction || !this.#temporaryNames.isEmpty || this.#locks.size + this.#releases.size > 0;
     const unused = hasConnectionState ? client : this.#link.client;
     if (!hasConnectionState) {
       await this.#link.disconnect();
@@ -666,6 +691,9 @@ const NON_COMMITTING_KINDS: ReadonlySet<string> = new Set([
   'commit',
   ...ROLLBACK_OR_RELEASE_KINDS,
 ]);
+
+const isDefiniteWrite = ({ kind, verb }: StatementInfo): boolean =>
+  kind === 'change' || ['CREATE', 'ALTER', 'DROP'].includes(verb);
 
 function resultOfReceipt({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): StatementResult {
   if (error !== undefined) throw error;
