@@ -223,6 +223,11 @@ export class Client extends Executor implements AsyncDisposable {
     return !this.#isClosing && (this.#pool.state.busy > 0 || this.#streamContext.streams.size > 0);
   }
 
+  /** Whether a transaction holds the write lock, and cannot release it until this thread's event loop runs. @internal */
+  get isIdleWithLock(): boolean {
+    return this.#pool.isIdleWithLock;
+  }
+
   /** For the simulator's check of the pool. @internal */
   get hasOverlookedCall(): boolean {
     return this.#pool.hasOverlookedCall;

@@ -131,6 +131,11 @@ export class Pool implements LimitedPool {
     return this.#idleSessions.length;
   }
 
+  get isIdleWithLock(): boolean {
+    for (const session of this.#sessions) if (session.isIdleWithLock) return true;
+    return false;
+  }
+
   get state(): PoolState {
     const idle = this.#idleSessions.length;
     return {

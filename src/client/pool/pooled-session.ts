@@ -1,9 +1,10 @@
 /** A session with the pool's bookkeeping: who is using it, and which connection state its statements have left. */
 
+import { beginMode } from '../../base/sql/words.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { DirectReads } from '../local/direct-reads.ts';
 import type { ConnectionStateUse } from '../parsing/connection-state.ts';
-import type { BoundSql } from '../parsing/parsed-sql.ts';
+import type { BoundSql, ParsedSql } from '../parsing/parsed-sql.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
@@ -57,6 +58,8 @@ export class PooledSession extends LeaderSession {
   /** Like `#hasWritten`, but false for optimistic writes and those that may have changed only temporary tables, which take no lock. */
   #hasLocked = false;
   #holdsLock = false;
+  /** Whether the open transaction has been granted the lock. `unknown` lasts until the transaction ends. */
+  #grant: 'none' | 'granted' | 'unknown' = 'none';
   /** Called when `holdsLock` or `mayUseLock` may have changed while a holder keeps the session. */
   onLockChange: (() => void) | undefined = undefined;
 
@@ -89,7 +92,29 @@ export class PooledSession extends LeaderSession {
     return this.#holdsLock || (this.#hasWritten && !this.isIdle && this.createdTempObjects.length > 0);
   }
 
-  protected override statementEnded(): void {
+  /** Whether the session has been granted the write lock, and no pending request can release it. */
+  get isIdleWithLock(): boolean {
+    const isOpen = !this.isBroken && this.connection.transactionStatus !== 'aborted';
+    return this.#grant === 'granted' && this.oldestCall === undefined && isOpen;
+  }
+
+  /** `#hasLocked` is not enough: it is also set by a write that failed to get the lock, and by a script that needs none. */
+  #trackGrant(plan: ParsedSql, isSuccess: boolean): void {
+    const { sql, statements, firstStatement, mayTakeLock, lastTransactionControl } = plan;
+    if (this.isIdle) this.#grant = 'none';
+    // A script can end the transaction and begin another.
+    else if (statements.length > 1 && (this.#grant === 'none' || lastTransactionControl !== undefined))
+      this.#grant = 'unknown';
+    else if (this.#grant !== 'none') return;
+    else if (firstStatement.kind === 'begin' && !mayTakeLock && beginMode(sql) === 'concurrent')
+      this.#grant = 'unknown';
+    // A read that is not the last request may be followed by the write that has set `#hasLocked`.
+    else if (this.#hasLocked && (mayTakeLock || this.oldestCall === undefined))
+      this.#grant = isSuccess ? 'granted' : 'unknown';
+  }
+
+  protected override statementEnded(plan: ParsedSql, isSuccess: boolean): void {
+    this.#trackGrant(plan, isSuccess);
     this.#holdsLock = this.#hasLocked && !this.isIdle;
     if (this.#hasWritten && (this.isReserved || !this.isIdle)) this.onLockChange?.();
   }

@@ -435,11 +435,11 @@ export class LeaderSession {
     }
     this.#pendingCalls.shift();
     this.#flushFinalizes();
-    this.statementEnded();
+    this.statementEnded(plan, end.kind === 'done');
   };
 
   /** Called when the transaction status after a statement is known. */
-  protected statementEnded(): void {}
+  protected statementEnded(_plan: ParsedSql, _isSuccess: boolean): void {}
 
   // --- Statements that need several requests --------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ import type { Client } from '../../client/index.ts';
 import { CLOSE_TIMEOUT_MS } from '../clients.ts';
 import type { Node } from '../node.ts';
 import { throwUsageError } from '../options.ts';
+import { threadNodes } from '../startup/thread-nodes.ts';
 import { DatabaseStartup } from './database.ts';
 import { ManagedNode } from './managed-node.ts';
 import { checkEmbedOptions, findDifference, type EmbedOptions } from './options.ts';
@@ -65,6 +66,7 @@ class Embedding {
       stop: () => (this.#stopping = this.#stop()),
     };
     this.#databases.set(options.database, { startup, result });
+    (threadNodes().embeddedClients ??= new Map()).set(options.database, startup.client);
     return result;
   }
 

@@ -12,6 +12,8 @@ export interface EmbeddedNodeRecord {
 
 interface ThreadNodes {
   embedded?: EmbeddedNodeRecord | undefined;
+  /** The clients of `embed` by database, so that a blocking call of a driver does not wait for their transactions. */
+  embeddedClients?: Map<string, { readonly isIdleWithLock: boolean }>;
   /** The canonical path of the directory in which a drop-in driver runs a node, or may take one over. */
   driverDirectory?: string | undefined;
   /** Whether `dqlite-node/register` is loaded. */

@@ -67,3 +67,48 @@ test('a driver with another directory keeps its own node', async t => {
   await addNote(app, 'elsewhere', { address, join: [address], directory: path.join(project, 'other') });
   assert.deepEqual(await app.query('SELECT text FROM note'), []);
 });
+
+test("a blocking write does not wait for a transaction of embed's client", async t => {
+  const app = new Application(t, (await createProject(t)).project, {}, { development: true });
+  await app.start();
+  const outcomes = await app.run(async ({ load, database: { client } }, url: string) => {
+    const { default: Database } = (await load(url)) as never as typeof Driver;
+    const [db, unrelated] = ['app.db', 'other.db'].map(name => new Database(name, { timeout: 4000 }));
+    const found: Record<string, string> = {};
+    const write = (name: string, target = db!, sql = `INSERT INTO note VALUES ('${name}')`): void => {
+      try {
+        target.exec(sql);
+        found[name] = 'ok';
+      } catch (error) {
+        const { code, message } = error as { code: string; message: string };
+        found[name] = code === 'SQLITE_BUSY' && message.includes('another connection of this thread') ? 'own' : message;
+      }
+    };
+    for (const mode of ['immediate', 'lazy', 'deferred', 'concurrent'] as const) {
+      await client.transaction(
+        async tx => {
+          await tx.exec("INSERT INTO note VALUES ('client')");
+          write(mode);
+          write('unrelated', unrelated, 'CREATE TABLE IF NOT EXISTS a (b)');
+        },
+        { mode },
+      );
+    }
+    write('afterwards');
+    const reserved = await client.reserve();
+    await reserved.exec('BEGIN IMMEDIATE');
+    write('reserved');
+    // The slow statement keeps the request pending until the driver's call begins.
+    const committed = reserved.exec(`CREATE TABLE slow AS
+      WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300000) SELECT max(i) FROM n; COMMIT`);
+    for (let turn = 0; turn < 3; turn++) await new Promise(resolve => setImmediate(resolve));
+    write('committing');
+    await committed;
+    await reserved.release();
+    return found;
+  }, DRIVER);
+  const rejected = { immediate: 'own', lazy: 'own', deferred: 'own', reserved: 'own' };
+  assert.deepEqual(outcomes, { ...rejected, concurrent: 'ok', unrelated: 'ok', afterwards: 'ok', committing: 'ok' });
+  const written = await app.query("SELECT text FROM note WHERE text != 'client'");
+  assert.deepEqual(written, [{ text: 'concurrent' }, { text: 'afterwards' }, { text: 'committing' }]);
+});

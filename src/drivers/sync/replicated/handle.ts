@@ -74,7 +74,8 @@ export class DatabaseHandle {
   /** Blocks until the node's thread responds. Throws SqlFailure. */
   call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): MethodResult<M> {
     this.#sendTimeZone();
-    const reply = this.#thread.rpc.callSync(this.#thread.livenessCheck(), 'call', this.#id, method, ...values);
+    const entry = this.#thread.isLockedByEmbed(this.#database) ? 'callUnderEmbedLock' : 'call';
+    const reply = this.#thread.rpc.callSync(this.#thread.livenessCheck(), entry, this.#id, method, ...values);
     return this.#applyReply(reply) as MethodResult<M>;
   }
 

@@ -106,6 +106,8 @@ export interface ThreadMethods {
   open(request: OpenRequest): Promise<CallReply>;
   /** The values are separate arguments, because `Rpc` does not transfer a nested `MessagePort`. */
   call(id: number, method: DriverMethod, ...values: readonly unknown[]): Promise<CallReply>;
+  /** Like `call`, for a blocking call while `embed`'s client in the application's thread holds the database's write lock. */
+  callUnderEmbedLock(id: number, method: DriverMethod, ...values: readonly unknown[]): Promise<CallReply>;
   /**
    * Runs a query on a separate connection, if the leader cannot use `timeZone`. The reply's value is the rows, which are empty for
    * any other leader.

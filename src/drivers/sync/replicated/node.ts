@@ -57,6 +57,7 @@ export class NodeThreadProxy {
   readonly rpc: Rpc<ThreadMethods>;
   readonly #thread: Thread;
   #hasExited = false;
+  #usesEmbeddedNode = false;
   /** Keeps the process alive while requests are pending. */
   #keepAliveTimer: Timer | undefined = undefined;
   /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isReplicaBehind`. */
@@ -101,6 +102,7 @@ export class NodeThreadProxy {
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   start(options: ThreadNodeOptions, owner: NodeOwner): void {
     unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, owner, this.threadStatus));
+    this.#usesEmbeddedNode = owner === 'embed' || owner === 'development';
     const isUnmodified = owner === 'supervisor' || Boolean(applicationEnv()['DQLITE_REPLICATE']);
     this.siblings = isUnmodified ? SiblingProcesses.join(options.directory) : undefined;
   }
@@ -108,6 +110,11 @@ export class NodeThreadProxy {
   /** Whether this thread learns of commits without asking the leader (design rules, "Confirmed reads"). */
   get observesAllCommits(): boolean {
     return Atomics.load(this.threadStatus, SOLE_VOTER_SLOT) === 1;
+  }
+
+  /** Whether `embed`'s client holds the write lock, and cannot release it during a blocking call. */
+  isLockedByEmbed(database: string): boolean {
+    return this.#usesEmbeddedNode && threadNodes().embeddedClients?.get(database)?.isIdleWithLock === true;
   }
 
   /** Makes a call that does not block. Rejects with SqlFailure if the thread has exited. */

@@ -27,7 +27,7 @@ import { ReplicaSelector, type ReplicaSource } from './replicas.ts';
 import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
 import type { PinnedReplicaVersion, DriverReplica } from './driver-replica.ts';
-import { checkWriteLockNotOwn, findWriteLockHolder, type LockHolder } from './own-locks.ts';
+import { checkWriteLockNotOwn, createEmbedHolder, findWriteLockHolder, type LockHolder } from './own-locks.ts';
 import { knownOutageError, ReadConfirmer } from './read-confirmer.ts';
 import { SoleVoterMonitor } from './sole-voter.ts';
 import { DriverSession, sendTimeZone, type CallEffects, type SessionHost } from './session.ts';
@@ -86,6 +86,8 @@ export class OpenDatabases {
   readonly #clock: NodeAccess['clock'];
   readonly #databases = new Map<number, OpenDatabase>();
   readonly #byName = new Map<string, readonly OpenDatabase[]>();
+  /** Has an entry for a database only during `callUnderEmbedLock`. */
+  readonly #embedHolders = new Map<string, LockHolder>();
   readonly #replicas: ReplicaSelector;
   readonly #confirmer: ReadConfirmer;
   readonly #soleVoter: SoleVoterMonitor;
@@ -179,6 +181,21 @@ export class OpenDatabases {
     return reply;
   }
 
+  /** Like `call`, while `embed`'s client in the application's thread holds the database's write lock. */
+  async callUnderEmbedLock<M extends DriverMethod>(
+    id: number,
+    method: M,
+    ...values: DriverArguments<M>
+  ): Promise<CallReply> {
+    const { database } = this.#databases.get(id)!;
+    this.#embedHolders.set(database, createEmbedHolder());
+    try {
+      return await this.call(id, method, ...values);
+    } finally {
+      this.#embedHolders.delete(database);
+    }
+  }
+
   #isKnownOutage(timeouts: Timeouts, isAsync: boolean): boolean {
     return !isAsync && !this.#isExiting && this.#confirmer.isKnownOutage(leaderWaitMsOf(timeouts));
   }
@@ -206,9 +223,17 @@ export class OpenDatabases {
     return this.#byName.get(database) ?? [];
   }
 
+  /** Returns the connections of this thread that have taken the write lock. */
+  #lockHoldersOf(database: string): LockHolder[] {
+    const holders: LockHolder[] = this.#connectionsTo(database).filter(({ session }) => session.hasWriteLock);
+    const embedHolder = this.#embedHolders.get(database);
+    if (embedHolder?.session.hasWriteLock === true) holders.push(embedHolder);
+    return holders;
+  }
+
   /** Rejects if this thread holds the write lock. Returns undefined if it is known not to, which spares each write an `await`. */
   #checkWriteLockNotOwn(database: string): Promise<void> | undefined {
-    const holders = this.#connectionsTo(database).filter(({ session }) => session.hasWriteLock);
+    const holders = this.#lockHoldersOf(database);
     if (holders.length === 0) return undefined;
     return checkWriteLockNotOwn(holders, () => this.#newClient({ database, isAsync: false }, 0));
   }
@@ -227,7 +252,7 @@ export class OpenDatabases {
 
   /** Releasing a lock is a write, so it continues in the background while a transaction of this thread holds the write lock. */
   async #unlock({ database, session }: OpenDatabase, name: string): Promise<void> {
-    const others = this.#connectionsTo(database).filter(other => other.session !== session);
+    const others = this.#lockHoldersOf(database).filter(other => other.session !== session);
     const isBlocked = session.hasWriteLock || (await findWriteLockHolder(others)) !== undefined;
     const released = session.unlock(name);
     if (isBlocked) released.catch(() => {});

@@ -18,6 +18,16 @@ export interface LockHolder {
   lastCall: Promise<unknown> | undefined;
 }
 
+/** Represents a transaction of `embed`'s client. Its connection is in the blocked thread, so the leader cannot be asked about it. */
+export function createEmbedHolder(): LockHolder {
+  const session = {
+    hasWriteLock: true,
+    isOpenOn: async () => true,
+    markWriteLockLost: (): void => void (session.hasWriteLock = false),
+  };
+  return { session, lastCall: undefined };
+}
+
 const MESSAGE = 'database is locked: another connection of this thread has an open transaction';
 
 const ownLockError = (): DqliteError =>

@@ -68,6 +68,8 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
     hasNode: () => thread.node() !== undefined,
     open: request => thread.databases.respond(() => thread.databases.open(request)),
     call: (id, method, ...values) => thread.databases.call(id, method, ...(values as DriverArguments<DriverMethod>)),
+    callUnderEmbedLock: (id, method, ...values) =>
+      thread.databases.callUnderEmbedLock(id, method, ...(values as DriverArguments<DriverMethod>)),
     queryWithoutZone: (...query) => thread.databases.respond(() => thread.databases.queryWithoutZone(...query)),
     setTimeZone: (id, name) => thread.databases.setTimeZone(id, name),
     share: (database, end) => thread.databases.share(database, end),
