@@ -35,7 +35,7 @@ export async function retryTransaction<Tx, T>(
   const unknown = unknownOptionError('transaction()', options, [...TRANSACTION_OPTIONS, ...ormOptions]);
   if (unknown !== undefined) throw unknown;
   const plan = new RetryPlan(options, true);
-  const { signal, timeoutMs: limitMs } = options;
+  const [signal, limitMs] = [options.signal ?? undefined, options.timeoutMs ?? undefined];
   const startMs = realClock.monotonicMs();
   for (;;) {
     const { retryCount } = plan;
@@ -53,9 +53,15 @@ export async function retryTransaction<Tx, T>(
     try {
       return await pending.run(slot, () => run(attempt));
     } catch (error) {
-      if (plan.retryCount === retryCount) throw error;
+      if (plan.retryCount === retryCount) throw cancellationBehind(error) ?? error;
     }
   }
+}
+
+/** The ORM does not see a cancellation, so the function continues, and its next statement finds the transaction closed. */
+function cancellationBehind(error: unknown): DqliteError | undefined {
+  const cause = error instanceof DqliteError && error.code === 'CLOSED' ? error.cause : undefined;
+  return cause instanceof DqliteError && ['TIMEOUT', 'ABORTED'].includes(cause.code) ? cause : undefined;
 }
 
 /** Returns the options for the transaction that a driver begins now. `mode` applies outside `retryTransaction`. @internal */

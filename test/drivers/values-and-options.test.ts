@@ -407,3 +407,15 @@ test('lock() refuses a misspelled lease', async () => {
   const call = db.lock('job', async () => assert.fail('the function was called'), { lease: 60_000 } as object);
   await assert.rejects(call, { code: 'USAGE', hint: /leaseMs/ });
 });
+
+test("Kysely's transaction() rejects with the cancellation, even if a statement follows it", async () => {
+  const controller = new AbortController();
+  const work = async (tx: Kysely<unknown>): Promise<void> => {
+    await tx.executeQuery(CompiledQuery.raw(INSERT));
+    controller.abort();
+    await db.exec('DELETE FROM t');
+    await tx.executeQuery(CompiledQuery.raw(INSERT));
+  };
+  await assert.rejects(kyselyAdapter.transaction(kysely, work, { signal: controller.signal }), { code: 'ABORTED' });
+  assert.equal(await outcomeOf(() => TRANSACTIONS['kysely']!({ timeoutMs: null }, noPause)), '1');
+});

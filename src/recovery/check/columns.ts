@@ -59,7 +59,10 @@ function updateSql(table: CheckedTable, condition: string, change?: { name: stri
 /** An UPDATE also writes to indexes that have nothing to do with the finding. */
 async function updateWarnings(query: CheckQuery, table: CheckedTable): Promise<string[]> {
   const overrides = await overrideWarnings(query, table, expressionsOf(table).join(', '));
-  return [...overrides, "The next statement fires the table's UPDATE triggers."];
+  return [
+    ...overrides,
+    "The next statement fires the table's UPDATE triggers, and the ON UPDATE actions of foreign keys.",
+  ];
 }
 
 async function checkStoredValues(
