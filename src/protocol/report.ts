@@ -48,6 +48,14 @@ export interface ArchiveVerification {
   readonly at: string;
   /** The mismatch or read error. Undefined if the archive matches the databases. */
   readonly defect?: string | undefined;
+  /** The newest ranges of entries within the retention period that cannot be restored, if there are any. `until` is an ISO 8601 time. */
+  readonly gaps?: readonly { readonly first: number; readonly last: number; readonly until: string }[] | undefined;
+}
+
+/** @internal */
+export function gapsText(gaps: NonNullable<ArchiveVerification['gaps']>): string {
+  const ranges = gaps.map(({ first, last, until }) => `entries ${first} to ${last} (before ${until})`);
+  return `the archive has a gap, so ${ranges.join(' and ')} cannot be restored. Later entries are not affected, and nothing can repair the gap: "dqlite-node restore --list" shows the restore points`;
 }
 
 /** The latest run of `dqlite-node recover` in the history of a node's data. */

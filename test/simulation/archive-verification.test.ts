@@ -90,3 +90,24 @@ test('a verification that cannot run is reported as a warning, and as a problem 
     assert.deepEqual(findings(node), []);
   });
 });
+
+test('a gap before the newest base snapshot is a warning until it leaves the retention period', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, days: 3 });
+  const node = world.nodes[0]!;
+  const gaps = (): string[] =>
+    node.archiver!.findings.filter(({ kind }) => kind === 'archive-gap').map(({ severity }) => severity);
+  await world.run(async () => {
+    world.commit();
+    await world.sleep(HOUR_MS);
+    assert.deepEqual(gaps(), []);
+    node.kill();
+    for (let i = 0; i < 20; i++) world.commit();
+    node.start();
+    node.takeSnapshot(world.lastIndex + 1);
+    world.elect(node);
+    await world.sleep(HOUR_MS);
+    assert.deepEqual([gaps(), findings(node)], [['warning'], []]);
+    await world.sleep(4 * DAY_MS);
+    assert.deepEqual(gaps(), []);
+  });
+});

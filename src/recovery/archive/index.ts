@@ -17,3 +17,4 @@ export type { SpoolOptions } from './read/page-spool.ts';
 export { openLastRewrite, type DatabaseRewrite } from './read/rewrites.ts';
 export type { Span } from './read/spans.ts';
 export { readCommands, type CommitVersions } from './read/versions.ts';
+export type { LogGap } from './read/chain.ts';

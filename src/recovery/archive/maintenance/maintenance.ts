@@ -33,7 +33,7 @@ import { SnapshotWriter, isSnapshotDue } from './snapshot-writer.ts';
 /** With a long backlog of chunks, merging yields to the other steps after this long. */
 const MERGE_BUDGET_MS = 5 * MINUTE_MS;
 /** A gap in the log triggers a base snapshot only after this long, because the listing may just be lagging. */
-const GAP_CONFIRMATION_MS = 10_000;
+export const GAP_CONFIRMATION_MS = 10_000;
 /** The bounds of the exponential backoff after a failure. */
 const MIN_RETRY_DELAY_MS = 2000;
 const MAX_RETRY_DELAY_MS = 5 * MINUTE_MS;

@@ -1,16 +1,20 @@
 /** Verifies daily that the databases can be restored (`verification.ts`). The leader leaves this to other voters, if any. */
 
 import type { ArchiveVerification } from '../../../client/index.ts';
+import { sleep } from '../../../base/host/index.ts';
 import type { Timer } from '../../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
+import { gapsText } from '../../../protocol/report.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import type { RunJob } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { PackerThread } from '../packer.ts';
 import { ArchiveReader, isDamageError, isConfigurationError } from '../read/reader.ts';
+import { listGaps, type SpanGap } from '../read/spans.ts';
 import { readTimelines } from '../read/timeline.ts';
+import { GAP_CONFIRMATION_MS } from './maintenance.ts';
 import { verifyRestore, type VerificationResult } from './verification.ts';
 
 const INTERVAL_MS = DAY_MS;
@@ -20,6 +24,7 @@ const FIRST_DELAY_MS = 10 * MINUTE_MS;
 const RETRY_MS = HOUR_MS;
 /** After a failed verification, how often to look for the base snapshot that repairs the archive. */
 const REPAIR_POLL_MS = MINUTE_MS;
+const MAX_REPORTED_GAPS = 5;
 
 export interface VerifierDependencies {
   /** Whether the archive's current timeline is known to be this node's history. */
@@ -57,8 +62,14 @@ export class Verifier {
     this.#nextSampleNumber = Math.floor(options.clock.wallMs() / INTERVAL_MS) + Number(options.node.id % 1000n);
   }
 
-  /** Each node reports its own failed verification, because another node's later sample may miss the damage. */
   get findings(): Finding[] {
+    const gaps = this.lastResult?.gaps;
+    const warnings: Finding[] = gaps ? [{ kind: 'archive-gap', severity: 'warning', message: gapsText(gaps) }] : [];
+    return [...this.#failures, ...warnings];
+  }
+
+  /** Each node reports its own failed verification, because another node's later sample may miss the damage. */
+  get #failures(): Finding[] {
     const { entry, defect } = this.lastResult ?? {};
     if (defect !== undefined) {
       const message = `archive verification failed at entry ${entry}: ${defect}`;
@@ -118,7 +129,8 @@ export class Verifier {
     const startMs = clock.monotonicMs();
     const isDue = startMs >= this.#dueMs || !this.#hasFoundDamage;
     this.#dueMs = isDue ? startMs + RETRY_MS : this.#dueMs;
-    if (node.canDelegateVerification && !this.#hasFoundDamage) {
+    // A node that reports a gap keeps verifying, so that its warning ends with the gap.
+    if (node.canDelegateVerification && !this.#hasFoundDamage && this.lastResult?.gaps === undefined) {
       this.#runFailure = undefined;
       return;
     }
@@ -140,6 +152,22 @@ export class Verifier {
     const { objects, node } = this.#options;
     const timeline = (await readTimelines(objects, (node.clusterId ?? node.provisionalId)!)).at(-1)!;
     return (await timeline.newestSnapshot())?.path;
+  }
+
+  /** Lists a second time if it finds a gap, because a listing can lag behind a merge. */
+  async #findGaps(cluster: string): Promise<ArchiveVerification['gaps']> {
+    const { objects, clock, days } = this.#options;
+    const list = async (): Promise<SpanGap[]> => {
+      const gaps = await listGaps((await readTimelines(objects, cluster)).at(-1)!);
+      return gaps.filter(({ untilMs }) => untilMs > clock.wallMs() - days * DAY_MS);
+    };
+    const suspected = await list();
+    if (suspected.length === 0) return undefined;
+    for (let waitedMs = 0; waitedMs < GAP_CONFIRMATION_MS && !this.#isStopped; waitedMs += 500) await sleep(clock, 500);
+    const confirmed = (await list())
+      .filter(gap => suspected.some(({ first }) => first === gap.first))
+      .map(({ first, last, untilMs }) => ({ first, last, until: new Date(untilMs).toISOString() }));
+    return confirmed.length === 0 ? undefined : confirmed.slice(-MAX_REPORTED_GAPS);
   }
 
   async #verifyArchive(sampleNumber: number | undefined): Promise<ArchiveVerification> {
@@ -174,9 +202,11 @@ export class Verifier {
       packer.close();
       pinned.release();
     }
+    const gaps = defect === undefined ? await this.#findGaps(cluster) : undefined;
+    if (gaps !== undefined) logger.warn({ gaps }, 'the archive has gaps within its retention period');
     this.#backoffFactor = this.#hasFoundDamage ? 2 * this.#backoffFactor : 1;
     if (defect !== undefined) this.#dueMs = clock.monotonicMs() + Math.min(INTERVAL_MS, this.#backoffFactor * RETRY_MS);
-    [this.lastResult, this.#runFailure] = [{ entry, at, defect }, undefined];
+    [this.lastResult, this.#runFailure] = [{ entry, at, defect, ...(gaps && { gaps }) }, undefined];
     if (defect === undefined)
       logger.info({ entry, pages: verification!.pages }, 'archive verified: it matches the databases');
     else

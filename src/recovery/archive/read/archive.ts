@@ -17,7 +17,7 @@ import { newestExtent } from './clusters.ts';
 import { entryAtTime, MAX_CLOCK_SKEW_MS } from './restore-points.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { ArchiveReader, isConfigurationError } from './reader.ts';
-import { oldestObjects, listSpans, type Span } from './spans.ts';
+import { listGaps, oldestObjects, listSpans, type Span, type SpanGap } from './spans.ts';
 import { timelineAt } from './timeline-at.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
 import { walkCommits, type DatabaseLog, type CommitVersions } from './versions.ts';
@@ -199,6 +199,13 @@ export class Archive {
     const from = first > after ? await archive.#predecessorContinuedBy(timeline) : undefined;
     if (from?.entry !== first) return first;
     return (await archive.#openPredecessor(from)).undeletedSince(database, after, first, from.timeline);
+  }
+
+  /** Returns the gap at which `changesUpTo` ends, if earlier entries can be restored. */
+  async gapBefore(target: RestoreTarget): Promise<SpanGap | undefined> {
+    const [archive, timeline] = await this.#findArchiveAndTimeline(target);
+    const entry = (await archive.#resolveEntry(timeline, target)) ?? Infinity;
+    return (await listGaps(timeline)).findLast(({ last }) => last < entry);
   }
 
   async spans(): Promise<{ spans: Span[]; abandoned: AbandonedHistory[] }> {

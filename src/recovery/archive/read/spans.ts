@@ -2,7 +2,7 @@
 
 import type { LogIndex } from '../../../core/raft/index.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
-import { buildChain, type LogObject } from './chain.ts';
+import { buildChain, type LogGap, type LogObject } from './chain.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
 /** A contiguous range of log entries that can be restored. */
@@ -93,6 +93,21 @@ export async function listSpans(timeline: Timeline): Promise<Span[]> {
       spans.push({ ...extentOfSnapshot(name), isLate: false });
   }
   return spans.toSorted((a, b) => a.first - b.first);
+}
+
+/** Entries between two spans, none of which can be restored. */
+export interface SpanGap extends LogGap {
+  /** When the next span begins, in milliseconds since the Unix epoch. */
+  readonly untilMs: number;
+}
+
+/** Returns the gaps between the spans of a timeline, oldest first. */
+export async function listGaps(timeline: Timeline): Promise<SpanGap[]> {
+  const spans = await listSpans(timeline);
+  return spans
+    .slice(1)
+    .map(({ first, fromMs = 0 }, i) => ({ first: spans[i]!.last + 1, last: first - 1, untilMs: fromMs }))
+    .filter(({ first, last }) => first <= last);
 }
 
 function mergeRuns(ranges: readonly EntryRun[]): EntryRun[] {
