@@ -1,9 +1,10 @@
 /** Lists the recent log entries that changed a database, so that users can find a restore point before a mistake. */
 
 import { countWithNoun } from '../base/lib/counted.ts';
+import { HELPER_TABLES } from '../base/lib/helper-tables.ts';
 import { listChanges, listHistory } from '../recovery/point-in-time/index.ts';
 import type { Change, HistoryEntry, PastOptions } from '../recovery/point-in-time/index.ts';
-import { printLine } from './print.ts';
+import { printLine, printNotice } from './print.ts';
 
 /** The number of changes to list, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;
@@ -15,7 +16,10 @@ export async function showChanges(
   option: string,
   tables?: readonly string[],
 ): Promise<Change | undefined> {
-  const changes = tables === undefined ? listChanges(options, database) : listHistory(options, database, { tables });
+  const changes =
+    tables === undefined
+      ? listChanges(options, database)
+      : listHistory(options, database, { tables, onGap: gap => warnOfGap(gap, option) });
   const subject = tables === undefined ? database : `${tables.join(', ')} in ${database}`;
   let count = 0;
   let newest: Change | undefined;
@@ -45,13 +49,22 @@ export async function showChanges(
   return newest;
 }
 
-export function rowCountsText({ tables, schema, virtualTables }: HistoryEntry): string {
+/** `option` is the flag that sets where the search begins. */
+export function warnOfGap({ first, last }: { readonly first: number; readonly last: number }, option: string): void {
+  printNotice(
+    `the search ended at a gap in the archive, entries ${first} to ${last}: for earlier commits, add ${option} ${first - 1}`,
+  );
+}
+
+export function rowCountsText({ tables, schema, virtualTables, otherTables = [] }: HistoryEntry): string {
   const parts = tables.map(({ table, ...counts }) => {
     const kinds = Object.entries(counts).flatMap(([kind, count]) => (count > 0 ? `${count} ${kind}` : []));
     return `${table}: ${kinds.join(', ')}`;
   });
   parts.push(...virtualTables.filter(name => !schema.includes(name)).map(name => `${name}: changed`));
   if (schema.length > 0) parts.push(`created, altered or dropped: ${schema.join(', ')}`);
+  const others = otherTables.filter(name => !HELPER_TABLES.has(name));
+  if (others.length > 0) parts.push(`also changed: ${others.join(', ')}`);
   return parts.length === 0 ? 'no rows changed' : parts.join('; ');
 }
 

@@ -7,7 +7,7 @@ import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
 import { entryJson, historyWindows, openEntry, rowJson } from '../recovery/point-in-time/internal.ts';
 import type { EntryRow, HistoryDatabases, HistoryOptions, PastOptions } from '../recovery/point-in-time/internal.ts';
 import { restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
-import { rowCountsText, isoTime } from './changes.ts';
+import { rowCountsText, isoTime, warnOfGap } from './changes.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
 import { printLine, printNotice } from './print.ts';
@@ -78,15 +78,18 @@ async function showCommits(
   filter: HistoryOptions,
   { limit, isJson }: OutputOptions,
 ): Promise<void> {
-  let [count, isFirst] = [0, true];
+  let [count, isFirst, hasGap] = [0, true, false];
+  const onGap: HistoryOptions['onGap'] = gap => {
+    hasGap = true;
+    warnOfGap(gap, '--until');
+  };
   const subject = typeof database === 'string' ? database : `databases that match "${database.match}"`;
   const showNext = ({ isAbandoned, timeMs, entry }: Change): void =>
     (isJson ? printNotice : printLine)(`For earlier commits, add --until ${isAbandoned ? isoTime(timeMs) : entry}.`);
-  for await (const { entries, absentTables, oldestCommit, nextLarge } of windowsWithProgress(
-    options,
-    database,
-    filter,
-  )) {
+  for await (const { entries, absentTables, oldestCommit, nextLarge } of windowsWithProgress(options, database, {
+    ...filter,
+    onGap,
+  })) {
     for (const name of isFirst && typeof database === 'string' ? absentTables : []) {
       printNotice(`${subject} has no table "${name}" at this point: searching for a dropped table of that name`);
     }
@@ -102,7 +105,8 @@ async function showCommits(
     if (count === limit && nextLarge !== undefined) return showNext(nextLarge);
     if (process.stderr.isTTY && entries.length === 0) printNotice(`searched back to ${isoTime(oldestCommit.timeMs)}`);
   }
-  if (count === 0 && !isJson) printLine(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}`);
+  if (count > 0 || isJson) return;
+  printLine(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}${hasGap ? ' after that gap' : ''}`);
 }
 
 /** Yields the history in windows (batches of commits), and shows a progress bar while each one is computed. */

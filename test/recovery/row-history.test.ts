@@ -185,7 +185,10 @@ test('history lists commits and their rows, on the command line and over HTTP', 
     await run('history', '--min-rows', 2),
     `entry ${accident}: ticket: 2 updated; search: changed\n${first} ticket, visit, search`,
   );
-  assert.equal(await run('history', '--table', 'TICKET'), `entry ${accident}: ticket: 2 updated\n${first} ticket`);
+  assert.equal(
+    await run('history', '--table', 'TICKET'),
+    `entry ${accident}: ticket: 2 updated; also changed: search\n${first} ticket; also changed: search`,
+  );
   assert.equal(
     await run('history', '--limit', 1),
     `entry ${newest}: visit: 1 inserted\nFor earlier commits, add --until ${newest - 1}.`,

@@ -17,6 +17,7 @@ import {
   transferLeadership,
   type TextTable,
 } from './cluster-admin.ts';
+import { checkDatabaseExists } from '../../client/internal.ts';
 import { likeAny, SqlDump, type DumpOptions, statementText, queryStrings } from './dump.ts';
 import { IMPORT_HELP, IMPORT_USAGE, importFile } from './import-command.ts';
 import { fileText } from './io.ts';
@@ -238,6 +239,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
         shell.query,
         `SELECT sql FROM sqlite_master WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' AND ${likeAny(['name', 'tbl_name'], patterns)} ORDER BY rowid`,
       );
+      if (rows.length === 0) await shell.warnOfNewDatabase(true);
       await shell.print(rows.map(([sql = '']) => statementText(sql)).join(''));
     },
   },
@@ -388,6 +390,7 @@ async function showObjectNames(shell: Shell, condition: string): Promise<void> {
     shell.query,
     `SELECT name FROM sqlite_master WHERE ${condition} AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name`,
   );
+  if (rows.length === 0) await shell.warnOfNewDatabase(true);
   const names = rows.map(([name = '']) => onOneLine(name));
   const width = Math.max(0, ...names.map(displayWidth)) + 2;
   const columnCount = shell.output.isTerminal
@@ -410,6 +413,9 @@ async function dumpAsSql(shell: Shell, options: DumpOptions): Promise<void> {
   const session = await shell.session();
   const ownsTransaction = await session.begin();
   try {
+    // An open transaction may be creating the database.
+    const absent = ownsTransaction ? await checkDatabaseExists(shell.cluster, shell.database) : undefined;
+    if (absent !== undefined) throw absent;
     const target = {
       query: shell.query,
       exec: (sql: string) => session.exec(sql),

@@ -169,9 +169,9 @@ export class Shell {
     await this.warnOfNewDatabase();
   }
 
-  /** Warns an interactive user if the database does not exist yet, since its name may be misspelled. */
-  async warnOfNewDatabase(): Promise<void> {
-    const absent = this.options.isInteractive ? await this.#missingDatabaseHint() : undefined;
+  /** Warns if the database does not exist yet, since its name may be misspelled. A script is warned only of an empty result. */
+  async warnOfNewDatabase(isResultEmpty = false): Promise<void> {
+    const absent = this.options.isInteractive || isResultEmpty ? await this.#missingDatabaseHint() : undefined;
     if (absent !== undefined) this.notify(`(${absent})\n`);
   }
 

@@ -4,6 +4,7 @@ import { isDate } from '../../base/host/realm.ts';
 import type {
   Archive,
   Change,
+  LogGap,
   RestoreTarget,
   RestorePoint,
   DatabaseSelector,
@@ -29,6 +30,8 @@ export interface HistoryEntry extends Change {
   readonly schema: readonly string[];
   /** The FTS5 and R-Tree tables that changed. Their rows are not counted. */
   readonly virtualTables: readonly string[];
+  /** Set if the commit also changed rows of tables that the filter `tables` leaves out. */
+  readonly otherTables?: readonly string[];
 }
 
 export interface HistoryFilter {
@@ -36,6 +39,8 @@ export interface HistoryFilter {
   readonly tables?: readonly string[] | undefined;
   /** List only the entries that changed at least this many rows. */
   readonly minRows?: number | undefined;
+  /** Called if the search ends at missing entries, although the archive has earlier ones. @internal */
+  readonly onGap?: ((gap: LogGap) => void) | undefined;
 }
 
 /** A window of consecutive commits. `entries` are the commits that match the filter, newest first. */
@@ -86,15 +91,21 @@ export async function* readHistory(
   }
   let [changes, pages, limit] = [[] as Change[], 0, FIRST_WINDOW_COMMITS];
   let current: RestorePoint['timeline'] | undefined;
+  let hasReachedSince = false;
+  const reportGap = async (): Promise<void> => {
+    const gap = filter.onGap && (await source.archive.gapBefore(until));
+    if (gap && (isDate(since) ? gap.untilMs > since.getTime() : gap.last >= (since ?? 0))) filter.onGap(gap);
+  };
   for await (const [timeline, change] of source.archive.changesUpTo(until, source.database)) {
-    if (isDate(since) ? change.timeMs < since.getTime() : change.entry < (since ?? 0)) break;
+    hasReachedSince = isDate(since) ? change.timeMs < since.getTime() : change.entry < (since ?? 0);
+    if (hasReachedSince) break;
     const isFull = changes.length === limit || pages + change.pages > limit * PAGES_PER_COMMIT;
     const isLarge = change.pages > LARGE_COMMIT_PAGES;
     if (current !== undefined && (isFull || (isLarge && change.pages > 2 * pages) || timeline !== current)) {
       const window = await readWindow(source, current, changes, filter);
       yield isLarge && window.examinedCount === changes.length ? { ...window, nextLarge: change } : window;
       // Stop if retention has removed the state before some of these commits.
-      if (window.examinedCount < changes.length) return;
+      if (window.examinedCount < changes.length) return reportGap();
       [changes, pages, limit] = [[], 0, Math.min(MAX_WINDOW_COMMITS, limit * WINDOW_GROWTH)];
     }
     current = timeline;
@@ -102,6 +113,7 @@ export async function* readHistory(
     pages += change.pages;
   }
   if (current !== undefined) yield readWindow(source, current, changes, filter);
+  if (!hasReachedSince) await reportGap();
 }
 
 /** Returns a case-insensitive predicate on table names. Throws DqliteError USAGE. */
@@ -136,10 +148,17 @@ async function readWindow(
     // A differ holds a parsed schema, so keep only those of the databases that changed last.
     differs.delete(step.database);
     if (differs.set(step.database, differ).size > MAX_CACHED_DIFFERS) differs.delete(differs.keys().next().value!);
-    const { names, ...summary } = await summarizeCommit(differ, { ...step, after: { ...step.after, page } }, isWanted);
+    const { names, findOthers, ...summary } = await summarizeCommit(
+      differ,
+      { ...step, after: { ...step.after, page } },
+      isWanted,
+    );
     const rows = summary.tables.reduce((sum, { inserted, updated, deleted }) => sum + inserted + updated + deleted, 0);
     const isRelevant = tables === undefined || Object.values(summary).some(({ length }) => length > 0);
-    if (isRelevant && rows >= minRows) entries.push({ ...byEntry.get(step.entry)!, ...summary });
+    if (isRelevant && rows >= minRows) {
+      const otherTables = tables === undefined ? [] : await findOthers();
+      entries.push({ ...byEntry.get(step.entry)!, ...summary, ...(otherTables.length > 0 && { otherTables }) });
+    }
     examinedCount++;
     if (step.entry === changes[0]!.entry)
       absentTables = tables?.filter(name => !names().some(tableFilter([name]))) ?? [];
@@ -153,7 +172,7 @@ async function summarizeCommit(
   differ: CommitDiffer,
   step: CommitVersions,
   isWanted: (name: string) => boolean,
-): Promise<Omit<HistoryEntry, keyof Change> & { names: () => string[] }> {
+): Promise<Omit<HistoryEntry, keyof Change> & { names: () => string[]; findOthers: () => Promise<string[]> }> {
   const diff = await differ.diff(step);
   const nameOf = (table: Parameters<typeof virtualTableNameOf>[0]): string =>
     table.kind === 'shadow' ? virtualTableNameOf(table) : table.name;
@@ -174,5 +193,11 @@ async function summarizeCommit(
     schema: [...new Set(defined.filter(({ kind }) => kind !== 'internal').map(nameOf))].filter(isWanted),
     virtualTables: [...virtualTables],
     names: () => [...diff.after.schema.tables.values()].map(nameOf),
+    async findOthers() {
+      const others = new Set<string>();
+      for await (const batch of diff.rows(table => table.kind !== 'internal' && !isWanted(nameOf(table))))
+        others.add(nameOf(tableOf(batch[0]!)));
+      return [...others];
+    },
   };
 }

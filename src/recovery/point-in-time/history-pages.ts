@@ -1,10 +1,11 @@
 /** Paginated JSON responses for the HTTP API: a database's history, and the rows that one entry changed. */
 
 import type { StoredValue } from '../../base/lib/value-text.ts';
+import type { Change } from '../archive/index.ts';
 import { valueJson, type EntryRow, type HistoryEntry } from '../index.ts';
 import type { HistoryTask, RowsTask } from './restore-point-tasks.ts';
 import type { HistoryGuard } from './history-guard.ts';
-import { historyWindows, type PastEntry } from './history.ts';
+import { historyWindows, type HistoryOptions, type PastEntry } from './history.ts';
 import type { PastOptions } from './locate.ts';
 import type { EntryJson, HistoryPageJson } from './results.ts';
 
@@ -29,24 +30,28 @@ export function rowJson({ table, kind, key, before, after }: EntryRow): string {
 
 export async function historyPage(options: PastOptions, task: HistoryTask, guard: HistoryGuard): Promise<string> {
   const { database, before, since, limit } = task;
-  const filter = { ...task, since: typeof since === 'string' ? new Date(since) : since };
+  let gap: HistoryPageJson['gap'];
+  const onGap: HistoryOptions['onGap'] = ({ first, last }) => (gap = { first, last });
+  const filter = { ...task, since: typeof since === 'string' ? new Date(since) : since, onGap };
   const found: HistoryEntry[] = [];
-  const page = (next: number | null): string =>
-    JSON.stringify({ entries: found.map(entryJson), next } satisfies HistoryPageJson);
+  const page = (end: Omit<HistoryPageJson, 'entries'>): string =>
+    JSON.stringify({ entries: found.map(entryJson), ...end } satisfies HistoryPageJson);
+  // An abandoned entry ends the pagination, because its entry number cannot be used as a cursor.
+  const pageBefore = ({ isAbandoned, timeMs }: Change, next: number): string =>
+    page(isAbandoned ? { next: null, stoppedAt: new Date(timeMs).toISOString() } : { next });
   let examined = 0;
   for await (const window of historyWindows({ ...options, at: before && before - 1 }, database, filter)) {
     const isOpen = await guard.filterFrom(window.oldestCommit);
     for (const entry of window.entries.filter(isOpen)) {
-      // An abandoned entry ends the pagination, because its entry number cannot be used as a cursor.
-      if (found.length === limit) return page(entry.isAbandoned ? null : entry.entry + 1);
+      if (found.length === limit) return pageBefore(entry, entry.entry + 1);
       found.push(entry);
     }
     if (!isOpen(window.oldestCommit)) break;
     const isDone = found.length === limit && window.nextLarge !== undefined;
     if (isDone || (examined += window.examinedCount) >= MAX_EXAMINED_COMMITS)
-      return page(window.oldestCommit.isAbandoned ? null : window.oldestCommit.entry);
+      return pageBefore(window.oldestCommit, window.oldestCommit.entry);
   }
-  return page(null);
+  return page({ next: gap?.first ?? null, gap });
 }
 
 export async function rowsPage(entry: PastEntry, { tables, offset, limit }: RowsTask): Promise<string> {

@@ -5,6 +5,7 @@ import { openArchive, type UndoTarget } from '../index.ts';
 import { openLastRewrite, readCommands } from '../archive/index.ts';
 import type { Archive, PlaceOptions, RestorePoint, SpoolOptions, RestoreTarget } from '../archive/index.ts';
 import { clusterStatus, type ClusterStatus, type ArchiveReport } from '../../client/cluster/index.ts';
+import { LeaderAccess } from '../../client/internal.ts';
 import {
   archiveWrappingKeys,
   readCredentialFile,
@@ -18,6 +19,7 @@ import {
   type Clock,
 } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { setting } from '../../base/lib/setting-names.ts';
 
 /** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
 const ARCHIVE_WAIT_MS = 5000;
@@ -63,11 +65,7 @@ export async function locateArchive(
   const status = access && (await statusWhenArchived(restoreTargetOf(options), access, options.onLag));
   const given = typeof archive === 'string' ? { to: archive } : archive;
   const to = given?.to ?? status?.archive?.place;
-  if (to === undefined) {
-    throw new DqliteError('CONFIGURATION', 'the cluster has no archive, so point-in-time recovery is not available', {
-      hint: 'start its nodes with --archive, or specify an archive location',
-    });
-  }
+  if (to === undefined) throw await missingArchiveError(access, status);
   const text = secretFile === undefined ? secret : readCredentialFile(secretFile);
   const opened = await openArchive({
     host: nodejsHost(),
@@ -77,6 +75,31 @@ export async function locateArchive(
     secrets: text === undefined ? [] : archiveWrappingKeys(text, secretFile ?? 'the secret'),
   });
   return { access: access && { ...access, cluster: status?.cluster ?? status?.archive?.cluster }, archive: opened };
+}
+
+/** Only members can show that there is no archive. If none has responded, this rejects with the error that a client would get. */
+async function missingArchiveError(
+  access: ArchiveAccess | undefined,
+  status: ClusterStatus | undefined,
+): Promise<DqliteError> {
+  const members = status?.members ?? [];
+  const silent = members.filter(({ hasAnswered }) => !hasAnswered).map(({ address }) => address);
+  if (access !== undefined && silent.length === members.length) {
+    await new LeaderAccess(access.host, access.servers, false, undefined, { acquireTimeoutMs: 0 }).cluster.leader();
+    return new DqliteError('CONNECTION', 'the cluster did not respond in time', { hint: 'try again' });
+  }
+  if (silent.length > 0) {
+    return new DqliteError(
+      'CONNECTION',
+      `no responding member has an archive, but ${silent.join(', ')} did not respond`,
+      {
+        hint: 'try again when all members are up, or specify an archive location',
+      },
+    );
+  }
+  return new DqliteError('CONFIGURATION', 'the cluster has no archive, so point-in-time recovery is not available', {
+    hint: `start its nodes with ${setting('archive')}, or specify an archive location`,
+  });
 }
 
 export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget {

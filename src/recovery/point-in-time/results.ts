@@ -16,11 +16,16 @@ export interface EntryJson extends ChangeJson {
   readonly tables: readonly TableCounts[];
   readonly schema: readonly string[];
   readonly virtualTables: readonly string[];
+  readonly otherTables?: readonly string[];
 }
 
 export interface HistoryPageJson {
   readonly entries: readonly EntryJson[];
   readonly next: number | null;
+  /** Set if the page ends at entries that the archive is missing. `next` then leads to the commits before them. */
+  readonly gap?: { readonly first: number; readonly last: number } | undefined;
+  /** Set if the page ends in an earlier timeline, in which no cursor is valid. The search got back to this time. */
+  readonly stoppedAt?: string | undefined;
 }
 
 export type ValuesJson = Readonly<Record<string, JsonValue>>;

@@ -1,0 +1,113 @@
+/** No command shows an error or a limit as an empty result. */
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { createSecret } from '../../src/base/host/index.ts';
+import { Node, type NodeOptions } from '../../src/node/index.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { ask } from '../support/http/http.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
+
+const { dqliteNode } = new CommandLine({ after });
+
+const ARCHIVE_COMMANDS = [
+  ['history', 'shop'],
+  ['undo', 'shop', '--to', '2', '--yes'],
+  ['fork', 'shop', '--at', '2', '--as', 'copy'],
+  ['sql', 'shop', '--at', '2', 'SELECT 1'],
+] as const;
+
+test('a cluster that does not respond is never said to have no archive', async t => {
+  const locked = await TestCluster.start(t, 1, { secret: createSecret(), archive: temporaryDirectory(t) });
+  const cases = [
+    [locked.servers[0]!, /secret/],
+    [`127.0.0.1:${await freePort()}`, /cannot connect|ECONNREFUSED/],
+  ] as const;
+  for (const [address, cause] of cases) {
+    for (const [command, ...args] of ARCHIVE_COMMANDS) {
+      const { code, stderr } = await dqliteNode(command, '-s', address, ...args);
+      assert.deepEqual([code, cause.test(stderr), /no archive/.test(stderr)], [1, true, false], stderr);
+    }
+  }
+});
+
+test('only a cluster whose members all respond is said to have no archive', async t => {
+  const cluster = await TestCluster.start(t, 3);
+  const history = async (): Promise<string> =>
+    (await dqliteNode('history', '-s', cluster.servers.join(), 'shop')).stderr;
+  assert.match(await history(), /the cluster has no archive/);
+  const follower = await cluster.follower();
+  await follower.stop();
+  assert.ok((await history()).includes(`${follower.address} did not respond`));
+});
+
+test('.dump fails for a misspelled database, and the listings name it', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  await (await cluster.client('shop')).exec('CREATE TABLE t (a)');
+  const sql = (database: string, text: string) => dqliteNode('sql', '-s', cluster.servers[0]!, database, text);
+  for (const [command, code] of [
+    ['.dump', 1],
+    ['.tables', 0],
+    ['.schema', 0],
+    ['.indexes', 0],
+  ] as const) {
+    const result = await sql('shpo', command);
+    assert.deepEqual([result.code, result.stdout], [code, ''], command);
+    assert.match(result.stderr, /no database "shpo"[^]*its databases are shop/, command);
+  }
+  assert.equal((await sql('shop', '.indexes')).stderr, '');
+});
+
+test('history, verify and status report a gap, and a filtered commit names its other tables', async t => {
+  const [archive, directory] = [temporaryDirectory(t), temporaryDirectory(t)];
+  const address = `127.0.0.1:${await freePort()}`;
+  const start = (options: Partial<NodeOptions>): Promise<Node> =>
+    Node.start({ address, directory, snapshotThreshold: 4, snapshotTrailing: 4, ...options });
+  {
+    await using node = await start({ archive });
+    const db = await node.connect('shop');
+    await db.exec('CREATE TABLE item (a); CREATE TABLE note (a); CREATE TABLE other (a)');
+    await db.exec('BEGIN; INSERT INTO item VALUES (1); INSERT INTO note VALUES (1); COMMIT');
+    assert.equal((await db.cluster.verifyArchive()).gaps, undefined);
+  }
+  {
+    await using node = await start({});
+    const db = await node.connect('shop');
+    for (let i = 0; i < 200; i++) await db.exec('INSERT INTO other VALUES (1)');
+  }
+  await using node = await start({ archive, http: { address: '127.0.0.1:0' } });
+  await (await node.connect('shop')).exec('INSERT INTO other VALUES (2)');
+  const hasTwoSpans = async (): Promise<boolean> =>
+    (await node.status()).archive?.gap !== undefined && (await node.status()).isHealthy;
+  await until(hasTwoSpans, 'a base snapshot follows the gap', 120_000);
+
+  const verify = await dqliteNode('verify', '-s', address);
+  assert.match(verify.stderr, /warning: the archive has a gap, so entries \d+ to \d+ /);
+  const status = await dqliteNode('status', '-s', address);
+  assert.match(status.stdout, /warning: .*the archive has a gap/);
+  assert.deepEqual([verify.code, status.code], [0, 0]);
+
+  const history = (...args: string[]) => dqliteNode('history', '-s', address, 'shop', '--table', 'item', ...args);
+  const { stdout, stderr } = await history();
+  assert.match(stdout, /commits to shop after that gap/);
+  const [, before] = /ended at a gap.* add --until (\d+)/.exec(stderr)!;
+  assert.match((await history('--until', before!)).stdout, /item: 1 inserted; also changed: note\n/);
+  assert.equal((await history('--since', '200000')).stderr, '');
+
+  const page = async (fields: object) => {
+    const { text } = await ask(node.httpAddress!, '/shop/past', {
+      body: JSON.stringify({ do: 'history', tables: ['item'], ...fields }),
+    });
+    return (
+      JSON.parse(text.trimEnd().split('\n').at(-1)!) as {
+        result: { entries: { otherTables?: string[] }[]; next: number; gap?: { first: number } };
+      }
+    ).result;
+  };
+  const first = await page({});
+  assert.deepEqual([first.entries, first.gap?.first], [[], first.next]);
+  assert.deepEqual((await page({ before: first.next })).entries[0]!.otherTables, ['note']);
+});
