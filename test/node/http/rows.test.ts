@@ -219,3 +219,21 @@ test('an export sends large values in slices', async t => {
   assert.ok(pieces.every(piece => piece.length < 200_000 && piece.isWellFormed()));
   assert.ok(pieces.join('') === spreadsheetRecord(values.map((_, i) => `c${i}`)) + spreadsheetRecord(values).repeat(2));
 });
+
+test('a statement that follows BEGIN without a semicolon is a syntax error, and is never skipped', async t => {
+  const { script, counts } = await start(t);
+  for (const begin of ['begin', 'begin transaction', 'BEGIN IMMEDIATE TRANSACTION']) {
+    for (const rest of ['', '; DELETE FROM parent; COMMIT'])
+      assert.match(JSON.stringify(await script(`${begin}\nDELETE FROM child${rest}`)), /near .*DELETE.*syntax error/);
+  }
+  assert.deepEqual(await counts(), [2, 2]);
+  const [last] = await script('BEGIN DEFERRED TRANSACTION trial; DELETE FROM child; ROLLBACK');
+  assert.deepEqual([last!['rowsAffected'], last!['rowsRolledBack']], [0, 2]);
+});
+
+test('a script deletes its database only after its own BEGIN IMMEDIATE', async t => {
+  const { script, db } = await start(t);
+  assert.match(JSON.stringify(await script('BEGIN; PRAGMA delete_database; COMMIT')), /Use BEGIN IMMEDIATE/);
+  await script('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
+  assert.deepEqual(await db.cluster.databases(), []);
+});

@@ -11,7 +11,7 @@ export interface QueryResponse {
 export type RowsLine =
   | { readonly columns: readonly string[] }
   | JsonValue[]
-  | { readonly rowsAffected: number; readonly lastInsertId: string }
+  | { readonly rowsAffected: number; readonly lastInsertId: string; readonly rowsRolledBack?: number }
   | { readonly csv: string }
   | { readonly rowCount: number }
   | { readonly error: ErrorBody };

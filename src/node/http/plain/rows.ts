@@ -135,7 +135,10 @@ async function runStatements(
   const isScript = statements.length > 1;
   const flush = (): Promise<void> | void => (isScript && session.client.ownsWriteLock ? rows.buffer() : rows.flush());
   const output: JsonOutput = { writer: rows.writer, flush };
-  const last = { rowsAffected: 0, lastInsertId: '0' };
+  const last: { rowsAffected: number; lastInsertId: string; rowsRolledBack?: number } = {
+    rowsAffected: 0,
+    lastInsertId: '0',
+  };
   const [slicer, savepoints] = [new TimeSlicer(clock), new SavepointStack()];
   /** The number of changed rows at each open savepoint, by its depth. */
   const savedCounts: number[] = [];
@@ -159,7 +162,7 @@ async function runStatements(
     savepoints.record(sql, { kind });
     if (kind === 'savepoint') savedCounts[savepoints.depth] = last.rowsAffected;
     else if (kind === 'rollbackTo') last.rowsAffected = savedCounts[savepoints.depth]!;
-    else if (kind === 'rollback') last.rowsAffected = 0;
+    else if (kind === 'rollback') [last.rowsRolledBack, last.rowsAffected] = [last.rowsAffected, 0];
   }
   return last;
 }

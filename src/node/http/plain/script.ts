@@ -2,7 +2,7 @@
 
 import { appliedPragma, foreignKeysSetting } from '../../../base/sql/pragma.ts';
 import { isTransactionControl, scanSql, type StatementInfo } from '../../../base/sql/statements.ts';
-import { splitStatements } from '../../../base/sql/words.ts';
+import { beginMode, splitStatements, wordsOf } from '../../../base/sql/words.ts';
 import { objectUses } from '../../../client/parsing/object-use.ts';
 import { invalidRequest } from '../failure.ts';
 
@@ -16,6 +16,8 @@ const PRAGMAS_WITH_EFFECT: ReadonlySet<string> = new Set([
   ...['foreign_key_check', 'integrity_check', 'quick_check', 'optimize', 'incremental_vacuum', 'wal_checkpoint'],
   ...['user_version', 'application_id', 'schema_version'],
 ]);
+
+const BEGIN_MODES: readonly string[] = ['deferred', 'immediate', 'exclusive', 'concurrent'];
 
 function changesOnlyConnection(statement: ScriptStatement): boolean {
   const { name = '', value } = appliedPragma(statement.text) ?? {};
@@ -45,6 +47,7 @@ const control = (text: string, kind: 'begin' | 'commit'): ScriptStatement => ({
 export function planStatements(sql: string, isScript: boolean): ScriptStatement[] {
   const infos = scanSql(sql).statements;
   const statements = [...splitStatements(sql)].map(({ text }, position) => ({ ...infos[position]!, text }));
+  for (const statement of statements) checkBeginSyntax(statement);
   if (statements.length > 0 && statements.every(changesOnlyConnection)) {
     throw invalidRequest(
       `${statements[0]!.verb} would have no effect, because each request has its own connection: send it in one script with the statements that need it`,
@@ -54,6 +57,17 @@ export function planStatements(sql: string, isScript: boolean): ScriptStatement[
   if (isScript && (statements.length > 1 || statements[0]?.kind === 'change')) return inOneTransaction(statements);
   // The engine reports SQL that has no statement, or too many.
   return [{ verb: '', kind: 'other', isRead: false, text: sql }];
+}
+
+/** A script's own BEGIN is replaced, so SQLite never sees a statement that follows it without a semicolon. Throws HttpFailure. */
+function checkBeginSyntax({ kind, text }: ScriptStatement): void {
+  if (kind !== 'begin') return;
+  const words = wordsOf(text).filter(word => word.text !== ';');
+  let end = BEGIN_MODES.includes(words[1]?.keyword ?? '') ? 2 : 1;
+  // The word TRANSACTION can have a name, but no statement is a single name.
+  if (words[end]?.keyword === 'transaction') end += words.length === end + 2 ? 2 : 1;
+  if (end < words.length)
+    throw invalidRequest(`near "${words[end]!.text}": syntax error. End the BEGIN statement with a semicolon`);
 }
 
 function inOneTransaction(statements: readonly ScriptStatement[]): ScriptStatement[] {
@@ -74,7 +88,17 @@ function inOneTransaction(statements: readonly ScriptStatement[]): ScriptStateme
   const late = body.findIndex(setsForeignKeys);
   if (late !== -1 && body.slice(late).some(dependsOnForeignKeys))
     throw invalidRequest('PRAGMA foreign_keys has no effect inside a transaction: move it to the start of the script');
-  return [...before, control(body.some(mayWrite) ? 'BEGIN IMMEDIATE' : 'BEGIN', 'begin'), ...body, ...after];
+  // That PRAGMA requires the user's own BEGIN IMMEDIATE, as a safeguard.
+  const deletesDatabase =
+    begins.length > 0 &&
+    ['immediate', 'exclusive'].includes(beginMode(statements[start]!.text)) &&
+    body.some(({ text }) => appliedPragma(text)?.name === 'delete_database');
+  return [
+    ...before,
+    control(deletesDatabase || body.some(mayWrite) ? 'BEGIN IMMEDIATE' : 'BEGIN', 'begin'),
+    ...body,
+    ...after,
+  ];
 }
 
 function isQueryPragma({ text }: ScriptStatement): boolean {
