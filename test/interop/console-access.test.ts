@@ -55,8 +55,19 @@ test(
     cluster.members[0]!.node.renewHttp({ ...HTTP.http, tokens: ['another-token-of-this-test'] });
     await page.shows(/Sign in[^]*Invalid token/);
     assert.doesNotMatch(await page.evaluate('document.body.innerHTML'), /Assam/);
+    assert.doesNotMatch(await page.evaluate('JSON.stringify([sessionStorage, location.hash])'), /tea/);
   },
 );
+
+test('signing out clears the screen while the node hangs', options, async t => {
+  const { page } = await start(t, 1);
+  await signIn(page, TOKEN);
+  await choose(page, 'Tables');
+  await page.shows(/Assam/);
+  // The reload can only begin after the click's task has ended.
+  const signOut = 'document.querySelector("#account button").click(), document.body.innerText';
+  assert.equal(await page.evaluate(signOut), '');
+});
 
 test('a reader is offered no changes, and loses the rows on the screen with the permission', options, async t => {
   const { cluster, page } = await start(t, 3);
@@ -69,7 +80,11 @@ test('a reader is offered no changes, and loses the rows on the screen with the 
   await isAbsent(/Remove|Transfer|Change role/);
   await choose(page, 'Metrics');
   await page.shows(/Only administrators may read the events/);
-  await choose(page, 'History');
+  assert.doesNotMatch(await page.evaluate('document.querySelector("#parts").innerText'), /Activity|History/);
+  await choose(page, 'Databases');
+  await page.shows(/shop[^]*SQL/);
+  await isAbsent(/History/);
+  await page.evaluate('location.hash = "#history"');
   await page.shows(/The history of shop requires the owner permission/);
   await choose(page, 'Backup');
   await choose(page, 'Recent changes');

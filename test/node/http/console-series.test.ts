@@ -3,7 +3,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MetricRows } from '../../../src/node/console/page/responses.ts';
-import { alignToAxis, hitRate, timeAxis, totalSeries, type Point } from '../../../src/node/console/page/series.ts';
+import {
+  alignToAxis,
+  currentValue,
+  hitRate,
+  timeAxis,
+  totalSeries,
+  type Point,
+} from '../../../src/node/console/page/series.ts';
 
 test('the cache hit rate excludes periods without reads and members without a page cache', () => {
   const rows: MetricRows['rows'] = [
@@ -31,4 +38,12 @@ test('a chart line bridges a skipped sample but has a gap where its node was dow
     [70_000, 3],
   ];
   assert.deepEqual(alignToAxis(points, timeAxis(85_000, 80_000)), [null, 1, undefined, 0, null, null, null, 3, null]);
+});
+
+test('a figure is not current once the members have much later samples', () => {
+  const until = (at: number): MetricRows[] => [{ columns: ['at'], rows: [[at]] }];
+  assert.deepEqual(
+    [45_000, 55_000].map(at => currentValue([[10_000, 8]], until(at))),
+    [8, undefined],
+  );
 });

@@ -60,6 +60,19 @@ test('the table browser filters by exact values, shortens large ones, and sorts 
   assert.deepEqual(await found('v', '=', '9223372036854775807'), [['a\0b', { integer: '9223372036854775807' }]]);
   assert.deepEqual(await found('x y', '=', 'small'), [['small', { base64: 'AP8=' }]]);
   assert.equal((await found('x y', '≠', '007')).length, 5);
+  await post('execute', {
+    sql: `INSERT INTO "a""b" VALUES ('year', '2024'), ('year', '2026'), ('year', 2023), ('year', 2027)`,
+  });
+  for (const [operator, expected] of [
+    ['>', ['2026', 2027]],
+    ['≤', ['2024', 2023]],
+  ] as const) {
+    const years = (await found('v', operator, '2025')) as unknown[][];
+    assert.deepEqual(
+      years.flatMap(([name, year]) => (name === 'year' ? year : [])),
+      expected,
+    );
+  }
   for (const sort of [undefined, { column: 'x y', isDescending: true }]) {
     const { sql } = pageQuery('a"b', table, { filters: [], sort, offset: 0 });
     assert.doesNotMatch(JSON.stringify(await post('query', { sql: `EXPLAIN QUERY PLAN ${sql}` })), /B-TREE/);

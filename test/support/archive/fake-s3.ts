@@ -32,7 +32,9 @@ export class FakeS3 {
   /** Whether the server ignores If-None-Match. */
   overwrites = false;
   /** Returns undefined for the ordinary response. */
-  intercept: (request: SeenRequest) => Reply | undefined = () => undefined;
+  intercept: (request: SeenRequest) => Reply | 'hang' | undefined = () => undefined;
+  /** Ends the requests that hang. */
+  dropConnections: () => void = () => {};
 
   static async start(scope: Scope): Promise<FakeS3> {
     const s3 = new FakeS3();
@@ -47,13 +49,16 @@ export class FakeS3 {
     });
     await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
     s3.endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    s3.dropConnections = () => server.closeAllConnections();
     scope.after(() => server.close().closeAllConnections());
     return s3;
   }
 
   #answer(request: SeenRequest, response: ServerResponse): void {
     this.seen.push(request);
-    const [status, body, headers] = this.intercept(request) ?? this.#ordinary(request);
+    const reply = this.intercept(request) ?? this.#ordinary(request);
+    if (reply === 'hang') return;
+    const [status, body, headers] = reply;
     setTimeout(() => response.writeHead(status, headers).end(body), this.latencyMs);
   }
 

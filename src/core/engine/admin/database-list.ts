@@ -9,6 +9,7 @@ export interface ListedDatabase {
   readonly name: string;
   readonly bytes: number;
   readonly quota?: { readonly bytes: number; readonly usedBytes: number };
+  readonly isFrozen?: true;
 }
 
 /** How long one list may block the node with disk reads. The next list continues with the remaining dormant databases. */
@@ -24,9 +25,10 @@ export function describeDatabases(engine: Engine, user: string): ListedDatabase[
   return engine.databasesReadableBy(user).map(({ key, name: encodedName, bytes }) => {
     const name = decodeUtf8(encodedName);
     const quota = engine.permissions.quotas.bytesOf(name);
-    if (quota === undefined) return { name, bytes };
+    const listed: ListedDatabase = engine.permissions.isFrozen(key) ? { name, bytes, isFrozen: true } : { name, bytes };
+    if (quota === undefined) return listed;
     const usedPages = usedPagesOf(engine, key, deadlineMs);
-    return { name, bytes, quota: { bytes: quota, usedBytes: usedPages === undefined ? bytes : usedPages * PAGE_SIZE } };
+    return { ...listed, quota: { bytes: quota, usedBytes: usedPages === undefined ? bytes : usedPages * PAGE_SIZE } };
   });
 }
 

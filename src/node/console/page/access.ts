@@ -11,6 +11,8 @@ export const mayAdminister = (): boolean => latest?.admin ?? false;
 
 export const mayReadAll = (): boolean => latest?.readAll ?? false;
 
+export const ownsAnyDatabase = (): boolean => latest?.ownsAny ?? false;
+
 export const may = (right: 'write' | 'owner', database: string): boolean =>
   answers.get(database)?.[right] ?? mayAdminister();
 

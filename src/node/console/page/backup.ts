@@ -2,10 +2,10 @@
 
 import { quoteName } from '../../../base/sql/quote.ts';
 import { may } from './access.ts';
-import { database, databasePicker, openDatabase, requireDatabase } from './database.ts';
+import { database, databasePicker, databasesPollMs, openDatabase, requireDatabase } from './database.ts';
 import { showNote } from './dialog.ts';
 import { banner, factList, h, smallButton, type Child, type Fact } from './dom.ts';
-import { atEntry, restorePointField, zonedTime, type ChosenPoint } from './moments.ts';
+import { atEntry, atTime, restorePointField, zonedTime, type ChosenPoint } from './moments.ts';
 import { download, failureText, fetchJson } from './node.ts';
 import { requestHistory } from './past.ts';
 import { kindOf } from './preview.ts';
@@ -22,9 +22,10 @@ type BackupData = Status & { readonly databases: Databases; readonly obstacle?: 
 export const backup: Section<BackupData> = {
   name: 'Backup',
   load,
-  pollMs,
+  pollMs: data => databasesPollMs(data?.databases),
   view,
-  open: openDatabase,
+  open,
+  leave,
   link: () => ({ database }),
 };
 
@@ -37,6 +38,10 @@ const MAX_DOWNLOADS = 10;
 /** The database that the restore point, comparison, error, changes and notes below belong to. */
 let comparedDatabase: string | undefined;
 let restorePoint: ChosenPoint | undefined;
+/** The restore point in the link, until its comparison has begun. */
+let linkedPoint: ChosenPoint | undefined;
+/** When the comparison was requested. */
+let comparedMs = 0;
 /** The progress, result and error of the current request. */
 let progress: string | undefined;
 let comparison: Comparison | undefined;
@@ -46,9 +51,15 @@ let changes: readonly ChangeJson[] | undefined;
 let undoNotes: readonly string[] = [];
 const downloading = new Set<string>();
 
-/** Each response lists all databases, so a long list is polled less often. */
-function pollMs(answer: BackupData | undefined): number {
-  return Math.max(4000, answer?.databases.length ?? 0);
+function open(values: URLSearchParams): void {
+  openDatabase(values);
+  const at = values.get('at') ?? '';
+  if (/^\d+$/.test(at)) linkedPoint = atEntry(Number(at), `entry ${at}`, `at entry ${at}`);
+  else if (!Number.isNaN(Date.parse(at))) linkedPoint = atTime(Date.parse(at));
+}
+
+function leave(): void {
+  comparedDatabase = linkedPoint = undefined;
 }
 
 async function load(): Promise<BackupData> {
@@ -70,6 +81,10 @@ function view(data: BackupData, page: Page): Child[] {
   if (comparedDatabase !== database) {
     [comparedDatabase, undoNotes] = [database, []];
     restorePoint = comparison = problem = changes = undefined;
+  }
+  if (linkedPoint !== undefined && notice === undefined && archive !== undefined) {
+    [restorePoint, linkedPoint] = [linkedPoint, undefined];
+    queueMicrotask(() => void compare(page));
   }
   return [
     headline(data),
@@ -94,7 +109,7 @@ function headline({ archive, findings }: Status): HTMLElement {
   const concerns = findings.filter(({ kind }) => kind.startsWith('archive-'));
   if (concerns.length > 0) {
     const text = concerns.map(({ message }) => `${capitalize(message)}.`).join(' ');
-    const isLost = concerns.some(({ kind }) => kind === 'archive-objects-lost');
+    const isLost = concerns.some(({ kind }) => kind === 'archive-objects-lost' || kind === 'archive-gap');
     return archiveBanner('warn', isLost ? 'Restore points may be lost' : 'The archive needs attention', text);
   }
   if (entry === undefined) return archiveBanner('warn', 'Checking the archive', 'The node is reading its archive.');
@@ -148,6 +163,13 @@ function recoveryPanel(databases: Databases, page: Page): HTMLElement {
     ...undoNotes.map(text => h('p', {}, h('strong', {}, 'Note: '), `${text}.`)),
     changes !== undefined && changeList(changes, compareWith),
     comparison !== undefined && comparisonView(comparison, page),
+    comparison !== undefined &&
+      h(
+        'p.quiet',
+        {},
+        `Compared at ${formatTime(comparedMs)}. Later writes are not included. `,
+        smallButton('Compare again', () => compareWith(restorePoint)),
+      ),
   );
 }
 
@@ -176,6 +198,7 @@ async function compare(page: Page): Promise<void> {
   [comparison, changes] = [undefined, undefined];
   const since = restorePoint;
   if (since === undefined) return;
+  comparedMs = Date.now();
   const answer = await queryArchive<PreviewJson>({ do: 'compare', at: since.at }, page);
   // A slow comparison must not replace that of a later choice.
   if (since !== restorePoint) return;

@@ -26,6 +26,9 @@ export function openDatabase(values: URLSearchParams): void {
   if (values.has('database')) chooseDatabase(values.get('database')!);
 }
 
+/** Each response lists all databases, so a long list is polled less often. */
+export const databasesPollMs = (databases: readonly unknown[] = []): number => Math.max(3000, databases.length);
+
 const isInternal = ({ name }: ListedDatabase): number => Number(name.startsWith('dqlite-node-'));
 
 export const noDatabasesBanner = (): HTMLElement =>

@@ -1,12 +1,13 @@
 /** The databases page: a searchable list with the size and load of each database. */
 
-import { noDatabasesBanner } from './database.ts';
+import { may } from './access.ts';
+import { databasesPollMs, noDatabasesBanner } from './database.ts';
 import { h, rowPager, type Child } from './dom.ts';
 import { linkTo, type LinkValues } from './link.ts';
 import { fetchJson, ResponseError } from './node.ts';
 import { compareNames, filterDatabases } from './picker.ts';
 import { sortHeader, tableOf } from './table.ts';
-import { bytes, counted, duration, number, percent, rate } from './words.ts';
+import { bytes, counted, duration, limitBytes, number, percent, rate } from './words.ts';
 import type { DatabaseStatistics, ListedDatabase, StatisticsReport } from './responses.ts';
 import type { Page, Section } from './section.ts';
 
@@ -26,13 +27,21 @@ interface Sample {
   readonly totals: ReadonlyMap<string, DatabaseStatistics>;
 }
 
-export const databaseList: Section<Listing> = { name: 'Databases', load, pollMs, view, open, link, leave };
+export const databaseList: Section<Listing> = {
+  name: 'Databases',
+  load,
+  pollMs: listing => databasesPollMs(listing?.databases),
+  view,
+  open,
+  link,
+  leave,
+};
 
 const PAGE_ROWS = 50;
 
 const COLUMNS: Readonly<Record<Metric, Column>> = {
   bytes: ['Size', bytes],
-  usage: ['Quota used', (usage, { quota }) => `${percent(usage)} of ${bytes(quota!.bytes)}`],
+  usage: ['Quota used', (usage, { quota }) => `${percent(usage)} of ${limitBytes(quota!.bytes)}`],
   rate: ['Calls/s', rate],
   busy: ['Busy', percent],
   calls: ['Calls', number],
@@ -45,11 +54,6 @@ let sort: Metric | 'name' = 'name';
 let offset = 0;
 /** The totals from the previous poll. Rates are computed from the difference. */
 let lastSample: Sample | undefined;
-
-/** Each response lists all databases, so a long list is polled less often. */
-function pollMs(answer: Listing | undefined): number {
-  return Math.max(3000, answer?.databases.length ?? 0);
-}
 
 function open(values: URLSearchParams): void {
   if (values.size === 0) return;
@@ -184,7 +188,13 @@ function row(entry: Entry, columns: readonly Metric[]): HTMLElement {
   return h(
     'tr',
     {},
-    h('td', { title: database }, h('a', { href: linkTo('tables', { database }) }, database)),
+    h(
+      'td',
+      { title: database },
+      h('a', { href: linkTo('tables', { database }) }, database),
+      entry.isFrozen && [' ', h('span.badge.warn', {}, 'frozen')],
+      (entry.usage ?? 0) >= 100 && [' ', h('span.badge.bad', {}, 'quota reached')],
+    ),
     ...columns.map(key =>
       h(
         entry[key] ? 'td.number' : 'td.number.quiet',
@@ -192,6 +202,12 @@ function row(entry: Entry, columns: readonly Metric[]): HTMLElement {
         entry[key] === undefined ? '–' : COLUMNS[key][1](entry[key], entry),
       ),
     ),
-    h('td.links', {}, to('statements', 'Statements'), to('sql', 'SQL'), to('history', 'History')),
+    h(
+      'td.links',
+      {},
+      to('statements', 'Statements'),
+      to('sql', 'SQL'),
+      may('owner', database) && to('history', 'History'),
+    ),
   );
 }

@@ -94,11 +94,11 @@ function formatEvent(event: MemberEvent, nameOf: NameOf): Child {
   return [capitalize(message), details.length > 0 && h('small', {}, details.join(', '))];
 }
 
-/** Whether another event already reports the same membership change. Every member logs each change. */
+/** Whether the previous membership event reports the same members. Every member logs each change. */
 function isRepeated({ message, fields }: MemberEvent, position: number, events: readonly MemberEvent[]): boolean {
   if (message !== 'configuration changed') return false;
-  const same = JSON.stringify(fields);
-  return events.slice(position + 1).some(other => other.message === message && JSON.stringify(other.fields) === same);
+  const previous = events.slice(position + 1).find(other => other.message === message);
+  return JSON.stringify(previous?.fields) === JSON.stringify(fields);
 }
 
 /** Returns the times of elections. */

@@ -16,6 +16,8 @@ import type { Page } from './section.ts';
 const PROGRESS_POLL_MS = 500;
 const UNKNOWN_OUTCOME = 'The write may have been committed: check the data before you run it again.';
 
+type ChangeCounts = Extract<RowsLine, { readonly rowsAffected: number }>;
+
 export interface SqlRequest {
   readonly database: string;
   readonly text: string;
@@ -135,7 +137,7 @@ export class Execution {
         else if ('columns' in line) table = this.#addTable(line.columns);
         else if ('rowsAffected' in line) {
           this.canExport = isSingleRead && table !== undefined;
-          return this.#summarize(table, line.rowsAffected);
+          return this.#summarize(table, line);
         }
       }
       // A script or a write must run to its end, so that its outcome is known.
@@ -149,8 +151,11 @@ export class Execution {
     throw new IncompleteResponse();
   }
 
-  #summarize(table: ResultTable | undefined, rowsAffected: number): string {
-    const changed = `${counted(rowsAffected, 'row')} changed`;
+  #summarize(table: ResultTable | undefined, { rowsAffected, rowsRolledBack }: ChangeCounts): string {
+    const changed =
+      rowsRolledBack === undefined
+        ? `${counted(rowsAffected, 'row')} changed`
+        : `${counted(rowsRolledBack, 'row')} changed and rolled back`;
     if (this.#statementCount > 1) return `${this.#statementCount} statements${this.isWrite ? `, ${changed}` : ''}`;
     if (table === undefined) return changed;
     return `${table.rowCount > MAX_ROWS ? `The first ${number(MAX_ROWS)} of ` : ''}${counted(table.rowCount, 'row')}`;
@@ -213,8 +218,9 @@ export class Execution {
     if (isCanceled) return this.isWrite ? `Canceled, unless it had begun to commit. ${UNKNOWN_OUTCOME}` : 'Canceled.';
     if (!(error instanceof ResponseError))
       return this.isWrite ? `The response was lost. ${UNKNOWN_OUTCOME}` : failureText(error);
+    const { mode, text } = this.request;
     const needsChanges =
-      this.request.mode === 'read' && error.code === 'SQLITE_PERM' && !error.message.includes('right to read');
+      mode === 'read' && error.code === 'SQLITE_PERM' && scanSql(text).statements.some(({ isRead }) => !isRead);
     return needsChanges ? 'This statement would modify the database, and changes are not allowed.' : failureText(error);
   }
 }

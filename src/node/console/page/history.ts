@@ -1,7 +1,7 @@
 /** The history page: the log entries that changed a database, with their rows, newest first. */
 
 import { quoteName } from '../../../base/sql/quote.ts';
-import { may } from './access.ts';
+import { may, ownsAnyDatabase } from './access.ts';
 import { currentSchema, database, databasePicker, openDatabase, requireDatabase } from './database.ts';
 import { banner, h, labeledSelect, pageButton, rowPager, smallButton, type Child } from './dom.ts';
 import { atEntry, zonedTime } from './moments.ts';
@@ -27,12 +27,22 @@ interface Request<Result> {
   readonly controller: AbortController;
   result?: Result;
   problem?: string;
+  /** How far a long request has got. */
+  progress?: string;
 }
 
 type Listing = Request<HistoryPageJson> & { readonly trail: readonly number[] };
 type OpenEntry = Request<RowsPageJson> & { readonly entry: number; readonly offset: number };
 
-export const historyPage: Section<HistoryData> = { name: 'History', load, view, leave, open: openLink, link };
+export const historyPage: Section<HistoryData> = {
+  name: 'History',
+  isOffered: ownsAnyDatabase,
+  load,
+  view,
+  leave,
+  open: openLink,
+  link,
+};
 
 const PAGE_ENTRIES = 30;
 const PAGE_ROWS = 50;
@@ -68,9 +78,9 @@ function leave(): void {
   [listing, openEntry, revertNotes] = [undefined, undefined, []];
 }
 
-function startRequest<Result>(body: object, page: Page): Request<Result> {
+function startRequest<Result>(run: (state: Request<Result>) => Promise<Result>, page: Page): Request<Result> {
   const state: Request<Result> = { controller: new AbortController() };
-  void requestHistory<Result>(database, body, undefined, state.controller.signal).then(
+  void run(state).then(
     result => {
       state.result = result;
       page.redraw();
@@ -89,14 +99,32 @@ const selectedTables = (): string[] | undefined => (filter.table === '' ? undefi
 function loadEntries(trail: readonly number[], page: Page): void {
   leave();
   const minRows = filter.minRows > 1 ? filter.minRows : undefined;
-  const body = { do: 'history', before: trail.at(-1), tables: selectedTables(), minRows, limit: PAGE_ENTRIES };
-  listing = Object.assign(startRequest<HistoryPageJson>(body, page), { trail });
+  const body = { do: 'history', tables: selectedTables(), minRows, limit: PAGE_ENTRIES };
+  const name = database;
+  // The node ends a page after a number of commits, even if none has matched.
+  const search = async (state: Request<HistoryPageJson>): Promise<HistoryPageJson> => {
+    for (let before = trail.at(-1); ;) {
+      const found = await requestHistory<HistoryPageJson>(
+        name,
+        { ...body, before },
+        undefined,
+        state.controller.signal,
+      );
+      if (found.entries.length > 0 || found.next === null || found.gap !== undefined) return found;
+      before = found.next;
+      state.progress = `Searching: no match back to entry ${number(before)} …`;
+      page.redraw();
+    }
+  };
+  listing = Object.assign(startRequest(search, page), { trail });
 }
 
 function loadEntryRows(entry: number, offset: number, page: Page): void {
   openEntry?.controller.abort();
   const body = { do: 'rows', entry, tables: selectedTables(), offset, limit: PAGE_ROWS };
-  openEntry = Object.assign(startRequest<RowsPageJson>(body, page), { entry, offset });
+  const read = ({ controller }: Request<RowsPageJson>): Promise<RowsPageJson> =>
+    requestHistory(database, body, undefined, controller.signal);
+  openEntry = Object.assign(startRequest(read, page), { entry, offset });
 }
 
 function view({ archive, databases }: HistoryData, page: Page): Child[] {
@@ -122,7 +150,7 @@ function view({ archive, databases }: HistoryData, page: Page): Child[] {
         { hidden: revertNotes.length === 0 },
         ...revertNotes.map(text => h('p.conflicts', {}, `${text}.`)),
       ),
-      h('div', {}, pendingView(listing!) ?? entryList(listing!.result!.entries, page)),
+      h('div', {}, pendingView(listing!) ?? entryList(listing!.result!, page)),
       pager(page),
     ),
   ];
@@ -190,9 +218,9 @@ function controls(databases: readonly ListedDatabase[], page: Page): HTMLElement
 }
 
 /** Returns a loading or error message for a request, or undefined if its result has arrived. */
-function pendingView({ result, problem }: Request<unknown>): HTMLElement | undefined {
+function pendingView({ result, problem, progress }: Request<unknown>): HTMLElement | undefined {
   if (result !== undefined) return undefined;
-  if (problem === undefined) return h('p.quiet.late', {}, 'Reading the archive …');
+  if (problem === undefined) return h('p.quiet.late', {}, progress ?? 'Reading the archive …');
   return h('p.problem', { role: 'alert' }, problem);
 }
 
@@ -213,9 +241,17 @@ function pager(page: Page): HTMLElement {
   );
 }
 
-function entryList(all: readonly EntryJson[], page: Page): HTMLElement {
-  if (all.length === 0) return h('p.quiet', {}, 'No writes found. A write appears here once it is archived.');
-  return h('ol.timeline', {}, ...all.map(item => entryItem(item, page)));
+function entryList({ entries, gap, stoppedAt }: HistoryPageJson, page: Page): Child {
+  const end = gap
+    ? `The archive is missing entries ${number(gap.first)} to ${number(gap.last)}. Select Older for the writes before them.`
+    : stoppedAt &&
+      `The search stopped at ${zonedTime(stoppedAt)}, in an earlier timeline. "dqlite-node history" searches further.`;
+  if (entries.length === 0 && !end)
+    return h('p.quiet', {}, 'No writes found. A write appears here once it is archived.');
+  return [
+    entries.length > 0 && h('ol.timeline', {}, ...entries.map(item => entryItem(item, page))),
+    end && h('p.conflicts', {}, end),
+  ];
 }
 
 /** Returns one element for each table that an entry changed. */
@@ -246,6 +282,7 @@ function entryItem(item: EntryJson, page: Page): HTMLElement {
     page.redraw();
   };
   const summary = summaryOf(item);
+  if (item.otherTables !== undefined) summary.push(h('span.quiet', {}, `also changed: ${item.otherTables.join(', ')}`));
   return h(
     'li',
     {},

@@ -8,7 +8,7 @@ import { banner, h, render, smallButton } from './dom.ts';
 import { historyPage } from './history.ts';
 import { isOtherObject, linkTo, readLink } from './link.ts';
 import { members } from './members.ts';
-import { hasToken, ResponseError, setToken } from './node.ts';
+import { clearSession, hasToken, ResponseError, setToken } from './node.ts';
 import { metricsPage } from './rates.ts';
 import { activityPage } from './running.ts';
 import { sql } from './sql.ts';
@@ -53,9 +53,12 @@ let currentSection: Section<unknown>;
 let hash: string;
 
 function renderNavigation(): void {
-  const items = Object.entries(SECTIONS).map(([key, section]) =>
-    h('a', { href: `#${key}`, 'aria-current': section === currentSection && 'page' }, section.name),
-  );
+  const items = Object.entries(SECTIONS).map(([key, section]) => {
+    const isCurrent = section === currentSection;
+    // Removing a link would move the keyboard focus of the links after it.
+    const hidden = !isCurrent && wasSignedIn() && section.isOffered?.() === false;
+    return h('a', { href: `#${key}`, hidden, 'aria-current': isCurrent && 'page' }, section.name);
+  });
   render(document.querySelector('#parts')!, ...items);
 }
 
@@ -81,16 +84,24 @@ async function checkAccess(): Promise<void> {
   const outcome = await updateAccess(database).catch((error: unknown) =>
     error instanceof ResponseError && error.status === 401 && wasSignedIn() ? 'lost' : 'same',
   );
-  if (outcome === 'lost') return location.reload();
-  if (outcome === 'changed') redraw();
+  if (outcome === 'lost') return leaveSession(true);
+  if (outcome === 'changed') {
+    renderNavigation();
+    redraw();
+  }
   clearTimeout(accessTimer);
   if (wasSignedIn() || sectionData !== undefined) accessTimer = setTimeout(checkAccess, ACCESS_POLL_MS);
 }
 
-function signOut(): void {
-  sessionStorage.clear();
-  // The link can contain SQL.
-  history.replaceState(null, '', location.pathname);
+/** Removes all data from the tab, and loads the page again. The removal cannot wait for that, because the node may hang. */
+function leaveSession(keepsToken: boolean): void {
+  generation++;
+  sectionData = undefined;
+  clearSession(keepsToken);
+  document.title = 'dqlite-node';
+  document.body.replaceChildren();
+  // The link's parameters can contain SQL.
+  history.replaceState(null, '', keepsToken ? linkTo(readLink(hash).page) : location.pathname);
   location.reload();
 }
 
@@ -118,7 +129,7 @@ async function refresh(): Promise<void> {
   } catch (error) {
     if (startGeneration !== generation) return;
     if (!(error instanceof ResponseError)) showNoResponse();
-    else if (error.status === 401) return wasSignedIn() ? location.reload() : askForToken(hasToken());
+    else if (error.status === 401) return wasSignedIn() ? leaveSession(true) : askForToken(hasToken());
     else showError(error);
     retryMs = RETRY_MS;
   }
@@ -130,7 +141,7 @@ async function refresh(): Promise<void> {
 function setConnectionStatus(isLive: boolean, problem = ''): void {
   document.body.classList.toggle('stale', !isLive);
   render(connectionStatus, h(`span.light.${isLive ? 'good' : 'bad'}`), isLive ? location.host : problem);
-  render(document.querySelector('#account')!, hasToken() && smallButton('Sign out', signOut));
+  render(document.querySelector('#account')!, hasToken() && smallButton('Sign out', () => leaveSession(false)));
 }
 
 function showNoResponse(): void {
@@ -153,7 +164,9 @@ function askForToken(wasInvalid: boolean): void {
     const token = (new FormData(event.target).get('token') as string).trim();
     // A browser refuses to send other characters in a header.
     if (!/^[ -~]+$/.test(token)) return askForToken(true);
+    clearSession(false);
     setToken(token);
+    render(view, h('p.quiet', {}, 'Signing in …'));
     void refresh();
   };
   render(

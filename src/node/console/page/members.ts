@@ -5,7 +5,7 @@ import { applicationPanels } from './applications.ts';
 import { longWrites, slowDisks, blockedWrites } from './blockers.ts';
 import { factList, h, smallButton, type Child, type Fact } from './dom.ts';
 import { latestEvents } from './events.ts';
-import { changeRole, changeWitness, askTransfer, askRemoval } from './membership.ts';
+import { changeRole, changeWitness, askTransfer, askRemoval, maySucceed } from './membership.ts';
 import { fetchJson } from './node.ts';
 import { keyMetrics } from './rates.ts';
 import { bytes, counted, duration, capitalize } from './words.ts';
@@ -132,7 +132,8 @@ function memberCard(member: Member, status: Status, page: Page): HTMLElement {
     versions.size > 1 && version !== undefined ? `${capitalize(role)} · version ${version}` : capitalize(role);
   return h(
     `article.member.${level}${state === 'leader' ? '.leader' : ''}`,
-    {},
+    // The id keeps a focused button from becoming that of another member when the cards change places.
+    { id: `member-${member.id}` },
     h('h2', {}, address),
     h(
       'p.state',
@@ -147,13 +148,19 @@ function memberCard(member: Member, status: Status, page: Page): HTMLElement {
 }
 
 function actions(member: Member, status: Status, page: Page): Child[] {
-  const { address, role, state } = member;
+  const { address, state } = member;
   const button = (text: string, ask: typeof askTransfer): HTMLElement =>
     smallButton(text, () => ask(member, status, page), { 'aria-label': `${text} ${address}` });
-  if (state === 'leader') return [button('Transfer leadership …', askTransfer)];
-  const mayLead = role === 'voter' && state !== 'gone';
+  if (state === 'leader') {
+    const hasSuccessor = status.members.some(maySucceed);
+    return [
+      hasSuccessor
+        ? button('Transfer leadership …', askTransfer)
+        : h('span.quiet', {}, 'No other voter is up to take over.'),
+    ];
+  }
   return [
-    mayLead && button('Make leader …', askTransfer),
+    maySucceed(member) && button('Make leader …', askTransfer),
     button('Change role …', changeRole),
     button('Remove …', askRemoval),
   ];

@@ -22,12 +22,13 @@ async function changeMembership(request: object, outcome: string, page: Page): P
   return outcome;
 }
 
+export const maySucceed = ({ role, state }: Member): boolean =>
+  role === 'voter' && state !== 'leader' && state !== 'gone';
+
 /** Transfers leadership to a member. If that member is already the leader, the user chooses a successor. */
 export function askTransfer({ id, address, state }: Member, { members }: Status, page: Page): void {
   const isLeader = state === 'leader';
-  const successors = members.filter(
-    other => other.role === 'voter' && other.state !== 'leader' && other.state !== 'gone',
-  );
+  const successors = members.filter(maySucceed);
   confirm({
     title: isLeader ? `Transfer leadership away from ${address}?` : `Make ${address} the leader?`,
     content: [
@@ -43,7 +44,7 @@ export function askTransfer({ id, address, state }: Member, { members }: Status,
   });
 }
 
-export function changeRole({ id, address, role }: Member, status: Status, page: Page): void {
+export function changeRole({ id, address, role, state }: Member, status: Status, page: Page): void {
   confirm({
     title: `Change the role of ${address}?`,
     content: [
@@ -53,6 +54,9 @@ export function changeRole({ id, address, role }: Member, status: Status, page: 
         ROLES.filter(([name]) => name !== role),
       ),
       role === 'voter' && h('p', {}, remainingVotersText(id, status)),
+      role !== 'voter' &&
+        state === 'gone' &&
+        h('p', {}, `${address} is down. It cannot become a voter until it has started and caught up.`),
       status.roles !== undefined &&
         h('p.quiet', {}, 'Roles are managed automatically. The leader may revert this change within 10 seconds.'),
     ],

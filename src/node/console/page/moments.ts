@@ -64,7 +64,10 @@ export function restorePointField(
     customTimes.delete(id);
     if (value === 'now') return choose(undefined);
     if (PRESETS_MS[value] !== undefined) return choose(atTime(Date.now() - PRESETS_MS[value]));
-    customTimes.set(id, toInputValue(typeof chosen?.at === 'string' ? Date.parse(chosen.at) : Date.now()));
+    const ms = typeof chosen?.at === 'string' ? Date.parse(chosen.at) : Date.now();
+    customTimes.set(id, toInputValue(ms));
+    // Without a button, the time that the field shows is the one in effect.
+    if (action === undefined) choose(atTime(ms));
     page.redraw();
     document.getElementById(`${id}-time`)!.focus();
   };

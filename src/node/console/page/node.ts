@@ -44,6 +44,13 @@ export function setToken(token: string): void {
   sessionStorage.setItem(TOKEN_KEY, token);
 }
 
+/** Forgets what this tab has stored, such as its SQL history. */
+export function clearSession(keepsToken: boolean): void {
+  const token = sessionStorage.getItem(TOKEN_KEY);
+  sessionStorage.clear();
+  if (keepsToken && token !== null) setToken(token);
+}
+
 export const hasToken = (): boolean => sessionStorage.getItem(TOKEN_KEY) !== null;
 
 /** Sends a request, and resolves with the `Response`. Rejects like `fetchJson`. */

@@ -3,7 +3,16 @@
 import { fact, h, labeledSelect, type Child } from './dom.ts';
 import { electionTimes, eventList } from './events.ts';
 import { fetchJson } from './node.ts';
-import { alignToAxis, hitRate, busiestSeries, memberSeries, timeAxis, totalSeries, type Point } from './series.ts';
+import {
+  alignToAxis,
+  hitRate,
+  busiestSeries,
+  currentValue,
+  memberSeries,
+  timeAxis,
+  totalSeries,
+  type Point,
+} from './series.ts';
 import { recentActivity, type MemberHistory } from './watch.ts';
 import { bytes, duration, percent, rate } from './words.ts';
 import type * as plotModule from './plot.ts';
@@ -117,15 +126,16 @@ function freeSpace(histories: Histories): string | undefined {
 /** The latest cluster-wide metrics, for the home page. */
 export function keyMetrics(status: Status, page: Page): HTMLElement {
   const { histories } = recentActivity(status, page);
-  const last = (points: readonly Point[]): number | undefined => points.at(-1)?.[1];
+  const last = (points: readonly Point[]): number | undefined => currentValue(points, histories);
+  const lastLoad = (points: readonly Point[]): number | undefined => (status.canWrite ? last(points) : undefined);
   const lowest = (valueOf: (history: MemberHistory) => number | undefined): number | undefined => {
     const values = histories.map(valueOf).filter(value => value !== undefined);
     return values.length === 0 ? undefined : Math.min(...values);
   };
   const items: [string, number | undefined, Format][] = [
-    ['Writes per second', last(totalSeries(histories, 'writes')), rate],
-    ['Reads per second', last(totalSeries(histories, 'reads')), rate],
-    ['Write latency (p99)', last(busiestSeries(histories, 'writeMs99', 'writes')), duration],
+    ['Writes per second', lastLoad(totalSeries(histories, 'writes')), rate],
+    ['Reads per second', lastLoad(totalSeries(histories, 'reads')), rate],
+    ['Write latency (p99)', lastLoad(busiestSeries(histories, 'writeMs99', 'writes')), duration],
     [
       'Database size',
       Math.max(...histories.map(history => last(memberSeries(history, 'databaseBytes')) ?? 0), 0) || undefined,

@@ -1,5 +1,6 @@
 /** The activity page: lists the transactions and statements on the leader, and lets the user terminate them. */
 
+import { mayAdminister } from './access.ts';
 import { confirm } from './dialog.ts';
 import { h, smallButton, type Child } from './dom.ts';
 import { fetchJson, ResponseError } from './node.ts';
@@ -10,6 +11,7 @@ import type { Page, Section } from './section.ts';
 
 export const activityPage: Section<Activity> = {
   name: 'Activity',
+  isOffered: mayAdminister,
   load: () => fetchJson('running'),
   pollMs: () => 1000,
   view,

@@ -13,6 +13,8 @@ export interface Section<Data> {
   readonly name: string;
   load(): Promise<Data>;
   view(data: Data, page: Page): Child[];
+  /** Whether the navigation links to the section. By default it does. */
+  isOffered?(): boolean;
   /** Returns the poll interval. A section without one loads its data once. */
   pollMs?(data: Data | undefined): number | undefined;
   /** Reads the section's state from the URL. */

@@ -86,7 +86,9 @@ function filterCondition({ column, operator, value }: Filter, { columns }: Table
   // The text '1' and the number 1 look the same on the page, so an equality covers both.
   if (operator === '=') return { sql: `${name} IN (?, ${literal})`, args: [value] };
   if (operator === '≠') return { sql: `${name} IS NOT ? AND ${name} IS NOT ${literal}`, args: [value] };
-  return { sql: `${name} ${comparison.replace('?', literal)}`, args: [] };
+  // SQLite sorts all text after all numbers, so each value is compared with an operand of its own type.
+  const others = `${name} ${comparison.replace('?', literal)}`;
+  return { sql: `CASE typeof(${name}) WHEN 'text' THEN ${name} ${comparison} ELSE ${others} END`, args: [value] };
 }
 
 /** The key columns break ties, in the same direction as the sort column so that an index can provide the order. */

@@ -56,6 +56,12 @@ export function busiestSeries(histories: readonly MetricRows[], name: string, ra
   return sortedPoints(new Map([...best].map(([at, { value }]) => [at, value])));
 }
 
+/** Returns the last value, unless the members have much later samples. It does not use the browser's clock, which may be wrong. */
+export function currentValue(points: readonly Point[], histories: readonly MetricRows[]): number | undefined {
+  const [at = -Infinity, value] = points.at(-1) ?? [];
+  return histories.some(({ rows }) => floorToStep(rows.at(-1)?.[0] ?? 0) - at > MAX_GAP_MS) ? undefined : value;
+}
+
 const sortedPoints = (values: ReadonlyMap<number, number>): Point[] => [...values].toSorted(([a], [b]) => a - b);
 
 /** Returns the time axis that ends at `nowMs`. */

@@ -13,6 +13,7 @@ import {
 import { confirm } from './dialog.ts';
 import { h, smallButton, type Child } from './dom.ts';
 import { Execution, type SqlRequest } from './execution.ts';
+import { linkTo, type LinkValues } from './link.ts';
 import { restorePointField, type ChosenPoint } from './moments.ts';
 import { fetchJson } from './node.ts';
 import { progressBar } from './progress.ts';
@@ -20,7 +21,6 @@ import { schemaTree } from './schema.ts';
 import { unfilteredVerb } from './unfiltered.ts';
 import { capitalize } from './words.ts';
 import type { Editor, createEditor as CreateEditor } from './editor.ts';
-import type { LinkValues } from './link.ts';
 import type { ListedDatabase } from './responses.ts';
 import type { Page, Section } from './section.ts';
 
@@ -176,7 +176,9 @@ function form(page: Page): HTMLElement {
       { role: 'status' },
       h('span', {}, statusText()),
       lastRun !== undefined && resultButton(lastRun, page),
-      restorePoint !== undefined && may('owner', database) && h('a', { href: '#backup' }, 'Restore rows'),
+      restorePoint !== undefined &&
+        may('owner', database) &&
+        h('a', { href: linkTo('backup', { database, at: restorePoint.at }) }, 'Restore rows'),
     ),
     isRunning && lastRun!.work !== undefined && progressBar(lastRun!.work),
   );

@@ -1,7 +1,7 @@
 /** The statements page: totals for each normalized statement, and a details view with its plan and index advice. */
 
 import { abbreviate } from './abbreviate.ts';
-import { mayReadAll } from './access.ts';
+import { may, mayReadAll } from './access.ts';
 import { banner, fact, h, type Child } from './dom.ts';
 import { linkTo, type LinkValues } from './link.ts';
 import { fetchJson } from './node.ts';
@@ -250,7 +250,7 @@ function advicePanel(name: string, { advice: indexes }: Explanation): HTMLElemen
       ? h('p.quiet', {}, 'No index was found that improves this plan.')
       : [
           h('pre', { tabindex: '0' }, sql),
-          editorLink(name, sql),
+          may('write', name) && editorLink(name, sql),
           h('p.quiet', {}, 'No index has been created. With the proposal, the plan would be:'),
           planView(indexes[0]!.plan, { hasLegend: false }),
         ],

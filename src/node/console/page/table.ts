@@ -48,7 +48,16 @@ export class ResultTable {
 
 export function cell(value: ShownValue): HTMLElement {
   const isText = typeof value === 'string' || (typeof value === 'object' && value !== null && 'start' in value);
-  return h(isText ? 'td' : isNumber(value) ? 'td.number' : 'td.quiet', {}, shortText(value));
+  if (isText) return h('td', {}, withMarkedPadding(shortText(value)));
+  return h(isNumber(value) ? 'td.number' : 'td.quiet', {}, shortText(value));
+}
+
+/** Highlights the whitespace at either end of a text, which would otherwise be invisible. */
+function withMarkedPadding(text: string): Child {
+  const start = text.length - text.trimStart().length;
+  const end = Math.max(start, text.trimEnd().length);
+  const mark = (padding: string): Child => padding !== '' && h('span.padding', {}, padding);
+  return [mark(text.slice(0, start)), text.slice(start, end), mark(text.slice(end))];
 }
 
 /** Returns a column header that sorts the list when clicked. Numeric columns sort in descending order. */

@@ -7,6 +7,7 @@ import {
   databasePicker,
   openDatabase,
   databasePath,
+  databasesPollMs,
   requireDatabase,
   schemaPlaceholder,
 } from './database.ts';
@@ -45,6 +46,7 @@ interface Display {
 export const tables: Section<readonly ListedDatabase[]> = {
   name: 'Tables',
   load: () => fetchJson('databases'),
+  pollMs: databasesPollMs,
   view,
   leave,
   open: openLink,

@@ -22,6 +22,12 @@ export function bytes(count: number): string {
   return `${unit > 0 && size < 10 ? size.toFixed(1) : Math.round(size)}${UNITS[unit]}`;
 }
 
+/** Formats a configured size in the kind of unit that it was given in, so that 1MB does not read as 977KiB. */
+export function limitBytes(count: number): string {
+  const power = [4, 3, 2, 1].find(exponent => count > 0 && count % 1000 ** exponent === 0);
+  return power === undefined || count % 2 ** 20 === 0 ? bytes(count) : `${count / 1000 ** power}${' KMGT'[power]}B`;
+}
+
 export const number = (count: number): string => count.toLocaleString('en');
 
 export const counted = (count: number, one: string, many: string = `${one}s`): string =>

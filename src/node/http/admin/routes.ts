@@ -31,7 +31,7 @@ export interface AdminNode extends LeadershipNode {
 }
 
 /** What the client may do. The last three apply to the database in the request. */
-export type ClientAccess = Readonly<Record<'admin' | 'readAll' | 'read' | 'write' | 'owner', boolean>>;
+export type ClientAccess = Readonly<Record<'admin' | 'readAll' | 'ownsAny' | 'read' | 'write' | 'owner', boolean>>;
 
 export class AdminRoutes {
   readonly #node: AdminNode;
@@ -134,12 +134,15 @@ async function handleDatabases(exchange: HttpExchange, engine: Engine): Promise<
   sendText(exchange, 200, JSON.stringify(readable), 'application/json');
 }
 
-async function handleAccess(exchange: HttpExchange, { permissions }: Engine): Promise<void> {
+async function handleAccess(exchange: HttpExchange, engine: Engine): Promise<void> {
+  const { permissions } = engine;
   const key = databaseKey(searchParamsOf(exchange).get('database') ?? '');
-  const may = (right: 'read' | 'write' | 'owner'): boolean =>
-    permissions.refusal(exchange.user, key, right) === undefined;
+  const may = (right: 'read' | 'write' | 'owner', database = key): boolean =>
+    permissions.refusal(exchange.user, database, right) === undefined;
+  const admin = permissions.mayAdminister(exchange.user);
   const access: ClientAccess = {
-    admin: permissions.mayAdminister(exchange.user),
+    admin,
+    ownsAny: admin || engine.databasesReadableBy(exchange.user).some(database => may('owner', database.key)),
     readAll: mayReadDetails(permissions, exchange.user),
     read: may('read'),
     write: may('write'),
