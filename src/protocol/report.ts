@@ -80,6 +80,8 @@ export interface NodeReport {
   /** Undefined once the node has its role and its data. @internal */
   readonly joining?: JoinState | undefined;
   readonly state: 'follower' | 'candidate' | 'leader';
+  /** The term of the last entry in the node's log. 1.0.0-rc.5 omits it. */
+  readonly lastTerm?: number | undefined;
   /** The current leader, and how long the node has known about it. */
   readonly leader?: { readonly id: bigint; readonly address: string; readonly forMs: number } | undefined;
   /** The members in the newest configuration of the node's log. */

@@ -3,7 +3,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/index.ts';
+import { IdFile } from '../../src/core/replica/id-file.ts';
+import { clearExcluded, nextRecovery, writeRecovery } from '../../src/core/replica/index.ts';
+import { forceConfiguration, inspectRecoverable } from '../../src/recovery/index.ts';
 import { ClusterWorld, type ClusterWorldOptions, type Member } from './cluster-world.ts';
+import { DIRECTORY } from './node-world.ts';
 
 /** Less than any timeout of a handover. */
 const PROMPT_STOP_MS = 500;
@@ -255,3 +259,66 @@ test('a standby does not mix its log with that of an old copy that has started d
   // The simulation ends at the standby's warning, which no other scenario may cause.
   await assert.rejects(simulation, /n2: a peer broke the protocol: .*differs from the committed entry.*older copy/);
 });
+
+test('an old copy of the only voter does not start while its restarted standby has entries of a later term', () =>
+  simulate({}, async ({ world, voter, standby, db }) => {
+    const restore = voter.backUp();
+    voter.end('kill');
+    await voter.start();
+    assert.equal(await rowCountOf(db), 1);
+    await db.exec('INSERT INTO t VALUES (2)');
+    await world.sleep(5000);
+    restore();
+    standby.end('crash');
+    await standby.start();
+    await assert.rejects(voter.start(), /is an old copy.*: its term is 1, but n2.example:9001 has an entry of term \d+/);
+  }));
+
+test('a restarted standby warns when it removes entries that the only voter has not stored', () =>
+  simulate({}, async pair => {
+    const { world, voter, standby, db } = pair;
+    const messages: string[] = [];
+    world.onLog = (name, _fields, message) => void messages.push(`${name}: ${message}`);
+    // A power cut during the voter's write leaves the same directories, so the voter must start.
+    const restore = voter.backUp();
+    await db.exec('INSERT INTO t VALUES (2)');
+    await world.sleep(1000);
+    restore();
+    standby.end('crash');
+    await standby.start();
+    await voter.start();
+    await assertRecovers(pair, 1, 'after the power cut');
+    assert.ok(messages.includes('n2: entries that the only voter does not have are removed'));
+  }));
+
+/** Does what `dqlite-node recover` does to make a stopped node the only member. */
+async function recover({ host, id, address }: Member, { isCopy = false } = {}): Promise<void> {
+  const { configuration: from } = await inspectRecoverable(host, DIRECTORY);
+  const to = { servers: [{ id, address, role: 'voter' as const }] };
+  const index = await forceConfiguration(host, DIRECTORY, to);
+  const file = await IdFile.open(host.files, DIRECTORY);
+  if (isCopy) await clearExcluded(file, { id, address });
+  else await writeRecovery(file, { id, address }, nextRecovery(file, { from, to, index }, host.clock.wallMs()));
+}
+
+test('an only voter that a recovery has excluded does not start, until its own directory is recovered', () =>
+  simulate({}, async ({ voter, standby }) => {
+    for (const member of [voter, standby]) member.end('kill');
+    await recover(standby);
+    await standby.start();
+    await assert.rejects(voter.start(), /this node is excluded/);
+    await standby.close();
+    await assert.rejects(voter.start(), /this node is excluded/);
+    await recover(voter, { isCopy: true });
+    await voter.start();
+    assert.equal(voter.node!.isLeader, true);
+  }));
+
+test('a recovered node starts although the voter that it has excluded runs in a later term', () =>
+  simulate({}, async ({ voter, standby }) => {
+    for (const member of [voter, standby]) member.end('kill');
+    await voter.start();
+    await recover(standby);
+    await standby.start();
+    assert.equal(standby.node!.isLeader, true);
+  }));

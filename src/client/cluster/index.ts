@@ -23,7 +23,7 @@ export type {
   RoleOptions,
 } from '../../protocol/report.ts';
 export { parseNodeReport, REPLACE_AFTER_MS } from '../../protocol/report.ts';
-export { fetchReport } from './recovery-check.ts';
+export { fetchReport, showsExclusion } from './recovery-check.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
 export { RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
 export { pendingPromotion } from './roles.ts';

@@ -30,7 +30,7 @@ export async function fetchReport(
 
 /** Returns whether the report shows that a later recovery has removed the node. */
 export function showsExclusion(
-  { id, address, cluster, recovery, hasData }: NodeHistory,
+  { id, address, cluster, recovery, hasData }: Omit<NodeHistory, 'isOnlyVoter'>,
   report: NodeReport | undefined,
 ): boolean {
   if (!hasData || report?.recovery === undefined || report.cluster !== cluster) return false;

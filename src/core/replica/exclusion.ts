@@ -113,7 +113,7 @@ export function clearExcluded(file: KeyValueFile, self: RaftPeer): Promise<void>
 export function checkNotExcluded(file: KeyValueFile): void {
   readRecovery(file);
   const mark = file.note(EXCLUDED_KEY);
-  if (mark === OLD_COPY) throw oldCopyError('an earlier start found a member with later commits');
+  if (mark === OLD_COPY) throw oldCopyError('an earlier start found a member with later entries');
   if (mark !== undefined) throw excludedError();
 }
 

@@ -20,6 +20,7 @@ import type { SpaceDemand } from '../pages/index.ts';
 import { PeerWarnings, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
 import {
   findServer,
+  voters,
   type AppendEntries,
   type MembershipChange,
   type Configuration,
@@ -572,7 +573,7 @@ export class Replica implements Replicator, RaftLoop {
         this.#writer.append(output.entries, output.firstIndex + output.entries.length - 1);
         return;
       case 'truncate':
-        logger.info({ from: output.firstIndex }, 'entries that were never committed are removed');
+        this.#logTruncation(output.firstIndex);
         this.#writer.truncate(output.firstIndex);
         return;
       case 'commit':
@@ -654,6 +655,16 @@ export class Replica implements Replicator, RaftLoop {
       case 'violation':
         this.#warnings.warn(String(output.peer), output.reason);
     }
+  }
+
+  /** Without a witness, nothing else shows that an only voter leads on an old copy (design rules, "Old copies of an only voter"). */
+  #logTruncation(from: LogIndex): void {
+    if (voters(this.raft.configuration).length > 1 || this.witness.hasWitness)
+      return this.logger.info({ from }, 'entries that were never committed are removed');
+    const hint =
+      'this is harmless if the voter has crashed during a write. If its directory was restored from a copy, acknowledged ' +
+      'writes are lost: see docs/operations/disaster-recovery.md, "A node put back from a copy"';
+    this.logger.warn({ from, hint }, 'entries that the only voter does not have are removed');
   }
 
   async #probeShrinking({ id, address }: RaftPeer, probe: number): Promise<void> {

@@ -1,30 +1,29 @@
-/** Keeps an only voter from leading on an old copy of its directory (design rules, "Old copies of an only voter"). */
+/** Keeps an only voter from leading on an outdated directory (design rules, "Old copies of an only voter"). */
 
 import { isSrvName, type Host } from '../../base/host/index.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { fetchReport, type NodeReport } from '../../client/cluster/index.ts';
-import { voters, type Configuration, type LogIndex, type RaftPeer } from '../../core/raft/index.ts';
+import { fetchReport, showsExclusion, type NodeReport } from '../../client/cluster/index.ts';
+import { voters, type Configuration, type LoadedState, type RaftPeer } from '../../core/raft/index.ts';
 import type { IdFile } from '../../core/replica/id-file.ts';
-import { CLUSTER_KEY, markOldCopy, readRecovery, witnessLocationOf } from '../../core/replica/index.ts';
+import { CLUSTER_KEY, markExcluded, markOldCopy, readRecovery, witnessLocationOf } from '../../core/replica/index.ts';
 import type { NodeOptions } from '../options.ts';
 
 /** A member whose machine is off delays the start by this long. */
 const REPORT_TIMEOUT_MS = 1000;
 
-interface StoredHistory {
+interface StoredHistory extends Pick<LoadedState, 'term' | 'log'> {
   readonly self: RaftPeer;
   readonly idFile: IdFile;
   readonly configuration: Configuration;
-  readonly lastIndex: LogIndex;
 }
 
 /**
- * Rejects with DqliteError CONFIGURATION if this node is the only voter, and another member has commits that its log is missing.
- * It then bars the directory, because a service manager would otherwise restart the node until that member is down for a moment.
+ * Rejects with DqliteError CONFIGURATION if this node is the only voter, and another node shows that it was excluded or is an old
+ * copy. It then bars the directory, because a service manager would otherwise restart the node until the other is down for a moment.
  */
 export async function checkNotOldCopy(options: NodeOptions, host: Host, history: StoredHistory): Promise<void> {
-  const { self, idFile, configuration, lastIndex } = history;
+  const { self, idFile, configuration } = history;
   const allVoters = voters(configuration);
   if (allVoters.length !== 1 || allVoters[0]!.id !== self.id) return;
   // With a witness, the node starts, and `StalenessCheck` keeps it from leading.
@@ -32,13 +31,21 @@ export async function checkNotOldCopy(options: NodeOptions, host: Host, history:
   // The join list has the members that were added after the copy was made.
   const known = new Set([...configuration.servers.map(({ address }) => address), ...(options.join ?? [])]);
   const others = [...known].filter(address => !isSrvName(address) && !isSameAddress(address, self.address));
-  const reports = await Promise.all(others.map(address => tryFetchReport(host, address)));
-  const newer = reports.find(
-    report => report && isComparable(report, history) && report.metrics.commitIndex > lastIndex,
-  );
-  if (newer === undefined) return;
-  const evidence = `its log ends at entry ${lastIndex}, but ${newer.address} has committed entry ${newer.metrics.commitIndex}`;
-  throw await markOldCopy(idFile, self, evidence);
+  const replies = await Promise.all(others.map(address => tryFetchReport(host, address)));
+  const reports = replies.filter(report => report !== undefined);
+  const [cluster, recovery] = [idFile.note(CLUSTER_KEY), readRecovery(idFile)];
+  if (reports.some(report => showsExclusion({ ...self, cluster, recovery, hasData: true }, report)))
+    throw await markExcluded(idFile, self);
+  const [evidence] = reports.flatMap(report => (isComparable(report, history) && laterData(report, history)) || []);
+  if (evidence !== undefined) throw await markOldCopy(idFile, self, evidence);
+}
+
+/** Describes what the member has that a current directory of the only voter could not be missing. */
+function laterData({ address, lastTerm = 0, metrics }: NodeReport, { log, term }: StoredHistory): string | undefined {
+  if (metrics.commitIndex > log.lastIndex)
+    return `its log ends at entry ${log.lastIndex}, but ${address} has committed entry ${metrics.commitIndex}`;
+  // A restarted member has forgotten its commit index. But no term gets an entry before the only voter has stored that term.
+  return lastTerm > term ? `its term is ${term}, but ${address} has an entry of term ${lastTerm}` : undefined;
 }
 
 async function tryFetchReport(host: Host, address: string): Promise<NodeReport | undefined> {
@@ -50,7 +57,7 @@ async function tryFetchReport(host: Host, address: string): Promise<NodeReport |
   }
 }
 
-/** Ignores the commits that this directory's `recover` has given up, and a cluster that has excluded this node, which it learns later. */
+/** Ignores the commits that this directory's `recover` has given up, and a cluster in which a new member has taken this node's id. */
 function isComparable({ cluster, recovery }: NodeReport, { self, idFile }: StoredHistory): boolean {
   if (cluster === undefined || cluster !== idFile.note(CLUSTER_KEY)) return false;
   const [theirs, ours] = [recovery?.version ?? 0, readRecovery(idFile)?.version ?? 0];

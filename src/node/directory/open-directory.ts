@@ -130,7 +130,7 @@ async function checkStart(
     await changeAddressIfNeeded(options, host, logger, idFile, configuration);
     const self = storedIdentity(options, idFile, info, configuration);
     checkCanRejoin(options, configuration);
-    await checkNotOldCopy(options, host, { self, idFile, configuration, lastIndex: state.log.lastIndex });
+    await checkNotOldCopy(options, host, { self, idFile, configuration, term: state.term, log: state.log });
   }
   await checkCanListen(host, options.bind ?? options.address);
   await checkHttpStart(options.http, options.insecure === true);

@@ -60,6 +60,7 @@ export class Reporter {
       waits: this.#waitReason,
       joining: this.joinProgress?.state,
       state: raft.role,
+      lastTerm: raft.log.lastTerm,
       leader: leader && { id: leader.id, address: leader.address, forMs: Math.round(nowMs - this.#leaderSinceMs) },
       members: raft.configuration.servers.map(server => this.#memberReport(server, nowMs)),
       servers: options.join ?? [],
