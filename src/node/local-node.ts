@@ -20,6 +20,7 @@ import { timingOf, type NodeOptions } from './options.ts';
 import type { HttpOptions } from './http/options.ts';
 import { finishDiscarding, discardData } from './directory/damaged-directory.ts';
 import { closeLogOnError, LEASES_KEY, NO_LEASES, openDirectory, type NodeParts } from './directory/open-directory.ts';
+import { findRival, LISTENING_CHECK_MS, watchForRival } from './directory/rival-cluster.ts';
 import { EventJournal } from './report/journal.ts';
 import { LoggedFailures } from './report/logged-failures.ts';
 import type { NodeIdAndAddresses, NodeState, RunningNode } from './running-node.ts';
@@ -108,10 +109,15 @@ export class LocalNode implements RunningNode {
       const boundAddress = await acceptor.listen(listenAddress);
       warnOfLoopbackName(logger, listenAddress, boundAddress, setting('bind'));
       if (options.dial === undefined) await acceptor.listen(options.address, parts.encryption.channels);
+      // Restored nodes that start together have missed each other so far. Now the later one to listen finds the other.
+      const restored = { ...parts, log: raft.log };
+      const rival = await findRival(restored, LISTENING_CHECK_MS);
+      if (rival !== undefined) throw rival;
       const httpAddress = await http.listen(options.insecure === true);
       await Promise.race([startRefused, Promise.resolve()]);
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
       if (joiner !== undefined) node.#join(joiner, failures, failed);
+      watchForRival(restored, node.#joinController.signal).then(error => error && failed(error), failed);
       node.#roleManager = createRoleManager(parts, replica, followers);
       if (options.leases !== true) node.#scheduleNoLeasesNote(timingOf(options).electionTimeoutMs);
       return node;

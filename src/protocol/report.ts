@@ -74,6 +74,8 @@ export interface NodeReport {
   readonly id: bigint;
   readonly address: string;
   readonly cluster?: string | undefined;
+  /** The cluster from whose archive this node's directory was restored. 1.0.0-rc.5 reports it only in `archive`. */
+  readonly origin?: string | undefined;
   readonly recovery?: Recovery | undefined;
   /** Why the node has not joined a cluster yet, or undefined if it has. */
   readonly waits?: string | undefined;

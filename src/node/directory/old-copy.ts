@@ -10,7 +10,7 @@ import { CLUSTER_KEY, markExcluded, markOldCopy, readRecovery, witnessLocationOf
 import type { NodeOptions } from '../options.ts';
 
 /** A member whose machine is off delays the start by this long. */
-const REPORT_TIMEOUT_MS = 1000;
+export const REPORT_TIMEOUT_MS = 1000;
 
 interface StoredHistory extends Pick<LoadedState, 'term' | 'log'> {
   readonly self: RaftPeer;
@@ -48,7 +48,8 @@ function laterData({ address, lastTerm = 0, metrics }: NodeReport, { log, term }
   return lastTerm > term ? `its term is ${term}, but ${address} has an entry of term ${lastTerm}` : undefined;
 }
 
-async function tryFetchReport(host: Host, address: string): Promise<NodeReport | undefined> {
+/** Resolves with undefined if the server does not respond in time, or runs C dqlite. */
+export async function tryFetchReport(host: Host, address: string): Promise<NodeReport | undefined> {
   try {
     return await fetchReport(host, address, REPORT_TIMEOUT_MS);
   } catch (error) {

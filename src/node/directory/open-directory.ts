@@ -28,6 +28,7 @@ import {
 import { readInfoYaml, type InfoYaml } from './info-file.ts';
 import { formerIdentity, MOVING_STATE, changeAddressIfNeeded } from './moved-directory.ts';
 import { checkNotOldCopy } from './old-copy.ts';
+import { findRival } from './rival-cluster.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
 /** The key in `dqlite-node-id` that is `NO_LEASES` if no leader can still hold a lease from this node's last run. */
@@ -130,7 +131,12 @@ async function checkStart(
     await changeAddressIfNeeded(options, host, logger, idFile, configuration);
     const self = storedIdentity(options, idFile, info, configuration);
     checkCanRejoin(options, configuration);
-    await checkNotOldCopy(options, host, { self, idFile, configuration, term: state.term, log: state.log });
+    const { term, log } = state;
+    const [rival] = await Promise.all([
+      findRival({ options, host, idFile, log }),
+      checkNotOldCopy(options, host, { self, idFile, configuration, term, log }),
+    ]);
+    if (rival !== undefined) throw rival;
   }
   await checkCanListen(host, options.bind ?? options.address);
   await checkHttpStart(options.http, options.insecure === true);

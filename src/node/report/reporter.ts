@@ -5,6 +5,7 @@ import type { Finding } from '../../base/lib/finding.ts';
 import { clusterStatus, deriveStatus, surveyCluster, type SurveyReply } from '../../client/cluster/index.ts';
 import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
+import { restoredFrom } from '../../recovery/directory/restored-identity.ts';
 import { VERSION } from '../../base/lib/version.ts';
 import type { RaftServer } from '../../core/raft/index.ts';
 import { readRecovery, type FollowerMonitor, type ReplicaEvent, type Replica } from '../../core/replica/index.ts';
@@ -56,6 +57,7 @@ export class Reporter {
       id: raft.id,
       address: raft.address,
       cluster: replica.identity.id,
+      origin: restoredFrom(this.#node.idFile)?.cluster,
       recovery: readRecovery(this.#node.idFile),
       waits: this.#waitReason,
       joining: this.joinProgress?.state,
