@@ -52,6 +52,10 @@ export class RaftState {
   nowMs = 0;
   role: RaftRole = 'follower';
   leader: RaftPeer | undefined = undefined;
+  /** See `RaftOptions.mayBeOldCopy`. False once this node has followed a leader or led. */
+  mayBeOldCopy: boolean;
+  /** A leader whose log differs from an entry that this node has committed. Cleared when a leader's log has that entry. */
+  conflict: { readonly leader: RaftPeer; readonly index: LogIndex } | undefined = undefined;
   commitIndex: LogIndex;
   storedIndex: LogIndex;
   snapshot: SnapshotInfo | undefined;
@@ -84,6 +88,7 @@ export class RaftState {
   constructor(options: RaftOptions, state: LoadedState) {
     this.settings = resolveSettings(options);
     this.features = this.#encodeFeatures();
+    this.mayBeOldCopy = this.settings.mayBeOldCopy;
     this.log = state.log;
     this.witness = new Witness(this, this.settings.witnessIndex);
     this.#term = state.term;
@@ -247,7 +252,9 @@ export class RaftState {
     if (leader?.id === this.leader?.id && leader?.address === this.leader?.address) return;
     this.leader = leader === undefined ? undefined : { id: leader.id, address: leader.address };
     this.emit({ kind: 'leaderChanged', leader: this.leader });
-    if (leader !== undefined) this.#endTransfer(leader.id === this.id ? 'noConnection' : undefined);
+    if (leader === undefined) return;
+    this.mayBeOldCopy = false;
+    this.#endTransfer(leader.id === this.id ? 'noConnection' : undefined);
   }
 
   /**

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeFeatures } from './features.ts';
-import { append, ELECTION_TIMEOUT_MS, sent, Single } from './raft.test.helpers.ts';
+import { append, command, ELECTION_TIMEOUT_MS, kinds, peer, sent, Single } from './raft.test.helpers.ts';
 
 /** Returns the whole election timeouts that pass until the node asks for votes. */
 function timeoutsUntilCampaign(single: Single): number {
@@ -129,4 +129,40 @@ test('a follower that has voted for the successor of a resigned leader gives it 
   single.receive(3, { kind: 'requestVote', ...request });
   single.step({ kind: 'termStored' });
   assert.equal(timeoutsUntilCampaign(single), 1);
+});
+
+test('a node skips terms only until it has followed a leader or led', () => {
+  const skippedBy = (single: Single): number => {
+    const { term } = single.raft;
+    while (!kinds(single.tick()).includes('requestVote'));
+    single.receive(2, { kind: 'requestVoteResult', term: term + 1, granted: true, preVote: true });
+    single.step({ kind: 'termStored' });
+    return single.raft.term - term - 1;
+  };
+  const started = new Single({ settings: { mayBeOldCopy: true } });
+  assert.ok(skippedBy(started) > 0);
+  assert.ok(skippedBy(started) > 0, 'after a lost election');
+  started.receive(2, { kind: 'requestVoteResult', term: started.raft.term, granted: true, preVote: false });
+  started.step({ kind: 'stored', index: 2 });
+  assert.equal(started.raft.role, 'leader');
+  assert.equal(skippedBy(started), 0);
+
+  const follower = new Single({ settings: { mayBeOldCopy: true } });
+  follower.receive(2, append(1, 1, 1));
+  assert.equal(skippedBy(follower), 0);
+});
+
+test('a follower records a conflict with a committed entry, even a compacted one, until a leader has that entry', () => {
+  for (const firstIndex of [1, 4]) {
+    const single = new Single({ term: 2, terms: [2, 2] });
+    single.receive(2, append(2, 3, 2, [], 3));
+    const snapshot = { index: 3, term: 2, configuration: single.raft.configuration, configurationIndex: 1 };
+    single.step({ kind: 'snapshotTaken', snapshot, firstIndex });
+    assert.ok(kinds(single.receive(3, append(9, 1, 1, [command(9)]))).includes('violation'));
+    assert.deepEqual(single.raft.conflict, { leader: peer(3), index: 2 });
+    single.receive(3, append(9, 1, 1));
+    assert.equal(single.raft.conflict?.index, 2);
+    single.receive(2, append(10, 3, 2));
+    assert.equal(single.raft.conflict, undefined);
+  }
 });

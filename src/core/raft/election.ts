@@ -27,7 +27,7 @@ const MIN_SLOW_VOTE_MS = 1000;
 const ABSTENTION_TIMEOUTS = 3;
 
 /**
- * A sole voter skips a random number of terms below this limit in each election (design rules, "Terms of an only voter"). The
+ * A node that may not know the latest term skips a random number of terms below this limit (design rules, "Skipped terms"). The
  * limit is low so that a member that missed thousands of restarts still accepts the term (see `messageError`).
  */
 const MAX_SKIPPED_TERMS = 1000;
@@ -207,7 +207,8 @@ export class Election {
     const core = this.#core;
     // The successor of a resigned leader may already have votes in the next term.
     const isNextTermTaken = this.#lastLeader?.hasResigned === true && this.#lastLeader.term === core.term;
-    this.#startTerm(core.configurations.isOnlyVoter ? this.#random.below(MAX_SKIPPED_TERMS) : Number(isNextTermTaken));
+    const mayReuseTerm = core.configurations.isOnlyVoter || core.mayBeOldCopy;
+    this.#startTerm(mayReuseTerm ? this.#random.below(MAX_SKIPPED_TERMS) : Number(isNextTermTaken));
     this.#phase = 'vote';
     this.#votesReceived.clear();
     this.#requestVotes(disruptLeader);

@@ -88,10 +88,7 @@ export class Follower {
     if (previousIndex >= (this.#acknowledgedSnapshot ?? Infinity)) this.#acknowledgedSnapshot = undefined;
     if (!this.#logMatches(previousIndex, message.previousTerm)) {
       if (previousIndex <= core.commitIndex) {
-        this.#reportViolation(
-          from,
-          `its entry ${previousIndex} has term ${message.previousTerm}, which differs from the committed entry${OLDER_COPY_ADVICE}`,
-        );
+        this.#reportConflict(from, previousIndex, message.previousTerm);
       } else {
         this.#sendResult(from, previousIndex, this.#matchHint(message));
       }
@@ -100,6 +97,7 @@ export class Follower {
     const isNew = this.#appendNew(from, message);
     if (isNew === undefined) return;
     this.#matchIndex = Math.max(this.#matchIndex, previousIndex + entries.length);
+    if (core.conflict !== undefined && this.#matchIndex >= core.conflict.index) core.conflict = undefined;
     this.#leaderCommit = Math.max(this.#leaderCommit, message.commitIndex);
     this.#advanceCommit();
     if (isNew) this.#unacknowledged.push(this.#matchIndex);
@@ -319,8 +317,8 @@ export class Follower {
   #logMatches(index: LogIndex, term: Term): boolean {
     const { log, commitIndex } = this.#core;
     if (index > log.lastIndex) return false;
-    // Entries that are no longer in the log were committed, so they match.
-    if (index < log.firstIndex && index <= commitIndex) return true;
+    // Entries that are no longer in the log were committed, so they match, unless a restored leader has written them anew.
+    if (index < log.firstIndex && index <= commitIndex) return term <= log.lastTerm;
     return log.termAt(index) === term;
   }
 
@@ -330,15 +328,14 @@ export class Follower {
     const { log } = core;
     let index = previousIndex + 1;
     let position = 0;
-    // Skip the entries that this node has. Those that are no longer in the log were committed.
-    while (position < entries.length && index <= log.lastIndex) {
-      if (index >= log.firstIndex && log.termAt(index) !== entries[position]!.term) break;
+    // Skip the entries that this node has.
+    while (position < entries.length && this.#logMatches(index, entries[position]!.term)) {
       position++;
       index++;
     }
     if (position === entries.length) return false;
     if (index <= core.commitIndex) {
-      this.#reportViolation(from, `its entry ${index} differs from the committed entry${OLDER_COPY_ADVICE}`);
+      this.#reportConflict(from, index, entries[position]!.term);
       return undefined;
     }
     const fresh = position === 0 ? entries : entries.slice(position);
@@ -404,6 +401,12 @@ export class Follower {
   #sendResult(to: RaftPeer, rejected: LogIndex, lastIndex: LogIndex): void {
     const { term, features } = this.#core;
     this.#core.send(to, { kind: 'appendEntriesResult', term, rejected, lastIndex, features });
+  }
+
+  #reportConflict(leader: RaftPeer, index: LogIndex, term: Term): void {
+    this.#core.conflict = { leader, index };
+    const reason = `its entry ${index} has term ${term}, which differs from the committed entry${OLDER_COPY_ADVICE}`;
+    this.#reportViolation(leader, reason);
   }
 
   #reportViolation(from: RaftPeer, reason: string): void {

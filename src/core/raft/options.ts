@@ -56,6 +56,11 @@ export interface RaftOptions {
    * votes for one election timeout after it starts.
    */
   readonly mayOweLease?: boolean;
+  /**
+   * Whether the loaded state may be from an older copy of the disk, default true. If true, this node's elections skip terms until it
+   * has had a leader (design rules, "Skipped terms").
+   */
+  readonly mayBeOldCopy?: boolean;
   /** The index of the configuration that this node was last bound to (see `witness.ts`). The default, 0, means none. */
   readonly witnessIndex?: LogIndex;
   /** Returns whether a command is a transaction part, which some members cannot apply (design rules, "Large transactions"). */
@@ -78,6 +83,7 @@ const DEFAULTS = {
   maxCacheBytes: 32 * MIB,
   leases: false,
   mayOweLease: true,
+  mayBeOldCopy: true,
   witnessIndex: 0,
   isPart: () => false,
   isFork: () => false,

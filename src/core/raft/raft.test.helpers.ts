@@ -59,7 +59,7 @@ export class Single {
       uncommittedConfigurationIndex: uncommitted?.index ?? 0,
     };
     const timing = { heartbeatMs: HEARTBEAT_MS, electionTimeoutMs: ELECTION_TIMEOUT_MS };
-    this.raft = new Raft({ ...peer(1), ...timing, leases: true, ...settings }, state);
+    this.raft = new Raft({ ...peer(1), ...timing, leases: true, mayBeOldCopy: false, ...settings }, state);
     this.step({ kind: 'start' });
     this.startRole = this.raft.role;
     this.nowMs += ELECTION_TIMEOUT_MS;

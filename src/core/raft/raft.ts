@@ -138,6 +138,11 @@ export class Raft {
     return this.#follower.reportedCommit;
   }
 
+  /** See `RaftState.conflict`. */
+  get conflict(): RaftState['conflict'] {
+    return this.#core.conflict;
+  }
+
   get usesLeases(): boolean {
     return this.#core.settings.leases;
   }
@@ -561,6 +566,7 @@ export class Raft {
     assert(this.#leader === undefined && !core.storeFailed, 'a leader is elected once, and can write');
     core.setRole('leader');
     core.setLeader(core.self);
+    core.conflict = undefined;
     this.#leader = new Leader(core, this.#transitions);
     this.#leader.appendBarrier();
   }

@@ -168,6 +168,7 @@ function findingsOf(node: ReportedNode): Finding[] {
   const { heldSpace } = node.engine;
   const findings = [
     ...node.replica.storageFindings,
+    ...conflictFindings(node),
     ...(node.archiver?.findings ?? []),
     ...witnessFindings(node.replica.witness, configuredWitness(node.options)),
     ...node.checks.flatMap(check => check.findings),
@@ -187,6 +188,16 @@ function findingsOf(node: ReportedNode): Finding[] {
       severity === 'warning' &&
       message.includes(node.host.files.join(node.options.directory)));
   return findings.filter(finding => !isSymptom(finding));
+}
+
+/** A restart would make this node forget that its entries are committed, and the leader would then overwrite them. */
+function conflictFindings({ raft: { conflict } }: NodeParts): Finding[] {
+  if (conflict === undefined) return [];
+  const message =
+    `its committed entry ${conflict.index} differs from that of the leader ${conflict.leader.address}, because a data directory was restored ` +
+    'from an older copy. Each may have the only copy of some commits: stop this node, keep its directory, and see ' +
+    'docs/operations/disaster-recovery.md, "All members from volume snapshots"';
+  return [{ kind: 'log-conflict', severity: 'unsafe-restart', message }];
 }
 
 /** Reports background work that is not retried until the next start. */

@@ -216,6 +216,8 @@ export class Scenario {
       {
         id,
         address: `n${id}`,
+        // Small terms are easier to follow.
+        mayBeOldCopy: false,
         seed: Number(id),
         heartbeatMs: HEARTBEAT_MS,
         electionTimeoutMs: VOTES_AFTER_MS,

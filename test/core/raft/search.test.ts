@@ -152,6 +152,13 @@ const MUTANTS: Record<string, Mutant> = {
     scenario: 'fast failover',
     property: /^leader completeness/,
   },
+  'a restarted voter skips no terms': {
+    file: 'core/raft/election',
+    find: ' || core.mayBeOldCopy',
+    replace: '',
+    scenario: 'members return from snapshots of different times',
+    property: /^election safety/,
+  },
   'a voter votes twice in a term': {
     file: 'core/raft/election',
     find: 'core.votedFor !== undefined && core.votedFor !== message.candidate',

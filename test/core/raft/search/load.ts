@@ -8,8 +8,12 @@ import { ROOT } from '../../../support/paths.ts';
 import { temporaryDirectory, type Scope } from '../../../support/temporary.ts';
 import type { search } from './search.ts';
 
-/** The worst case: every election timeout is the shortest one, and no term is skipped. */
-const NO_RANDOMNESS = 'export class SeededRandom { float() { return 0; } below() { return 0; } }';
+/** Every election timeout is the shortest one, which is the worst case. A node skips as many terms as its seed says. */
+const NO_RANDOMNESS = `export class SeededRandom {
+  constructor(seed) { this.seed = seed; }
+  float() { return 0; }
+  below() { return this.seed; }
+}`;
 
 /** The copy differs from the shipped core only in that its private fields are public, and by the patch. */
 export async function loadSearch(scope: Scope, patch?: Patch): Promise<typeof search> {

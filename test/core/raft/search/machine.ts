@@ -53,6 +53,7 @@ export interface MachineOptions {
   readonly node: number;
   readonly configuration: Configuration;
   readonly leases: boolean;
+  readonly skippedTerms: number;
 }
 
 export const peerOf = (node: number): RaftPeer => ({ id: BigInt(node), address: `n${node}` });
@@ -156,9 +157,10 @@ export class Machine {
   }
 
   #start(): void {
-    const { node, leases } = this.#options;
+    const { node, leases, skippedTerms } = this.#options;
     const times = { heartbeatMs: STEP_MS, electionTimeoutMs: ELECTION_TIMEOUT_MS };
-    const options = { ...peerOf(node), ...times, leases, mayOweLease: leases, witnessIndex: this.#witnessIndex };
+    const settings = { leases, mayOweLease: leases, witnessIndex: this.#witnessIndex, seed: skippedTerms };
+    const options = { ...peerOf(node), ...times, ...settings };
     this.raft = new Raft(options, this.disk.load());
     this.termWrites = [];
     this.logWrites = [];

@@ -189,6 +189,11 @@ export class History {
     all.set(describe([committed, leaders]), this);
   }
 
+  /** Keeps the leaders, so that no term may be used again. */
+  withoutCommits(): History {
+    return new History([], this.#leaders, this.#all);
+  }
+
   /** Adds what a node's state shows. Throws SafetyError if it contradicts the history. */
   after(state: NodeState): History {
     return cached(this.#after, state, () => {

@@ -150,6 +150,31 @@ export const SCENARIOS: Record<string, Bounded> = {
     budget: { timeouts: 2 },
     large: { crashes: 1 },
   },
+  'competing elections that skip terms': {
+    isInGate: true,
+    roles: THREE,
+    skippedTerms: [2, 1, 0],
+    setup: [],
+    budget: { timeouts: 2 },
+    large: { crashes: 1 },
+  },
+  'members return from snapshots of different times': {
+    isInGate: true,
+    roles: THREE,
+    skippedTerms: [1, 2, 3],
+    setup: [
+      ...[...ELECTED, '1 transfers to 3', 'settle'],
+      ...['3 crashes', '1 loses its last entry', '2 loses its last entry', 'give up commits'],
+    ],
+    budget: { timeouts: 2 },
+    large: { writes: 1 },
+  },
+  'witness: a takeover and an election skip terms': {
+    roles: TWO,
+    skippedTerms: [2, 1],
+    setup: ARMED,
+    budget: { timeouts: 2, crashes: 1 },
+  },
   'fast failover': {
     isInGate: true,
     roles: THREE,
@@ -200,6 +225,13 @@ export const SCENARIOS: Record<string, Bounded> = {
     ],
     budget: { changes: 1, writes: 1, crashes: 1, slowWrites: 1, timeouts: 1 },
     large: { changes: 2 },
+  },
+  'the only voter hands over its vote, and both nodes skip terms': {
+    roles: ['voter', 'standby'],
+    skippedTerms: [2, 1],
+    setup: HEARTBEAT,
+    changes: [[2, 'only voter']],
+    budget: { changes: 1, writes: 1, crashes: 1, slowWrites: 1, timeouts: 1 },
   },
   'a voter has lost an entry': {
     isInGate: true,

@@ -46,7 +46,12 @@ export interface Scenario {
   readonly roles: readonly ServerRole[];
   /** With leases, all nodes share one clock. Otherwise each has its own. */
   readonly leases?: boolean;
-  /** The steps that prepare the first state, by name. `settle` runs free steps until the cluster is idle. */
+  /** How many terms each node skips where the core draws that number. The default is 0, so that all candidates compete for a term. */
+  readonly skippedTerms?: readonly number[];
+  /**
+   * The steps that prepare the first state, by name. `settle` runs free steps until the cluster is idle. `give up commits` accepts
+   * the loss of the entries that are committed so far.
+   */
   readonly setup: readonly string[];
   /** What a leader may be asked to do with `changes`. */
   readonly changes?: readonly (readonly [node: number, role: ServerRole | 'only voter'] | 'renew')[];
@@ -156,14 +161,17 @@ class Steps {
   }
 
   initial(): State {
-    const { roles, leases = false, setup, budget } = this.#scenario;
+    const { roles, leases = false, skippedTerms = [], setup, budget } = this.#scenario;
     const configuration = { servers: roles.map((role, i) => ({ ...peerOf(i + 1), role })) };
-    const nodes = roles.map((_, i) => NodeState.initial({ node: i + 1, configuration, leases }));
+    const nodes = roles.map((_, i) => NodeState.initial({ node: i + 1, configuration, leases, skippedTerms: skippedTerms[i] ?? 0 }));
     const links = Array.from({ length: roles.length ** 2 }, () => this.#empty);
     const history = nodes.reduce((before, node) => before.after(node), new History());
     const evidence = new EvidenceInFlight();
     let state: State = { nodes, links, store: new Store(), history, evidence, budget: DIGIT ** BUDGETS.length - 1 };
-    for (const name of setup) state = name === 'settle' ? this.#settle(state) : this.#named(state, name).take();
+    for (const name of setup) {
+      if (name === 'give up commits') state = { ...state, history: state.history.withoutCommits() };
+      else state = name === 'settle' ? this.#settle(state) : this.#named(state, name).take();
+    }
     return { ...state, budget: pack(budget) };
   }
 
