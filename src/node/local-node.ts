@@ -11,7 +11,7 @@ import type { ReplicaPosition } from '../protocol/read-token.ts';
 import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
-import { type Configuration, findServer, type RaftPeer, type RaftServer } from '../core/raft/index.ts';
+import { findServer, type RaftPeer, type RaftServer } from '../core/raft/index.ts';
 import { createRoleManager } from './membership.ts';
 import { handOverOnlyVote } from './only-voter.ts';
 import { ConnectionSecurity } from './encryption.ts';
@@ -43,8 +43,6 @@ export class LocalNode implements RunningNode {
   /** Aborts the attempts to join a cluster. */
   readonly #joinController = new AbortController();
   #joined: Promise<void> = Promise.resolve();
-  /** A removed member does not receive the configuration that omits it, so this one is outdated. */
-  #configurationAtRemoval: Configuration | undefined = undefined;
   #roleManager: RoleManager | undefined = undefined;
   #leaseExpiryTimer: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error. It then does not transfer leadership. */
@@ -137,8 +135,8 @@ export class LocalNode implements RunningNode {
   /** Makes this node a member of its cluster, in the background. */
   #join(joiner: Joiner, failures: LoggedFailures, failed: (error: unknown) => void): void {
     const { signal } = this.#joinController;
-    const onRemoved = (): void => void (this.#configurationAtRemoval = this.#parts.raft.configuration);
-    this.#joined = joiner.run(signal, onRemoved).then(
+    const checkMembership = (): void => this.#services.membership.refresh();
+    this.#joined = joiner.run(signal, checkMembership).then(
       // What failed while the node waited for its cluster no longer applies.
       () => failures.clear(),
       (error: unknown) => {
@@ -148,9 +146,11 @@ export class LocalNode implements RunningNode {
   }
 
   get state(): NodeState {
-    const { configuration, leader } = this.#parts.raft;
-    const role =
-      configuration === this.#configurationAtRemoval ? undefined : findServer(configuration, this.self.id)?.role;
+    const { raft } = this.#parts;
+    const { leader } = raft;
+    const { standing } = this.#services.membership;
+    const { configuration } = standing ?? raft;
+    const role = standing === undefined ? findServer(configuration, this.self.id)?.role : standing.role;
     return {
       isLeader: this.#parts.engine.isLeading,
       leader,

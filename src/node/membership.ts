@@ -1,9 +1,9 @@
 /** Connects the node to the parts of `client/cluster` that change membership: joining, bootstrapping and role management. */
 
-import { Joiner, RoleManager } from '../client/cluster/index.ts';
+import { Joiner, MembershipLookup, RoleManager } from '../client/cluster/index.ts';
 import type { BootstrapArchive, JoiningNode, LeaderNode, FollowerState } from '../client/cluster/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { findServer, type MembershipChange, type ServerRole, type ServerId } from '../core/raft/index.ts';
+import type { MembershipChange, ServerRole, ServerId } from '../core/raft/index.ts';
 import { FOUNDING_STATE } from '../core/replica/id-file.ts';
 import { checkArchive } from './bootstrap/archive-check.ts';
 import { stageRestore, restoreContextOf, type StagedRestore } from './bootstrap/auto-restore.ts';
@@ -28,6 +28,20 @@ export function makeJoiner(parts: NodeParts, replica: Replica): Joiner | undefin
   return new Joiner({ host, logger, servers, node, archive: createBootstrapArchive(parts, replica) });
 }
 
+export function createMembershipLookup(
+  { options, host, logger, raft }: NodeParts,
+  replica: Replica,
+  joiner: Joiner | undefined,
+): MembershipLookup {
+  return new MembershipLookup(host, logger, {
+    id: raft.id,
+    address: raft.address,
+    clusterId: () => replica.identity.id,
+    servers: () => [...(options.join ?? []), ...raft.configuration.servers.map(({ address }) => address)],
+    shouldAsk: () => raft.leader === undefined && joiner?.isDone !== false && !replica.isStopped,
+  });
+}
+
 /** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
 function asJoiningNode({ host, raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
   const self = { id: raft.id, address: raft.address };
@@ -38,9 +52,6 @@ function asJoiningNode({ host, raft, idFile, engine }: NodeParts, replica: Repli
     },
     get formerMembership() {
       return replica.isNew ? formerIdentity(idFile) : undefined;
-    },
-    get isVoterWithLeader() {
-      return raft.leader !== undefined && findServer(raft.configuration, self.id)?.role === 'voter';
     },
     get clusterId() {
       return replica.identity.id;

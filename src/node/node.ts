@@ -135,7 +135,7 @@ export class Node {
     return this.#node.state.leader;
   }
 
-  /** This node's role in the cluster's configuration; undefined if it is not a member. With `join`, a node notices its removal within about 20 s. */
+  /** This node's role in the cluster's configuration; undefined if it is not a member. With `join`, a node notices its removal, or its demotion to a spare, within about 20 s. */
   get role(): ServerRole | undefined {
     return this.#node.state.role;
   }

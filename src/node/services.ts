@@ -6,7 +6,8 @@ import { leaseTimeouts } from '../protocol/lease/index.ts';
 import { REPLACE_AFTER_MS } from '../protocol/report.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { findServer, leadershipRank, voters, type DiskState, type Raft, type RaftServer } from '../core/raft/index.ts';
-import { fetchMembers, fetchReport, probeShrinking, sendWitnessSync, type Joiner } from '../client/cluster/index.ts';
+import { fetchMembers, fetchReport, probeShrinking, sendWitnessSync } from '../client/cluster/index.ts';
+import type { Joiner, MembershipLookup } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
@@ -15,11 +16,12 @@ import { ClusterIdentity, ExcludedPeers, FollowerMonitor, Replica } from '../cor
 import type { ReplicaEvent, ReplicaOptions } from '../core/replica/index.ts';
 import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '../core/server/index.ts';
 import { watchMemberCa } from './member-ca.ts';
-import { makeJoiner } from './membership.ts';
+import { createMembershipLookup, makeJoiner } from './membership.ts';
 import { startArchiver } from './archive.ts';
 import { replacesOrigin, restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { asFeedNode } from './feed-node.ts';
 import { asGatewayNode, receivesLog } from './gateway-node.ts';
+import type { HttpNode } from './http/service.ts';
 import { HttpEndpoint } from './http-endpoint.ts';
 import { archiveOf, rolesOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
@@ -62,6 +64,7 @@ export interface Services {
   readonly followers: FollowerMonitor;
   /** Undefined if the node has no cluster to join. */
   readonly joiner: Joiner | undefined;
+  readonly membership: MembershipLookup;
   readonly reporter: Reporter;
   readonly tasks: BackgroundTasks;
   readonly storage: StorageMonitor;
@@ -96,6 +99,7 @@ export async function createServices(
   const onEvent = (event: ReplicaEvent): void => {
     reporter.onEvent(event);
     if (event.kind === 'configuration') leadership.updateVoters();
+    if (raft.leader !== undefined) membership.clear();
     events.emit(event);
     if (!isFollowing(raft)) httpReadWaiters.close();
   };
@@ -103,6 +107,7 @@ export async function createServices(
   const httpReadWaiters = createAppliedWaiters(replica);
   engine.start(replica);
   const joiner = makeJoiner(parts, replica);
+  const membership = createMembershipLookup(parts, replica, joiner);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
   const history = options.http && new MetricHistory(parts, durations, storage);
@@ -111,13 +116,11 @@ export async function createServices(
   const http = new HttpEndpoint(
     {
       ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica, disk: replica.disk },
-      leader: () => raft.leader,
-      addressOf: id => findServer(raft.configuration, id)?.address,
+      ...httpMembership(parts, membership),
       metrics: process => metricsText(reporter, durations, process),
       status: () => reporter.statusViews(),
       survey: () => reporter.survey(),
       isJoining: () => joiner?.isDone === false,
-      knowsPermissions: () => receivesLog(raft, raft.id) || !parts.encryption.report.isOn,
       metricHistory: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
       events: after => (logger instanceof EventJournal ? logger.eventsAfter(after) : '[]'),
       administration: () => gateway,
@@ -136,7 +139,19 @@ export async function createServices(
   startChecks(parts, { tasks, http, replica, reporter });
   leadership.start(archiver);
   const services = { replica, httpReadWaiters, feeds, acceptor, events, followers, joiner, reporter, storage, http };
-  return { ...services, tasks, archiver, history, historyThread };
+  return { ...services, membership, tasks, archiver, history, historyThread };
+}
+
+type HttpMembership = Pick<HttpNode, 'leader' | 'isRemoved' | 'addressOf' | 'knowsPermissions'>;
+
+/** What the leader has said about this node overrides its own log, which ends before its demotion or removal. */
+function httpMembership({ raft, encryption }: NodeParts, membership: MembershipLookup): HttpMembership {
+  return {
+    leader: () => raft.leader ?? membership.leaderOfSpare(),
+    isRemoved: () => membership.standing !== undefined && membership.standing.role === undefined,
+    addressOf: id => findServer((membership.standing ?? raft).configuration, id)?.address,
+    knowsPermissions: () => (receivesLog(raft, raft.id) && membership.standing === undefined) || !encryption.report.isOn,
+  };
 }
 
 /** Starts the periodic checks of the node's settings. */

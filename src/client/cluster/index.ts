@@ -25,6 +25,7 @@ export type {
 export { parseNodeReport, REPLACE_AFTER_MS } from '../../protocol/report.ts';
 export { fetchReport, showsExclusion } from './recovery-check.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
+export { MembershipLookup } from './membership-lookup.ts';
 export { RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
 export { pendingPromotion } from './roles.ts';
 export { removeMember, type DamagedNode } from './removal.ts';

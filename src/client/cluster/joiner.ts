@@ -33,8 +33,6 @@ export interface JoiningNode {
   readonly formerMembership: { readonly id: bigint; readonly address: string } | undefined;
   /** The node's cluster id, if known. */
   readonly clusterId: string | undefined;
-  /** Whether the node is a voter and knows a leader, which implies that it is still a member. */
-  readonly isVoterWithLeader: boolean;
   readonly history: NodeHistory;
   /** Durably records the latest recovery of the cluster that the node joins. */
   adoptRecovery(recovery: Recovery): Promise<void>;
@@ -65,8 +63,8 @@ const MAX_RETRY_DELAY_MS = 500;
 const CHANGE_TIMEOUT_MS = 10_000;
 /** The timeout for fetching the members. It outlasts the leader search, so that the search's detailed error is reported. */
 const MEMBERS_TIMEOUT_MS = 20_000;
-/** How often a member without a leader checks whether it was removed. */
-const REMOVAL_CHECK_MS = 10_000;
+/** How often a member without a leader checks whether it was demoted, removed or excluded. */
+const MEMBERSHIP_CHECK_MS = 10_000;
 /** The interval between log messages that explain why the node is still waiting. */
 const REPORT_INTERVAL_MS = 10_000;
 
@@ -112,9 +110,9 @@ export class Joiner {
 
   /**
    * Retries until the node is a member and has its role. Rejects with DqliteError on an id conflict, or if `signal` aborts.
-   * Calls `onRemoved` if the node is removed later.
+   * Then calls `checkMembership` periodically.
    */
-  async run(signal: AbortSignal, onRemoved: () => void): Promise<void> {
+  async run(signal: AbortSignal, checkMembership: () => void): Promise<void> {
     const { host, logger, servers, node } = this.#options;
     if (node.isNew) logger.info({ id: String(node.id), servers: servers.join(',') }, 'asking to become a member');
     this.#startMs = host.clock.monotonicMs();
@@ -127,7 +125,8 @@ export class Joiner {
           this.#role = role;
           logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
           void this.#reportForeignServers(signal);
-          this.#watchForRemoval(signal, onRemoved);
+          if (role === 'spare') checkMembership();
+          this.#watchMembership(signal, checkMembership);
           return;
         }
       } catch (error) {
@@ -308,34 +307,16 @@ export class Joiner {
     }
   }
 
-  /** Polls for this node's removal and logs it, because the leader does not notify a removed member. */
-  #watchForRemoval(signal: AbortSignal, onRemoved: () => void): void {
-    const timer = this.#options.host.clock.setTimer(REMOVAL_CHECK_MS, () => {
+  #watchMembership(signal: AbortSignal, checkMembership: () => void): void {
+    if (signal.aborted) return;
+    const timer = this.#options.host.clock.setTimer(MEMBERSHIP_CHECK_MS, () => {
       signal.removeEventListener('abort', cancel);
       void this.#askForExclusion(signal);
-      void this.#isRemoved(signal).then(isRemoved => {
-        if (signal.aborted) return;
-        if (!isRemoved) return this.#watchForRemoval(signal, onRemoved);
-        onRemoved();
-        this.#options.logger.warn(
-          { id: String(this.#options.node.id) },
-          `this node was removed from its cluster: stop it permanently. If it restarts with ${setting('join')}, it rejoins`,
-        );
-      });
+      checkMembership();
+      this.#watchMembership(signal, checkMembership);
     });
     const cancel = (): void => timer.cancel();
     signal.addEventListener('abort', cancel, { once: true });
-  }
-
-  async #isRemoved(signal: AbortSignal): Promise<boolean> {
-    const { node } = this.#options;
-    if (node.isVoterWithLeader) return false;
-    try {
-      const members = await this.#leaderAccess.cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
-      return !members.some(({ id, address }) => id === node.id && address === node.address);
-    } catch {
-      return false; // no server leads
-    }
   }
 
   /** Logs an error if listed servers belong to another cluster, which happens when an empty node is started without `--join`. */

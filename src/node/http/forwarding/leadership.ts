@@ -22,6 +22,8 @@ export interface LeadershipNode {
   readonly net: Net;
   /** Returns the leader, if this node knows one. */
   leader(): RaftPeer | undefined;
+  /** Whether the leader has said that this node is not a member. */
+  isRemoved(): boolean;
 }
 
 /** Work that only the leader can do. */
@@ -51,6 +53,9 @@ const OLD_LEADER_GRACE_MS = 1000;
 const noLeaderError = (): HttpFailure =>
   new HttpFailure('NO_LEADER', 'the cluster has no leader: a majority of the voters must be running', 503);
 
+const removedError = (): HttpFailure =>
+  new HttpFailure('NO_LEADER', 'this node was removed from its cluster: send the request to a member', 503);
+
 export class LeaderRouter {
   readonly #node: LeadershipNode;
   readonly #agent: MemberAgent;
@@ -77,6 +82,8 @@ export class LeaderRouter {
         throw new MisdirectedRequest();
       } else if (leader !== undefined) {
         return leader;
+      } else if (this.#node.isRemoved()) {
+        throw removedError();
       }
       if (clock.monotonicMs() > endMs) throw noLeaderError();
       await sleep(clock, RETRY_MS);

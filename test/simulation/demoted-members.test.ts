@@ -1,0 +1,56 @@
+/** Members whose role an operator has changed, in simulated time. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ClusterWorld, type Member } from './cluster-world.ts';
+
+/** A node notices a change within this time. */
+const NOTICE_MS = 20_000;
+
+/** Roles are managed manually. The last of three members has joined with an empty directory, and is a voter. */
+async function simulate(scenario: (world: ClusterWorld, member: Member) => Promise<void>): Promise<void> {
+  const world = new ClusterWorld(
+    {
+      ...{ seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 },
+      ...{ hasDefaultTimes: true, fileLatencyMs: () => 1, latencyMs: () => 0.5 },
+    },
+    process.env['TRACE'] === undefined ? () => {} : line => console.log(world.scheduler.nowMs.toFixed(1), line),
+  );
+  async function live(): Promise<void> {
+    await world.found();
+    const member = world.members[2]!;
+    member.wipe(2);
+    await member.start();
+    await untilRole(world, member, 'voter');
+    await world.sleep(1000);
+    await scenario(world, member);
+  }
+  await world.scheduler.run(Promise.race([world.answered(live(), 'the scenario', 300_000), world.violation]));
+}
+
+async function untilRole(world: ClusterWorld, member: Member, role: string | undefined): Promise<void> {
+  const wait = async (): Promise<void> => {
+    while (member.node!.role !== role) await world.sleep(100);
+  };
+  await world.answered(wait(), `the role is ${role}`, NOTICE_MS);
+}
+
+test('a member learns of its demotion, promotion and removal, without a change to its term or its log', () =>
+  simulate(async (world, member) => {
+    const raftState = (): number[] => [member.node!.metrics().term, member.node!.metrics().lastIndex];
+    const before = raftState();
+    await world.cluster.assign(member.id, 'spare');
+    await untilRole(world, member, 'spare');
+    assert.deepEqual(raftState(), before);
+    await world.cluster.assign(member.id, 'standby');
+    await untilRole(world, member, 'standby');
+    await world.cluster.remove(member.id);
+    await untilRole(world, member, undefined);
+  }));
+
+test('a voter that the leader cannot reach remains a voter', () =>
+  simulate(async (world, member) => {
+    world.network.block(world.leader()!.machine, member.machine);
+    await world.sleep(2 * NOTICE_MS);
+    assert.deepEqual([member.node!.role, member.node!.leader], ['voter', undefined]);
+  }));
