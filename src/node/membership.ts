@@ -19,6 +19,10 @@ import {
   type Replica,
 } from '../core/replica/index.ts';
 
+/** The line of `dqlite-node-id` that a node with manual roles has from before its ADD until it has its first role. */
+const ROLE_KEY = 'role';
+const PENDING_ROLE = 'pending';
+
 /** Creates the joiner. Returns undefined if the node has no `join` list. */
 export function makeJoiner(parts: NodeParts, replica: Replica): Joiner | undefined {
   const { options, host, logger } = parts;
@@ -43,8 +47,9 @@ export function createMembershipLookup(
 }
 
 /** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
-function asJoiningNode({ host, raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
+function asJoiningNode({ options, host, raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
   const self = { id: raft.id, address: raft.address };
+  const isRolePending = (): boolean => idFile.note(ROLE_KEY) === PENDING_ROLE;
   return {
     ...self,
     get isNew() {
@@ -64,6 +69,16 @@ function asJoiningNode({ host, raft, idFile, engine }: NodeParts, replica: Repli
         hasData: raft.log.lastIndex > 0,
         isOnlyVoter: raft.isOnlyVoter,
       };
+    },
+    get mayRequestRole() {
+      return options.roles !== false || isRolePending();
+    },
+    async beginJoining() {
+      if (options.roles === false && !isRolePending()) await idFile.write(self, { [ROLE_KEY]: PENDING_ROLE });
+    },
+    async finishJoining() {
+      // A full disk must not stop the node. The next write of the file drops the line.
+      if (isRolePending()) await idFile.write(self, { [ROLE_KEY]: undefined }).catch(() => {});
     },
     adoptRecovery: recovery => writeRecovery(idFile, self, recovery),
     exclude: async () => replica.fail(await markExcluded(idFile, self)),

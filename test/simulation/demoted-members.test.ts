@@ -2,7 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { IdFile } from '../../src/core/replica/id-file.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
+import { DIRECTORY } from './node-world.ts';
 
 /** A node notices a change within this time. */
 const NOTICE_MS = 20_000;
@@ -53,4 +55,40 @@ test('a voter that the leader cannot reach remains a voter', () =>
     world.network.block(world.leader()!.machine, member.machine);
     await world.sleep(2 * NOTICE_MS);
     assert.deepEqual([member.node!.role, member.node!.leader], ['voter', undefined]);
+  }));
+
+const listedRole = async ({ cluster }: ClusterWorld, { address }: Member): Promise<string | undefined> =>
+  (await cluster.servers()).find(server => server.address === address)?.role;
+
+const roleLine = async ({ host }: Member): Promise<string | undefined> =>
+  (await IdFile.open(host.files, DIRECTORY)).note('role');
+
+test('a manually assigned role survives a restart', () =>
+  simulate(async (world, member) => {
+    for (const role of ['standby', 'spare'] as const) {
+      await world.cluster.assign(member.id, role);
+      member.end('crash');
+      await member.start();
+      await world.sleep(NOTICE_MS);
+      assert.deepEqual([await listedRole(world, member), member.node!.role], [role, role]);
+    }
+  }));
+
+test('a node with manual roles gets its first role although it loses power at any step of its join', () =>
+  simulate(async (world, member) => {
+    const interrupted = new Set<string>();
+    for (let delayMs = 0; delayMs < 60; delayMs += 3) {
+      member.end('kill');
+      await world.cluster.remove(member.id);
+      await member.start();
+      await world.sleep(delayMs);
+      member.end('crash');
+      await world.sleep(4000);
+      interrupted.add(`${await listedRole(world, member)} ${await roleLine(member)}`);
+      await member.start();
+      await world.sleep(3000);
+      const result = [await listedRole(world, member), await roleLine(member)];
+      assert.deepEqual(result, ['voter', undefined], `after a power cut at ${delayMs} ms`);
+    }
+    assert.ok(interrupted.has('spare pending'), [...interrupted].join());
   }));

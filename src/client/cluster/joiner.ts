@@ -33,6 +33,12 @@ export interface JoiningNode {
   readonly formerMembership: { readonly id: bigint; readonly address: string } | undefined;
   /** The node's cluster id, if known. */
   readonly clusterId: string | undefined;
+  /** False if roles are managed manually, and the node has finished joining. Its role is then the operator's choice. */
+  readonly mayRequestRole: boolean;
+  /** Durably records that the node is about to add itself, so that it requests its first role even after a restart. */
+  beginJoining(): Promise<void>;
+  /** Removes that record. Never rejects. */
+  finishJoining(): Promise<void>;
   readonly history: NodeHistory;
   /** Durably records the latest recovery of the cluster that the node joins. */
   adoptRecovery(recovery: Recovery): Promise<void>;
@@ -198,12 +204,16 @@ export class Joiner {
     if (self === undefined) {
       if (this.#bootstrap.isActive) throw new DqliteError('SQLITE', 'this node is bootstrapping a cluster');
       this.#mayBeAdded = true;
+      await node.beginJoining();
       await this.#leaderAccess.cluster.add({ id: node.id, address: node.address }, options);
       if (node.isNew) await node.onAdmitted(this.#leaderAccess.clusterId);
       return undefined;
     }
-    const next = await this.#nextRoleChange(members);
-    if (next?.role === undefined) return self.role;
+    const next = node.mayRequestRole ? await this.#nextRoleChange(members) : undefined;
+    if (next?.role === undefined) {
+      await node.finishJoining();
+      return self.role;
+    }
     await this.#leaderAccess.cluster.assign(next.id, next.role, options);
     return undefined;
   }
