@@ -13,7 +13,7 @@ import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
 import { findServer, type RaftPeer, type RaftServer } from '../core/raft/index.ts';
 import { createRoleManager } from './membership.ts';
-import { handOverOnlyVote } from './only-voter.ts';
+import { giveUpSecondVote, handOverOnlyVote } from './only-voter.ts';
 import { ConnectionSecurity } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';
@@ -247,7 +247,8 @@ export class LocalNode implements RunningNode {
     const { replica, acceptor } = this.#services;
     const { clock, witness } = replica;
     // With a witness, `SecondVoterPromoter` makes the standby a voter, once the store has been verified.
-    if (this.#parts.raft.isOnlyVoter && this.#roleManager !== undefined && !witness.hasWitness) {
+    const mayLeaveOneVoter = this.#roleManager !== undefined && !witness.hasWitness;
+    if (this.#parts.raft.isOnlyVoter && mayLeaveOneVoter) {
       await handOverOnlyVote(this.#parts, replica);
       return acceptor.drainClients();
     }
@@ -258,6 +259,7 @@ export class LocalNode implements RunningNode {
     // A handover needs a majority of the voters, counting this node.
     const hasMajority = 1 + voters.filter(isUp).length > voters.length / 2;
     if (hasMajority) await waitAtMost(clock, HANDOVER_TIMEOUT_MS, this.#handOverLeadership(voters.filter(isUp)));
+    if (mayLeaveOneVoter && (await giveUpSecondVote(this.#parts))) return acceptor.drainClients();
     await witness.leave();
     await acceptor.drainClients();
     // One or two voters have no successor, and a leader without a majority cannot get one.

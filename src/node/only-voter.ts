@@ -1,9 +1,10 @@
-/** Hands the vote of a stopping only voter to a standby, so that the cluster stays available (design rules, "Stopping the only voter"). */
+/** Leaves another member as the only voter when this node stops, so that the cluster stays available (design rules, "Stopping the only voter"). */
 
 import { sleep } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { fetchReport } from '../client/cluster/index.ts';
-import { leadershipRank, type RaftServer } from '../core/raft/index.ts';
+import { LeaderAccess } from '../client/internal.ts';
+import { leadershipRank, voters, type RaftServer } from '../core/raft/index.ts';
 import { HANDOVER_GRACE_MS, type Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { timingOf } from './options.ts';
@@ -34,6 +35,32 @@ export async function handOverOnlyVote(parts: NodeParts, replica: Replica): Prom
   } else {
     logger.warn({ successor: successor.address }, 'the standby has not confirmed that it has taken over the vote');
   }
+}
+
+/**
+ * Makes this node a standby if it is one of two voters, and the other one leads. Resolves within `TIMEOUT_MS`, with whether it
+ * has become one.
+ */
+export async function giveUpSecondVote(parts: NodeParts): Promise<boolean> {
+  const { host, raft, logger } = parts;
+  const endMs = host.clock.monotonicMs() + TIMEOUT_MS;
+  const pair = voters(raft.configuration);
+  const peer = pair.find(({ id }) => id === raft.leader?.id && id !== raft.id);
+  if (pair.length !== 2 || peer === undefined || !pair.some(({ id }) => id === raft.id)) return false;
+  let error = 'the other voter does not manage roles, is stopping, or does not respond';
+  if (await isWilling(parts, peer, endMs)) {
+    try {
+      const { cluster } = new LeaderAccess(host, [peer.address]);
+      await cluster.assign(raft.id, 'standby', { timeoutMs: Math.max(1, Math.ceil(endMs - host.clock.monotonicMs())) });
+      logger.info({ voter: peer.address }, 'this node stops as a standby, and the other node is the only voter');
+      return true;
+    } catch (failure) {
+      if (!(failure instanceof DqliteError)) throw failure;
+      error = failure.message;
+    }
+  }
+  logger.info({ error }, 'this node stops, and keeps its vote');
+  return false;
 }
 
 /** A standby that has just restarted serves its application before the leader's link reconnects, so this waits for that link. */
@@ -73,7 +100,7 @@ async function isReady(parts: NodeParts, server: RaftServer, endMs: number): Pro
   return (await waitUntil(parts, endMs, isCurrent)) && isWilling(parts, server, endMs);
 }
 
-/** Whether a standby is running, manages roles, and is not stopping. */
+/** Whether a member is running, manages roles, and is not stopping. */
 async function isWilling({ host }: NodeParts, { id, address }: RaftServer, endMs: number): Promise<boolean> {
   try {
     const report = await fetchReport(host, address, Math.max(1, Math.ceil(endMs - host.clock.monotonicMs())));

@@ -19,8 +19,8 @@ export interface Server {
 /** Settings for automatic role management. Only the leader's settings apply, so use the same on all nodes. */
 export interface RoleOptions {
   /**
-   * The number of voters: 1, 3, 5 and so on. Default 3. If this is not set, a cluster that already has two voters, or
-   * more than three, keeps them.
+   * The number of voters: 1, 3, 5 and so on. Default 3. If this is not set, a cluster that already has more than three
+   * keeps them. Two voters without a witness keep their votes until one of them stops gracefully.
    */
   readonly voters?: number | undefined;
   /**

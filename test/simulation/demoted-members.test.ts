@@ -92,3 +92,12 @@ test('a node with manual roles gets its first role although it loses power at an
     }
     assert.ok(interrupted.has('spare pending'), [...interrupted].join());
   }));
+
+test('one of two voters keeps its vote when it stops, and status warns of that', () =>
+  simulate(async (world, member) => {
+    await world.cluster.assign(world.members[1]!.id, 'spare');
+    assert.match((await member.node!.status()).warnings.join(), /writes stop while either of the two voters restarts/);
+    await member.close();
+    await member.start();
+    assert.equal(await listedRole(world, member), 'voter');
+  }));

@@ -103,3 +103,46 @@ test('a leader without a quorum does not wait for a handover', () =>
     assert.equal(world.leader(), leader);
     assert.ok((await stop(world, [leader], 0)) < PROMPT_STOP_MS);
   }));
+
+/** Removes a follower of three voters, and returns the leader and the other follower. */
+async function shrinkToPair(world: ClusterWorld, { leader, followers }: Roles): Promise<Member[]> {
+  await world.cluster.remove(followers[1]!.id);
+  await followers[1]!.close();
+  await world.sleep(1000);
+  return [leader, followers[0]!];
+}
+
+async function write(world: ClusterWorld): Promise<void> {
+  await using db = await Client.connect({ servers: world.addresses, database: 'x.db' }, world.clientHost);
+  await db.exec('CREATE TABLE IF NOT EXISTS t (x); INSERT INTO t VALUES (1)');
+}
+
+for (const [position, name] of ['leader', 'follower'].entries()) {
+  test(`the ${name} of two voters stops as a standby, and stays one`, () =>
+    simulate(3, async (world, roles) => {
+      const member = (await shrinkToPair(world, roles))[position]!;
+      assert.ok((await stop(world, [member], 0)) < PROMPT_STOP_MS);
+      await write(world);
+      await member.start();
+      await world.sleep(25_000);
+      assert.equal(member.node!.role, 'standby');
+    }));
+
+  test(`two voters recover if the ${name} stops, and the other stops or loses power at any step`, async () => {
+    for (const [gapMs, isCrash] of GAPS_MS.flatMap(ms => [[ms, false] as const, [ms, true] as const])) {
+      await simulate(3, async (world, roles) => {
+        const pair = await shrinkToPair(world, roles);
+        const other = pair[1 - position]!;
+        await write(world);
+        const [stopMs] = await Promise.all([
+          stop(world, [pair[position]!], 0),
+          world.sleep(gapMs).then(() => (isCrash ? other.end('crash') : other.close())),
+        ]);
+        assert.ok(stopMs < 2 * TRANSFER_TIMEOUT_MS + PROMPT_STOP_MS, `the stop took ${stopMs} ms, at ${gapMs} ms`);
+        await Promise.all(pair.map(member => member.start()));
+        await using db = await Client.connect({ servers: world.addresses, database: 'x.db' }, world.clientHost);
+        assert.equal((await db.query('SELECT * FROM t')).length, 1);
+      });
+    }
+  });
+}

@@ -70,6 +70,7 @@ export function assessHealth(inputs: HealthInputs): Health {
           ...issuesOf('role-change-pending', 'unsafe-restart', pendingRoleChange(members, leaderReply)),
         ]),
     ...witnessIssues(inputs),
+    ...issuesOf('restart-stops-writes', 'warning', fixedPairWarnings(inputs)),
     ...members.flatMap(member => memberIssues(member, inputs)),
     ...permissionIssues(inputs),
     ...cLeaderIssues(inputs),
@@ -291,6 +292,17 @@ function witnessIssues({ witness }: HealthInputs): HealthIssue[] {
   if (witness?.state === 'noFailover')
     return issuesOf('no-failover', 'unsafe-restart', [`no failover: ${witness.reason!}`]);
   return witness?.state === 'oneCopy' ? issuesOf('one-copy', 'unsafe-restart', [`one copy: ${witness.reason!}`]) : [];
+}
+
+/** Reports two voters without a witness of which neither can give up its vote when it stops. */
+function fixedPairWarnings({ members, replies, witness }: HealthInputs): string[] {
+  const voters = members.filter(({ role }) => role === 'voter');
+  const fixed = voters.find(voter => voter.hasAnswered && reportOf(replies, voter)?.roles === undefined);
+  if (voters.length !== 2 || witness !== undefined || fixed === undefined) return [];
+  const reason = reportOf(replies, fixed) === undefined ? 'runs C dqlite' : 'does not manage roles';
+  return [
+    `writes stop while either of the two voters restarts, because ${fixed.address} ${reason}: add a third voter, or first make the node a standby with "dqlite-node cluster assign"`,
+  ];
 }
 
 function archiveIssues(archive: ArchiveReport | undefined): HealthIssue[] {
