@@ -150,7 +150,8 @@ function httpMembership({ raft, encryption }: NodeParts, membership: MembershipL
     leader: () => raft.leader ?? membership.leaderOfSpare(),
     isRemoved: () => membership.standing !== undefined && membership.standing.role === undefined,
     addressOf: id => findServer((membership.standing ?? raft).configuration, id)?.address,
-    knowsPermissions: () => (receivesLog(raft, raft.id) && membership.standing === undefined) || !encryption.report.isOn,
+    knowsPermissions: () =>
+      (receivesLog(raft, raft.id) && membership.standing === undefined) || !encryption.report.isOn,
   };
 }
 

@@ -271,7 +271,10 @@ test('an old copy of the only voter does not start while its restarted standby h
     restore();
     standby.end('crash');
     await standby.start();
-    await assert.rejects(voter.start(), /is an old copy.*: its term is 1, but n2.example:9001 has an entry of term \d+/);
+    await assert.rejects(
+      voter.start(),
+      /is an old copy.*: its term is 1, but n2.example:9001 has an entry of term \d+/,
+    );
   }));
 
 test('a restarted standby warns when it removes entries that the only voter has not stored', () =>

@@ -42,7 +42,7 @@ async function simulate(scenario: (scene: Scene) => Promise<void>): Promise<void
         member.wipe(2);
         const { host, address } = member;
         const archive = await openArchive({ host, place: { to: 'archive' }, cluster, secrets: [] });
-        const restored = await openRestoredState(host, archive, undefined, {});
+        const restored = await openRestoredState(host, archive, undefined, { directory: DIRECTORY });
         await writeDirectory(host, restored, DIRECTORY, { id: 1n, address }, () => {});
         await restored.pages.close();
       }
@@ -84,7 +84,9 @@ test('at most one of three restores that start together serves', async () => {
   for (const gapMs of [0, 2, 10]) {
     await simulate(async ({ world, members, restore }) => {
       await restore(...members);
-      const starts = await Promise.allSettled(members.map((member, i) => world.sleep(i * gapMs).then(() => member.start())));
+      const starts = await Promise.allSettled(
+        members.map((member, i) => world.sleep(i * gapMs).then(() => member.start())),
+      );
       const refusals = starts.filter(start => start.status === 'rejected');
       assert.ok(refusals.length >= 2, `${refusals.length} refusals with a gap of ${gapMs} ms`);
       for (const { reason } of refusals) assert.match(String(reason), OTHER_RESTORE);

@@ -74,10 +74,15 @@ function rivalError(report: NodeReport, idFile: IdFile): DqliteError | undefined
   const source = restoredFrom(idFile)!.cluster;
   if (cluster === undefined || cluster === idFile.note(CLUSTER_KEY)) return undefined;
   if (cluster === source ? leader === undefined : origin !== source) return undefined;
-  const rival = cluster === source ? `cluster ${source}, which still has a leader` : `another restore of cluster ${source}`;
-  return new DqliteError('CONFIGURATION', `this restored directory would be a second cluster: ${address} runs ${rival}`, {
-    hint:
-      'restore only one node. To join the running cluster, move this data directory aside, and start the node with an empty one. ' +
-      `To replace that cluster, stop all its nodes first. For a test copy, omit ${setting('join')}`,
-  });
+  const rival =
+    cluster === source ? `cluster ${source}, which still has a leader` : `another restore of cluster ${source}`;
+  return new DqliteError(
+    'CONFIGURATION',
+    `this restored directory would be a second cluster: ${address} runs ${rival}`,
+    {
+      hint:
+        'restore only one node. To join the running cluster, move this data directory aside, and start the node with an empty one. ' +
+        `To replace that cluster, stop all its nodes first. For a test copy, omit ${setting('join')}`,
+    },
+  );
 }

@@ -25,6 +25,7 @@ interface Machine {
   readonly address: string;
   readonly directory: string;
   readonly join?: readonly string[];
+  readonly bind?: string;
 }
 
 class Reader {
@@ -34,11 +35,12 @@ class Reader {
   /** `command` returns the arguments for Node.js. */
   static async start(
     scope: Scope,
-    { address, directory, join }: Machine,
+    { address, directory, join, bind }: Machine,
     command = (port: string): string[] => [READER, port],
   ): Promise<Reader> {
     const port = await freePort();
-    const env = { ...process.env, DQLITE_ADDRESS: address, DQLITE_DIRECTORY: directory, DQLITE_JOIN: join?.join() };
+    const node = { DQLITE_ADDRESS: address, DQLITE_DIRECTORY: directory, DQLITE_JOIN: join?.join(), READER_BIND: bind };
+    const env = { ...process.env, ...node };
     const child = new Child(scope, process.execPath, command(String(port)), { env, cwd: temporaryDirectory(scope) });
     await child.line(/^ready$/);
     return new Reader(child, port);
@@ -182,6 +184,37 @@ test('the leader serves reads while the replica receives no entries, and user fu
   assert.equal((await reader.ask('observed')).code, 'SQLITE_BUSY');
   proxy.release();
   assert.deepEqual(await reader.value('observed'), [replicated + 5]);
+});
+
+test('a leader that was deposed while it was paused serves no stale read', async t => {
+  const [machine, ...others] = await newCluster(t);
+  const bind = await freeAddress();
+  const proxy = await StoppableProxy.listen(t, machine!.address, bind);
+  await (await serve(t, { ...machine!, bind })).stop();
+  const reader = await Reader.start(t, { ...machine!, bind });
+  for (const [i, other] of others.entries())
+    await serve(t, { ...other, id: BigInt(2 + i), args: ['--join', machine!.address] });
+  const db = await clientOf(t, machine!);
+  await untilAllVote(db, 3);
+  assert.equal((await db.cluster.leader()).address, machine!.address);
+  await assertSeesLogins(reader, db, 'newest', 3);
+
+  // The proxy keeps the node from learning of its successor when it resumes.
+  proxy.hold();
+  reader.child.signal('SIGSTOP');
+  const successor = await connect({
+    servers: others.map(({ address }) => address),
+    database: 'app.db',
+    acquireTimeoutMs: 60_000,
+  });
+  t.after(() => successor.close({ timeoutMs: 0 }));
+  const id = await login(successor);
+  const answer = reader.ask('newest');
+  reader.child.signal('SIGCONT');
+  const { value, code } = await answer;
+  assert.ok(value === id || code === 'SQLITE_BUSY', `a stale read of ${String(value)} instead of ${id}: ${code}`);
+  proxy.release();
+  await until(async () => (await reader.ask('newest')).value === id, 'reads resume');
 });
 
 test('a single node sees the writes of its clients, and confirms its reads once it has other voters', async t => {

@@ -11,7 +11,9 @@ import { sleep } from '../../../src/base/host/index.ts';
 type ServerEntry = Extract<WireResponse, { kind: 'servers' }>['servers'][number];
 
 const self = {
-  ...{ id: 3n, address: 's3:9001', clusterId: undefined, formerMembership: undefined, isVoterWithLeader: false },
+  ...{ id: 3n, address: 's3:9001', clusterId: undefined, formerMembership: undefined, mayRequestRole: true },
+  beginJoining: async () => {},
+  finishJoining: async () => {},
   history: { id: 2n, address: 's3:9001', cluster: undefined, recovery: undefined, hasData: false, isOnlyVoter: false },
   adoptRecovery: async () => {},
   exclude: async () => {},

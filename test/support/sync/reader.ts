@@ -14,8 +14,9 @@ export interface ReaderAnswer {
 }
 
 const [port, thread] = process.argv.slice(2);
-const db = new Database('app.db', { database: 'app.db' });
-const local = new Database('app.db', { database: 'app.db', reads: 'local' });
+const options = { database: 'app.db', bind: process.env['READER_BIND'] };
+const db = new Database('app.db', options);
+const local = new Database('app.db', { ...options, reads: 'local' });
 db.exec('CREATE TABLE IF NOT EXISTS login (id INTEGER PRIMARY KEY)');
 const NEWEST = 'SELECT coalesce(max(id), 0) FROM login';
 const newest = db.prepare(NEWEST).pluck();

@@ -151,7 +151,6 @@ export const SCENARIOS: Record<string, Bounded> = {
     large: { crashes: 1 },
   },
   'competing elections that skip terms': {
-    isInGate: true,
     roles: THREE,
     skippedTerms: [2, 1, 0],
     setup: [],

@@ -163,7 +163,9 @@ class Steps {
   initial(): State {
     const { roles, leases = false, skippedTerms = [], setup, budget } = this.#scenario;
     const configuration = { servers: roles.map((role, i) => ({ ...peerOf(i + 1), role })) };
-    const nodes = roles.map((_, i) => NodeState.initial({ node: i + 1, configuration, leases, skippedTerms: skippedTerms[i] ?? 0 }));
+    const nodes = roles.map((_, i) =>
+      NodeState.initial({ node: i + 1, configuration, leases, skippedTerms: skippedTerms[i] ?? 0 }),
+    );
     const links = Array.from({ length: roles.length ** 2 }, () => this.#empty);
     const history = nodes.reduce((before, node) => before.after(node), new History());
     const evidence = new EvidenceInFlight();
