@@ -1,7 +1,7 @@
 /** `dqlite-node status`: prints the state of a cluster. */
 
 import { toJson } from '../base/lib/json.ts';
-import { clusterStatus } from '../client/cluster/index.ts';
+import { deriveStatus, surveyCluster, type ClusterStatus } from '../client/cluster/index.ts';
 import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { flag, optionsHelp, parseOptions } from './options.ts';
 import { ShellOutput } from './shell/io.ts';
@@ -32,13 +32,15 @@ export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   let allowsPlaintext = false;
   const { servers, host } = clusterTargetOf(values, () => allowsPlaintext);
-  let status = await clusterStatus(host, servers);
+  const isRestartCheck = values['restart-check'] === true;
+  const fetchStatus = async (): Promise<ClusterStatus> =>
+    deriveStatus(await surveyCluster(host, servers, undefined), { isRestartCheck });
+  let status = await fetchStatus();
   if (!status.isHealthy && status.members.some(({ encryption }) => encryption?.plainTextUntil !== undefined)) {
     // The cluster is switching to encryption. Retry with plaintext allowed, for the members that have not restarted yet.
     allowsPlaintext = true;
-    status = await clusterStatus(host, servers);
+    status = await fetchStatus();
   }
-  const isRestartCheck = values['restart-check'] === true;
   const text = isRestartCheck ? restartCheckText : statusText;
   await new ShellOutput(process.stdout).write(values.json === true ? `${toJson(status, 2)}\n` : text(status));
   return (isRestartCheck ? status.restartBlockers : status.problems).length === 0 ? 0 : 1;

@@ -148,7 +148,7 @@ type HttpMembership = Pick<HttpNode, 'leader' | 'isRemoved' | 'addressOf' | 'kno
 function httpMembership({ raft, encryption }: NodeParts, membership: MembershipLookup): HttpMembership {
   return {
     leader: () => raft.leader ?? membership.leaderOfSpare(),
-    isRemoved: () => membership.standing !== undefined && membership.standing.role === undefined,
+    isRemoved: () => membership.isRemoved,
     addressOf: id => findServer((membership.standing ?? raft).configuration, id)?.address,
     knowsPermissions: () =>
       (receivesLog(raft, raft.id) && membership.standing === undefined) || !encryption.report.isOn,

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { deriveStatus, surveyCluster } from '../../src/client/cluster/index.ts';
 import { IdFile } from '../../src/core/replica/id-file.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { DIRECTORY } from './node-world.ts';
@@ -93,10 +94,12 @@ test('a node with manual roles gets its first role although it loses power at an
     assert.ok(interrupted.has('spare pending'), [...interrupted].join());
   }));
 
-test('one of two voters keeps its vote when it stops, and status warns of that', () =>
+test('one of two voters keeps its vote when it stops, and the restart check warns of that', () =>
   simulate(async (world, member) => {
     await world.cluster.assign(world.members[1]!.id, 'spare');
-    assert.match((await member.node!.status()).warnings.join(), /writes stop while either of the two voters restarts/);
+    const replies = await surveyCluster(world.clientHost, world.addresses, undefined);
+    const { warnings } = deriveStatus(replies, { isRestartCheck: true });
+    assert.match(warnings.join(), /writes stop while either of the two voters restarts/);
     await member.close();
     await member.start();
     assert.equal(await listedRole(world, member), 'voter');

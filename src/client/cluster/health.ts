@@ -31,6 +31,8 @@ interface HealthInputs extends Pick<
   readonly leaderReply: SurveyReply | undefined;
   /** Whether any responding server belongs to a cluster. */
   readonly hasAnyMember: boolean;
+  /** Whether to add the warnings that matter only before a restart. */
+  readonly isRestartCheck: boolean;
 }
 
 type Health = Pick<ClusterStatus, 'isHealthy' | 'problems' | 'restartBlockers' | 'warnings' | 'findings'>;
@@ -70,7 +72,7 @@ export function assessHealth(inputs: HealthInputs): Health {
           ...issuesOf('role-change-pending', 'unsafe-restart', pendingRoleChange(members, leaderReply)),
         ]),
     ...witnessIssues(inputs),
-    ...issuesOf('restart-stops-writes', 'warning', fixedPairWarnings(inputs)),
+    ...issuesOf('restart-stops-writes', 'warning', inputs.isRestartCheck ? fixedPairWarnings(inputs) : []),
     ...members.flatMap(member => memberIssues(member, inputs)),
     ...permissionIssues(inputs),
     ...cLeaderIssues(inputs),

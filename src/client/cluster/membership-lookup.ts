@@ -54,6 +54,10 @@ export class MembershipLookup {
     return this.#standing;
   }
 
+  get isRemoved(): boolean {
+    return this.#standing !== undefined && this.#standing.role === undefined;
+  }
+
   /** Returns the leader that a spare has last found, and looks again in the background. */
   leaderOfSpare(): Server | undefined {
     this.refresh();

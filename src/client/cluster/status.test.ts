@@ -382,10 +382,11 @@ test('a member without room for a snapshot is a warning', () => {
   assert.deepEqual(warned({}, { diskFreeBytes: 0 }), [], 'unknown free space');
 });
 
-test('status warns of two voters that keep their votes when they stop', () => {
+test('the restart check warns of two voters that keep their votes when they stop', () => {
   const warningOf = (count: number, peer: SurveyReply): string | undefined => {
     const leader = ours(1, { state: 'leader', roles: {}, members: members(count) });
-    return deriveStatus([leader, peer]).findings.find(({ kind }) => kind === 'restart-stops-writes')?.message;
+    const { findings } = deriveStatus([leader, peer], { isRestartCheck: true });
+    return findings.find(({ kind }) => kind === 'restart-stops-writes')?.message;
   };
   assert.match(warningOf(2, ours(2, {}))!, /because n2:1 does not manage roles/);
   assert.match(warningOf(2, { address: address(2), leader: address(1) })!, /because n2:1 runs C dqlite/);

@@ -17,7 +17,7 @@ export async function clusterStatus(
 }
 
 /** Derives the cluster's status from the replies of a survey. */
-export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
+export function deriveStatus(replies: readonly SurveyReply[], { isRestartCheck = false } = {}): ClusterStatus {
   const ranked = replies.toSorted(compareBestInformedFirst);
   const source = ranked.find(({ members = [] }) => members.length > 0);
   const leaderReply = source?.isLeader === true ? source : undefined;
@@ -36,6 +36,7 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
       members,
       others,
       hasAnyMember,
+      isRestartCheck,
       writes: availability.writes,
       rights,
       archive,

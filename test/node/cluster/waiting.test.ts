@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Joiner } from '../../../src/client/cluster/index.ts';
+import { Joiner, MembershipLookup } from '../../../src/client/cluster/index.ts';
 import { silentLogger, type Logger } from '../../../src/base/host/types.ts';
 import type { WireResponse } from '../../../src/protocol/wire/index.ts';
 import { SimulatedServers } from '../../support/client/simulated-servers.ts';
@@ -108,18 +108,19 @@ test('a running member that was removed from its cluster logs that once', async 
   const logger: Logger = { ...silentLogger, warn: (_fields, message) => void warnings.push(message) };
   const host = servers.clientHost;
   const joiner = new Joiner({ host, logger, servers: servers.addresses, node: { ...self, isNew: false } });
+  const asking = { ...self, clusterId: () => undefined, servers: () => servers.addresses, shouldAsk: () => true };
+  const lookup = new MembershipLookup(host, logger, asking);
   const aborting = new AbortController();
-  let removals = 0;
   const pass = (ms: number): Promise<void> => servers.run(sleep(host.clock, ms, true), 2 * ms);
   await servers.run(
-    joiner.run(aborting.signal, () => removals++),
+    joiner.run(aborting.signal, () => lookup.refresh()),
     60_000,
   );
   await pass(30_000);
-  assert.deepEqual([warnings, removals], [[], 0]);
+  assert.deepEqual([warnings.length, lookup.isRemoved], [0, false]);
   known.pop();
   await pass(60_000);
-  assert.deepEqual([warnings.length, removals], [1, 1]);
+  assert.deepEqual([warnings.length, lookup.isRemoved], [1, true]);
   assert.match(warnings[0]!, /was removed from its cluster: stop it permanently/);
   aborting.abort();
 });
