@@ -17,7 +17,10 @@ export async function clusterStatus(
 }
 
 /** Derives the cluster's status from the replies of a survey. */
-export function deriveStatus(replies: readonly SurveyReply[], { isRestartCheck = false } = {}): ClusterStatus {
+export function deriveStatus(
+  replies: readonly SurveyReply[],
+  { isRestartCheck = false }: { readonly isRestartCheck?: boolean } = {},
+): ClusterStatus {
   const ranked = replies.toSorted(compareBestInformedFirst);
   const source = ranked.find(({ members = [] }) => members.length > 0);
   const leaderReply = source?.isLeader === true ? source : undefined;

@@ -209,7 +209,10 @@ scenario(
     await follower.start();
     await addMachine(world, 'n4', id);
     [leader.joins, leader.id] = [false, id];
+    // The node would refuse to start if it reached a recovered member.
+    world.network.partition([leader.name], [follower.name]);
     await leader.start();
+    world.network.heal();
     await world.until(() => count('a peer was refused') > 0, 'the rejection', 5000);
     leader.end('kill');
     [leader.joins, leader.id] = [true, undefined];
