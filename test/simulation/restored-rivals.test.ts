@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { messageOf } from '../../src/base/lib/errors.ts';
 import { randomStreamFor, SimulatedObjectStore } from '../../src/base/simulation/index.ts';
 import { Client } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
@@ -44,7 +45,7 @@ async function simulate(scenario: (scene: Scene) => Promise<void>): Promise<void
         const archive = await openArchive({ host, place: { to: 'archive' }, cluster, secrets: [] });
         const restored = await openRestoredState(host, archive, undefined, { directory: DIRECTORY });
         await writeDirectory(host, restored, DIRECTORY, { id: 1n, address }, () => {});
-        await restored.pages.close();
+        restored.pages.close();
       }
     };
     await scenario({ world, members: world.members as Scene['members'], restore });
@@ -61,7 +62,7 @@ async function write({ clientHost }: ClusterWorld, { address }: Member): Promise
 async function failureOf(world: ClusterWorld, member: Member): Promise<string> {
   member.hasFaults = true;
   while (member.failure === undefined) await world.sleep(100);
-  return String(member.failure);
+  return messageOf(member.failure);
 }
 
 test('a second restore does not start while the first one runs, and the refusal is not stored', () =>
