@@ -11,15 +11,16 @@ import type { ReplicaPosition } from '../protocol/read-token.ts';
 import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
-import { type Configuration, findServer, type RaftPeer, type RaftServer } from '../core/raft/index.ts';
+import { findServer, type RaftPeer, type RaftServer } from '../core/raft/index.ts';
 import { createRoleManager } from './membership.ts';
-import { handOverOnlyVote } from './only-voter.ts';
+import { giveUpSecondVote, handOverOnlyVote } from './only-voter.ts';
 import { ConnectionSecurity } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';
 import type { HttpOptions } from './http/options.ts';
 import { finishDiscarding, discardData } from './directory/damaged-directory.ts';
 import { closeLogOnError, LEASES_KEY, NO_LEASES, openDirectory, type NodeParts } from './directory/open-directory.ts';
+import { findRival, LISTENING_CHECK_MS, watchForRival } from './directory/rival-cluster.ts';
 import { EventJournal } from './report/journal.ts';
 import { LoggedFailures } from './report/logged-failures.ts';
 import type { NodeIdAndAddresses, NodeState, RunningNode } from './running-node.ts';
@@ -42,8 +43,6 @@ export class LocalNode implements RunningNode {
   /** Aborts the attempts to join a cluster. */
   readonly #joinController = new AbortController();
   #joined: Promise<void> = Promise.resolve();
-  /** A removed member does not receive the configuration that omits it, so this one is outdated. */
-  #configurationAtRemoval: Configuration | undefined = undefined;
   #roleManager: RoleManager | undefined = undefined;
   #leaseExpiryTimer: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error. It then does not transfer leadership. */
@@ -108,10 +107,15 @@ export class LocalNode implements RunningNode {
       const boundAddress = await acceptor.listen(listenAddress);
       warnOfLoopbackName(logger, listenAddress, boundAddress, setting('bind'));
       if (options.dial === undefined) await acceptor.listen(options.address, parts.encryption.channels);
+      // Restored nodes that start together have missed each other so far. Now the later one to listen finds the other.
+      const restored = { ...parts, log: raft.log };
+      const rival = await findRival(restored, LISTENING_CHECK_MS);
+      if (rival !== undefined) throw rival;
       const httpAddress = await http.listen(options.insecure === true);
       await Promise.race([startRefused, Promise.resolve()]);
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
       if (joiner !== undefined) node.#join(joiner, failures, failed);
+      watchForRival(restored, node.#joinController.signal).then(error => error && failed(error), failed);
       node.#roleManager = createRoleManager(parts, replica, followers);
       if (options.leases !== true) node.#scheduleNoLeasesNote(timingOf(options).electionTimeoutMs);
       return node;
@@ -131,8 +135,8 @@ export class LocalNode implements RunningNode {
   /** Makes this node a member of its cluster, in the background. */
   #join(joiner: Joiner, failures: LoggedFailures, failed: (error: unknown) => void): void {
     const { signal } = this.#joinController;
-    const onRemoved = (): void => void (this.#configurationAtRemoval = this.#parts.raft.configuration);
-    this.#joined = joiner.run(signal, onRemoved).then(
+    const checkMembership = (): void => this.#services.membership.refresh();
+    this.#joined = joiner.run(signal, checkMembership).then(
       // What failed while the node waited for its cluster no longer applies.
       () => failures.clear(),
       (error: unknown) => {
@@ -142,9 +146,11 @@ export class LocalNode implements RunningNode {
   }
 
   get state(): NodeState {
-    const { configuration, leader } = this.#parts.raft;
-    const role =
-      configuration === this.#configurationAtRemoval ? undefined : findServer(configuration, this.self.id)?.role;
+    const { raft } = this.#parts;
+    const { leader } = raft;
+    const { standing } = this.#services.membership;
+    const { configuration } = standing ?? raft;
+    const role = standing === undefined ? findServer(configuration, this.self.id)?.role : standing.role;
     return {
       isLeader: this.#parts.engine.isLeading,
       leader,
@@ -241,7 +247,8 @@ export class LocalNode implements RunningNode {
     const { replica, acceptor } = this.#services;
     const { clock, witness } = replica;
     // With a witness, `SecondVoterPromoter` makes the standby a voter, once the store has been verified.
-    if (this.#parts.raft.isOnlyVoter && this.#roleManager !== undefined && !witness.hasWitness) {
+    const mayLeaveOneVoter = this.#roleManager !== undefined && !witness.hasWitness;
+    if (this.#parts.raft.isOnlyVoter && mayLeaveOneVoter) {
       await handOverOnlyVote(this.#parts, replica);
       return acceptor.drainClients();
     }
@@ -252,6 +259,7 @@ export class LocalNode implements RunningNode {
     // A handover needs a majority of the voters, counting this node.
     const hasMajority = 1 + voters.filter(isUp).length > voters.length / 2;
     if (hasMajority) await waitAtMost(clock, HANDOVER_TIMEOUT_MS, this.#handOverLeadership(voters.filter(isUp)));
+    if (mayLeaveOneVoter && (await giveUpSecondVote(this.#parts))) return acceptor.drainClients();
     await witness.leave();
     await acceptor.drainClients();
     // One or two voters have no successor, and a leader without a majority cannot get one.

@@ -1,9 +1,9 @@
 /** Connects the node to the parts of `client/cluster` that change membership: joining, bootstrapping and role management. */
 
-import { Joiner, RoleManager } from '../client/cluster/index.ts';
+import { Joiner, MembershipLookup, RoleManager } from '../client/cluster/index.ts';
 import type { BootstrapArchive, JoiningNode, LeaderNode, FollowerState } from '../client/cluster/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { findServer, type MembershipChange, type ServerRole, type ServerId } from '../core/raft/index.ts';
+import type { MembershipChange, ServerRole, ServerId } from '../core/raft/index.ts';
 import { FOUNDING_STATE } from '../core/replica/id-file.ts';
 import { checkArchive } from './bootstrap/archive-check.ts';
 import { stageRestore, restoreContextOf, type StagedRestore } from './bootstrap/auto-restore.ts';
@@ -19,6 +19,10 @@ import {
   type Replica,
 } from '../core/replica/index.ts';
 
+/** The line of `dqlite-node-id` that a node with manual roles has from before its ADD until it has its first role. */
+const ROLE_KEY = 'role';
+const PENDING_ROLE = 'pending';
+
 /** Creates the joiner. Returns undefined if the node has no `join` list. */
 export function makeJoiner(parts: NodeParts, replica: Replica): Joiner | undefined {
   const { options, host, logger } = parts;
@@ -28,9 +32,24 @@ export function makeJoiner(parts: NodeParts, replica: Replica): Joiner | undefin
   return new Joiner({ host, logger, servers, node, archive: createBootstrapArchive(parts, replica) });
 }
 
+export function createMembershipLookup(
+  { options, host, logger, raft }: NodeParts,
+  replica: Replica,
+  joiner: Joiner | undefined,
+): MembershipLookup {
+  return new MembershipLookup(host, logger, {
+    id: raft.id,
+    address: raft.address,
+    clusterId: () => replica.identity.id,
+    servers: () => [...(options.join ?? []), ...raft.configuration.servers.map(({ address }) => address)],
+    shouldAsk: () => raft.leader === undefined && joiner?.isDone !== false && !replica.isStopped,
+  });
+}
+
 /** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
-function asJoiningNode({ host, raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
+function asJoiningNode({ options, host, raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
   const self = { id: raft.id, address: raft.address };
+  const isRolePending = (): boolean => idFile.note(ROLE_KEY) === PENDING_ROLE;
   return {
     ...self,
     get isNew() {
@@ -38,9 +57,6 @@ function asJoiningNode({ host, raft, idFile, engine }: NodeParts, replica: Repli
     },
     get formerMembership() {
       return replica.isNew ? formerIdentity(idFile) : undefined;
-    },
-    get isVoterWithLeader() {
-      return raft.leader !== undefined && findServer(raft.configuration, self.id)?.role === 'voter';
     },
     get clusterId() {
       return replica.identity.id;
@@ -53,6 +69,16 @@ function asJoiningNode({ host, raft, idFile, engine }: NodeParts, replica: Repli
         hasData: raft.log.lastIndex > 0,
         isOnlyVoter: raft.isOnlyVoter,
       };
+    },
+    get mayRequestRole() {
+      return options.roles !== false || isRolePending();
+    },
+    async beginJoining() {
+      if (options.roles === false && !isRolePending()) await idFile.write(self, { [ROLE_KEY]: PENDING_ROLE });
+    },
+    async finishJoining() {
+      // A full disk must not stop the node. The next write of the file drops the line.
+      if (isRolePending()) await idFile.write(self, { [ROLE_KEY]: undefined }).catch(() => {});
     },
     adoptRecovery: recovery => writeRecovery(idFile, self, recovery),
     exclude: async () => replica.fail(await markExcluded(idFile, self)),

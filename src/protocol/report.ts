@@ -19,8 +19,8 @@ export interface Server {
 /** Settings for automatic role management. Only the leader's settings apply, so use the same on all nodes. */
 export interface RoleOptions {
   /**
-   * The number of voters: 1, 3, 5 and so on. Default 3. If this is not set, a cluster that already has two voters, or
-   * more than three, keeps them.
+   * The number of voters: 1, 3, 5 and so on. Default 3. If this is not set, a cluster that already has more than three
+   * keeps them. Two voters without a witness keep their votes until one of them stops gracefully.
    */
   readonly voters?: number | undefined;
   /**
@@ -82,12 +82,16 @@ export interface NodeReport {
   readonly id: bigint;
   readonly address: string;
   readonly cluster?: string | undefined;
+  /** The cluster from whose archive this node's directory was restored. 1.0.0-rc.5 reports it only in `archive`. */
+  readonly origin?: string | undefined;
   readonly recovery?: Recovery | undefined;
   /** Why the node has not joined a cluster yet, or undefined if it has. */
   readonly waits?: string | undefined;
   /** Undefined once the node has its role and its data. @internal */
   readonly joining?: JoinState | undefined;
   readonly state: 'follower' | 'candidate' | 'leader';
+  /** The term of the last entry in the node's log. 1.0.0-rc.5 omits it. */
+  readonly lastTerm?: number | undefined;
   /** The current leader, and how long the node has known about it. */
   readonly leader?: { readonly id: bigint; readonly address: string; readonly forMs: number } | undefined;
   /** The members in the newest configuration of the node's log. */

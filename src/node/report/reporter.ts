@@ -5,6 +5,7 @@ import type { Finding } from '../../base/lib/finding.ts';
 import { clusterStatus, deriveStatus, surveyCluster, type SurveyReply } from '../../client/cluster/index.ts';
 import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
+import { restoredFrom } from '../../recovery/directory/restored-identity.ts';
 import { VERSION } from '../../base/lib/version.ts';
 import type { RaftServer } from '../../core/raft/index.ts';
 import { readRecovery, type FollowerMonitor, type ReplicaEvent, type Replica } from '../../core/replica/index.ts';
@@ -56,10 +57,12 @@ export class Reporter {
       id: raft.id,
       address: raft.address,
       cluster: replica.identity.id,
+      origin: restoredFrom(this.#node.idFile)?.cluster,
       recovery: readRecovery(this.#node.idFile),
       waits: this.#waitReason,
       joining: this.joinProgress?.state,
       state: raft.role,
+      lastTerm: raft.log.lastTerm,
       leader: leader && { id: leader.id, address: leader.address, forMs: Math.round(nowMs - this.#leaderSinceMs) },
       members: raft.configuration.servers.map(server => this.#memberReport(server, nowMs)),
       servers: options.join ?? [],
@@ -165,6 +168,7 @@ function findingsOf(node: ReportedNode): Finding[] {
   const { heldSpace } = node.engine;
   const findings = [
     ...node.replica.storageFindings,
+    ...conflictFindings(node),
     ...(node.archiver?.findings ?? []),
     ...witnessFindings(node.replica.witness, configuredWitness(node.options)),
     ...node.checks.flatMap(check => check.findings),
@@ -184,6 +188,16 @@ function findingsOf(node: ReportedNode): Finding[] {
       severity === 'warning' &&
       message.includes(node.host.files.join(node.options.directory)));
   return findings.filter(finding => !isSymptom(finding));
+}
+
+/** A restart would make this node forget that its entries are committed, and the leader would then overwrite them. */
+function conflictFindings({ raft: { conflict } }: NodeParts): Finding[] {
+  if (conflict === undefined) return [];
+  const message =
+    `its committed entry ${conflict.index} differs from that of the leader ${conflict.leader.address}, because a data directory was restored ` +
+    'from an older copy. Each may have the only copy of some commits: stop this node, keep its directory, and see ' +
+    'docs/operations/disaster-recovery.md, "All members from volume snapshots"';
+  return [{ kind: 'log-conflict', severity: 'unsafe-restart', message }];
 }
 
 /** Reports background work that is not retried until the next start. */
