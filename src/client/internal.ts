@@ -2,7 +2,7 @@
 
 export { DumpReader } from './admin/dump.ts';
 export { isDqliteNode } from './transport/connection.ts';
-export { requestReport, requestFork, uploadChunk } from './admin/requests.ts';
+export { requestReport, requestFork, requestUploadBase, uploadChunk } from './admin/requests.ts';
 export { checkDatabaseExists } from './admin/cluster.ts';
 export { abortableGenerator } from './changes/feed.ts';
 export { eachDatabase, listMatching } from './databases/each.ts';

@@ -412,13 +412,15 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return { release: () => image.release(), ...newest };
   }
 
-  /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */
-  beginUpload(key: string, user: string, replacesContent: boolean, epoch?: Epoch): Upload {
+  /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. `base` must be a committed index. */
+  beginUpload(key: string, user: string, replacesContent: boolean, epoch?: Epoch, base?: number): Upload {
     this.permissions.check(user, key, 'owner');
     const { erasures } = this.permissions;
     const { lastIndex } = erasures;
     return new Upload({
       replacesContent,
+      base,
+      lastChangeIndex: () => this.changedDatabases.lastChangeOf(key),
       database: () => this.catalog.open(key),
       pool: this.pool,
       runners: this.readRunners,

@@ -107,7 +107,7 @@ export class Dispatcher implements ResponseSink {
     this.#node = node;
     this.#isLegacy = legacy;
     this.#requester = requester;
-    this.#fileReceiver = new FileReceiver(node.engine, requester.user);
+    this.#fileReceiver = new FileReceiver(node, requester.user);
     const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
     this.#negotiated = { dialect, hasSessionExtensions: false, hasLockTimeout: false, acceptsEvidence: false };
   }

@@ -5,7 +5,7 @@
 
 import { FAILURES, outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
-import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_CANTOPEN, SQLITE_ERROR, SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
 import { clientZone } from '../../base/lib/time-zones.ts';
 import {
   bytesToKey,
@@ -16,7 +16,7 @@ import {
   Session,
   SqlError,
 } from '../engine/index.ts';
-import type { Engine, Upload } from '../engine/index.ts';
+import type { Upload } from '../engine/index.ts';
 import type { GatewayNode, Respond } from './gateway-node.ts';
 
 const MAX_ZONE_NAME_LENGTH = 64;
@@ -79,13 +79,14 @@ function handleOutcome(
 
 /** Handles UPLOAD: receives an SQLite file, one chunk per request (wire spec section 3.23). */
 export class FileReceiver {
-  readonly #engine: Engine;
+  readonly #node: GatewayNode;
   readonly #user: string;
   #upload: Upload | undefined = undefined;
+  #base: number | undefined = undefined;
 
   /** `user` is the identity that the client's permissions are granted to. */
-  constructor(engine: Engine, user: string) {
-    this.#engine = engine;
+  constructor(node: GatewayNode, user: string) {
+    this.#node = node;
     this.#user = user;
   }
 
@@ -95,23 +96,32 @@ export class FileReceiver {
 
   /** Stores a chunk. Calls `answer`, possibly synchronously, when the client may send another. Throws SqlError. */
   add(
-    { name, options, content }: Extract<WireRequest, { kind: 'upload' }>,
+    { name, options, base, content }: Extract<WireRequest, { kind: 'upload' }>,
     epoch: Epoch | undefined,
     answer: (error: SqlError | undefined) => void,
   ): void {
     const problem = nameError(name);
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
     const isLast = (options & uploadOption.last) !== 0;
-    this.#upload ??= this.#engine.beginUpload(
-      bytesToKey(name),
-      this.#user,
-      (options & uploadOption.replace) !== 0,
-      epoch,
-    );
+    const replaces = (options & uploadOption.replace) !== 0;
+    const baseProblem = this.#baseProblem(base, replaces);
+    if (baseProblem !== undefined) {
+      this.close();
+      throw new SqlError(SQLITE_MISUSE, `the base of an upload ${baseProblem}`);
+    }
+    this.#base = base;
+    this.#upload ??= this.#node.engine.beginUpload(bytesToKey(name), this.#user, replaces, epoch, base);
     this.#upload.add(content, isLast, error => {
       if (isLast || error !== undefined) this.close();
       answer(error);
     });
+  }
+
+  #baseProblem(base: number | undefined, replaces: boolean): string | undefined {
+    if (this.isReceiving) return base === this.#base ? undefined : 'must be the same in all chunks';
+    if (base === undefined) return undefined;
+    if (!replaces) return 'requires the option that replaces the database';
+    return base > this.#node.commitIndex() ? `must be a committed entry, and ${base} is not` : undefined;
   }
 
   /** Releases the current upload, and aborts it if it is incomplete. */

@@ -108,7 +108,7 @@ export const request: fc.Arbitrary<WireRequest> = fc.oneof(
   message('statistics', { json: text }),
   message('prove', {}),
   message('rights', { change: text }),
-  message('upload', { name: textBytes, options: word, content: wholeWords }),
+  message('upload', { name: textBytes, options: word, base: fc.option(word, { nil: undefined }), content: wholeWords }),
   message('changes', {
     database: word,
     size: word,

@@ -121,6 +121,8 @@ export const feature = {
   separateEntries: 524_288,
   /** The server answers EVIDENCE, and accepts evidence in QUERY, QUERY_SQL and READINDEX. It grants this only to members. */
   readEvidence: 4_194_304,
+  /** The server accepts a base in UPLOAD, and `NO_MEMBER` in READINDEX. */
+  conditionalUpload: 8_388_608,
   /** OPEN fails if the database does not exist, and deleting the database ends the session. */
   mustExist: 16_777_216,
   /** INSERTs take their rowids from a sequence, and every error that ends a transaction requires a ROLLBACK. */
@@ -132,9 +134,9 @@ export const feature = {
 } as const;
 
 /** The bits that a server grants to any client that requests them. 1.0.0-rc.4 also tests those that `feature` does not name. */
-export const ALWAYS_GRANTED_FEATURES: number = 0x7f3f_ffff & ~(feature.clusterId | feature.diskFull);
+export const ALWAYS_GRANTED_FEATURES: number = 0x7fbf_ffff & ~(feature.clusterId | feature.diskFull);
 
-/** The id in READINDEX if the index is not meant for a member's replica. It requires the feature `readEvidence`. */
+/** The id in READINDEX if the index is not meant for a member's replica. It requires the feature `readEvidence` or `conditionalUpload`. */
 export const NO_MEMBER = 0n;
 
 /** What a LIVE request does. */

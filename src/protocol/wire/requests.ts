@@ -63,8 +63,11 @@ const requestFields = {
   statistics: { json: 'text' },
   /** Asks a server to compare the archive of its cluster with its databases. */
   prove: { unused: 'unused64' },
-  /** Sends the next chunk of an SQLite file, which becomes the content of a database. `options`: `uploadOption`. */
-  upload: { name: 'textBytes', options: 'word', content: 'rest' },
+  /**
+   * Sends the next chunk of an SQLite file, which becomes the content of a database. `options`: `uploadOption`. With `base`, the
+   * upload fails if a later log entry has changed the database.
+   */
+  upload: { name: 'textBytes', options: 'word', base: 'schema1Word', content: 'rest' },
   /**
    * Adds pages that the client has changed to its open transaction. `size` is the database size in pages. `base` is the last log
    * entry that the client's replica had applied. `pages` contains the number and content of each page.

@@ -3,7 +3,8 @@
 import { FileError, type Host } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { hasTrait } from '../../base/lib/retryable.ts';
-import { isDqliteNode, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
+import { isDqliteNode, LeaderAccess, requestUploadBase, uploadChunk, sendEpoch } from '../../client/internal.ts';
+import type { WireConnection } from '../../client/internal.ts';
 import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';
 import { headerError, PAGE_SIZE } from '../../core/pages/index.ts';
 import type { DatabaseAddress } from './server-connection.ts';
@@ -18,6 +19,8 @@ export interface PageUploadOptions {
   readonly onProgress?: (bytes: number) => void;
   /** Called before the last chunk is sent. Throws if the file has changed in the meantime. */
   readonly checkSource?: (() => void) | undefined;
+  /** Rejects if the database must not be replaced. The upload commits only if nothing has changed the database since this call began. */
+  readonly checkDatabase?: (() => Promise<void>) | undefined;
 }
 
 /** How many attempts to make if the leader changes. An upload has no effect until its last chunk. */
@@ -38,7 +41,7 @@ export async function acceptsUploads({ host, servers }: DatabaseAddress): Promis
   }
 }
 
-/** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite. */
+/** Uploads a file. Resolves with false if the leader runs C dqlite, or does not support `checkDatabase`. */
 export async function upload(
   { host, servers, database, epoch }: DatabaseAddress,
   options: PageUploadOptions,
@@ -49,7 +52,13 @@ export async function upload(
     try {
       if (epoch !== undefined) await sendEpoch(connection, epoch);
       if (!(await isDqliteNode(connection))) return false;
-      await sendChunks(connection, database, options);
+      let base: number | undefined;
+      if (options.checkDatabase !== undefined) {
+        base = await requestUploadBase(connection);
+        if (base === undefined) return false;
+        await options.checkDatabase();
+      }
+      await sendChunks(connection, database, base, options);
       return true;
     } catch (error) {
       const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
@@ -64,6 +73,7 @@ export async function upload(
 async function sendChunks(
   connection: WireConnection,
   database: string,
+  base: number | undefined,
   { source, replacesDatabase, isStopped, onProgress, checkSource }: PageUploadOptions,
 ): Promise<void> {
   const size = Number(source.queryStrings('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
@@ -76,7 +86,7 @@ async function sendChunks(
     if (isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
     const isLast = offset + content.length === size;
     if (isLast) checkSource?.();
-    sent = uploadChunk(connection, { database, content, isLast, replacesDatabase: replacesDatabase });
+    sent = uploadChunk(connection, { database, content, isLast, replacesDatabase, base });
     sent.catch(() => {}); // reported before the next chunk is sent
     onProgress?.(offset + content.length);
   }

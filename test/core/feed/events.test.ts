@@ -139,7 +139,7 @@ test('a change feed continues across schema changes, VACUUM, and the deletion an
   assert.deepEqual(brief(await next(feed)), ['delete t a', 'delete t b', 'insert u a', 'insert u b']);
   const connection = await node.raw();
   t.after(() => connection.close());
-  await connection.call({ kind: 'upload', name: encodeUtf8('app'), options: 3, content: file });
+  await connection.call({ kind: 'upload', name: encodeUtf8('app'), options: 3, base: undefined, content: file });
   assert.deepEqual(brief(await next(feed)), ['delete u a', 'delete u b', 'insert t a', 'insert t b']);
   await db.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
   assert.deepEqual(brief(await next(feed)), ['delete t a', 'delete t b']);

@@ -53,7 +53,7 @@ const upload: Send = async (name, body, replaces) => {
       const content = body.subarray(offset, offset + UPLOAD_CHUNK_BYTES);
       const isLast = offset + content.length === body.length;
       const piece = { name: encodeUtf8(name), options: options | (isLast ? uploadOption.last : 0), content };
-      const { kind } = await connection.call({ kind: 'upload', ...piece });
+      const { kind } = await connection.call({ kind: 'upload', base: undefined, ...piece });
       if (isLast) return kind;
     }
   } catch (error) {
@@ -139,6 +139,7 @@ test('UPLOAD must be negotiated first, and an upload whose client disconnects ch
       kind: 'upload',
       name: encodeUtf8(name),
       options,
+      base: undefined,
       content: file.subarray(0, UPLOAD_CHUNK_BYTES),
     });
     assert.ok(slabs.usedImages >= before + 1000, 'the piece is there');
@@ -150,7 +151,7 @@ test('UPLOAD must be negotiated first, and an upload whose client disconnects ch
   assert.match(await upload('sent', file, false), /the database is not empty: .*import --replace/);
   const name = encodeUtf8('x-wal');
   await fails(
-    connection.call({ kind: 'upload', name, options: 0, content: file.subarray(0, 4096) }),
+    connection.call({ kind: 'upload', name, options: 0, base: undefined, content: file.subarray(0, 4096) }),
     14,
     /cannot end in/,
   );

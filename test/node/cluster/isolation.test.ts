@@ -91,7 +91,7 @@ function wireRequests(
     log: [{ cluster, index: 3, term, name }],
     rights: [{ change: '' }, { change: JSON.stringify({ kind: 'freeze', frozen: database }) }],
     statistics: json({}, { database }, { match: '*' }, { reset: true }, { sort: 1 }),
-    upload: [{ name, options: 1, content: new Uint8Array(4096) }],
+    upload: [{ name, options: 1, base: undefined, content: new Uint8Array(4096) }],
     changes: [{ ...counters, database: 0, size: 1, base: undefined, pages: none }],
     follow: [{ name, maxBytes: 1e6 }],
     watch: [

@@ -107,7 +107,7 @@ export const PATHS: Readonly<Record<string, (world: EngineWorld) => Promise<() =
     await run(world, owner, 'BEGIN IMMEDIATE');
     const content = Buffer.concat([modelPage(world, 1), modelPage(world, 2)]);
     const options = uploadOption.last | uploadOption.replace;
-    clientOf(world, 'app:1').send({ kind: 'upload', name: encodeUtf8('x'), options, content });
+    clientOf(world, 'app:1').send({ kind: 'upload', name: encodeUtf8('x'), options, base: undefined, content });
     return commit(owner);
   },
 };

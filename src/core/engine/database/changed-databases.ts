@@ -27,6 +27,11 @@ export class ChangedDatabases {
     this.#lastDeletionByKey.set(key, index);
   }
 
+  /** Returns an upper bound on the last entry that changed a database, even if it does not exist. */
+  lastChangeOf(key: string): number {
+    return this.#lastIndexByKey.get(key) ?? this.horizonIndex;
+  }
+
   /** Returns the last entry after `horizonIndex` that deleted a database, even if its name is in use again. */
   lastDeletionOf(key: string): number | undefined {
     return this.#lastDeletionByKey.get(key);

@@ -11,6 +11,7 @@
 
 import type { Clock } from '../../../base/host/types.ts';
 import {
+  SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
   SQLITE_CONSTRAINT,
   SQLITE_CORRUPT,
@@ -65,6 +66,10 @@ export const UPLOAD_CHUNK_BYTES: number = CHUNK_PAGES * PAGE_SIZE;
 export interface FileUploadOptions {
   /** Whether the file replaces the database's contents. Otherwise the database must be empty. */
   readonly replacesContent: boolean;
+  /** If set, the file replaces the contents only if no entry after this committed index has changed the database. */
+  readonly base: number | undefined;
+  /** Unlike `ReplicatedDatabase.changedIndex`, this does not rise when a missing database is opened. */
+  readonly lastChangeIndex: () => number;
   /** Returns the database, and creates it if it does not exist. */
   readonly database: () => ReplicatedDatabase;
   readonly pool: PagePool;
@@ -240,12 +245,14 @@ export class Upload implements LockOwner {
   /** Returns why the first `size` pages of the file cannot be written to the database now, or undefined. */
   #writeRejection(database: ReplicatedDatabase, size: number): SqlError | undefined {
     const { store } = database;
-    const { replacesContent } = this.#options;
+    const { replacesContent, base, lastChangeIndex } = this.#options;
     if (this.#isClosed) return this.#cancellationError ?? clientClosed();
     const rejection =
       this.#options.writeRejection() ?? this.#options.permissionError() ?? quotaError(store, this.#usage!);
     if (rejection !== undefined) return rejection;
     if (this.#options.wasErased()) return erasedError();
+    if (base !== undefined && (database.hasUncommitted || lastChangeIndex() > base))
+      return new SqlError(SQLITE_ABORT_ROLLBACK, `the database may have changed after entry ${base}`);
     if (!store.allowsSize(this.#headerPageCount)) return new SqlError(SQLITE_FULL, databasesFullMessage(store));
     if ((replacesContent ? this.#headerPageCount : size) < store.size && !store.mayShrink) return cannotShrinkError();
     if (replacesContent) return undefined;
