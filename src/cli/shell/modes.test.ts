@@ -74,3 +74,8 @@ test('JSON mode prints valid JSON for any rows', () => {
     assert.equal((JSON.parse(text) as unknown[]).length, count);
   }
 });
+
+test('insert mode names its columns if headers are on', () => {
+  const formatter = createFormatter(['id', 'order'], { ...settings('insert'), headers: true, table: 'sale' });
+  assert.equal(formatter.rows([[1n, null]]), 'INSERT INTO sale(id,"order") VALUES(1,NULL);\n');
+});

@@ -77,8 +77,9 @@ export function createFormatter(columns: readonly string[], settings: FormatSett
       return unbufferedFormatter('', row => `${row.map(valueSql).join(',')}\n`);
     case 'insert': {
       const { table = 'table' } = settings;
-      const name = isBareIdentifier(table) ? table : quoteName(table);
-      return unbufferedFormatter('', row => `INSERT INTO ${name} VALUES(${row.map(valueSql).join(',')});\n`);
+      const nameSql = (name: string): string => (isBareIdentifier(name) ? name : quoteName(name));
+      const target = nameSql(table) + (settings.headers === true ? `(${columns.map(nameSql).join(',')})` : '');
+      return unbufferedFormatter('', row => `INSERT INTO ${target} VALUES(${row.map(valueSql).join(',')});\n`);
     }
   }
 }
