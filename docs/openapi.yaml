@@ -197,7 +197,8 @@ paths:
                 confirmed:
                   type: array
                   items: { type: object }
-                  description: 'undo: the "tables" of a preview. The undo fails if it would change more'
+                  description: 'undo: the unchanged "tables" of a preview. The undo fails if those rows have changed'
+                console: { type: boolean, default: false, description: Name options in messages as the web console does }
                 missing: { type: boolean, default: false }
                 merge: { type: boolean, default: false }
                 trustKeys: { type: boolean, default: false }

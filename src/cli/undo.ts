@@ -6,6 +6,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { openEntry } from '../recovery/point-in-time/index.ts';
 import type { Past, PastEntry, RevertOptions, TableDifference, UndoOptions } from '../recovery/point-in-time/index.ts';
 import { restorePointText } from '../recovery/point-in-time/restore-point-tasks.ts';
+import type { UndoWording } from '../recovery/undo/wording.ts';
 import {
   openRestorePoint,
   restorePointOptionsOf,
@@ -18,6 +19,7 @@ import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { printErrorText, printLine, printNotice } from './print.ts';
 import { restorePointOption, parsedTargetText } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
+import type { OptionValues } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -28,12 +30,12 @@ const OPTIONS = {
   table: repeated('NAME')`table, view, index or trigger to restore; can be repeated`,
   missing: flag`restore only missing rows, and leave existing rows unchanged`,
   'trust-keys': flag`assume that a row with the same key is the same row, even if its values have changed`,
-  force: flag`commit even if this breaks foreign keys, views or triggers of other tables; with --entry: leave out the
-    tables that cannot be reverted, and skip conflicts`,
+  force: flag`commit even if this breaks foreign keys, views or triggers of other tables, or gives a deleted database
+    to the next users of its name; with --entry: leave out the tables that cannot be reverted, and skip conflicts`,
   'skip-conflicts': flag`with --entry: leave conflicting rows as they are, and revert the others`,
   'all-or-nothing': flag`change nothing, and exit with 1, if any row would be skipped (the default with --entry)`,
   find: flag`list the most recent changes to the database, or to --table, and change nothing`,
-  yes: flag`do not ask for confirmation`,
+  yes: flag`do not ask for confirmation; a restore then also discards the writes that follow its preview`,
   ...CONNECTION_OPTIONS,
   ...ARCHIVE_READER_OPTIONS,
 };
@@ -49,8 +51,9 @@ With --to, rolls back tables to a restore point, including their indexes, trigge
 rolls back the whole database. Rows written after the restore point are deleted, unless you use --missing. With
 --missing, the exit code is 1 if a deleted row cannot be restored, even though the others were.
 
-The command shows a preview and asks for confirmation. The undo runs as one transaction and can itself be undone. It
-requires an archive (serve --archive). See docs/operations/undo.md for runbooks.
+The command shows a preview and asks for confirmation. It changes nothing if the affected rows have changed meanwhile. The
+undo runs as one transaction and can itself be undone. It requires an archive (serve --archive). See
+docs/operations/undo.md for runbooks.
 
 ${optionsHelp(OPTIONS)}`;
 
@@ -76,40 +79,45 @@ export async function run(args: string[]): Promise<number> {
   }
   const interpretation = parsedTargetText(to);
   if (interpretation !== undefined) printLine(interpretation);
-  try {
-    if (values.find === true) {
-      const newest = await showChanges(restorePointOptionsOf(values, to), database, '--to', tables);
-      return newest === undefined ? 1 : 0;
-    }
-    if (entry !== undefined) {
-      const opened = await openEntry(restorePointOptionsOf(values, undefined), database, entry);
-      const command = values.yes === true ? undefined : commandText(['undo', ...args, '--yes']);
-      const options = { tables, merge, trustKeys, force, allOrNothing };
-      return await revert(opened, database, options, command).finally(() => opened.close());
-    }
-    const past = await openRestorePoint(restorePointOptionsOf(values, to));
-    // Print an absolute restore point, because "10 minutes ago" would mean a different time when the command is rerun.
-    const command = commandText(['undo', ...withOptionValue(args, '--to', String(restorePointText(past.at))), '--yes']);
-    const options = { tables, missing, trustKeys, force, allOrNothing };
-    return await undo(past, database, options, values.yes === true ? undefined : command).finally(() => past.close());
-  } catch (error) {
-    if (!(error instanceof DqliteError)) throw error;
-    throw new DqliteError(error.code, withFlagNames(error.message), {
-      cause: error,
-      hint: error.hint && withFlagNames(error.hint),
-    });
+  if (values.find === true) {
+    const newest = await showChanges(restorePointOptionsOf(values, to), database, '--to', tables);
+    return newest === undefined ? 1 : 0;
   }
+  const asks = values.yes !== true;
+  const shared = { tables, trustKeys, force, allOrNothing, omitsDigests: !asks };
+  if (entry !== undefined) {
+    const opened = await openEntry(restorePointOptionsOf(values, undefined), database, entry);
+    const command = commandText(['undo', ...args, '--yes']);
+    const options = { ...shared, merge, wording: commandWording(values, command) };
+    return revert(opened, database, options, asks ? command : undefined).finally(() => opened.close());
+  }
+  const past = await openRestorePoint(restorePointOptionsOf(values, to));
+  // Print an absolute restore point, because "10 minutes ago" would mean a different time when the command is rerun.
+  const command = commandText(['undo', ...withOptionValue(args, '--to', String(restorePointText(past.at))), '--yes']);
+  const options = { ...shared, missing, wording: commandWording(values, command) };
+  return undo(past, database, options, asks ? command : undefined).finally(() => past.close());
 }
 
-/** Rewrites API option names, and `--at`, to the flags of `undo` in an error message or note. */
-const withFlagNames = (text: string): string =>
-  text
-    .replaceAll(
-      /the "(missing|merge|force|trustKeys|allOrNothing)" option/gi,
-      (_all, name: string) => `--${name.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`,
-    )
-    .replaceAll('set "allOrNothing" to false', 'use --skip-conflicts')
-    .replaceAll(/--at\b/g, '--to');
+/** `command` is the command line with `--yes`. */
+function commandWording(values: OptionValues<typeof OPTIONS>, command: string): UndoWording {
+  const argumentsIn = (table: object): string[] =>
+    Object.entries(values)
+      .filter(([name]) => Object.hasOwn(table, name))
+      .flatMap(([name, value]) =>
+        [value].flat().flatMap(one => (one === true ? `--${name}` : [`--${name}`, String(one)])),
+      );
+  return {
+    missing: '--missing',
+    merge: 'use --merge',
+    trustKeys: 'use --trust-keys',
+    skipConflicts: 'use --skip-conflicts',
+    allowSkipping: 'omit --all-or-nothing',
+    skipConfirmation: `run: ${command}`,
+    force: '--force',
+    connectionArguments: argumentsIn(CONNECTION_OPTIONS),
+    archiveArguments: argumentsIn(ARCHIVE_READER_OPTIONS),
+  };
+}
 
 /** Previews and runs an undo. If `command` (the command line with `--yes`) is set, asks for confirmation first. */
 async function undo(past: Past, database: string, given: UndoOptions, command: string | undefined): Promise<number> {
@@ -144,7 +152,8 @@ async function undo(past: Past, database: string, given: UndoOptions, command: s
   }
   const checkNotes = await past.checkNotes(database);
   if (!(await confirmUndo(command))) return 1;
-  showNotes(await withRestoreProgress(past, () => past.undo(database, options)), shown);
+  const confirmed = command === undefined ? undefined : differences;
+  showNotes(await withRestoreProgress(past, () => past.undo(database, { ...options, confirmed })), shown);
   const except = shown.size > 0 ? ', except as noted' : '';
   if (missing) printLine(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
   else printLine(`Restored ${name} to entry ${past.entry}${except}.`);
@@ -181,7 +190,7 @@ async function revert(
   }
   for (const warning of preview.warnings) printLine(`warning: ${warning}`);
   if (!(await confirmUndo(command))) return 1;
-  showNotes(await commit.revert(options), shown);
+  showNotes(await commit.revert({ ...options, confirmed: command === undefined ? undefined : differences }), shown);
   printLine(`Reverted entry ${commit.entry}${shown.size > 0 ? ', except as noted' : ''}.`);
   return 0;
 }
@@ -198,7 +207,7 @@ function showNotes(notes: readonly string[], shown: Set<string>): void {
   for (const note of notes) {
     // Compare reused-key warnings without their row lists, which can change between the preview and the undo.
     const identity = / would refer to (.*? may have been reused)/.exec(note)?.[1] ?? note;
-    if (!shown.has(identity)) printLine(`note: ${withFlagNames(note)}`);
+    if (!shown.has(identity)) printLine(`note: ${note}`);
     shown.add(identity);
   }
 }

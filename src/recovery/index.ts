@@ -46,6 +46,7 @@ export type { UndoOptions } from './undo/scope.ts';
 export type { UndoTarget } from './undo/live-pages.ts';
 export type { RevertOptions } from './undo/revert-plan.ts';
 export { previewRevert, previewUndo, revert, undo, type RevertPreview, type UndoPreview } from './undo/undo.ts';
+export type { HelpfulOption } from './undo/wording.ts';
 export { withRestoredGrants } from './undo/grants.ts';
 export {
   surveyDirectory,

@@ -1,8 +1,14 @@
 /** What `undo` and related commands print: times, errors and exit codes. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
 import { openPast } from '../../src/recovery/point-in-time/index.ts';
+import { createSecret } from '../../src/base/host/index.ts';
+import { run } from '../support/child.ts';
+import { untilPrompt } from '../support/cli/prompt.ts';
+import { MAIN } from '../support/paths.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { FakeS3, s3Error } from '../support/archive/fake-s3.ts';
@@ -52,6 +58,55 @@ test('undo prints the time it parsed, and phrases its errors in terms of command
   assert.match(history.stdout, new RegExp(`\\b${forkEntry}\\b.*invoice`), history.stderr);
   const copy = await dqliteNode('fork', '-s', address, 'shop', '--as', 'copy', '--at', entry);
   assert.equal(copy.code, 0, copy.stderr);
+});
+
+/** Runs the command at the end of an error's hint in a shell. */
+async function runSuggestion(t: TestContext, stderr: string): Promise<void> {
+  const command = /, run: (.+)\n$/.exec(stderr)?.[1] ?? assert.fail(stderr);
+  const script = `dqlite-node() { "$0" "${MAIN}" "$@"; }; set -o pipefail; ${command}`;
+  const finished = await run(t, 'bash', ['-c', script, process.execPath]);
+  assert.equal(finished.code, 0, finished.stderr);
+}
+
+test('a confirmation that a later write has outdated offers the command that discards it', async t => {
+  const cluster = await TestCluster.start(t, 1, { archive: temporaryDirectory(t) });
+  const db = await cluster.client('shop');
+  await db.exec('CREATE TABLE t (a)');
+  const entry = (await db.token()).split(/[-_]/)[1]!;
+  await db.exec('INSERT INTO t VALUES (1)');
+  const answer = await untilPrompt(t, ['undo', '-s', cluster.servers[0]!, 'shop', '--to', entry]);
+  await db.exec('UPDATE t SET a = 2');
+  const { code, stderr } = await answer();
+  assert.match(
+    stderr,
+    /t has changed since the preview; nothing was changed\n.*discard the later writes too.* --yes\n$/,
+  );
+  assert.deepEqual([code, await db.query('SELECT a FROM t')], [1, [{ a: 2 }]]);
+  await runSuggestion(t, stderr);
+  assert.deepEqual(await db.query('SELECT a FROM t'), []);
+});
+
+test('the hint for an altered table copies its earlier rows without changing a value', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const [secret, secretFile] = [createSecret(), path.join(temporaryDirectory(t), 'a secret')];
+  writeFileSync(secretFile, secret, { mode: 0o600 });
+  const cluster = await TestCluster.start(t, 1, { archive: temporaryDirectory(t), secret });
+  const db = await cluster.client('shop');
+  await db.exec(`CREATE TABLE "a $table" (n INTEGER, v, dropped);
+    INSERT INTO "a $table" (v) VALUES (NULL), (''), (x'00ff'), ('007'), (1.0), (0.1 + 0.2), (9e999), (9007199254740993),
+      (CAST(x'610062' AS TEXT)), (CAST(x'ff' AS TEXT)), ('it''s' || char(13, 10))`);
+  const valuesIn = (table: string): Promise<unknown> =>
+    db.query(`SELECT typeof(n), typeof(v), quote(v), hex(v) FROM ${table} ORDER BY rowid`);
+  const expected = await valuesIn('"a $table"');
+  await db.exec('DELETE FROM "a $table"');
+  const entry = Number((await db.token()).split(/[-_]/)[1]);
+  await db.exec('ALTER TABLE "a $table" DROP dropped');
+  const undo = ['undo', '-s', cluster.servers[0]!, '--secret-file', secretFile, 'shop', '--yes'];
+  const reverted = await dqliteNode(...undo, '--entry', `${entry}`);
+  const restored = await dqliteNode(...undo, '--to', `${entry - 1}`, '--table', 'a $table', '--missing');
+  assert.equal(reverted.stderr.split('run: ')[1], restored.stderr.split('run: ')[1]);
+  await runSuggestion(t, restored.stderr);
+  assert.deepEqual(await valuesIn('old_a__table'), expected);
 });
 
 test('a restore time that a lagging archive has not reached does not resolve to the last archived entry', async t => {

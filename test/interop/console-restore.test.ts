@@ -26,6 +26,25 @@ consoleTest('a restore stops if it would change more than its preview', async ({
   assert.deepEqual(page.complaints, []);
 });
 
+consoleTest('a restore that was outdated offers to discard later writes', async ({ page, db, write, visit }) => {
+  await write("BEGIN; CREATE TABLE tea (name); INSERT INTO tea VALUES ('Assam'); COMMIT");
+  await write("UPDATE tea SET name = 'Mate'");
+  await visit('#backup');
+  await choose(page, 'Recent changes');
+  await choose(page, 'Compare with previous state');
+  await choose(page, 'Restore all of shop');
+  await page.shows(/tea 1 changed row will be reverted/);
+  assert.doesNotMatch(await page.evaluate<string>('document.querySelector("dialog[open]").innerText'), /discard/);
+  await write("UPDATE tea SET name = 'Sencha'");
+  await confirmDialog(page);
+  await page.shows(/Restore, and discard later writes too[^]*tea has changed since the preview/);
+  assert.deepEqual(await db.query('SELECT name FROM tea'), [{ name: 'Sencha' }]);
+  await write("INSERT INTO tea VALUES ('Oolong')");
+  await choose(page, 'Restore, and discard later writes too');
+  await page.shows(/Restored shop\./);
+  assert.deepEqual(await db.query('SELECT name FROM tea'), [{ name: 'Assam' }]);
+});
+
 consoleTest('a revert that has begun offers no way to cancel it', async ({ page, db, write, visit }) => {
   await write("BEGIN; CREATE TABLE tea (name); INSERT INTO tea VALUES ('Assam'); CREATE TABLE other (a); COMMIT");
   await write("UPDATE tea SET name = 'Mate'");

@@ -324,7 +324,7 @@ test('revert accounts for writes made between planning and locking, and rereads 
     ]);
 
     const altered = await play(SHOP, 'DELETE FROM invoice');
-    late = () => altered.db.exec('ALTER TABLE invoice ADD COLUMN total');
+    late = () => altered.db.exec('ALTER TABLE invoice ADD COLUMN total NOT NULL');
     await assert.rejects(altered.revert(), /invoice was altered or dropped after entry 9; nothing was changed/);
   }
 });

@@ -110,7 +110,10 @@ function assertTablesRestored(schema: RandomSchema, options: UndoOptions, states
   }
   for (const name of named.filter(table => !isIndex(table))) {
     if (options.missing !== true) assert.deepEqual(after.rows[name], then.rows[name], `${name} is restored`);
-    const absent = without(then.rows[name]!, after.rows[name]!).length;
+    // Restored rows get the default of a column that an accident has added.
+    const suffix = after.definitions[name]!.sql.includes('extra DEFAULT 1') ? '|1' : '';
+    const wanted = then.rows[name]!.map(row => row + suffix);
+    const absent = without(wanted, after.rows[name]!).length;
     const counts = notes
       .filter(note => note.startsWith(`${name}: some rows are skipped`))
       .map(note => note.split('; ').length);
@@ -159,18 +162,21 @@ async function run(cluster: TestCluster, seed: number): Promise<'refused' | 'res
   try {
     for (const sql of accidents) await scene.db.exec(sql).catch(() => {});
     const before = await stateOf(scene, schema);
-    const preview = await scene.preview(options).catch(() => undefined);
+    const isConfirmed = seed % 3 !== 0;
+    const preview = await scene.preview({ ...options, omitsDigests: !isConfirmed }).catch(() => undefined);
     if (options.missing === true && preview?.notes.some(note => note.includes('some rows are skipped')) === true) {
       await assert.rejects(scene.undo({ ...options, force: false, allOrNothing: true }), { code: 'CONFIGURATION' });
       assert.deepEqual(await stateOf(scene, schema), before, 'with allOrNothing, a skipped row changes nothing');
     }
-    const outcome = await scene.undo(options).catch((error: unknown) => error as DqliteError);
+    const confirmed = isConfirmed ? preview?.differences : undefined;
+    const outcome = await scene.undo({ ...options, confirmed }).catch((error: unknown) => error as DqliteError);
     const after = await stateOf(scene, schema);
     if (!Array.isArray(outcome)) {
       assert.ok(
         outcome instanceof DqliteError && outcome.code === 'CONFIGURATION' && outcome.hint !== undefined,
         outcome,
       );
+      assert.doesNotMatch(outcome.message, /since the preview/);
       assert.ok(options.tables !== undefined, `a whole database is always restored: ${outcome.message}`);
       assert.deepEqual(after, before, 'a refusal changes nothing');
       return 'refused';
@@ -223,7 +229,7 @@ async function runRevert(cluster: TestCluster, seed: number): Promise<'refused' 
     const written = await stateOf(scene, schema);
     for (const sql of later!) await scene.db.exec(sql).catch(() => {});
     const live = await stateOf(scene, schema);
-    const { differences, refusal } = await scene.previewRevert();
+    const { differences, refusal } = await scene.previewRevert({ omitsDigests: false });
     if (refusal !== undefined) {
       await assert.rejects(scene.revert(), { code: 'CONFIGURATION' });
       assert.deepEqual(await stateOf(scene, schema), live, 'a refusal changes nothing');
@@ -235,7 +241,7 @@ async function runRevert(cluster: TestCluster, seed: number): Promise<'refused' 
       await assert.rejects(scene.revert({ allOrNothing: undefined }), { code: 'CONFIGURATION', committed: false });
       assert.deepEqual(await stateOf(scene, schema), live, 'by default, a conflict changes nothing');
     }
-    notes = await scene.revert({ allOrNothing });
+    notes = await scene.revert({ allOrNothing, confirmed: differences });
     const after = await stateOf(scene, schema);
     // The documented limit: a row that the entry replaced by one with nearly the same values counts as updated.
     const hasTwin = schema.tables.some(({ name }) => {

@@ -34,7 +34,7 @@ export { copyBytes, nodejsHost, sameBytes } from './node.ts';
 export { loadCredentials, splitKeySource } from './s3/credentials.ts';
 export { parseS3Url } from './s3/address.ts';
 export { s3LocationOf, watchS3Credentials, type S3Options } from './s3/keys.ts';
-export { decrypt, encrypt, freeBuffers, findLargeBuffers, pack, unpack } from './packing.ts';
+export { checksumOf, decrypt, encrypt, freeBuffers, findLargeBuffers, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { StreamProxy, StreamForwarder, type StreamMessage } from './shared-stream.ts';
 export { createTemporaryDirectory, temporaryDirectory } from './temporary-file.ts';

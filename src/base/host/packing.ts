@@ -84,7 +84,8 @@ export function freeBuffers(buffers: readonly ArrayBuffer[]): void {
   for (const buffer of buffers) if (!buffer.detached) buffer.transfer(0);
 }
 
-function checksumOf(bytes: Uint8Array): Buffer {
+/** Returns the first 16 bytes of the SHA-256. */
+export function checksumOf(bytes: Uint8Array): Buffer {
   return createHash('sha256').update(bytes).digest().subarray(0, CHECKSUM_BYTES);
 }
 

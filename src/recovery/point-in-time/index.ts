@@ -11,6 +11,7 @@ export type { AwsCredentials, S3Keys, S3KeySource, S3Options } from '../../base/
 export type { AbandonedHistory, ArchivedCluster, Change, PlaceOptions, Span } from '../archive/index.ts';
 export type {
   EntryRow,
+  HelpfulOption,
   HistoryEntry,
   HistoryFilter,
   RevertOptions,

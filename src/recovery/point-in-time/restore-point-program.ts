@@ -96,13 +96,14 @@ async function runAtRestorePoint(
     }
     case 'compare': {
       const changes = await past.changesSince(database);
-      const { differences, notes, refusal } = await past.preview(database, task);
+      const { differences, notes, refusal, helpfulOptions } = await past.preview(database, task);
       return JSON.stringify({
         ...point,
         changes,
         tables: differences,
         ...(notes.length > 0 && { notes }),
         refusal,
+        ...(helpfulOptions.length > 0 && { helpfulOptions }),
       } satisfies PreviewJson);
     }
     case 'undo':
@@ -124,13 +125,14 @@ async function withEntry(
 async function runRevertTask(opened: PastEntry, task: RevertTask): Promise<string> {
   const { entry } = opened;
   if (!task.isPreview) return JSON.stringify({ entry, notes: await opened.revert(task) } satisfies UndoJson);
-  const { differences, notes, warnings, refusal } = await opened.preview(task);
+  const { differences, notes, warnings, refusal, helpfulOptions } = await opened.preview(task);
   return JSON.stringify({
     entry,
     tables: differences,
     ...(notes.length > 0 && { notes }),
     warnings,
     refusal,
+    ...(helpfulOptions.length > 0 && { helpfulOptions }),
   } satisfies PreviewJson);
 }
 

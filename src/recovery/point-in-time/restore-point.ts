@@ -6,6 +6,7 @@ import type { AbandonedHistory, Archive, ArchivedCluster, Change, PlaceOptions, 
 import { Client, type ConnectOptions } from '../../client/index.ts';
 import { nodejsHost, parseAddress, type Protection } from '../../base/host/index.ts';
 import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
+import { quoteText } from '../../base/sql/quote.ts';
 import { restorePointText } from './restore-point-tasks.ts';
 import {
   databaseNames,
@@ -150,12 +151,17 @@ export class Past implements AsyncDisposable {
   }
 
   /** Returns the names whose erasure a cluster that is restored to this point resumes. @internal */
-  async pendingErasures(): Promise<string[]> {
+  pendingErasures(): Promise<string[]> {
+    return this.#selectSettings('erasing', 'database FROM erasing');
+  }
+
+  /** Selects one column of a table in the permissions database. Both are created on first use. */
+  async #selectSettings(table: string, query: string): Promise<string[]> {
     if (!this.databases.includes(PERMISSIONS_DATABASE)) return [];
     return this.#withSource(PERMISSIONS_DATABASE, false, source =>
       source.withFetchRetry(() => {
-        const hasTable = source.queryStrings("SELECT 1 FROM sqlite_schema WHERE name = 'erasing'").length > 0;
-        return hasTable ? source.queryStrings('SELECT database FROM erasing').flat() : [];
+        const hasTable = source.queryStrings(`SELECT 1 FROM sqlite_schema WHERE name = '${table}'`).length > 0;
+        return hasTable ? source.queryStrings(`SELECT ${query}`).flat() : [];
       }),
     );
   }
@@ -171,9 +177,9 @@ export class Past implements AsyncDisposable {
     return this.#withSource(database, false, source => previewUndo(source, target, options));
   }
 
-  /** Returns the `differences` of `preview`. */
+  /** Returns the `differences` of `preview`, without their digests. */
   async compare(database: string, options: UndoOptions = {}): Promise<readonly TableDifference[]> {
-    return (await this.preview(database, options)).differences;
+    return (await this.preview(database, { ...options, omitsDigests: true })).differences;
   }
 
   /**
@@ -246,7 +252,13 @@ export class Past implements AsyncDisposable {
 
   #undoTargetFor(database: string): UndoTarget {
     const { point, pages } = this.#restored;
-    return undoTarget(this.#access, { archive: this.#archive, point, spool: pages.spool }, database);
+    const target = undoTarget(this.#access, { archive: this.#archive, point, spool: pages.spool }, database);
+    return { ...target, restorePoint: { at: restorePointText(this.at), clients: () => this.#clientsOf(database) } };
+  }
+
+  /** Returns the clients that had a grant on a database at the restore point. */
+  #clientsOf(database: string): Promise<string[]> {
+    return this.#selectSettings('grants', `client FROM grants WHERE database IN ('', ${quoteText(database)})`);
   }
 
   /** Runs `use` on a restored database. Its pages stay cached, because an undo usually follows its preview. */

@@ -49,6 +49,7 @@ export interface PreviewJson {
   readonly notes?: readonly string[];
   readonly warnings?: readonly string[];
   readonly refusal: UndoPreview['refusal'];
+  readonly helpfulOptions?: UndoPreview['helpfulOptions'];
 }
 
 export interface UndoJson {

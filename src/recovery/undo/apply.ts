@@ -186,7 +186,7 @@ async function rebuildSearchIndex(
   plan: UndoPlan,
   { table, isExact }: SearchIndexStep,
 ): Promise<void> {
-  const { historical, live } = plan.comparison;
+  const { historical, live, advice } = plan.comparison;
   await clearIndex(server, table);
   if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);
   else for (const [replay] of createTriggerReplays(server, plan, table)) await replay.fill();
@@ -194,7 +194,7 @@ async function rebuildSearchIndex(
   const message = `the rebuilt index ${table.name} differs from the restore point: the index was out of sync with its source tables at that point`;
   if (table.kind === 'external' || plan.scope.created.has(table)) plan.notes.push(message);
   else {
-    const hint = 'use the "missing" option or restore the whole database. The "force" option keeps the rebuilt index';
-    plan.blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
+    const remedy = `use ${advice.wording.missing} or restore the whole database`;
+    plan.blockers.push({ message, hint: advice.withForce(remedy, 'keeps the rebuilt index') });
   }
 }

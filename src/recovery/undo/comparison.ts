@@ -4,6 +4,8 @@ import type { VersionPair } from '../archive/index.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import { hasSameValues, valuesOf, type DiffTable as StoredTable } from '../../core/row-diff/index.ts';
 import { CommitDiffer, tableOf, type VersionDiff } from '../history/commit-differ.ts';
+import { withAddedColumns } from './added-columns.ts';
+import type { Advice } from './advice.ts';
 import { affectedIds, owningTableName, rowIdOf } from './changed-rows.ts';
 import type { KeyReuseEvidence, KeyHistory } from './key-history.ts';
 import type { LivePages } from './live-pages.ts';
@@ -28,6 +30,7 @@ export class DatabaseComparison {
   /** The database at the restore point. */
   readonly historical: DatabaseVersion;
   readonly live: DatabaseVersion;
+  readonly advice: Advice;
   readonly #livePages: LivePages;
   readonly #history: KeyHistory;
   #keyReuseEvidence: Promise<KeyReuseEvidence | undefined> | undefined = undefined;
@@ -35,8 +38,15 @@ export class DatabaseComparison {
   readonly #commitDiffer = new CommitDiffer();
   #diff: VersionDiff | undefined = undefined;
 
-  private constructor(historical: DatabaseVersion, live: DatabaseVersion, livePages: LivePages, history: KeyHistory) {
-    this.historical = historical;
+  private constructor(
+    historical: DatabaseVersion,
+    live: DatabaseVersion,
+    livePages: LivePages,
+    history: KeyHistory,
+    advice: Advice,
+  ) {
+    this.historical = { ...historical, reader: withAddedColumns(historical, live.schema) };
+    this.advice = advice;
     this.live = live;
     this.#livePages = livePages;
     this.#history = history;
@@ -47,9 +57,10 @@ export class DatabaseComparison {
     live: RowReader,
     livePages: LivePages,
     history: KeyHistory,
+    advice: Advice,
   ): Promise<DatabaseComparison> {
     const side = async (reader: RowReader): Promise<DatabaseVersion> => ({ reader, schema: await readSchema(reader) });
-    return new DatabaseComparison(await side(historical), await side(live), livePages, history);
+    return new DatabaseComparison(await side(historical), await side(live), livePages, history, advice);
   }
 
   /** Resolves with undefined if the commits since the restore point are unavailable. */

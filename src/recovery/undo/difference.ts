@@ -22,15 +22,6 @@ export interface TableDifference {
   readonly changed: number;
   /** Set only when one entry is reverted: the number of its rows that are not reverted. The other counts exclude these rows. */
   readonly conflicts?: number;
-}
-
-/** Returns the first difference that the user has not seen in a preview, or has seen with fewer rows. */
-export function findUnconfirmed(
-  differences: readonly TableDifference[],
-  confirmed: readonly TableDifference[],
-): TableDifference | undefined {
-  const covers = (seen: TableDifference, actual: TableDifference): boolean =>
-    (['table', 'type', 'state'] as const).every(name => seen[name] === actual[name]) &&
-    (['added', 'removed', 'changed', 'conflicts'] as const).every(name => (seen[name] ?? 0) >= (actual[name] ?? 0));
-  return differences.find(actual => !confirmed.some(seen => covers(seen, actual)));
+  /** Set in a preview. It identifies the rows that would be written, and the values that would be overwritten. */
+  readonly digest?: string;
 }

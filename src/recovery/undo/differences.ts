@@ -71,7 +71,7 @@ export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> 
 function differenceOf({ table, inserted, deleted, updated, conflicts }: TableReversal): TableDifference {
   return {
     ...{ table: table.name, state: 'same', added: inserted.length, removed: deleted.length, changed: updated.length },
-    conflicts: [...conflicts.values()].reduce((sum, { length }) => sum + length, 0),
+    conflicts: conflicts.count,
   };
 }
 

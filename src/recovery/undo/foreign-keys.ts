@@ -1,7 +1,7 @@
 /** Checks the foreign keys between restored and unrestored tables (design rules, "Undo"). */
 
-import { DqliteError } from '../../base/lib/errors.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
+import type { Blocker } from './advice.ts';
 import { isUnchanged, type DatabaseComparison } from './comparison.ts';
 import { ReferenceChecker, unverifiedParentsText, type BrokenReference } from './references.ts';
 import { RowIds } from './row-ids.ts';
@@ -11,8 +11,7 @@ import type { UndoOptions } from './scope.ts';
 
 export interface UndoFindings {
   readonly notes: string[];
-  /** Problems that block the undo unless `force` is set. */
-  readonly blockers: DqliteError[];
+  readonly blockers: Blocker[];
 }
 
 interface ReferenceWarning {
@@ -29,8 +28,7 @@ export async function checkReferences(
   { trustKeys = false }: UndoOptions,
   { notes, blockers }: UndoFindings,
 ): Promise<void> {
-  const addBlocker = (message: string, hint: string): number =>
-    blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
+  const { advice } = comparison;
   const warnings = new Map<string, ReferenceWarning[]>();
   const warn = (parent: string, warning: ReferenceWarning): unknown =>
     warnings.set(parent, [...(warnings.get(parent) ?? []), warning]);
@@ -47,7 +45,7 @@ export async function checkReferences(
         const remedy =
           comparison.historical.schema.table(other) === undefined
             ? `${other} was created after the restore point: delete the listed rows first`
-            : `restore ${other} too, or use the "missing" option`;
+            : `restore ${other} too, or use ${advice.wording.missing}`;
 
         const dangling = broken.filter(
           ({ parentStatus, isNew }) => parentStatus === 'absent' && (isNew || !isChildRestored),
@@ -56,7 +54,7 @@ export async function checkReferences(
           const message = await describeWarnings([
             { side, child, broken: dangling, parentsText: `rows missing from ${parent}` },
           ]);
-          addBlocker(message, `${remedy}. The "force" option skips this check`);
+          blockers.push({ message, hint: advice.withForce(remedy, 'skips this check') });
         }
 
         if (trustKeys) continue;
@@ -71,8 +69,8 @@ export async function checkReferences(
         const isLikely = isChildRestored
           ? moved.some(({ isNew }) => isNew)
           : await hasLostAllChildren(comparison, references, moved);
-        const hint = `${remedy}. If those ${parent} rows were only edited, use the "trustKeys" option`;
-        if (isLikely) addBlocker(await describeWarnings([warning]), hint);
+        const hint = `${remedy}. If those ${parent} rows were only edited, ${advice.wording.trustKeys}`;
+        if (isLikely) blockers.push({ message: await describeWarnings([warning]), hint, option: 'trustKeys' });
         else warn(parent, warning);
       }
     }
@@ -171,7 +169,9 @@ export async function cascadeNotes(
         if (!named.has(child.owner) && (await report(deleted, 'lost', `restore ${child.name} too`))) {
           parents.add(child.owner);
         }
-        const advice = missing ? `restore ${child.name} without the "missing" option` : `restore ${child.name} too`;
+        const advice = missing
+          ? `restore ${child.name} without ${comparison.advice.wording.missing}`
+          : `restore ${child.name} too`;
         await report(updated, 'changed the foreign key of', advice);
       }
     }

@@ -28,6 +28,8 @@ export interface UndoTarget extends DatabaseAddress {
    * With `everyCommit`, the result has every command of that log, uncombined, and no `rewrite`.
    */
   readonly laterLog?: ((everyCommit: boolean) => Promise<LogAfterRestorePoint | undefined>) | undefined;
+  /** `at` is a log index, or a time in an abandoned history. `clients` lists those that had a grant on the database then. */
+  readonly restorePoint?: { readonly at: number | string; readonly clients?: () => Promise<string[]> } | undefined;
   /** Where to store changed pages. By default, they stay in memory. */
   readonly spool?: SpoolOptions | undefined;
 }

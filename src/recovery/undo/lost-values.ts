@@ -72,11 +72,11 @@ export class LostValues {
 }
 
 async function readBothVersions(
-  { table }: TableReversal,
+  { table, originalColumns }: TableReversal,
   ids: readonly RowId[],
   { before, after }: VersionReaders,
 ): Promise<[Map<RowId, UndoRow>, Map<RowId, UndoRow>]> {
-  return [await rowsById(before, table, table.columns, ids), await rowsById(after, table, table.columns, ids)];
+  return [await rowsById(before, table, originalColumns, ids), await rowsById(after, table, originalColumns, ids)];
 }
 
 const differingValues = (row: UndoRow, other: UndoRow | undefined): UndoRow =>

@@ -1,5 +1,6 @@
 /** Selects the rows that the `missing` option restores: deleted rows whose keys are unused and whose parents exist. */
 
+import { RowsByReason, unlessTrusted, type Reason } from './advice.ts';
 import type { DatabaseComparison } from './comparison.ts';
 import { hasRowid, type KeyReuseEvidence } from './key-history.ts';
 import { ReferenceChecker, unverifiedParentsText } from './references.ts';
@@ -8,11 +9,12 @@ import { addToGroup, RowIds, type RowId } from './row-ids.ts';
 import { toRowId, lookUpByKey, describeRows, readRows } from './rows.ts';
 import type { KeyColumn, UndoTable } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
+import type { HelpfulOption } from './wording.ts';
 
 interface MissingTableRows {
   readonly table: UndoTable;
   readonly restorable: RowIds;
-  readonly skipped: Map<string, RowIds>;
+  readonly skipped: RowsByReason;
   /** The restorable rows whose parent is assumed to be the same only because of AUTOINCREMENT, by parent table. */
   readonly unverified: Map<string, RowIds>;
   /** For each restorable row, the rows that cannot be restored without it. */
@@ -20,8 +22,8 @@ interface MissingTableRows {
 }
 
 export const missingParentReason = (parent: string): string => `their parent rows in ${parent} are missing`;
-export const changedParentReason = (parent: string): string =>
-  `their parent rows in ${parent} have changed and may be different rows with reused keys (if not, use the "trustKeys" option)`;
+export const changedParentReason = (parent: string): Reason =>
+  unlessTrusted(`their parent rows in ${parent} have changed and may be different rows with reused keys`);
 
 export class MissingRows {
   readonly #comparison: DatabaseComparison;
@@ -31,7 +33,7 @@ export class MissingRows {
     this.#comparison = comparison;
   }
 
-  /** Finds the missing rows of `tables`. Each table must either have an unchanged definition or have been dropped. */
+  /** Finds the missing rows of `tables`. Each table must either accept its earlier rows or have been dropped. */
   static async find(
     comparison: DatabaseComparison,
     tables: readonly UndoTable[],
@@ -53,7 +55,11 @@ export class MissingRows {
   }
 
   skippedCount({ owner }: UndoTable): number {
-    return [...this.#tables.get(owner)!.skipped.values()].reduce((sum, ids) => sum + ids.length, 0);
+    return this.#tables.get(owner)!.skipped.count;
+  }
+
+  get helpfulOptions(): HelpfulOption[] {
+    return [...this.#tables.values()].flatMap(({ skipped }) => skipped.helpfulOptions);
   }
 
   /**
@@ -66,7 +72,7 @@ export class MissingRows {
     let count = 0;
     const mayBeReused = new Map<string, RowIds>();
     for (const { table, skipped } of this.#tables.values()) {
-      const ids = RowIds.of(...skipped.values());
+      const ids = RowIds.of(...skipped.groups.map(group => group.ids));
       const edited = await this.#withLiveKey(table, ids);
       count += ids.length - edited.length;
       if (edited.length > 0 && hasRowid(table) && !table.hasImplicitRowid) mayBeReused.set(table.owner, edited);
@@ -106,9 +112,9 @@ export class MissingRows {
 
   async #skipNotes({ table, skipped }: MissingTableRows): Promise<string[]> {
     const notes: string[] = [];
-    for (const [reason, ids] of skipped) {
+    for (const { reason, ids } of skipped.groups) {
       const names = await describeRows(this.#comparison.historical.reader, table, ids);
-      notes.push(`${table.name}: some rows are skipped because ${reason}: ${names}`);
+      notes.push(`${table.name}: some rows are skipped because ${this.#comparison.advice.explain(reason)}: ${names}`);
     }
     return notes;
   }
@@ -134,7 +140,7 @@ export class MissingRows {
     const rows: MissingTableRows = {
       table,
       restorable: RowIds.of(candidates),
-      skipped: new Map(),
+      skipped: new RowsByReason(),
       unverified: new Map(),
       children: new Map(),
     };
@@ -212,11 +218,11 @@ export class MissingRows {
   }
 }
 
-function skipWithDependents(first: MissingTableRows, firstId: RowId, firstReason: string): void {
-  const queue: [MissingTableRows, RowId, string][] = [[first, firstId, firstReason]];
+function skipWithDependents(first: MissingTableRows, firstId: RowId, firstReason: Reason): void {
+  const queue: [MissingTableRows, RowId, Reason][] = [[first, firstId, firstReason]];
   for (const [{ table, restorable, skipped, children }, id, reason] of queue) {
     if (!restorable.delete(id)) continue;
-    addToGroup(skipped, reason, id);
+    skipped.add(reason, id);
     for (const [rows, child] of children.get(id) ?? []) queue.push([rows, child, missingParentReason(table.owner)]);
   }
 }

@@ -37,12 +37,12 @@ export class MovedRows {
   #searchCount = 0;
 
   constructor(reversal: TableReversal, comparison: DatabaseComparison, afterReader: RowReader, trustKeys: boolean) {
-    const { columns, primaryKey } = reversal.table;
+    const { primaryKey } = reversal.table;
     this.#reversal = reversal;
     this.#comparison = comparison;
     this.#afterReader = afterReader;
     this.#trustKeys = trustKeys;
-    this.#nonKeyColumns = columns.filter(column => !primaryKey.some(({ name }) => name === column));
+    this.#nonKeyColumns = reversal.originalColumns.filter(column => !primaryKey.some(({ name }) => name === column));
   }
 
   /** Returns the rows not to revert: each may be the moved copy of a row that became unrestorable since the last call. */

@@ -1,6 +1,7 @@
 /** Plans an undo without writing anything: schema changes, rows, indexes, counters and warnings. */
 
 import { quoteName } from '../../base/sql/quote.ts';
+import { addedColumnNotes } from './added-columns.ts';
 import { isUnchanged, type DatabaseComparison } from './comparison.ts';
 import { cascadeNotes, checkReferences, type UndoFindings } from './foreign-keys.ts';
 import { MissingRows } from './missing-rows.ts';
@@ -34,7 +35,7 @@ export interface UndoPlan extends UndoFindings {
 export async function planUndo(comparison: DatabaseComparison, options: UndoOptions): Promise<UndoPlan> {
   const { missing = false } = options;
   const isWholeDatabase = options.tables === undefined;
-  const scope = scopeOf(comparison.historical.schema, comparison.live.schema, options);
+  const scope = scopeOf(comparison.historical.schema, comparison.live.schema, options, comparison.advice);
   const findings: UndoFindings = { notes: [...scope.notes], blockers: [] };
   const tables = [...scope.requested].filter(
     (object): object is UndoTable => object.type === 'table' && object.kind === 'ordinary',
@@ -49,6 +50,7 @@ export async function planUndo(comparison: DatabaseComparison, options: UndoOpti
     const hasWrites = missing
       ? missingRows.restorableIds(table).length > 0
       : !isUnchanged(await comparison.changes(table.owner));
+    if (missing && hasWrites) findings.notes.push(...addedColumnNotes(table, comparison.live.schema.table(table.name)));
     if (hasWrites || isCreated) changed.add(table.owner);
     if (!missing || (isCreated && missingRows.skippedCount(table) === 0)) exact.add(table.owner);
   }

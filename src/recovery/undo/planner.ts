@@ -3,6 +3,7 @@
 import type { VersionPair } from '../archive/index.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
+import type { Advice } from './advice.ts';
 import { DatabaseComparison } from './comparison.ts';
 import { KeyHistory, type KeyReuseEvidence } from './key-history.ts';
 import { LivePages, type UndoTarget } from './live-pages.ts';
@@ -21,6 +22,7 @@ export class UndoPlanner {
   readonly #target: UndoTarget;
   readonly #livePages: LivePages;
   readonly #history: KeyHistory;
+  readonly #advice: Advice;
   readonly #makePlan: MakePlan;
   #isStarted = false;
   /** Whether the plan's comparison includes commits that the plan does not reflect. */
@@ -32,6 +34,7 @@ export class UndoPlanner {
     source: SourceDatabase,
     server: TransferConnection,
     target: UndoTarget,
+    advice: Advice,
     makePlan: MakePlan,
     entry?: VersionPair,
   ) {
@@ -40,6 +43,7 @@ export class UndoPlanner {
     this.#target = target;
     this.#livePages = new LivePages(source, server, target);
     this.#history = new KeyHistory(new LivePages(source, server, target), entry);
+    this.#advice = advice;
     this.#makePlan = makePlan;
   }
 
@@ -71,6 +75,7 @@ export class UndoPlanner {
             serverReader(this.server),
             this.#livePages,
             this.#history,
+            this.#advice,
           );
     return (this.#plan = await this.#makePlan(comparison));
   }

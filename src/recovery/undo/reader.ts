@@ -13,6 +13,8 @@ export interface RowReader {
   select(expressions: readonly string[], rest: string): Promise<UndoRow[]>;
   /** Runs a statement that creates or drops a temporary table. */
   exec(sql: string): Promise<void>;
+  /** Returns SQL for the value of a column that the table does not have yet in this version. */
+  readonly missingValue?: (table: string, column: string) => string | undefined;
 }
 
 export function sourceReader(source: SourceDatabase): RowReader {

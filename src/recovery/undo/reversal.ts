@@ -1,9 +1,10 @@
 /** The rows that one log entry changed in one table, and which of them can be reverted. */
 
 import { foldCase } from '../../base/sql/quote.ts';
+import { RowsByReason, type Reason } from './advice.ts';
 import type { DatabaseComparison } from './comparison.ts';
 import type { RowReader, UndoRow } from './reader.ts';
-import { addToGroup, RowIds, type RowId } from './row-ids.ts';
+import { RowIds, type RowId } from './row-ids.ts';
 import {
   batches,
   toRowId,
@@ -26,13 +27,19 @@ export interface ValueChange {
 
 export const KEY_IN_USE_REASON = 'their keys or UNIQUE values are already in use';
 const CHANGED_LATER_REASON = 'later writes changed them';
-export const OTHER_COLUMNS_CHANGED_REASON =
-  'later writes changed other columns of them (to revert them too, use the "merge" option)';
+const OTHER_COLUMNS_CHANGED_REASON: Reason = {
+  cause: 'later writes changed other columns of them',
+  condition: 'to revert them too',
+  option: 'merge',
+};
 const DELETED_LATER_REASON = 'later writes deleted them';
 const RESTORED_LATER_REASON = 'later writes gave them their earlier state';
 const DUPLICATE_REASON = 'identical rows may have been added later';
-const RENUMBERED_REASON =
-  'the table has no primary key, and later writes or a VACUUM changed them or their rowids (if no VACUUM has run, use the "trustKeys" option)';
+const RENUMBERED_REASON: Reason = {
+  cause: 'the table has no primary key, and later writes or a VACUUM changed them or their rowids',
+  condition: 'if no VACUUM has run',
+  option: 'trustKeys',
+};
 
 /** The changes that an entry made to a table, regardless of later commits. */
 interface OriginalChanges {
@@ -56,6 +63,8 @@ export class TableReversal {
   readonly table: UndoTable;
   /** The columns of the rows that `rows()` yields. */
   readonly columns: readonly string[];
+  /** The table's columns at the time of the entry. Only these identify a row, because a migration may have filled newer ones. */
+  readonly originalColumns: readonly string[];
   /** The rows that the entry inserted, deleted and updated, without the conflicts. */
   readonly inserted: RowIds = new RowIds();
   readonly deleted: RowIds = new RowIds();
@@ -63,7 +72,7 @@ export class TableReversal {
   /** The updated rows that differ so much that the entry may have deleted them and reused their keys. */
   readonly possiblyReplaced: RowIds = new RowIds();
   /** The rows that cannot be reverted, grouped by reason. */
-  readonly conflicts: Map<string, RowIds> = new Map();
+  readonly conflicts: RowsByReason = new RowsByReason();
   /** The rows that have their earlier values again, either through a revert or by chance. */
   readonly alreadyReverted: RowIds = new RowIds();
   readonly originalChanges: OriginalChanges = {
@@ -85,6 +94,7 @@ export class TableReversal {
   private constructor(table: UndoTable, isKeyed: boolean, comparison: DatabaseComparison, afterReader: RowReader) {
     this.table = isKeyed ? { ...table, key: table.primaryKey } : table;
     this.columns = columnsOf(table);
+    this.originalColumns = comparison.historical.schema.table(table.name)!.columns;
     this.#storedTable = table;
     this.#comparison = comparison;
     this.afterReader = afterReader;
@@ -163,7 +173,7 @@ export class TableReversal {
   }
 
   /** Marks a row as a conflict, so that it is not reverted. Returns false if it was not going to be reverted anyway. */
-  skip(id: RowId, reason: string): boolean {
+  skip(id: RowId, reason: Reason): boolean {
     const isReverted = [this.inserted, this.deleted, this.updated].some(ids => ids.delete(id));
     if (isReverted) this.#addConflict(id, reason);
     return isReverted;
@@ -176,14 +186,14 @@ export class TableReversal {
     return ids;
   }
 
-  #addConflict(id: RowId, reason: string): void {
-    addToGroup(this.conflicts, reason, id);
+  #addConflict(id: RowId, reason: Reason): void {
+    this.conflicts.add(reason, id);
     if (reason !== DUPLICATE_REASON && !this.originalChanges.inserted.has(id)) this.#unrestored.add(id);
   }
 
   async notes(): Promise<string[]> {
     const notes: string[] = [];
-    for (const [reason, ids] of this.conflicts) notes.push(await this.#note(reason, ids));
+    for (const { reason, ids } of this.conflicts.groups) notes.push(await this.#note(reason, ids));
     return notes;
   }
 
@@ -191,10 +201,10 @@ export class TableReversal {
     return this.alreadyReverted.length === 0 ? [] : [await this.#note(RESTORED_LATER_REASON, this.alreadyReverted)];
   }
 
-  async #note(reason: string, ids: RowIds): Promise<string> {
+  async #note(reason: Reason, ids: RowIds): Promise<string> {
     // Fall back to the state after the entry, because a row that the entry inserted exists only there.
     const names = await describeRows(this.#comparison.historical.reader, this.table, ids, this.afterReader);
-    return `${this.table.name}: some rows are not reverted because ${reason}: ${names}`;
+    return `${this.table.name}: some rows are not reverted because ${this.#comparison.advice.explain(reason)}: ${names}`;
   }
 
   #classifyRow(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (UndoRow | undefined)[]): void {
@@ -204,12 +214,14 @@ export class TableReversal {
     const isKeyless = hidden === 1 && this.table === this.#storedTable;
     if (isSameOptionalRow(before, after)) return;
     this.#recordOriginalChange(id, before, after);
+    const newerCount = this.table.columns.length - this.originalColumns.length;
+    const hasEarlierState = isSameOptionalRow(before?.slice(0, before.length - newerCount), live);
     // After a VACUUM, the rowid may belong to another row, so only equal values identify a row.
     if (mayBeVacuumed && this.table.primaryKey.length === 0 && !isSameOptionalRow(after, live)) {
       if (after !== undefined) return this.#addConflict(id, RENUMBERED_REASON);
-      if (isSameOptionalRow(before, live)) return this.#addConflict(id, DUPLICATE_REASON);
+      if (hasEarlierState) return this.#addConflict(id, DUPLICATE_REASON);
     }
-    if (isSameOptionalRow(before, live)) return void this.alreadyReverted.add(id);
+    if (hasEarlierState) return void this.alreadyReverted.add(id);
     if (after === undefined) {
       this.deleted.add(id);
       if (live !== undefined && !isKeyless) this.skip(id, KEY_IN_USE_REASON);
@@ -226,7 +238,8 @@ export class TableReversal {
       if (!merge && !isSameRow(after, live)) return this.#addConflict(id, OTHER_COLUMNS_CHANGED_REASON);
       this.updated.add(id);
       const count = wrote.filter(Boolean).length;
-      if (count > 1 && 2 * count >= wrote.length - this.table.primaryKey.length) this.possiblyReplaced.add(id);
+      if (count > 1 && 2 * count >= wrote.length - newerCount - this.table.primaryKey.length)
+        this.possiblyReplaced.add(id);
       for (const [i, isWritten] of wrote.entries())
         if (isWritten) this.#updatedColumns.add(foldCase(this.columns[i + hidden]!));
       const row = [...rows[2]!.slice(0, hidden), ...result];
@@ -249,10 +262,10 @@ export class TableReversal {
   async #skipDuplicates(): Promise<void> {
     if (this.deleted.length === 0) return;
     const { historical, live } = this.#comparison;
-    const { table } = this;
+    const { table, originalColumns } = this;
     const { inserted, updated } = await this.#comparison.changes(table.owner);
     const newer = new Map<string, number>();
-    for await (const rows of readRows(live.reader, table, table.columns, RowIds.of(inserted, updated))) {
+    for await (const rows of readRows(live.reader, table, originalColumns, RowIds.of(inserted, updated))) {
       for (const { id, values } of rows) {
         if (!this.inserted.has(id) && !this.updated.has(id))
           newer.set(toRowId(values), (newer.get(toRowId(values)) ?? 0) + 1);
@@ -261,7 +274,7 @@ export class TableReversal {
     for await (const rows of readRows(
       historical.reader,
       table,
-      table.columns,
+      originalColumns,
       newer.size > 0 ? RowIds.of(this.deleted) : [],
     )) {
       for (const { id, values } of rows) {

@@ -4,6 +4,8 @@
  */
 
 import { quoteName } from '../../base/sql/quote.ts';
+import { acceptsRowsOf } from './added-columns.ts';
+import { unlessTrusted, type Reason } from './advice.ts';
 import type { DatabaseComparison } from './comparison.ts';
 import { LostValues } from './lost-values.ts';
 import { changedParentReason, missingParentReason } from './missing-rows.ts';
@@ -16,15 +18,17 @@ import { RowIds, type RowId } from './row-ids.ts';
 import { toRowId, isSameRow, lookUpByKey, describeRows, readRows, rowsById, rowsByIdSql } from './rows.ts';
 import { referencedKey, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseVersion } from './schema.ts';
 
-type SkippedRow = readonly [reversal: TableReversal, id: RowId, reason: string];
+type SkippedRow = readonly [reversal: TableReversal, id: RowId, reason: Reason];
 
-const KEY_CHANGE_REASON =
-  'the entry may have changed their keys, and not all earlier keys can be restored, so some rows may exist twice ' +
-  '(free the keys that are in use, resolve the other conflicts, and run undo again';
-const keyChangeReason = (trustKeys: boolean): string =>
-  `${KEY_CHANGE_REASON}${trustKeys ? '' : '; if the entry changed no key, use the "trustKeys" option'})`;
-const movedFromReason = (table: string): string =>
-  `they may have been moved from ${table}, whose rows are not all restored (if not, use the "trustKeys" option)`;
+const KEY_CHANGE_CAUSE =
+  'the entry may have changed their keys, and not all earlier keys can be restored, so some rows may exist twice';
+const KEY_CHANGE_REMEDY = 'free the keys that are in use, resolve the other conflicts, and run undo again';
+const keyChangeReason = (trustKeys: boolean): Reason =>
+  trustKeys
+    ? `${KEY_CHANGE_CAUSE} (${KEY_CHANGE_REMEDY})`
+    : { cause: KEY_CHANGE_CAUSE, condition: `${KEY_CHANGE_REMEDY}; if the entry changed no key`, option: 'trustKeys' };
+const movedFromReason = (table: string): Reason =>
+  unlessTrusted(`they may have been moved from ${table}, whose rows are not all restored`);
 
 /** Data that the entry removed from tables that are not being reverted. */
 export interface UnrestoredData {
@@ -229,7 +233,9 @@ export class RevertConstraints {
     const { historical, live } = this.#comparison;
     const children = this.#reversals.get(child.owner);
     const table = children?.table ?? child;
-    const reason = `they may be new rows with reused keys, and newer rows of ${child.name} refer to them (if not, use the "trustKeys" option)`;
+    const reason = unlessTrusted(
+      `they may be new rows with reused keys, and newer rows of ${child.name} refer to them`,
+    );
     for await (const rows of readRows(
       historical.reader,
       reversal.table,
@@ -243,9 +249,10 @@ export class RevertConstraints {
         suspects.length === 0 ? [] : await this.#referencingRows(reversal.table, key, suspects, table, foreignKey);
       // An unchanged child row proves that its parent was never deleted.
       const ids = RowIds.of(pairs.map(([, referrer]) => referrer));
-      const isComparable = historical.schema.table(child.name)?.sql === child.sql && child.key.length > 0;
+      const earlier = historical.schema.table(child.name);
+      const isComparable = earlier !== undefined && acceptsRowsOf(earlier, child) && child.key.length > 0;
       const read = ({ reader }: DatabaseVersion): Promise<Map<RowId, UndoRow>> =>
-        rowsById(reader, table, child.columns, isComparable ? ids : []);
+        rowsById(reader, table, earlier?.columns ?? [], isComparable ? ids : []);
       const [then, now] = [await read(historical), await read(live)];
       const kept = new Set(
         pairs.filter(([, id]) => then.has(id) && isSameRow(then.get(id)!, now.get(id) ?? [])).map(([id]) => id),

@@ -8,6 +8,8 @@ import { foldCase } from '../../base/sql/quote.ts';
 import { SEPARATE_ENTRY_ROWS } from '../../core/engine/index.ts';
 import { tableFilter } from '../history/history.ts';
 import { CommitDiffer, tableOf } from '../history/commit-differ.ts';
+import { acceptsRowsOf, addedColumnNotes, withAddedColumns } from './added-columns.ts';
+import type { Advice, Blocker } from './advice.ts';
 import type { TableDifference } from './difference.ts';
 import { affectedIds, keyValues, owningTableName } from './changed-rows.ts';
 import type { DatabaseComparison } from './comparison.ts';
@@ -24,6 +26,7 @@ import { storesRows, isSameDefinition } from './schema.ts';
 import type { UndoSchema, UndoSchemaObject, DatabaseVersion } from './schema.ts';
 import { isSameSql } from '../../base/sql/definitions.ts';
 import { planSearchIndexes } from './virtual-tables.ts';
+import type { UndoWording } from './wording.ts';
 
 export interface RevertOptions {
   /** Revert only the rows of these tables. Default: all tables that the entry changed, except `dqlite_message` and `dqlite_lock`. */
@@ -32,12 +35,22 @@ export interface RevertOptions {
   readonly merge?: boolean | undefined;
   /** Assume that a row with the same key or rowid is the same row, even if its other values have changed. */
   readonly trustKeys?: boolean | undefined;
-  /** Leave out the tables and search indexes that cannot be reverted, and skip conflicting rows. */
+  /**
+   * Leave out the tables and search indexes that cannot be reverted, and skip conflicting rows. Also revert an entry of a deleted
+   * database whose name was granted to other clients later.
+   */
   readonly force?: boolean | undefined;
   /** Whether any conflict makes the revert fail and change nothing. With `false`, the other rows are reverted. Default: true, unless `force` is set. */
   readonly allOrNothing?: boolean | undefined;
-  /** The differences of a preview that the user has confirmed. The revert fails if it would change more. @internal */
+  /**
+   * The `differences` of a preview that the user has confirmed. If the revert would now change other rows, it changes
+   * nothing and rejects with DqliteError CONFIGURATION.
+   */
   readonly confirmed?: readonly TableDifference[] | undefined;
+  /** Default: the names of these options. @internal */
+  readonly wording?: UndoWording | undefined;
+  /** Makes a preview faster if nobody will confirm it. @internal */
+  readonly omitsDigests?: boolean | undefined;
 }
 
 /** The keys of the rows that an entry may have changed in one table. */
@@ -58,9 +71,12 @@ export interface RevertedEntry {
 
 /** Tables that are not reverted by default: a delivered message cannot be recalled, and a lock's holder would not notice losing it. */
 const UNREVERTED_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
-/** The command and the console replace this advice with their own wording. */
-export const SKIP_CONFLICTS = 'set "allOrNothing" to false';
-const ONLY_ROWS_HINT = `${SKIP_CONFLICTS} to revert only the rows`;
+
+const onlyRowsBlocker = (message: string, { wording }: Advice): Blocker => ({
+  message,
+  hint: `${wording.skipConflicts} to revert only the rows`,
+  option: 'allOrNothing',
+});
 
 export async function readRevertedEntry(
   index: number,
@@ -112,24 +128,26 @@ export async function planRevert(
   const { historical, live } = comparison;
   const findings: UndoFindings = { notes: [], blockers: [] };
   const requestedTables = selectTables(comparison, entry, options, findings);
-  if (options.allOrNothing === true) findings.blockers.push(...(await pragmaBlockers(historical, entry)));
+  if (options.allOrNothing === true) findings.blockers.push(...(await pragmaBlockers(comparison, entry)));
   const all: TableReversal[] = [];
   // VACUUM changes the schema version, so an unchanged version rules it out.
   const mayBeVacuumed =
     options.trustKeys !== true && (await schemaVersion(entry.after)) !== (await schemaVersion(live));
-  const shared = { comparison, after: entry.after.reader, merge: options.merge === true, mayBeVacuumed };
+  const after = withAddedColumns(entry.after, live.schema);
+  const shared = { comparison, after, merge: options.merge === true, mayBeVacuumed };
   for (const name of requestedTables) all.push(await reversalOf(name, entry, shared));
   const trustKeys = options.trustKeys === true;
   const mayRemoveMoved = !trustKeys && all.some(({ inserted, updated }) => inserted.length + updated.length > 0);
   const unrestored = mayRemoveMoved ? await findUnrestored(entry, requestedTables, shared) : { overwritten: [] };
-  findings.notes.push(
-    ...(await RevertConstraints.enforce(comparison, all, { after: shared.after, trustKeys, unrestored })),
-  );
+  findings.notes.push(...(await RevertConstraints.enforce(comparison, all, { after, trustKeys, unrestored })));
   for (const reversal of all.toReversed()) findings.notes.unshift(...(await reversal.notes()));
 
   const reverted = all.filter(
     ({ inserted, deleted, updated }) => inserted.length + deleted.length + updated.length > 0,
   );
+  for (const { table, deleted } of reverted)
+    if (deleted.length > 0)
+      findings.notes.push(...addedColumnNotes(historical.schema.table(table.name)!, live.schema.table(table.name)));
   const changed = new Set(
     reverted.map(({ table }) => table.owner).filter(name => live.schema.table(name)!.kind === 'ordinary'),
   );
@@ -184,12 +202,10 @@ async function findUnrestored(
     const isDerived =
       table.kind !== 'ordinary' && historical.schema.sourceTablesOf(table).some(source => entry.tables.has(source));
     if (revertedTables.includes(owner) || HELPER_TABLES.has(owner) || isDerived) continue;
-    const isIn = ({ schema }: DatabaseVersion): boolean => {
-      const other = schema.table(owner);
-      return other !== undefined && isSameDefinition(table, other);
-    };
-    if (isIn(entry.after) && !entry.tables.has(owner)) continue;
-    if (!isIn(entry.after) || !isIn(live) || table.key.length === 0) {
+    const afterEntry = entry.after.schema.table(owner);
+    const isKept = afterEntry !== undefined && isSameDefinition(table, afterEntry);
+    if (isKept && !entry.tables.has(owner)) continue;
+    if (!isKept || !acceptsRowsOf(table, live.schema.table(owner)) || table.key.length === 0) {
       missing ??= name;
       continue;
     }
@@ -201,12 +217,14 @@ async function findUnrestored(
   return { missing, overwritten };
 }
 
-async function pragmaBlockers(before: DatabaseVersion, { index, after }: RevertedEntry): Promise<DqliteError[]> {
-  const [then, now] = [await readCounters(before.reader), await readCounters(after.reader)];
-  return PRAGMAS.filter(name => then.pragmas[name] !== now.pragmas[name]).map(name => {
-    const message = `entry ${index} changed ${name}, and only rows can be reverted`;
-    return new DqliteError('CONFIGURATION', message, { hint: ONLY_ROWS_HINT });
-  });
+async function pragmaBlockers(
+  { historical, advice }: DatabaseComparison,
+  { index, after }: RevertedEntry,
+): Promise<Blocker[]> {
+  const [then, now] = [await readCounters(historical.reader), await readCounters(after.reader)];
+  return PRAGMAS.filter(name => then.pragmas[name] !== now.pragmas[name]).map(name =>
+    onlyRowsBlocker(`entry ${index} changed ${name}, and only rows can be reverted`, advice),
+  );
 }
 
 async function schemaVersion({ reader }: DatabaseVersion): Promise<string> {
@@ -215,7 +233,7 @@ async function schemaVersion({ reader }: DatabaseVersion): Promise<string> {
 
 /** Returns the tables whose rows will be reverted. Adds a note or blocker to `findings` for the entry's other changes. */
 function selectTables(
-  { historical, live }: DatabaseComparison,
+  { historical, live, advice }: DatabaseComparison,
   entry: RevertedEntry,
   { tables, allOrNothing }: RevertOptions,
   findings: UndoFindings,
@@ -230,15 +248,16 @@ function selectTables(
     const hint = `the tables that it changed: ${[...entry.tables.keys()].join(', ') || 'none'}`;
     throw new DqliteError('CONFIGURATION', `entry ${entry.index} did not change the table "${unknown}"`, { hint });
   }
-  const addBlocker = (message: string, remedy: string): void => {
-    const hint = remedy === ONLY_ROWS_HINT ? remedy : `${remedy}. The "force" option reverts the rest of the entry`;
-    findings.blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
-  };
-  const restoreRemedy = `restore the table to the state before the entry, which is entry ${entry.index - 1}`;
+  const { blockers } = findings;
+  const forceEffect = 'reverts the rest of the entry';
+  const hint = advice.withForce(
+    `restore the table to the state before the entry, which is entry ${entry.index - 1}`,
+    forceEffect,
+  );
   for (const { type, name } of redefined.filter(({ owner }) => isWanted(owner))) {
     const message = `entry ${entry.index} created, altered or dropped the ${type} ${name}, and only rows can be reverted`;
-    if (type === 'table') addBlocker(message, restoreRemedy);
-    else if (allOrNothing === true) addBlocker(message, ONLY_ROWS_HINT);
+    if (type === 'table') blockers.push({ message, hint });
+    else if (allOrNothing === true) blockers.push(onlyRowsBlocker(message, advice));
     else findings.notes.push(message);
   }
   const revertedTables: string[] = [];
@@ -251,10 +270,10 @@ function selectTables(
       if (!UNREVERTED_TABLES.has(name))
         findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
     } else if (!storesRows(table) || table.key.length === 0)
-      addBlocker(`the rows of ${table.name} cannot be read by key`, restoreRemedy);
-    else if (now === undefined || !isSameDefinition(table, now)) {
-      const remedy = `run "dqlite-node history --entry ${entry.index}" to see the old values, and write them back with SQL`;
-      addBlocker(`${table.name} was altered or dropped after entry ${entry.index}`, remedy);
+      blockers.push({ message: `the rows of ${table.name} cannot be read by key`, hint });
+    else if (!acceptsRowsOf(table, now)) {
+      const message = `${table.name} was altered or dropped after entry ${entry.index}`;
+      blockers.push({ message, hint: advice.copyRowsHint(table.name, forceEffect) });
     } else revertedTables.push(name);
   }
   return revertedTables;

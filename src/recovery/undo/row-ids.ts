@@ -39,11 +39,21 @@ export class RowIds implements Iterable<RowId> {
 
   /** The set must not change during an iteration. */
   *[Symbol.iterator](): Iterator<RowId> {
+    yield* this.#integers();
+    yield* this.#otherKeys;
+  }
+
+  /** Yields the keys in an order that does not depend on the order of insertion. */
+  *sorted(): Generator<RowId> {
+    yield* this.#integers();
+    yield* [...this.#otherKeys].sort();
+  }
+
+  *#integers(): Generator<RowId> {
     for (const block of [...this.#blocks.keys()].sort((a, b) => a - b)) {
       const bounds = this.#blocks.get(block)!;
       for (let i = 0; i < bounds.length; i += 2) for (let id = bounds[i]!; id < bounds[i + 1]!; id++) yield String(id);
     }
-    yield* this.#otherKeys;
   }
 
   #toggle(id: RowId, change: 1 | -1): void {

@@ -35,6 +35,10 @@ export function* batches<T>(items: Iterable<T>, size: number = BATCH_ROWS): Gene
 
 /** All statements alias their table as `t`. Without it, SQLite would treat an unknown quoted column as a string. */
 const qualifiedColumn = (name: string): string => `t.${quoteName(name)}`;
+const columnSql = (reader: RowReader, table: UndoTable, name: string): string =>
+  reader.missingValue?.(table.name, name) ?? qualifiedColumn(name);
+const keyAndColumnsSql = (reader: RowReader, table: UndoTable, columns: readonly string[]): string[] =>
+  [...table.key.map(({ name }) => name), ...columns].map(name => columnSql(reader, table, name));
 const withCollation = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
 
@@ -64,7 +68,7 @@ async function selectRows(
   rest: string,
 ): Promise<StoredRow[]> {
   const { length } = table.key;
-  const rows = await reader.select([...table.key.map(({ name }) => name), ...columns].map(qualifiedColumn), rest);
+  const rows = await reader.select(keyAndColumnsSql(reader, table, columns), rest);
   return rows.map(row => ({ id: toRowId(row.slice(0, length)), values: row.slice(length) }));
 }
 
@@ -136,10 +140,10 @@ export async function lookUpByKey(
   const wanted = tuples.map((tuple, position) => `(${position}, ${toRowId(tuple)})`).join(', ');
   // The unary plus removes the value's affinity, so that only the column's affinity applies.
   const match = key.map(
-    (part, position) => `${qualifiedColumn(part.name)} = ${withCollation(`+w.column${position + 2}`, part)}`,
+    (part, position) => `${columnSql(reader, table, part.name)} = ${withCollation(`+w.column${position + 2}`, part)}`,
   );
   const rows = await reader.select(
-    ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(qualifiedColumn)],
+    ['w.column1', ...keyAndColumnsSql(reader, table, columns)],
     `FROM (VALUES ${wanted}) AS w CROSS JOIN ${quoteName(table.name)} AS t ON ${match.join(' AND ')}`,
   );
   for (const [position, ...row] of rows) {

@@ -4,7 +4,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../base/sql/quote.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
-import type { UndoFindings } from './foreign-keys.ts';
+import type { UndoPlan } from './plan.ts';
 import type { UndoSchemaObject } from './schema.ts';
 import type { UndoScope } from './scope.ts';
 
@@ -19,14 +19,14 @@ interface CompileProbe {
 export async function prepareSchemaCheck(
   server: TransferConnection,
   scope: UndoScope,
-): Promise<(findings: UndoFindings) => Promise<void>> {
+): Promise<(plan: UndoPlan) => Promise<void>> {
   const { created, dropped } = scope;
   // Keep the probes that compile before the change, or whose object does not exist yet.
   const probes: CompileProbe[] = [];
   for (const probe of created.size + dropped.size === 0 ? [] : probesOf(scope)) {
     if (created.has(probe.object) || (await compileError(server, probe)) === undefined) probes.push(probe);
   }
-  return async ({ notes, blockers }) => {
+  return async ({ notes, blockers, comparison: { advice } }) => {
     const broken = new Set<UndoSchemaObject>();
     for (const probe of probes) {
       const { object, operation } = probe;
@@ -34,10 +34,10 @@ export async function prepareSchemaCheck(
       if (failure === undefined) continue;
       broken.add(object);
       const isRecreated = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
-      const hint = 'also restore or drop the objects named in this error. The "force" option skips this check';
+      const hint = advice.withForce('also restore or drop the objects named in this error', 'skips this check');
       // Report only a note: restoring a dropped object is worthwhile even if one of its dependencies is missing.
       if (isRecreated) notes.push(`${operation} will fail: ${failure}`);
-      else blockers.push(new DqliteError('CONFIGURATION', `${operation} would fail: ${failure}`, { hint }));
+      else blockers.push({ message: `${operation} would fail: ${failure}`, hint });
     }
   };
 }

@@ -2,8 +2,11 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { quoteName } from '../../base/sql/quote.ts';
+import { acceptsRowsOf } from './added-columns.ts';
+import type { Advice } from './advice.ts';
 import type { TableDifference } from './difference.ts';
 import { isSameDefinition, UndoSchema, type UndoSchemaObject, type UndoTable } from './schema.ts';
+import type { UndoWording } from './wording.ts';
 
 export interface UndoOptions {
   /**
@@ -18,12 +21,22 @@ export interface UndoOptions {
    * does not attach rows to a parent whose key may have been reused.
    */
   readonly trustKeys?: boolean | undefined;
-  /** Commit even if this breaks foreign keys, views or triggers of other tables. The notes list what broke. */
+  /**
+   * Commit even if this breaks foreign keys, views or triggers of other tables, or gives a deleted database to clients that were
+   * granted its name later. The notes list what broke.
+   */
   readonly force?: boolean | undefined;
   /** Fail and change nothing if a row or an index would be skipped. Requires `missing`, and cannot be combined with `force`. */
   readonly allOrNothing?: boolean | undefined;
-  /** The differences of a preview that the user has confirmed. The undo fails if it would change more. @internal */
+  /**
+   * The `differences` of a preview that the user has confirmed. If the undo would now write other rows or overwrite other
+   * values, it changes nothing and rejects with DqliteError CONFIGURATION.
+   */
   readonly confirmed?: readonly TableDifference[] | undefined;
+  /** Default: the names of these options. @internal */
+  readonly wording?: UndoWording | undefined;
+  /** Makes a preview faster if nobody will confirm it. @internal */
+  readonly omitsDigests?: boolean | undefined;
   /** Receives the number of deleted rows that `missing` does not restore. @internal */
   readonly onStillMissing?: ((rows: number) => void) | undefined;
 }
@@ -41,7 +54,7 @@ export interface UndoScope {
 }
 
 /** Throws DqliteError CONFIGURATION. */
-export function scopeOf(historical: UndoSchema, live: UndoSchema, options: UndoOptions): UndoScope {
+export function scopeOf(historical: UndoSchema, live: UndoSchema, options: UndoOptions, advice: Advice): UndoScope {
   const { tables, missing = false, allOrNothing = false } = options;
   const requested = new Set(
     tables === undefined ? historical.objects : tables.map(name => requireObject(historical, name)),
@@ -63,8 +76,10 @@ export function scopeOf(historical: UndoSchema, live: UndoSchema, options: UndoO
       if (tables !== undefined) checkNameConflict(object, now, live);
       // Rows without any key cannot be compared, so their table is always rewritten.
       if (isSameDefinition(object, now) && (object.type !== 'table' || object.key.length > 0)) continue;
-      if (missing && object.type === 'table' && requested.has(object)) throw changedDefinitionError(object);
-      if (allOrNothing && object.type === 'index') throw redefinedIndexError(object);
+      const isRequestedTable = object.type === 'table' && requested.has(object);
+      if (missing && isRequestedTable && (object.key.length === 0 || !acceptsRowsOf(object, live.table(object.name))))
+        throw changedDefinitionError(object, advice);
+      if (allOrNothing && object.type === 'index') throw redefinedIndexError(object, advice);
       if (missing || !isReplaceable(object)) continue;
       for (const gone of [now, ...live.dependents(now)]) dropped.add(gone);
     }
@@ -89,9 +104,9 @@ export function scopeOf(historical: UndoSchema, live: UndoSchema, options: UndoO
   return { ...scope, notes: tables === undefined ? [] : remainingDifferences(scope, covered, historical) };
 }
 
-function redefinedIndexError({ name }: UndoSchemaObject): DqliteError {
+function redefinedIndexError({ name }: UndoSchemaObject, { wording }: Advice): DqliteError {
   return new DqliteError('CONFIGURATION', `the index ${name} has another definition now, and would not be restored`, {
-    hint: 'drop the index, or omit the "allOrNothing" option to keep it',
+    hint: `drop the index, or ${wording.allowSkipping} to keep it`,
   });
 }
 
@@ -170,10 +185,10 @@ function checkNameConflict(object: UndoSchemaObject, now: UndoSchemaObject, live
   );
 }
 
-function changedDefinitionError({ name, key }: UndoTable): DqliteError {
+function changedDefinitionError({ name, key }: UndoTable, advice: Advice): DqliteError {
   const reason = key.length === 0 ? 'has no accessible rowid' : 'was altered after the restore point';
   return new DqliteError('CONFIGURATION', `${name} ${reason}, so individual rows cannot be restored`, {
-    hint: 'copy the database at the restore point with "dqlite-node fork", and take the rows from the copy',
+    hint: advice.copyRowsHint(name),
   });
 }
 
@@ -219,7 +234,8 @@ function remainingDifferences(
     const { type, name } = object;
     const after = result.counterpart(object);
     if (after === undefined) return [`the ${type} ${name} is also missing and will not be restored`];
-    return isSameDefinition(object, after)
+    // A requested table that is kept has only gained columns, which has its own note.
+    return isSameDefinition(object, after) || (type === 'table' && requested.has(object))
       ? []
       : [`the ${type} ${name} was redefined after the restore point and will not be changed`];
   });

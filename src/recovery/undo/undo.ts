@@ -9,24 +9,21 @@ import { openVersion } from '../restore/restored-source.ts';
 import { connectToLeader, type DatabaseAddress, type TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isUploadable, upload } from '../transfer/upload.ts';
+import { Advice, type Blocker } from './advice.ts';
 import { applyPlan } from './apply.ts';
-import { findUnconfirmed, type TableDifference } from './difference.ts';
+import { checkConfirmed, checkHasDigests, differencesWithDigests } from './confirmation.ts';
+import type { TableDifference } from './difference.ts';
 import { differencesOf } from './differences.ts';
 import { assertKeepsLaterWrites, assertNoCascades, assertWithinRequest } from './invariants.ts';
 import type { UndoTarget } from './live-pages.ts';
+import { newTenantBlocker } from './new-tenants.ts';
 import { planUndo, type UndoPlan } from './plan.ts';
 import { UndoPlanner, type MakePlan } from './planner.ts';
 import { sourceReader } from './reader.ts';
-import { OTHER_COLUMNS_CHANGED_REASON } from './reversal.ts';
-import {
-  planRevert,
-  readRevertedEntry,
-  sharedEntryWarnings,
-  SKIP_CONFLICTS,
-  type RevertOptions,
-} from './revert-plan.ts';
+import { planRevert, readRevertedEntry, sharedEntryWarnings, type RevertOptions } from './revert-plan.ts';
 import { readSchema, type UndoSchemaObject } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
+import type { HelpfulOption } from './wording.ts';
 
 export interface UndoPreview {
   /** What `undo` would change. */
@@ -35,6 +32,8 @@ export interface UndoPreview {
   readonly notes: readonly string[];
   /** Set if `undo` would be rejected. */
   readonly refusal: { readonly message: string; readonly hint: string | undefined } | undefined;
+  /** The options that the refusal or the notes recommend changing. */
+  readonly helpfulOptions: readonly HelpfulOption[];
 }
 
 export interface RevertPreview extends UndoPreview {
@@ -42,7 +41,16 @@ export interface RevertPreview extends UndoPreview {
   readonly warnings: readonly string[];
 }
 
-type UndoOperation<Result> = (planner: UndoPlanner, options: UndoOptions) => Promise<Result>;
+/** An undo or a revert, after its options have been checked. */
+interface Operation {
+  readonly source: SourceDatabase;
+  readonly target: UndoTarget;
+  readonly options: UndoOptions;
+  readonly advice: Advice;
+  readonly makePlan: MakePlan;
+  /** The commit to revert, if any. */
+  readonly entry?: CommitVersions;
+}
 
 /** Takes no write lock. Rejects with DqliteError. */
 export async function previewUndo(
@@ -50,46 +58,37 @@ export async function previewUndo(
   target: UndoTarget,
   options: UndoOptions,
 ): Promise<UndoPreview> {
-  checkUndoOptions(options);
-  const found = await withPlanner(
-    source,
-    target,
-    options,
-    comparison => planUndo(comparison, options),
-    async planner => {
-      const plan = await planner.plan();
-      options.onStillMissing?.(await countStillMissing(planner, plan));
-      return previewOf(plan, options);
-    },
-  );
+  const operation = undoOperation(source, target, options);
+  const found = await withPlanner(operation, async planner => {
+    const plan = await planner.plan();
+    options.onStillMissing?.(await countStillMissing(planner, plan));
+    return previewOf(plan, options);
+  });
   // No warnings apply to a whole database: it is replaced page by page, which restores even the indexes that SQL cannot.
-  return options.tables === undefined ? { ...found, notes: [], refusal: undefined } : found;
+  const isWhole = options.tables === undefined;
+  return withTenantFindings(
+    operation,
+    isWhole ? { ...found, notes: [], refusal: undefined, helpfulOptions: [] } : found,
+  );
 }
 
 /** Resolves with notes once the undo is committed. Rejects with DqliteError, whose `committed` is false or `'unknown'`. */
 export async function undo(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Promise<string[]> {
-  checkUndoOptions(options);
-  const undoWithSql = (): Promise<string[]> =>
-    withPlanner(source, target, options, comparison => planUndo(comparison, options), commitUndo);
-  if (options.tables !== undefined) return undoWithSql();
-  if (options.confirmed === undefined) return (await tryReplaceByUpload(source, target)) ? [] : undoWithSql();
-  // Only SQL can compare and write under one lock. An upload remains for what SQL cannot restore.
-  return undoWithSql().catch(async (error: unknown) => {
-    if (!(error instanceof DqliteError) || error.committed !== false) throw error;
-    checkConfirmed((await previewUndo(source, target, options)).differences, options.confirmed!);
-    if (await tryReplaceByUpload(source, target)) return [];
-    throw error;
-  });
-}
-
-/** Throws DqliteError CONFIGURATION. */
-function checkConfirmed(differences: readonly TableDifference[], confirmed: readonly TableDifference[]): void {
-  const unconfirmed = findUnconfirmed(differences, confirmed);
-  if (unconfirmed === undefined) return;
-  throw new DqliteError('CONFIGURATION', `${unconfirmed.table} has changed since the preview`, {
-    hint: 'check the new preview, and confirm again',
-    committed: false,
-  });
+  const operation = undoOperation(source, target, options);
+  const forced = await checkTenants(operation);
+  if (options.tables !== undefined) return [...(await undoWithSql(operation)), ...forced];
+  const check = (): Promise<void> =>
+    withPlanner(operation, async planner => checkConfirmed(await planner.plan(), options));
+  const obstacle = await replaceByUpload(source, target, options.confirmed && check);
+  if (obstacle === undefined) return forced;
+  if (options.confirmed === undefined) return [...(await undoWithSql(operation)), ...forced];
+  // SQL checks the confirmation again, under the write lock. The hints of its blockers would recommend this very restore.
+  const hint = `only an upload can restore it, but ${obstacle}. Confirm a new preview. To discard any later writes too, ${operation.advice.wording.skipConfirmation}`;
+  const makePlan: MakePlan = async comparison => {
+    const plan = await operation.makePlan(comparison);
+    return { ...plan, blockers: plan.blockers.map(({ message }) => ({ message, hint })) };
+  };
+  return [...(await undoWithSql({ ...operation, makePlan })), ...forced];
 }
 
 /** Like `previewUndo`, for one entry. `target.laterLog` must begin with that entry. */
@@ -98,20 +97,61 @@ export function previewRevert(
   target: UndoTarget,
   options: RevertOptions,
 ): Promise<RevertPreview> {
-  return withRevertPlanner(step, target, options, async (planner, resolved) => {
-    const plan = await planner.plan();
-    return { ...(await previewOf(plan, resolved)), warnings: await sharedEntryWarnings(plan) };
+  return withRevertOperation(step, target, options, async operation => {
+    const preview = await withPlanner(operation, async planner => {
+      const plan = await planner.plan();
+      return { ...(await previewOf(plan, operation.options)), warnings: await sharedEntryWarnings(plan) };
+    });
+    return withTenantFindings(operation, preview);
   });
 }
 
 /** Like `undo`, for one entry. */
 export function revert(step: CommitVersions, target: UndoTarget, options: RevertOptions): Promise<string[]> {
-  return withRevertPlanner(step, target, options, commitUndo);
+  return withRevertOperation(step, target, options, async operation => {
+    const forced = await checkTenants(operation);
+    return [...(await undoWithSql(operation)), ...forced];
+  });
 }
 
 /** Throws DqliteError USAGE. */
-function checkRevertOptions({ tables, force, allOrNothing }: RevertOptions): void {
+function undoOperation(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Operation {
+  checkUndoOptions(options);
+  const advice = new Advice(target, options.wording);
+  return { source, target, options, advice, makePlan: comparison => planUndo(comparison, options) };
+}
+
+const undoWithSql = (operation: Operation): Promise<string[]> =>
+  withPlanner(operation, planner => commitUndo(planner, operation.options));
+
+const forcedNote = ({ message }: Blocker): string => `the undo was forced even though ${message}`;
+
+async function withTenantFindings<Preview extends UndoPreview>(
+  { source, target, options, advice }: Operation,
+  preview: Preview,
+): Promise<Preview> {
+  const blocker = await newTenantBlocker(source, target, advice);
+  if (blocker === undefined) return preview;
+  if (options.force === true) return { ...preview, notes: [...preview.notes, forcedNote(blocker)] };
+  return { ...preview, refusal: blocker, helpfulOptions: ['force'] };
+}
+
+/** Rejects if the undo would give data to the wrong clients. With `force`, resolves with a note instead. */
+async function checkTenants({ source, target, options, advice }: Operation): Promise<string[]> {
+  try {
+    const blocker = await newTenantBlocker(source, target, advice);
+    if (blocker === undefined) return [];
+    if (options.force === true) return [forcedNote(blocker)];
+    throw new DqliteError('CONFIGURATION', blocker.message, { hint: blocker.hint });
+  } catch (error) {
+    throw withOutcome(error, false);
+  }
+}
+
+/** Throws DqliteError USAGE. */
+function checkRevertOptions({ tables, force, allOrNothing, confirmed }: RevertOptions): void {
   tableFilter(tables);
+  checkHasDigests(confirmed);
   if (allOrNothing === true && force === true) {
     throw new DqliteError('USAGE', '"allOrNothing" cannot be combined with "force", which allows an incomplete undo');
   }
@@ -129,14 +169,14 @@ function checkUndoOptions(options: UndoOptions): void {
   }
 }
 
-async function withRevertPlanner<Result>(
+async function withRevertOperation<Result>(
   step: CommitVersions,
-  target: UndoTarget,
+  address: UndoTarget,
   options: RevertOptions,
-  work: UndoOperation<Result>,
+  work: (operation: Operation) => Promise<Result>,
 ): Promise<Result> {
   checkRevertOptions(options);
-  const { tables, force, allOrNothing = force !== true, confirmed } = options;
+  const { tables, force, allOrNothing = force !== true, confirmed, omitsDigests, wording } = options;
   if (step.before.size === 0 || step.after.size === 0) {
     throw new DqliteError(
       'CONFIGURATION',
@@ -151,8 +191,15 @@ async function withRevertPlanner<Result>(
   try {
     const reader = sourceReader((after = await openVersion(step.after)));
     const entry = await readRevertedEntry(step.entry, step, { reader, schema: await readSchema(reader) });
-    const make: MakePlan = comparison => planRevert(comparison, entry, { ...options, allOrNothing });
-    return await withPlanner(before, target, { tables, force, allOrNothing, confirmed }, make, work, step);
+    const target = { ...address, restorePoint: { at: step.entry - 1 } };
+    return await work({
+      source: before,
+      target,
+      options: { tables, force, allOrNothing, confirmed, omitsDigests },
+      advice: new Advice(target, wording),
+      makePlan: comparison => planRevert(comparison, entry, { ...options, allOrNothing }),
+      entry: step,
+    });
   } finally {
     before.close();
     after?.close();
@@ -160,17 +207,13 @@ async function withRevertPlanner<Result>(
 }
 
 async function withPlanner<Result>(
-  source: SourceDatabase,
-  target: UndoTarget,
-  options: UndoOptions,
-  make: MakePlan,
-  work: UndoOperation<Result>,
-  entry?: CommitVersions,
+  { source, target, advice, makePlan, entry }: Operation,
+  work: (planner: UndoPlanner) => Promise<Result>,
 ): Promise<Result> {
   const server = await connectToLeader(target);
-  const planner = new UndoPlanner(source, server, target, make, entry);
+  const planner = new UndoPlanner(source, server, target, advice, makePlan, entry);
   try {
-    return await planner.withDumpFallback(() => work(planner, options));
+    return await planner.withDumpFallback(() => work(planner));
   } finally {
     planner.close();
     server.close();
@@ -191,10 +234,18 @@ async function countStillMissing(planner: UndoPlanner, plan: UndoPlan): Promise<
 async function previewOf(plan: UndoPlan, options: UndoOptions): Promise<UndoPreview> {
   const rejection = await rejectionOf(plan, options);
   return {
-    differences: await differencesOf(plan),
+    differences: await (options.omitsDigests === true ? differencesOf : differencesWithDigests)(plan),
     notes: await notesOf(plan, options),
     refusal: rejection && { message: rejection.message, hint: rejection.hint },
+    helpfulOptions: helpfulOptionsOf(plan, rejection !== undefined),
   };
+}
+
+function helpfulOptionsOf({ blockers, allReversals, missingRows }: UndoPlan, isRejected: boolean): HelpfulOption[] {
+  const found = [...missingRows.helpfulOptions, ...allReversals.flatMap(({ conflicts }) => conflicts.helpfulOptions)];
+  if (isRejected && blockers.length === 0) found.push('allOrNothing');
+  if (isRejected) for (const { option = 'force' } of blockers) found.push(option);
+  return [...new Set(found)];
 }
 
 async function commitUndo(planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
@@ -228,10 +279,12 @@ async function rejectionOf(plan: UndoPlan, { force, allOrNothing }: UndoOptions)
   if (force === true) return undefined;
   if (first === undefined) return allOrNothing === true ? conflictError(plan) : undefined;
   const message = blockers.map(blocker => blocker.message).join('; also, ');
-  return new DqliteError(first.code, message, { hint: first.hint });
+  return new DqliteError('CONFIGURATION', message, { hint: first.hint });
 }
 
-async function conflictError({ allReversals, reverted, missingRows }: UndoPlan): Promise<DqliteError | undefined> {
+async function conflictError(plan: UndoPlan): Promise<DqliteError | undefined> {
+  const { allReversals, reverted, missingRows } = plan;
+  const { wording } = plan.comparison.advice;
   const notes = await missingRows.conflictNotes();
   // The rows of helper tables expire by themselves.
   const reversals = allReversals.filter(({ table }) => !HELPER_TABLES.has(table.owner));
@@ -239,16 +292,16 @@ async function conflictError({ allReversals, reverted, missingRows }: UndoPlan):
   // A later write can equal one half of a revert. If all rows have their earlier state, the revert has probably run before.
   for (const reversal of reverted.length > 0 ? reversals : []) notes.push(...(await reversal.alreadyRevertedNotes()));
   if (notes.length === 0) return undefined;
-  const override = allReversals.length > 0 ? SKIP_CONFLICTS : 'omit the "allOrNothing" option';
-  const canMerge = notes.some(note => note.includes(OTHER_COLUMNS_CHANGED_REASON));
-  const remedy = canMerge ? 'use the "merge" option' : 'correct the data with SQL';
+  const override = allReversals.length > 0 ? wording.skipConflicts : wording.allowSkipping;
+  const canMerge = reversals.some(({ conflicts }) => conflicts.helpfulOptions.includes('merge'));
+  const remedy = canMerge ? wording.merge : 'correct the data with SQL';
   return new DqliteError('CONFIGURATION', `the undo would be incomplete (${notes.join('; ')})`, {
     hint: `${remedy}, or ${override} to change only the other rows`,
   });
 }
 
 async function notesOf(plan: UndoPlan, { force }: UndoOptions): Promise<string[]> {
-  const forced = force === true ? plan.blockers.map(({ message }) => `the undo was forced even though ${message}`) : [];
+  const forced = force === true ? plan.blockers.map(forcedNote) : [];
   return [...(await plan.missingRows.notes()), ...plan.notes, ...forced];
 }
 
@@ -269,11 +322,13 @@ async function runUndoTransaction(
   try {
     await assertNoCascades(server);
     await planner.prepare();
+    // Check before the lock too, so that other writers rarely wait while the rows are read.
+    if (options.confirmed !== undefined) await checkConfirmed(await planner.plan(), options);
     await server.exec('BEGIN IMMEDIATE');
     // This read waits until all that the transaction sees is committed, so the planner finds those commits in the log.
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
-    if (options.confirmed !== undefined) checkConfirmed(await differencesOf(plan), options.confirmed);
+    await checkConfirmed(plan, options);
     await check();
     assertWithinRequest(plan, options);
     for (const reversal of plan.reverted) await assertKeepsLaterWrites(server, reversal);
@@ -307,7 +362,7 @@ function constraintHint(
       !historical.counterpart(object),
   );
   if (newer.length === 0) return 'remove the duplicate rows, or also restore the table that the index belongs to';
-  return `the restored rows violate an index that was created after the restore point: drop ${newer.map(({ name }) => name).join(' or ')}, or use the "missing" option`;
+  return `the restored rows violate an index that was created after the restore point: drop ${newer.map(({ name }) => name).join(' or ')}, or use ${comparison.advice.wording.missing}`;
 }
 
 export function withOutcome(error: unknown, committed: false | 'unknown', hint?: string): unknown {
@@ -335,14 +390,21 @@ async function createDeferredIndexes(
   return notes;
 }
 
-/** Returns false, with nothing changed, if the leader rejects the upload: it runs C dqlite, or a limit applies. */
-async function tryReplaceByUpload(source: SourceDatabase, target: DatabaseAddress): Promise<boolean> {
-  if (!isUploadable(source)) return false;
+/** Returns undefined once the database is replaced, and otherwise why SQL has to restore it. */
+async function replaceByUpload(
+  source: SourceDatabase,
+  target: DatabaseAddress,
+  checkDatabase: (() => Promise<void>) | undefined,
+): Promise<string | undefined> {
+  if (!isUploadable(source)) return 'the format of its pages does not allow one';
   try {
-    return await upload(target, { source, replacesDatabase: true });
+    const isDone = await upload(target, { source, replacesDatabase: true, checkDatabase });
+    return isDone
+      ? undefined
+      : 'the leader runs C dqlite or an earlier release, which cannot check one for later writes';
   } catch (error) {
     const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
-    if (!isUnknown && error instanceof DqliteError && error.code === 'SQLITE') return false;
+    if (!isUnknown && error instanceof DqliteError && error.code === 'SQLITE') return `it failed: ${error.message}`;
     throw withOutcome(error, isUnknown ? 'unknown' : false);
   }
 }

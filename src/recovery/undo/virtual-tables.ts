@@ -1,8 +1,8 @@
 /** Decides how each FTS5 or R-Tree table stays consistent with the tables that it indexes (design rules, "Undo"). */
 
-import { DqliteError } from '../../base/lib/errors.ts';
 import { quoteName } from '../../base/sql/quote.ts';
 import { fts5OptionOf } from '../../base/sql/virtual-table.ts';
+import type { Blocker } from './advice.ts';
 import { isUnchanged, type DatabaseComparison } from './comparison.ts';
 import { hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
 import type { UndoFindings } from './foreign-keys.ts';
@@ -58,15 +58,15 @@ export async function planSearchIndexes(
     // A whole database is restored exactly as it was, so existing index faults are not repaired.
     const method = effects.isWholeDatabase ? planned : await index.withRepair(planned);
     findings.notes.push(...index.notes);
-    if (method instanceof DqliteError) findings.blockers.push(method);
+    if (typeof method === 'object') findings.blockers.push(method);
     if (method !== undefined)
       steps.push({ table, method: typeof method === 'string' ? method : 'none', isExact: index.isExact });
   }
   return steps;
 }
 
-/** How to restore an index. A DqliteError blocks the undo, and undefined means that the index needs no change. */
-type RestoreMethodOrError = SearchIndexStep['method'] | DqliteError | undefined;
+/** How to restore an index. Undefined means that the index needs no change. */
+type MethodOrBlocker = SearchIndexStep['method'] | Blocker | undefined;
 
 class SearchIndexPlanner {
   readonly isAffected: boolean;
@@ -121,7 +121,7 @@ class SearchIndexPlanner {
     return this.#changedSources.length > 0;
   }
 
-  async chooseMethod(): Promise<RestoreMethodOrError> {
+  async chooseMethod(): Promise<MethodOrBlocker> {
     if (this.#table.kind === 'stored') return this.#planStored();
     if (this.#table.kind === 'opaque') return this.#hasChangedSource ? this.#planReplay() : undefined;
     const { historical, live } = this.#comparison;
@@ -135,7 +135,7 @@ class SearchIndexPlanner {
   }
 
   /** Returns `method`, or a rebuild if the index has stale entries and rebuilding loses nothing. Adds a note on them. */
-  async withRepair(method: RestoreMethodOrError): Promise<RestoreMethodOrError> {
+  async withRepair(method: MethodOrBlocker): Promise<MethodOrBlocker> {
     const table = this.#table;
     const { name, kind } = table;
     const isKept = (method === undefined || method === 'replay') && (kind === 'external' || kind === 'contentless');
@@ -151,10 +151,10 @@ class SearchIndexPlanner {
     return method;
   }
 
-  async #planStored(): Promise<RestoreMethodOrError> {
+  async #planStored(): Promise<MethodOrBlocker> {
     if (this.isExact || this.#isCreated || (this.#isRequested && !this.#restoresMissingOnly)) return 'copy';
     const { name } = this.#table;
-    const advice = `restore ${name} without the "missing" option`;
+    const advice = `restore ${name} without ${this.#comparison.advice.wording.missing}`;
     // Triggers cannot remove index rows whose old values are unknown.
     if (!this.#hasTriggersIntact)
       this.notes.push(`${name} may still contain rows that were deleted while its triggers were missing: ${advice}`);
@@ -202,36 +202,35 @@ class SearchIndexPlanner {
     return !this.#matchesRestorePoint || (await isCompleteIndex(historical, this.#table)) === true;
   }
 
-  #planReplay(): 'replay' | DqliteError {
+  #planReplay(): 'replay' | Blocker {
     const { result } = this.#scope;
     const trigger = result
       .writingTriggers(this.#table)
       .find(writer => needsOtherStatements(result, this.#table, writer));
     if (trigger === undefined) return 'replay';
-    return this.#rejectionError(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
+    return this.#blocker(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
   }
 
-  async #planRebuild(): Promise<'rebuild' | DqliteError> {
+  async #planRebuild(): Promise<'rebuild' | Blocker> {
     const { result } = this.#scope;
     const table = this.#table;
     if (table.kind === 'external') {
       const content = fts5OptionOf(table.sql, 'content')!;
       return result.objectByName(content) === undefined
-        ? this.#rejectionError(`its content table ${content} is missing`)
+        ? this.#blocker(`its content table ${content} is missing`)
         : 'rebuild';
     }
-    if (!isFilledByTriggers(result, table))
-      return this.#rejectionError('it is contentless, and no trigger can rebuild it');
+    if (!isFilledByTriggers(result, table)) return this.#blocker('it is contentless, and no trigger can rebuild it');
     // A rebuild loses rows that the application added directly, so require an index that is empty, new, or verified later.
     if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.live.reader, table))) return 'rebuild';
-    return this.#rejectionError('it is contentless, and may be out of sync with the tables that it indexes');
+    return this.#blocker('it is contentless, and may be out of sync with the tables that it indexes');
   }
 
-  #rejectionError(reason: string): DqliteError {
+  #blocker(reason: string): Blocker {
     const tables =
       this.#sourceTables.length === 0 || this.isExact ? '' : `${this.#sourceTables.join(', ')} in full, or `;
-    return new DqliteError('CONFIGURATION', `cannot restore the index ${this.#table.name}: ${reason}`, {
-      hint: `restore ${tables}the whole database. The "force" option leaves ${this.#table.name} unchanged`,
-    });
+    const { name } = this.#table;
+    const hint = this.#comparison.advice.withForce(`restore ${tables}the whole database`, `leaves ${name} unchanged`);
+    return { message: `cannot restore the index ${name}: ${reason}`, hint };
   }
 }

@@ -157,6 +157,50 @@ test('UPLOAD must be negotiated first, and an upload whose client disconnects ch
   );
 });
 
+test('a conditional upload commits only if no entry after its base has changed that database', async t => {
+  const db = await node.connect('conditional');
+  await db.exec('CREATE TABLE t (a)');
+  const content = (await ask(node.node.httpAddress!, '/conditional/file')).body;
+  const connection = await node.raw();
+  t.after(() => connection.close());
+  const currentBase = (): number => node.node.metrics().commitIndex;
+  const name = encodeUtf8('conditional');
+  const whole = { kind: 'upload', name, options: uploadOption.last | uploadOption.replace, content } as const;
+  const isRejected = (base: number): Promise<unknown> =>
+    fails(connection.call({ ...whole, base }), 516, /may have changed/);
+
+  let base = currentBase();
+  await db.exec('INSERT INTO t VALUES (1)');
+  await isRejected(base);
+
+  base = currentBase();
+  await db.exec('BEGIN IMMEDIATE; INSERT INTO t VALUES (2)');
+  const waiting = isRejected(base);
+  await until(() => node.database('conditional').lock.waiting === 1, 'the upload waits for the lock');
+  await db.exec('COMMIT');
+  await waiting;
+  assert.deepEqual(await db.query('SELECT a FROM t'), [[1], [2]]);
+
+  base = currentBase();
+  await db.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
+  db.close();
+  await until(() => !node.engine.databases.has('conditional'), 'the node has dropped the database');
+  await isRejected(base);
+
+  base = currentBase();
+  await fails(connection.call({ ...whole, base: base + 1 }), 21, /must be a committed entry/);
+  await fails(connection.call({ ...whole, options: uploadOption.last, base }), 21, /requires the option/);
+  await connection.call({
+    ...whole,
+    options: uploadOption.replace,
+    base: undefined,
+    content: file.subarray(0, UPLOAD_CHUNK_BYTES),
+  });
+  await fails(connection.call({ ...whole, base }), 21, /the same in all chunks/);
+  await (await node.connect('neighbor')).exec('CREATE TABLE t (a)');
+  assert.equal((await connection.call({ ...whole, base })).kind, 'empty');
+});
+
 test('the response to uploading a WAL-mode file warns that data may be missing', async () => {
   const wal = Buffer.from(file);
   wal.fill(2, 18, 20);

@@ -127,6 +127,38 @@ test('an undo restores no grant that was revoked, or that belongs to another dat
   assert.equal(await granted(), 0, 'the name was in use');
 });
 
+test('an undo across a deletion needs force if the name was granted to another client', async t => {
+  const cluster = await tenantCluster(t);
+  const admin = await new Tenant(cluster, 'admin').grant('admin');
+  const past = (body: object): Promise<string> => admin.http('/shop/past', body);
+  const run = (sql: string): Promise<string> => admin.wire([...OPEN, requests.execSql(sql)]);
+  const rows = async (): Promise<unknown[]> => (await cluster.client('shop')).query('SELECT a FROM item');
+  await newLife(cluster, admin, 'item');
+  const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
+  await run('DELETE FROM item');
+  const entry = admin.member.node.metrics().commitIndex;
+  const at = entry - 1;
+  const raised = await new Tenant(cluster, 'raised').grant('read', 'shop');
+  assert.match(await past({ do: 'undo', at }), /"notes":\[\]/, 'a newer grant does not matter without a deletion');
+  await raised.revoke();
+
+  await run(`${DELETE_DATABASE}; CREATE TABLE item (a)`);
+  await former.grant('owner', 'shop');
+  assert.match(await past({ do: 'undo', at }), /"notes":\[\]/, 'the former tenant may have its data back');
+
+  await run(`${DELETE_DATABASE}; CREATE TABLE item (a)`);
+  await new Tenant(cluster, 'next').grant('owner', 'shop');
+  const message = /shop was deleted after the restore point, and its name has since been granted to /;
+  for (const request of [{ at }, { at, tables: ['item'], missing: true }, { entry }]) {
+    const preview = await past({ do: 'compare', ...request });
+    assert.match(preview, new RegExp(`"refusal":{"message":"${message.source}.*"helpfulOptions":\\["force"\\]`));
+    assert.match(await past({ do: 'undo', ...request }), new RegExp(`"error".*${message.source}.*dqlite-node fork`));
+    assert.deepEqual(await rows(), []);
+  }
+  assert.match(await past({ do: 'undo', at, force: true }), /the undo was forced even though shop was deleted/);
+  assert.deepEqual(await rows(), [{ a: 'item' }]);
+});
+
 test('an erasure closes the history even to an older grant, but not to administrators', async t => {
   const cluster = await tenantCluster(t);
   const everywhere = await new Tenant(cluster, 'everywhere').grant('owner');

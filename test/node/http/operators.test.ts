@@ -134,7 +134,10 @@ test("the HTTP API shows a table's past state and later changes, and restores it
   const { columns, rows } = await past<{ columns: unknown; rows: unknown }>(read);
   assert.deepEqual([columns, rows], [['names'], [['Assam,Sencha']]]);
   const difference = { table: 'tea', state: 'same', added: 1, removed: 1, changed: 0 };
-  assert.deepEqual(await past({ at, do: 'compare' }), { entry: at, changes: 1, tables: [difference] });
+  const compared = await past<{ tables: { digest: string }[] }>({ at, do: 'compare' });
+  const { digest } = compared.tables[0]!;
+  assert.match(digest, /^[\da-f]{32}$/);
+  assert.deepEqual(compared, { entry: at, changes: 1, tables: [{ ...difference, digest }] });
   assert.deepEqual(await past({ at, do: 'undo', tables: ['tea'], missing: true }), { entry: at, notes: [] });
   const now = await post(address, '/app/read', {
     sql: 'SELECT group_concat(name) FROM (SELECT name FROM tea ORDER BY 1)',
@@ -170,7 +173,7 @@ test('HTTP requests for historical data fail if there is no archive', async t =>
   assert.match(text, /start it with the option archive/);
 });
 
-test('an undo stops if it would change more than the confirmed preview', async t => {
+test('an undo stops unless it would change the rows of the confirmed preview', async t => {
   const cluster = await TestCluster.start(t, 1, { ...HTTP, archive: temporaryDirectory(t) });
   const db = await cluster.client('app');
   const past = async (body: object): Promise<{ result?: { tables: object[] }; error?: { message: string } }> =>
@@ -186,9 +189,13 @@ test('an undo stops if it would change more than the confirmed preview', async t
     };
     assert.match((await undoAfter('INSERT INTO t VALUES (3)'))!, /^t has changed since the preview/);
     assert.equal((await db.query('SELECT a FROM t')).length, 3);
-    assert.equal(await undoAfter('DELETE FROM t WHERE a = 3'), undefined);
+    assert.match((await undoAfter('UPDATE t SET a = 4 WHERE a = 3'))!, /^t has changed since the preview/);
+    assert.equal(await undoAfter('SELECT 1'), undefined);
     assert.deepEqual(await db.query('SELECT a FROM t'), [{ a: 1 }]);
   }
+  const confirmed = [{ table: 't', state: 'same', added: 9, removed: 9, changed: 9 }];
+  const counted = await post(cluster.members[0]!.node.httpAddress!, '/app/past', { do: 'undo', at, confirmed });
+  assert.deepEqual([counted.status, /digest/.test(counted.text)], [400, true]);
 });
 
 test("an entry's rows distinguish an INTEGER from a REAL", async t => {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { Client } from '../../../src/client/index.ts';
-import { nodejsHost } from '../../../src/base/host/index.ts';
+import { nodejsHost, type Host } from '../../../src/base/host/index.ts';
 import type { ArchivedVersionPages, CommitVersions } from '../../../src/recovery/archive/index.ts';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
@@ -21,7 +21,7 @@ import {
 import { inMemoryFile } from '../../../src/recovery/transfer/wal-overlay.ts';
 import type { AnyCluster } from '../cluster/cluster.ts';
 
-type Cluster = Pick<AnyCluster, 'servers' | 'admin' | 'client'>;
+type Cluster = Pick<AnyCluster, 'servers' | 'admin' | 'client'> & { readonly host?: Host };
 
 let count = 0;
 
@@ -46,7 +46,7 @@ export class UndoScene {
     const scene = new UndoScene(cluster, database, await cluster.client(database));
     await scene.db.exec(setup);
     scene.#source = await scene.#dump();
-    const { cluster: id, term } = await clusterStatus(nodejsHost(), cluster.servers);
+    const { cluster: id, term } = await clusterStatus(scene.target.host, cluster.servers);
     if (id !== undefined) {
       const end = { cluster: id, index: Number((await scene.db.token()).split(/[-_]/)[1]), term: term! };
       scene.laterLog = async () => ({ commands: [], end });
@@ -71,9 +71,12 @@ export class UndoScene {
     after.close();
   }
 
-  /** Unlike the product, skips conflicts unless `options` has the key `allOrNothing`, because most tests check which rows conflict. */
+  /**
+   * Unlike the product, skips conflicts unless `options` has the key `allOrNothing`, because most tests check which rows conflict.
+   * Both previews omit the digests by default.
+   */
   previewRevert(options: RevertOptions = {}): Promise<RevertPreview> {
-    return previewRevert(this.#step!, this.target, { allOrNothing: false, ...options });
+    return previewRevert(this.#step!, this.target, { allOrNothing: false, omitsDigests: true, ...options });
   }
 
   /** Has the default of `previewRevert`. */
@@ -82,7 +85,7 @@ export class UndoScene {
   }
 
   preview(options: UndoOptions = {}): Promise<UndoPreview> {
-    return previewUndo(this.#source!, this.target, options);
+    return previewUndo(this.#source!, this.target, { omitsDigests: true, ...options });
   }
 
   undo(options: UndoOptions = {}): Promise<string[]> {
@@ -109,7 +112,8 @@ export class UndoScene {
   }
 
   get target(): UndoTarget {
-    return { host: nodejsHost(), servers: this.#cluster.servers, database: this.#database, laterLog: this.laterLog };
+    const { host = nodejsHost(), servers } = this.#cluster;
+    return { host, servers, database: this.#database, laterLog: this.laterLog };
   }
 
   async #dump(): Promise<SourceDatabase> {

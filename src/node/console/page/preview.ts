@@ -2,10 +2,10 @@
 
 import { checkbox, confirm } from './dialog.ts';
 import { h, render, type Child } from './dom.ts';
-import { failureOf, ResponseError, type Failure } from './node.ts';
+import { failureOf, type Failure } from './node.ts';
 import { requestHistory } from './past.ts';
 import { counted, sentenceCase } from './words.ts';
-import type { PreviewJson, TableDifference, UndoJson } from './responses.ts';
+import type { HelpfulOption, PreviewJson, TableDifference, UndoJson } from './responses.ts';
 
 /** A request that has failed counts as a refusal. */
 export type Preview = Partial<Omit<PreviewJson, 'refusal'>> & { readonly refusal: Failure | undefined };
@@ -19,6 +19,8 @@ interface UndoQuestion<Request extends object> {
   readonly below: Child;
   /** Returns undefined if the form selects no table. */
   readonly buildRequest: (values: FormData) => Request | undefined;
+  /** Returns the label of the button that skips the check against the preview, and says what that means. */
+  readonly unconfirmedAction: (request: Request) => string;
   readonly describe: (preview: Preview, request: Request) => Child;
   /** Receives notes on anything that could not be undone exactly. Returns a status message without its period. */
   readonly onDone: (notes: readonly string[], request: Request) => string;
@@ -27,41 +29,61 @@ interface UndoQuestion<Request extends object> {
 const changesSomething = ({ state, added, removed, changed, type }: TableDifference): boolean =>
   type !== undefined || state !== 'same' || added + removed + changed > 0;
 
+const digestsOf = (tables: readonly TableDifference[] = []): string => tables.map(({ digest }) => digest).join('');
+
 export function confirmUndo<Request extends object>(question: UndoQuestion<Request>): void {
   const { database, buildRequest } = question;
   const element = h('div.effects.preview', { role: 'status' });
   /** The request that the dialog describes, and its differences once they are known. */
   let shown: { readonly request: Request | undefined; confirmed?: readonly TableDifference[] | undefined };
-  const update = async (): Promise<void> => {
+  const unconfirmed = h('p', {});
+  let skipsCheck = false;
+  const submitUnconfirmed = (): void => {
+    skipsCheck = true;
+    dialog.form.requestSubmit();
+  };
+  /** `rejected` is the preview whose confirmation has just failed, if any. */
+  const update = async (rejected?: readonly TableDifference[]): Promise<void> => {
+    render(unconfirmed);
     const request = buildRequest(new FormData(dialog.form));
     const current: typeof shown = (shown = { request });
     dialog.allowAction(false);
     if (request === undefined) return render(element, h('p', {}, 'Select at least one table.'));
     render(element, h('p.quiet', {}, 'Comparing …'));
-    const preview: Preview = await requestHistory<PreviewJson>(database, { do: 'compare', ...request }).catch(
-      (error: unknown) => ({ refusal: failureOf(error) }),
-    );
+    const preview: Preview = await requestHistory<PreviewJson>(database, {
+      do: 'compare',
+      console: true,
+      ...request,
+    }).catch((error: unknown) => ({ refusal: failureOf(error) }));
     if (current !== shown) return;
     current.confirmed = preview.tables;
     const tables = (preview.tables ?? []).filter(changesSomething);
     render(element, question.describe(preview, request));
-    dialog.allowAction(preview.refusal === undefined && tables.length > 0);
+    const isPossible = preview.refusal === undefined && tables.length > 0;
+    dialog.allowAction(isPossible);
+    // Beside a steady writer, every preview is outdated before it can be confirmed.
+    if (isPossible && rejected !== undefined && digestsOf(rejected) !== digestsOf(preview.tables)) {
+      const label = question.unconfirmedAction(request);
+      render(unconfirmed, h('button.danger', { type: 'button', onclick: submitUnconfirmed }, label));
+    }
   };
   const perform = async (): Promise<string> => {
-    const { request, confirmed } = shown;
+    const { request } = shown;
+    const confirmed = skipsCheck ? undefined : shown.confirmed;
+    skipsCheck = false;
+    render(unconfirmed);
     try {
-      const { notes } = await requestHistory<UndoJson>(database, { do: 'undo', ...request, confirmed });
-      const summary = question.onDone(notes.map(toConsoleWording), request!);
+      const { notes } = await requestHistory<UndoJson>(database, { do: 'undo', console: true, ...request, confirmed });
+      const summary = question.onDone(notes.map(sentenceCase), request!);
       return `${summary}${notes.length === 0 ? '' : ', except as noted on this page'}.`;
     } catch (error) {
-      void update();
-      if (error instanceof ResponseError) error.message = toConsoleWording(error.message);
+      void update(shown.confirmed);
       throw error;
     }
   };
-  const content = [question.above, element, question.below];
+  const content = [question.above, element, unconfirmed, question.below];
   const dialog = confirm({ title: question.title, content, action: question.action, isDanger: true, perform });
-  dialog.form.addEventListener('change', update);
+  dialog.form.addEventListener('change', () => void update());
   void update();
 }
 
@@ -72,7 +94,8 @@ export const hiddenOption = (name: string, text: string): HTMLElement =>
 export const trustOption = (): HTMLElement =>
   hiddenOption('trust', 'Trust keys: the parent rows were edited, not replaced');
 
-export const mentionsTrust = (preview: Preview): boolean => JSON.stringify(preview).includes('trustKeys');
+export const wouldHelp = ({ helpfulOptions = [] }: Preview, option: HelpfulOption): boolean =>
+  helpfulOptions.includes(option);
 
 /** Returns the preview: the effects and notes, or the error. `addedRow` labels a row that will be deleted. */
 export function previewContent(
@@ -81,8 +104,8 @@ export function previewContent(
   addedRow = 'newer row',
 ): Child[] {
   if (refusal !== undefined) {
-    const texts = [refusal.message, refusal.hint].filter(text => text !== undefined);
-    return [h('p.problem', {}, texts.map(text => `${toConsoleWording(text)}.`).join(' '))];
+    // The hint gets no period, because it can end with a command.
+    return [h('p.problem', {}, `${sentenceCase(refusal.message)}. ${sentenceCase(refusal.hint ?? '')}`)];
   }
   const item = (table: TableDifference): HTMLElement =>
     h(
@@ -95,7 +118,7 @@ export function previewContent(
   const items = tables.filter(changesSomething).map(item);
   return [
     items.length === 0 ? h('p', {}, 'Nothing will change.') : h('ul.effects', {}, items),
-    ...notes.map(text => h('p.quiet', {}, `${toConsoleWording(text)}.`)),
+    ...notes.map(text => h('p.quiet', {}, `${sentenceCase(text)}.`)),
   ];
 }
 
@@ -127,15 +150,4 @@ function effectText(
   ]
     .filter(Boolean)
     .join(', ');
-}
-
-/** Replaces the API option names in a message from the node with the console's labels. */
-function toConsoleWording(text: string): string {
-  const words = text
-    .replaceAll(/\. The "force" option [^.]*/g, '')
-    .replaceAll('use the "trustKeys" option', 'select "Trust keys"')
-    .replaceAll('set "allOrNothing" to false', 'select "Skip conflicts"')
-    .replaceAll('use the "merge" option', 'select "Merge"')
-    .replaceAll('the "missing" option', '"Missing rows only"');
-  return sentenceCase(words);
 }

@@ -14,6 +14,7 @@ export type { ListedDatabase } from '../../../core/engine/admin/database-list.ts
 export type { ApplicationStatus } from '../../../protocol/lease/index.ts';
 export type * from '../../../recovery/point-in-time/results.ts';
 export type { TableDifference } from '../../../recovery/undo/difference.ts';
+export type { HelpfulOption } from '../../../recovery/undo/wording.ts';
 export type { CsvExport, FirstRows, JsonValue } from '../../../recovery/restore/first-rows.ts';
 export type { ClientAccess } from '../../http/admin/routes.ts';
 export type { MetricRows } from '../../report/history.ts';

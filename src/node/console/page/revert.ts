@@ -3,7 +3,7 @@
 import { checkbox } from './dialog.ts';
 import { h, type Child } from './dom.ts';
 import { zonedTime } from './moments.ts';
-import { confirmUndo, hiddenOption, mentionsTrust, previewContent, trustOption, type Preview } from './preview.ts';
+import { confirmUndo, hiddenOption, previewContent, trustOption, wouldHelp, type Preview } from './preview.ts';
 import { counted, number } from './words.ts';
 import type { EntryJson } from './responses.ts';
 import type { OnUndone } from './undo.ts';
@@ -39,10 +39,11 @@ export function confirmRevert(
       const flags = { merge: values.has('merge'), trustKeys: values.has('trust'), allOrNothing: !values.has('skip') };
       return { entry, tables: only !== undefined || chosen.length < names.length ? chosen : undefined, ...flags };
     },
+    unconfirmedAction: () => 'Revert without checking the preview',
     describe: preview => {
-      if (conflictCount(preview) > 0) merge.hidden = false;
-      if (preview.refusal?.hint?.includes('allOrNothing')) skip.hidden = false;
-      if (mentionsTrust(preview)) trust.hidden = false;
+      if (wouldHelp(preview, 'merge')) merge.hidden = false;
+      if (wouldHelp(preview, 'allOrNothing')) skip.hidden = false;
+      if (wouldHelp(preview, 'trustKeys')) trust.hidden = false;
       return describeRevert(preview);
     },
     onDone: notes => {

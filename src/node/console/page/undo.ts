@@ -2,13 +2,15 @@
 
 import { checkbox, radioGroup, type Choice } from './dialog.ts';
 import { h } from './dom.ts';
-import { confirmUndo, mentionsTrust, previewContent, trustOption } from './preview.ts';
+import { confirmUndo, previewContent, trustOption, wouldHelp } from './preview.ts';
 import type { ChosenPoint } from './moments.ts';
 import type { PreviewJson, TableDifference } from './responses.ts';
 
 /** How a database differs from a restore point. `at` identifies that point for the node. */
 export type Comparison = Omit<PreviewJson, 'at'> & { readonly at: ChosenPoint['at']; readonly since: ChosenPoint };
 export type OnUndone = (notes: readonly string[]) => void;
+
+const DISCARD_ACTION = 'Restore, and discard later writes too';
 
 const reversibilityNote = (): HTMLElement =>
   h('p.quiet', {}, 'The restore runs as one transaction and blocks other writes. You can undo it later.');
@@ -21,6 +23,7 @@ export function confirmRestoreAll(database: string, { at, since }: Comparison, d
     above: h('p', {}, `All tables will be restored to their state ${since.when}:`),
     below: reversibilityNote(),
     buildRequest: () => ({ at }),
+    unconfirmedAction: () => DISCARD_ACTION,
     describe: preview => previewContent(preview, false),
     onDone: notes => {
       done(notes);
@@ -63,8 +66,9 @@ export function confirmRestoreTable(
       missing: values.get('what') === 'missing',
       trustKeys: values.has('trust'),
     }),
+    unconfirmedAction: ({ missing }) => (missing ? 'Restore, including rows that are deleted later' : DISCARD_ACTION),
     describe: (preview, { missing }) => {
-      if (mentionsTrust(preview)) trust.hidden = false;
+      if (wouldHelp(preview, 'trustKeys')) trust.hidden = false;
       return previewContent(preview, missing);
     },
     onDone: (notes, request) => {

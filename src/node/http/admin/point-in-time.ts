@@ -10,6 +10,7 @@ import type {
   RestorePointTask,
 } from '../../../recovery/point-in-time/restore-point-tasks.ts';
 import type { TableDifference } from '../../../recovery/undo/difference.ts';
+import type { UndoWording } from '../../../recovery/undo/wording.ts';
 import type { HttpExchange } from '../exchange.ts';
 import { HttpFailure, invalidRequest } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
@@ -19,6 +20,17 @@ import { integerField, booleanFieldOrTrue, listField, requireObject, stringField
 const CLOCK_SKEW_MS = 5 * 60_000;
 const [DEFAULT_ENTRIES, MAX_ENTRIES] = [30, 500];
 const [DEFAULT_ROWS, MAX_ROWS] = [100, 1000];
+
+/** The labels in the console's dialogs. Other HTTP clients get the names of the API's options, which are also those of the fields. */
+const CONSOLE_WORDING: UndoWording = {
+  missing: '"Missing rows only"',
+  merge: 'select "Merge"',
+  trustKeys: 'select "Trust keys"',
+  skipConflicts: 'select "Skip conflicts"',
+  allowSkipping: 'select "Skip conflicts"',
+  skipConfirmation: 'use the button below the preview',
+  force: undefined,
+};
 
 export interface HistoryCaller {
   readonly user: string;
@@ -65,8 +77,7 @@ export async function handleHistory(
     const answer = await reader.runTask(at, task, { user, signal: left.signal, authorize, onProgress });
     response.end(`{"result":${answer}${resolvedTime}}\n`);
   } catch (error) {
-    // Hints are written for the command line, so replace `--at` with the JSON field.
-    const hint = error instanceof DqliteError ? error.hint?.replace(/--at (\d+)/, '"at":$1') : undefined;
+    const hint = error instanceof DqliteError ? error.hint : undefined;
     response.end(`{"error":${JSON.stringify({ code: 'PAST', message: messageOf(error), hint })}${resolvedTime}}\n`);
   }
 }
@@ -102,6 +113,7 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
     force: flag('force'),
     allOrNothing,
     confirmed: confirmedField(fields),
+    wording: flag('console') ? CONSOLE_WORDING : undefined,
   };
   if (shared.allOrNothing && shared.force) throw invalidRequest('"allOrNothing" cannot be combined with "force"');
   if (fields['entry'] !== undefined) {
@@ -122,7 +134,7 @@ function confirmedField(fields: JsonFields): TableDifference[] | undefined {
   if (fields['confirmed'] === undefined) return undefined;
   return listField(fields, 'confirmed').map(item => {
     const difference = requireObject(item, 'confirmed');
-    for (const name of ['added', 'removed', 'changed']) integerField(difference, name);
+    for (const name of ['table', 'digest']) stringField(difference, name);
     return difference as unknown as TableDifference;
   });
 }

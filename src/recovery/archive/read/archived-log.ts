@@ -185,6 +185,6 @@ async function listWithoutGaps(
 export function missingEntriesError(location: string, first: LogIndex, last: LogIndex): MissingObjectError {
   const entries = first === last ? `entry ${first} is` : `entries ${first} to ${last} are`;
   return new MissingObjectError('DAMAGED', `${entries} missing from ${location}`, {
-    hint: `--at ${first - 1} restores the state before the gap; restore --list shows all restore points`,
+    hint: `entry ${first - 1} is the last restore point before the gap; restore --list shows all restore points`,
   });
 }

@@ -56,7 +56,7 @@ export function entryAtTime(
       const entries = crossings.map(({ entry }) => entry);
       const message = `the time ${time} is ambiguous: the clock was set back, so this time occurred ${entries.length} times, after entries ${entries.join(', ')}`;
       throw new DqliteError('CONFIGURATION', message, {
-        hint: `choose one of these entries, for example --at ${entries[0]}`,
+        hint: `choose one of these entries as the restore point, for example ${entries[0]}`,
       });
     }
     const { entry, next } = crossings[0] ?? { entry: undefined, next: segments[0]?.first };

@@ -103,7 +103,7 @@ function ambiguousTimeError(earlier: Timeline, later: Timeline, timeMs: number, 
     `the time ${time} is ambiguous, because a clock was wrong: timeline ${earlier.number} has a commit at ${commit}, but timeline ${later.number}, which replaced it, is dated ${began}`,
     {
       hint:
-        `use --at ${commit} for that commit, or an entry number for the current timeline. ` +
+        `use the restore point ${commit} for that commit, or an entry number for the current timeline. ` +
         `For other times, set "beganMs" in ${later.objects.name}/${later.recordPath} to the time at which timeline ${later.number} really began`,
     },
   );
