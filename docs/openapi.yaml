@@ -198,7 +198,10 @@ paths:
                   type: array
                   items: { type: object }
                   description: 'undo: the unchanged "tables" of a preview. The undo fails if those rows have changed'
-                console: { type: boolean, default: false, description: Name options in messages as the web console does }
+                digests:
+                  { type: boolean, default: true, description: 'compare: false is faster, but cannot be confirmed' }
+                console:
+                  { type: boolean, default: false, description: Name options in messages as the web console does }
                 missing: { type: boolean, default: false }
                 merge: { type: boolean, default: false }
                 trustKeys: { type: boolean, default: false }

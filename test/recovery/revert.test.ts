@@ -91,9 +91,8 @@ test('a large transaction can be reverted, even over HTTP, and undo accepts a re
   const past = await openPast({ servers: cluster.servers, at: entry - 1 });
   assert.deepEqual(await past.compare('large', { tables: ['t'] }).finally(() => past.close()), [difference]);
   const opened = await openEntry({ servers: cluster.servers }, 'large', entry);
-  assert.deepEqual((await opened.preview().finally(() => opened.close())).differences, [
-    { ...difference, conflicts: 0 },
-  ]);
+  const { differences } = await opened.preview().finally(() => opened.close());
+  assert.deepEqual(differences, [{ ...difference, conflicts: 0, digest: differences[0]!.digest }]);
   const pieces = await Promise.all(reads.mock.calls.map(async ({ result }) => result));
   assert.ok(
     pieces.length >= 2 && !pieces.includes(undefined),
@@ -106,7 +105,7 @@ test('a large transaction can be reverted, even over HTTP, and undo accepts a re
     return JSON.parse(text.trim().split('\n').at(-1)!);
   };
   assert.deepEqual(await post({ do: 'compare', entry }), {
-    result: { entry, tables: [{ ...difference, conflicts: 0 }], warnings: [SHARED_ENTRY] },
+    result: { entry, tables: differences, warnings: [SHARED_ENTRY] },
   });
   assert.deepEqual(await post({ do: 'undo', entry }), { result: { entry, notes: [] } });
   assert.deepEqual(await db.query('SELECT min(a) AS a FROM t'), [{ a: 1 }]);

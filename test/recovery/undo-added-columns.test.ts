@@ -35,7 +35,9 @@ test('deleted rows return once, with the defaults of newer columns', async t => 
       const scene = await play(`CREATE TABLE t ${definition}; ${ROWS}`, 'DELETE FROM t WHERE id < 3', later);
       const run = (): Promise<string[]> => (operation === 'revert' ? scene.revert() : scene.undo(MISSING));
       const what = `${operation} in ${definition}`;
-      assert.deepEqual(await run(), ['t: restored rows get the default of each newer column: n, a, b'], what);
+      const notes = ['t: restored rows get the default of each newer column: n, a, b'];
+      if (operation === 'undo') notes.unshift('the index newer on t is newer than the restore point and will be kept');
+      assert.deepEqual(await run(), notes, what);
       const rows = await scene.rows('SELECT id, v, quote(n), twice FROM t ORDER BY id');
       assert.deepEqual(rows, ['1|a|7|2', '2|b|7|4', '3|c|8|6'], what);
       await scene.db.exec('UPDATE t SET n = 9');
@@ -79,7 +81,7 @@ test('rows are not restored after any other change of the definition', async t =
     'ALTER TABLE t ADD n NOT NULL',
     'ALTER TABLE t ADD n DEFAULT CURRENT_TIMESTAMP',
     'ALTER TABLE t ADD n DEFAULT 9 REFERENCES t',
-    'ALTER TABLE t ADD rowid',
+    'DROP TABLE t; CREATE TABLE t (id INTEGER PRIMARY KEY, v, rowid)',
     'ALTER TABLE t ADD n AS (v); CREATE UNIQUE INDEX newer ON t (n)',
     'ALTER TABLE t RENAME v TO w; ALTER TABLE t ADD v',
     'DROP TABLE t; CREATE TABLE t (id INTEGER PRIMARY KEY, v INTEGER, n)',

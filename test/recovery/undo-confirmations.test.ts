@@ -105,6 +105,32 @@ for (const [name, preview] of Object.entries(INTERFACES)) {
   });
 }
 
+test('a confirmation covers every affected row, and no other', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const setup = `CREATE TABLE t (id TEXT PRIMARY KEY, v) WITHOUT ROWID; CREATE TABLE other (a);
+    INSERT INTO t VALUES ('deleted', 1), ('kept', 1)`;
+  const accident = `DELETE FROM t WHERE id = 'deleted';
+    WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 600) INSERT INTO t SELECT n, zeroblob(999) FROM s`;
+  const confirmAfter = async (later: string, { revert, ...request }: Request): Promise<Outcome> => {
+    const scene = await UndoScene.play(cluster, setup, accident);
+    t.after(() => scene.close());
+    await scene.endEntry();
+    const options = { ...request, omitsDigests: false };
+    const { differences: confirmed } = await (revert ? scene.previewRevert(options) : scene.preview(options));
+    await scene.db.exec(later);
+    return scene[revert ? 'revert' : 'undo']({ ...options, confirmed }).then(() => 'committed', outcomeOf);
+  };
+  const otherRows = "UPDATE t SET v = 2 WHERE id = 'kept'; INSERT INTO t VALUES ('later', 1)";
+  assert.equal(await confirmAfter(otherRows, { revert: true }), 'committed');
+  assert.equal(await confirmAfter(otherRows, { tables: ['t'], missing: true }), 'committed');
+  assert.equal(await confirmAfter('INSERT INTO other VALUES (1)', { tables: ['t'] }), 'committed');
+  for (const id of [1, 300, 99])
+    assert.equal(
+      await confirmAfter(`UPDATE t SET v = randomblob(999) WHERE id = '${id}'`, { tables: ['t'] }),
+      'refused',
+    );
+});
+
 test('a leader of the last release gets no confirmed upload, and would reject one', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(t, { directory: temporaryDirectory(t), address, root: lastReleaseDirectory() });
@@ -132,7 +158,7 @@ test('a leader of the last release gets no confirmed upload, and would reject on
     scene.undo({ confirmed: (await scene.preview({ omitsDigests: false })).differences });
   await confirm(plain);
   assert.deepEqual(await plain.rows('SELECT a FROM t'), []);
-  await assert.rejects(confirm(search), { committed: false, hint: /an earlier release.*omit the "confirmed" option$/ });
+  await assert.rejects(confirm(search), { committed: false, hint: /an earlier release.*without a confirmation/ });
   assert.deepEqual(await search.rows("SELECT rowid FROM t('tea')"), ['1']);
   await search.undo();
   assert.deepEqual(await search.rows("SELECT rowid FROM t('tea')"), []);

@@ -12,6 +12,8 @@ import { SHORT_TIMEOUTS } from './world.ts';
 
 const ROUNDS = 12;
 const OUTAGE_MS = 1500;
+/** If the leader loses power, an undo waits 70 s for TCP keepalive. */
+const ROUND_MS = 120_000;
 
 async function simulate(seed: number): Promise<string[]> {
   const random = randomStreamFor(seed, 'confirmations');
@@ -55,7 +57,8 @@ async function simulate(seed: number): Promise<string[]> {
       ...{ lockTimeoutMs: SHORT_TIMEOUTS.busyTimeoutMs, durationMs: 200 },
     };
     const outcomes: string[] = [];
-    while (outcomes.length < ROUNDS) outcomes.push(await world.answered(confirmAmidWrites(stage, random), 'a round'));
+    while (outcomes.length < ROUNDS)
+      outcomes.push(await world.answered(confirmAmidWrites(stage, random), 'a round', ROUND_MS));
     return outcomes;
   };
   return world.scheduler.run(Promise.race([run(), world.violation]));

@@ -11,7 +11,7 @@ import { differencesOf } from './differences.ts';
 import type { UndoPlan } from './plan.ts';
 import { readCounters, type RowReader } from './reader.ts';
 import type { RowIds } from './row-ids.ts';
-import { batches, readRows, scanRows, type StoredRow } from './rows.ts';
+import { batches, readBoundedRows, scanRows, type StoredRow } from './rows.ts';
 import { columnsOf, storesRows, type UndoSchemaObject, type UndoTable } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
@@ -30,7 +30,7 @@ class Digest {
     for (const batch of batches(ids.sorted())) this.add(batch);
   }
 
-  async addRows(pages: AsyncIterable<StoredRow[]> | Iterable<StoredRow[]>): Promise<void> {
+  async addRows(pages: AsyncIterable<StoredRow[]>): Promise<void> {
     for await (const rows of pages) this.add(rows.map(({ id, values }) => [id, values.map(valueText)]));
   }
 
@@ -112,7 +112,7 @@ async function digestOf(plan: UndoPlan, difference: TableDifference): Promise<st
     const { inserted, deleted, updated } = await plan.comparison.changes(then.owner);
     for (const ids of [inserted, deleted, updated]) digest.addIds(ids);
     for (const ids of [inserted, updated])
-      await digest.addRows(readRows(live.reader, then, columnsOf(then), ids.sorted()));
+      await digest.addRows(readBoundedRows(live.reader, then, columnsOf(then), ids.sorted()));
   } else if (plan.allReversals.length > 0) {
     if (added + removed + changed === 0) return NO_CHANGE;
     // The keys suffice, because a revert overwrites only values that are as the entry left them.

@@ -103,9 +103,32 @@ export async function* scanRows(
     if (page.length > 0) yield page;
     if (page.length < pageRows) return;
     after = page.at(-1)!.id;
-    const bytes = page.flatMap(({ values }) => values).reduce((sum: number, value) => sum + sizeOf(value), 1);
-    pageRows = Math.min(MAX_SCAN_ROWS, pageRows * 4, Math.ceil((pageRows * SCAN_BATCH_BYTES) / bytes));
+    pageRows = Math.min(MAX_SCAN_ROWS, nextPageRows(pageRows, page));
   }
+}
+
+/** Like `readRows`, but large rows come in smaller batches. */
+export async function* readBoundedRows(
+  reader: RowReader,
+  table: UndoTable,
+  columns: readonly string[],
+  ids: Iterable<RowId>,
+): AsyncGenerator<StoredRow[]> {
+  let [batch, pageRows] = [[] as RowId[], FIRST_SCAN_ROWS];
+  for (const id of ids) {
+    if (batch.push(id) < pageRows) continue;
+    for await (const page of readRows(reader, table, columns, batch)) {
+      yield page;
+      pageRows = Math.min(BATCH_ROWS, nextPageRows(pageRows, page));
+    }
+    batch = [];
+  }
+  yield* readRows(reader, table, columns, batch);
+}
+
+function nextPageRows(pageRows: number, page: readonly StoredRow[]): number {
+  const bytes = page.flatMap(({ values }) => values).reduce((sum: number, value) => sum + sizeOf(value), 1);
+  return Math.min(pageRows * 4, Math.ceil((pageRows * SCAN_BATCH_BYTES) / bytes));
 }
 
 /** Reads an R-Tree through its ordered `_rowid` shadow table, to avoid a full scan and sort for each page. */

@@ -83,7 +83,7 @@ export async function undo(source: SourceDatabase, target: UndoTarget, options: 
   if (obstacle === undefined) return forced;
   if (options.confirmed === undefined) return [...(await undoWithSql(operation)), ...forced];
   // SQL checks the confirmation again, under the write lock. The hints of its blockers would recommend this very restore.
-  const hint = `only an upload can restore it, but ${obstacle}. Confirm a new preview. To discard any later writes too, ${operation.advice.wording.skipConfirmation}`;
+  const hint = `only an upload can restore it, but ${obstacle}. Resolve that and confirm again, or restore without a confirmation, which discards any later writes`;
   const makePlan: MakePlan = async comparison => {
     const plan = await operation.makePlan(comparison);
     return { ...plan, blockers: plan.blockers.map(({ message }) => ({ message, hint })) };
@@ -124,6 +124,9 @@ function undoOperation(source: SourceDatabase, target: UndoTarget, options: Undo
 const undoWithSql = (operation: Operation): Promise<string[]> =>
   withPlanner(operation, planner => commitUndo(planner, operation.options));
 
+const joinMessages = (problems: readonly { readonly message: string }[]): string =>
+  problems.map(({ message }) => message).join('; also, ');
+
 const forcedNote = ({ message }: Blocker): string => `the undo was forced even though ${message}`;
 
 async function withTenantFindings<Preview extends UndoPreview>(
@@ -133,7 +136,8 @@ async function withTenantFindings<Preview extends UndoPreview>(
   const blocker = await newTenantBlocker(source, target, advice);
   if (blocker === undefined) return preview;
   if (options.force === true) return { ...preview, notes: [...preview.notes, forcedNote(blocker)] };
-  return { ...preview, refusal: blocker, helpfulOptions: ['force'] };
+  const message = joinMessages([blocker, ...(preview.refusal === undefined ? [] : [preview.refusal])]);
+  return { ...preview, refusal: { message, hint: blocker.hint }, helpfulOptions: ['force'] };
 }
 
 /** Rejects if the undo would give data to the wrong clients. With `force`, resolves with a note instead. */
@@ -278,8 +282,7 @@ async function rejectionOf(plan: UndoPlan, { force, allOrNothing }: UndoOptions)
   const [first] = blockers;
   if (force === true) return undefined;
   if (first === undefined) return allOrNothing === true ? conflictError(plan) : undefined;
-  const message = blockers.map(blocker => blocker.message).join('; also, ');
-  return new DqliteError('CONFIGURATION', message, { hint: first.hint });
+  return new DqliteError('CONFIGURATION', joinMessages(blockers), { hint: first.hint });
 }
 
 async function conflictError(plan: UndoPlan): Promise<DqliteError | undefined> {

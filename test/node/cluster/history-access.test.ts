@@ -3,10 +3,12 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { test } from 'node:test';
+import { createClientHost, nodejsHost } from '../../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SnapshotManager } from '../../../src/core/replica/snapshots.ts';
 import { EXTENSION_ID, feature } from '../../../src/protocol/wire/index.ts';
 import { openPast } from '../../../src/recovery/point-in-time/index.ts';
+import { UndoScene } from '../../support/archive/undo.ts';
 import { requests } from '../../support/client/connection.ts';
 import type { TestCluster } from '../../support/cluster/cluster.ts';
 import { DELETE_DATABASE, Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
@@ -157,6 +159,31 @@ test('an undo across a deletion needs force if the name was granted to another c
   }
   assert.match(await past({ do: 'undo', at, force: true }), /the undo was forced even though shop was deleted/);
   assert.deepEqual(await rows(), [{ a: 'item' }]);
+});
+
+test('an undo needs force if only the grants or only the deletion can be checked', async t => {
+  t.mock.method(SnapshotManager.prototype, 'incompatibleEntryApplied', () => {});
+  const cluster = await tenantCluster(t);
+  const play = async (secret: string | undefined, accident: string): Promise<UndoScene> => {
+    const host = createClientHost(nodejsHost(), { secret });
+    const client = (database: string) => cluster.client(database);
+    return UndoScene.play(
+      { host, servers: cluster.servers, admin: cluster.admin, client },
+      'CREATE TABLE t (a)',
+      accident,
+    );
+  };
+  const owner = await new Tenant(cluster, 'everywhere').grant('owner');
+  assert.deepEqual(await (await play(owner.secret, 'DROP TABLE t')).undo(), []);
+  await assert.rejects(
+    (await play(owner.secret, DELETE_DATABASE)).undo(),
+    /was deleted.*only an administrator can check/,
+  );
+
+  const scene = await play(cluster.secret, 'DROP TABLE t');
+  await new Tenant(cluster, 'next').grant('owner', scene.target.database);
+  scene.laterLog = undefined;
+  await assert.rejects(scene.undo(), /may have been deleted after the restore point/);
 });
 
 test('an erasure closes the history even to an older grant, but not to administrators', async t => {

@@ -134,6 +134,7 @@ test("the HTTP API shows a table's past state and later changes, and restores it
   const { columns, rows } = await past<{ columns: unknown; rows: unknown }>(read);
   assert.deepEqual([columns, rows], [['names'], [['Assam,Sencha']]]);
   const difference = { table: 'tea', state: 'same', added: 1, removed: 1, changed: 0 };
+  assert.deepEqual(await past({ at, do: 'compare', digests: false }), { entry: at, changes: 1, tables: [difference] });
   const compared = await past<{ tables: { digest: string }[] }>({ at, do: 'compare' });
   const { digest } = compared.tables[0]!;
   assert.match(digest, /^[\da-f]{32}$/);
@@ -190,7 +191,7 @@ test('an undo stops unless it would change the rows of the confirmed preview', a
     assert.match((await undoAfter('INSERT INTO t VALUES (3)'))!, /^t has changed since the preview/);
     assert.equal((await db.query('SELECT a FROM t')).length, 3);
     assert.match((await undoAfter('UPDATE t SET a = 4 WHERE a = 3'))!, /^t has changed since the preview/);
-    assert.equal(await undoAfter('SELECT 1'), undefined);
+    assert.equal(await undoAfter('DELETE FROM t WHERE 0'), undefined);
     assert.deepEqual(await db.query('SELECT a FROM t'), [{ a: 1 }]);
   }
   const confirmed = [{ table: 't', state: 'same', added: 9, removed: 9, changed: 9 }];

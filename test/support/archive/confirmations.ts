@@ -28,7 +28,7 @@ export interface Accident {
 
 /** A cluster, and one interface to undo. */
 export interface Stage {
-  /** A client of another database, which is written all the time. */
+  /** A client of another database, which is written during each confirmation. */
   readonly neighbor: Client;
   readonly lockTimeoutMs: number;
   /** About how long a confirmation takes. */
@@ -187,7 +187,7 @@ function write(stage: Stage, db: Client, sql: string, holdMs: number, onLock = (
 }
 
 async function keepWriting(stage: Stage, signal: AbortSignal): Promise<void> {
-  while (!signal.aborted) {
+  for (let count = 0; count < 40 && !signal.aborted; count++) {
     await write(stage, stage.neighbor, 'CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t VALUES (1)', 0);
     await stage.pause(stage.durationMs / 20);
   }

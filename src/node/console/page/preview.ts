@@ -36,7 +36,7 @@ export function confirmUndo<Request extends object>(question: UndoQuestion<Reque
   const element = h('div.effects.preview', { role: 'status' });
   /** The request that the dialog describes, and its differences once they are known. */
   let shown: { readonly request: Request | undefined; confirmed?: readonly TableDifference[] | undefined };
-  const unconfirmed = h('p', {});
+  const unconfirmed = h('p', { hidden: true });
   let skipsCheck = false;
   const submitUnconfirmed = (): void => {
     skipsCheck = true;
@@ -44,7 +44,7 @@ export function confirmUndo<Request extends object>(question: UndoQuestion<Reque
   };
   /** `rejected` is the preview whose confirmation has just failed, if any. */
   const update = async (rejected?: readonly TableDifference[]): Promise<void> => {
-    render(unconfirmed);
+    unconfirmed.hidden = true;
     const request = buildRequest(new FormData(dialog.form));
     const current: typeof shown = (shown = { request });
     dialog.allowAction(false);
@@ -65,13 +65,14 @@ export function confirmUndo<Request extends object>(question: UndoQuestion<Reque
     if (isPossible && rejected !== undefined && digestsOf(rejected) !== digestsOf(preview.tables)) {
       const label = question.unconfirmedAction(request);
       render(unconfirmed, h('button.danger', { type: 'button', onclick: submitUnconfirmed }, label));
+      unconfirmed.hidden = false;
     }
   };
   const perform = async (): Promise<string> => {
     const { request } = shown;
     const confirmed = skipsCheck ? undefined : shown.confirmed;
     skipsCheck = false;
-    render(unconfirmed);
+    unconfirmed.hidden = true;
     try {
       const { notes } = await requestHistory<UndoJson>(database, { do: 'undo', console: true, ...request, confirmed });
       const summary = question.onDone(notes.map(sentenceCase), request!);

@@ -113,6 +113,7 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
     force: flag('force'),
     allOrNothing,
     confirmed: confirmedField(fields),
+    omitsDigests: !booleanFieldOrTrue(fields, 'digests'),
     wording: flag('console') ? CONSOLE_WORDING : undefined,
   };
   if (shared.allOrNothing && shared.force) throw invalidRequest('"allOrNothing" cannot be combined with "force"');
