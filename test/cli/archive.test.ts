@@ -71,7 +71,7 @@ test('undo --missing keeps all existing rows and lists the rows whose keys are a
     assert.doesNotMatch(stdout, /will be deleted|add --missing/);
     assert.equal(await sql(now), '1x 2d 3c\nEarl Grey Assam Sencha Assam\nAssam|9\nSencha|2\n');
   }
-  await sql('DROP TABLE tea; ALTER TABLE price ADD COLUMN pence INT');
+  await sql('DROP TABLE tea; ALTER TABLE price RENAME tea TO name');
   assert.equal((await dqliteNode(...undo.slice(0, 6), '--table', 'tea', '--missing', '--yes')).code, 0);
   assert.equal(await sql('SELECT count(*) FROM tea'), '3\n');
   const other = await dqliteNode(...undo.slice(0, 6), '--table', 'price', '--missing', '--yes');

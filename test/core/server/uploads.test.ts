@@ -198,7 +198,8 @@ test('a conditional upload commits only if no entry after its base has changed t
   });
   await fails(connection.call({ ...whole, base }), 21, /the same in all chunks/);
   await (await node.connect('neighbor')).exec('CREATE TABLE t (a)');
-  assert.equal((await connection.call({ ...whole, base })).kind, 'empty');
+  for (const target of [name, encodeUtf8('never opened')])
+    assert.equal((await connection.call({ ...whole, name: target, base })).kind, 'empty');
 });
 
 test('the response to uploading a WAL-mode file warns that data may be missing', async () => {
