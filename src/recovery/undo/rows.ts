@@ -35,6 +35,10 @@ export function* batches<T>(items: Iterable<T>, size: number = BATCH_ROWS): Gene
 
 /** All statements alias their table as `t`. Without it, SQLite would treat an unknown quoted column as a string. */
 const qualifiedColumn = (name: string): string => `t.${quoteName(name)}`;
+const columnSql = (reader: RowReader, table: UndoTable, name: string): string =>
+  reader.missingValue?.(table.name, name) ?? qualifiedColumn(name);
+const keyAndColumnsSql = (reader: RowReader, table: UndoTable, columns: readonly string[]): string[] =>
+  [...table.key.map(({ name }) => name), ...columns].map(name => columnSql(reader, table, name));
 const withCollation = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
 
@@ -64,7 +68,7 @@ async function selectRows(
   rest: string,
 ): Promise<StoredRow[]> {
   const { length } = table.key;
-  const rows = await reader.select([...table.key.map(({ name }) => name), ...columns].map(qualifiedColumn), rest);
+  const rows = await reader.select(keyAndColumnsSql(reader, table, columns), rest);
   return rows.map(row => ({ id: toRowId(row.slice(0, length)), values: row.slice(length) }));
 }
 
@@ -99,9 +103,32 @@ export async function* scanRows(
     if (page.length > 0) yield page;
     if (page.length < pageRows) return;
     after = page.at(-1)!.id;
-    const bytes = page.flatMap(({ values }) => values).reduce((sum: number, value) => sum + sizeOf(value), 1);
-    pageRows = Math.min(MAX_SCAN_ROWS, pageRows * 4, Math.ceil((pageRows * SCAN_BATCH_BYTES) / bytes));
+    pageRows = Math.min(MAX_SCAN_ROWS, nextPageRows(pageRows, page));
   }
+}
+
+/** Like `readRows`, but large rows come in smaller batches. */
+export async function* readBoundedRows(
+  reader: RowReader,
+  table: UndoTable,
+  columns: readonly string[],
+  ids: Iterable<RowId>,
+): AsyncGenerator<StoredRow[]> {
+  let [batch, pageRows] = [[] as RowId[], FIRST_SCAN_ROWS];
+  for (const id of ids) {
+    if (batch.push(id) < pageRows) continue;
+    for await (const page of readRows(reader, table, columns, batch)) {
+      yield page;
+      pageRows = Math.min(BATCH_ROWS, nextPageRows(pageRows, page));
+    }
+    batch = [];
+  }
+  yield* readRows(reader, table, columns, batch);
+}
+
+function nextPageRows(pageRows: number, page: readonly StoredRow[]): number {
+  const bytes = page.flatMap(({ values }) => values).reduce((sum: number, value) => sum + sizeOf(value), 1);
+  return Math.min(pageRows * 4, Math.ceil((pageRows * SCAN_BATCH_BYTES) / bytes));
 }
 
 /** Reads an R-Tree through its ordered `_rowid` shadow table, to avoid a full scan and sort for each page. */
@@ -136,10 +163,10 @@ export async function lookUpByKey(
   const wanted = tuples.map((tuple, position) => `(${position}, ${toRowId(tuple)})`).join(', ');
   // The unary plus removes the value's affinity, so that only the column's affinity applies.
   const match = key.map(
-    (part, position) => `${qualifiedColumn(part.name)} = ${withCollation(`+w.column${position + 2}`, part)}`,
+    (part, position) => `${columnSql(reader, table, part.name)} = ${withCollation(`+w.column${position + 2}`, part)}`,
   );
   const rows = await reader.select(
-    ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(qualifiedColumn)],
+    ['w.column1', ...keyAndColumnsSql(reader, table, columns)],
     `FROM (VALUES ${wanted}) AS w CROSS JOIN ${quoteName(table.name)} AS t ON ${match.join(' AND ')}`,
   );
   for (const [position, ...row] of rows) {

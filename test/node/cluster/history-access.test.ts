@@ -3,10 +3,12 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { test } from 'node:test';
+import { createClientHost, nodejsHost } from '../../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SnapshotManager } from '../../../src/core/replica/snapshots.ts';
 import { EXTENSION_ID, feature } from '../../../src/protocol/wire/index.ts';
 import { openPast } from '../../../src/recovery/point-in-time/index.ts';
+import { UndoScene } from '../../support/archive/undo.ts';
 import { requests } from '../../support/client/connection.ts';
 import type { TestCluster } from '../../support/cluster/cluster.ts';
 import { DELETE_DATABASE, Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
@@ -125,6 +127,63 @@ test('an undo restores no grant that was revoked, or that belongs to another dat
   assert.match(await undo(old), /may belong to a later database/);
   assert.match(await undo(current), /"notes":\[\]/);
   assert.equal(await granted(), 0, 'the name was in use');
+});
+
+test('an undo across a deletion needs force if the name was granted to another client', async t => {
+  const cluster = await tenantCluster(t);
+  const admin = await new Tenant(cluster, 'admin').grant('admin');
+  const past = (body: object): Promise<string> => admin.http('/shop/past', body);
+  const run = (sql: string): Promise<string> => admin.wire([...OPEN, requests.execSql(sql)]);
+  const rows = async (): Promise<unknown[]> => (await cluster.client('shop')).query('SELECT a FROM item');
+  await newLife(cluster, admin, 'item');
+  const former = await new Tenant(cluster, 'former').grant('owner', 'shop');
+  await run('DELETE FROM item');
+  const entry = admin.member.node.metrics().commitIndex;
+  const at = entry - 1;
+  const raised = await new Tenant(cluster, 'raised').grant('read', 'shop');
+  assert.match(await past({ do: 'undo', at }), /"notes":\[\]/, 'a newer grant does not matter without a deletion');
+  await raised.revoke();
+
+  await run(`${DELETE_DATABASE}; CREATE TABLE item (a)`);
+  await former.grant('owner', 'shop');
+  assert.match(await past({ do: 'undo', at }), /"notes":\[\]/, 'the former tenant may have its data back');
+
+  await run(`${DELETE_DATABASE}; CREATE TABLE item (a)`);
+  await new Tenant(cluster, 'next').grant('owner', 'shop');
+  const message = /shop was deleted after the restore point, and its name has since been granted to /;
+  for (const request of [{ at }, { at, tables: ['item'], missing: true }, { entry }]) {
+    const preview = await past({ do: 'compare', ...request });
+    assert.match(preview, new RegExp(`"refusal":{"message":"${message.source}.*"helpfulOptions":\\["force"\\]`));
+    assert.match(await past({ do: 'undo', ...request }), new RegExp(`"error".*${message.source}.*dqlite-node fork`));
+    assert.deepEqual(await rows(), []);
+  }
+  assert.match(await past({ do: 'undo', at, force: true }), /the undo was forced even though shop was deleted/);
+  assert.deepEqual(await rows(), [{ a: 'item' }]);
+});
+
+test('an undo needs force if only the grants or only the deletion can be checked', async t => {
+  t.mock.method(SnapshotManager.prototype, 'incompatibleEntryApplied', () => {});
+  const cluster = await tenantCluster(t);
+  const play = async (secret: string | undefined, accident: string): Promise<UndoScene> => {
+    const host = createClientHost(nodejsHost(), { secret });
+    const client = (database: string) => cluster.client(database);
+    return UndoScene.play(
+      { host, servers: cluster.servers, admin: cluster.admin, client },
+      'CREATE TABLE t (a)',
+      accident,
+    );
+  };
+  const owner = await new Tenant(cluster, 'everywhere').grant('owner');
+  assert.deepEqual(await (await play(owner.secret, 'DROP TABLE t')).undo(), []);
+  await assert.rejects(
+    (await play(owner.secret, DELETE_DATABASE)).undo(),
+    /was deleted.*only an administrator can check/,
+  );
+
+  const scene = await play(cluster.secret, 'DROP TABLE t');
+  await new Tenant(cluster, 'next').grant('owner', scene.target.database);
+  scene.laterLog = undefined;
+  await assert.rejects(scene.undo(), /may have been deleted after the restore point/);
 });
 
 test('an erasure closes the history even to an older grant, but not to administrators', async t => {
