@@ -199,7 +199,7 @@ async function compare(page: Page): Promise<void> {
   const since = restorePoint;
   if (since === undefined) return;
   comparedMs = Date.now();
-  const answer = await queryArchive<PreviewJson>({ do: 'compare', at: since.at }, page);
+  const answer = await queryArchive<PreviewJson>({ do: 'compare', at: since.at, digests: false }, page);
   // A slow comparison must not replace that of a later choice.
   if (since !== restorePoint) return;
   // Default `at` to the log index. For an entry on an abandoned timeline, the node sends a timestamp instead.
