@@ -30,7 +30,7 @@ test('a spare without a log can change its address and restart before it rejoins
       }
     };
     await world.answered(isSettled(), 'all nodes are members');
-    const spare = world.members.find(({ node }) => node!.configuration.servers.length === 0)!;
+    const spare = world.members.find(({ node }) => node!.metrics().lastIndex === 0)!;
     spare.end('kill');
     world.move(spare);
     await spare.start();
