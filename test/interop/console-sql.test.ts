@@ -151,7 +151,7 @@ consoleTest('a script runs as one transaction, and a lone BEGIN is refused', asy
   await runSql(page, 'DELETE FROM parent WHERE id = 1; SELECT * FROM missing');
   await page.shows(/No such table: missing.*nothing was changed/);
   await runSql(page, 'BEGIN; DELETE FROM parent WHERE id = 1; SELECT count(*) AS remaining FROM parent; ROLLBACK');
-  await page.shows(/4 statements, 0 rows changed[^]*remaining\s+1\s+1/);
+  await page.shows(/4 statements, 1 row changed and rolled back[^]*remaining\s+1\s+1/);
   await runSql(page, 'SELECT 1; DELETE FROM child');
   await page.shows(/Delete every row\?/);
   await page.press('Escape');

@@ -166,6 +166,8 @@ test(
     await page.evaluate('document.querySelector("#run").click()');
     await page.shows(/has no restore point at or before .*: the archive begins at/);
     await page.evaluate('location.hash = "#backup"');
+    await choose(page, 'Recent changes');
+    await choose(page, 'Compare with previous state');
     await choose(page, 'Restore …');
     await page.shows(/2 deleted rows will be restored/);
     await page.evaluate('document.querySelector("#confirm").focus()');
