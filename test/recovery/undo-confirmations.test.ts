@@ -131,6 +131,30 @@ test('a confirmation covers every affected row, and no other', async t => {
     );
 });
 
+test('a preview lists and covers an object that has taken the name of an earlier one', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const setup = `CREATE TABLE t (a); CREATE TABLE gone (a); CREATE INDEX i ON gone (a); CREATE VIEW v AS SELECT 1;
+    CREATE TRIGGER g AFTER INSERT ON gone BEGIN SELECT 1; END`;
+  const scene = await UndoScene.play(cluster, setup, 'DROP TABLE gone');
+  t.after(() => scene.close());
+  for (const later of [
+    'CREATE INDEX i ON t (a)',
+    'CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 2; END',
+    'DROP INDEX i; CREATE TABLE i (a); INSERT INTO i VALUES (1)',
+    'UPDATE i SET a = 2',
+    'DROP VIEW v; CREATE TABLE v (a); INSERT INTO v VALUES (1), (2)',
+  ]) {
+    const { differences: confirmed } = await scene.preview({ omitsDigests: false });
+    await scene.db.exec(later);
+    await assert.rejects(scene.undo({ confirmed }), { message: /has changed since the preview/ }, later);
+  }
+  const { differences } = await scene.preview();
+  assert.deepEqual(
+    differences.map(({ type = 'table', table, state, added }) => `${type} ${table} ${state} ${added}`),
+    ['table gone gone 0', 'view v gone 0', 'table v new 2', 'table i new 1', 'trigger g new 0'],
+  );
+});
+
 test('a leader of the last release gets no confirmed upload, and would reject one', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(t, { directory: temporaryDirectory(t), address, root: lastReleaseDirectory() });

@@ -6,9 +6,20 @@ import type { UndoPlan } from './plan.ts';
 import { countRows } from './reader.ts';
 import type { TableDifference } from './difference.ts';
 import type { TableReversal } from './reversal.ts';
-import { storesRows, type UndoSchemaObject, type UndoTable } from './schema.ts';
+import { storesRows, type UndoSchema, type UndoSchemaObject, type UndoTable } from './schema.ts';
 
 const NO_ROWS = { added: 0, removed: 0, changed: 0 };
+
+function typeOf(object: UndoSchemaObject): Pick<TableDifference, 'type'> {
+  if (object.type !== 'table') return { type: object.type };
+  return object.kind === 'external' || object.kind === 'contentless' ? { type: 'fts5' } : {};
+}
+
+/** Ignores an object that only has the same name. A table that has replaced a view must be listed with its rows. */
+function counterpartIn(schema: UndoSchema, object: UndoSchemaObject): UndoSchemaObject | undefined {
+  const other = schema.counterpart(object);
+  return other?.owner === object.owner && typeOf(other).type === typeOf(object).type ? other : undefined;
+}
 
 export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> {
   const { scope, comparison, indexes, sequences, pragmas } = plan;
@@ -18,10 +29,6 @@ export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> 
     .filter(one => one.added + one.removed + one.changed + one.conflicts! > 0);
   const rowsOf = async ({ reader }: typeof historical, object: UndoSchemaObject | undefined): Promise<number> =>
     object?.type === 'table' && storesRows(object) ? countRows(reader, quoteName(object.name)) : 0;
-  const typeOf = (object: UndoSchemaObject): Pick<TableDifference, 'type'> => {
-    if (object.type !== 'table') return { type: object.type };
-    return object.kind === 'external' || object.kind === 'contentless' ? { type: 'fts5' } : {};
-  };
   /** Indexes and triggers are not listed if their table is created or dropped. */
   const isImplied = (
     object: UndoSchemaObject,
@@ -30,7 +37,7 @@ export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> 
   ): boolean => schema.objectByName(object.owner) !== object && all.has(schema.objectByName(object.owner)!);
 
   for (const object of historical.schema.objects) {
-    const now = live.schema.counterpart(object);
+    const now = counterpartIn(live.schema, object);
     if (!scope.created.has(object)) {
       if (object.type === 'table') found.push(...(await rowDifference(plan, object)));
     } else if (!isImplied(object, scope.created, historical)) {
@@ -43,7 +50,7 @@ export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> 
     }
   }
   for (const object of scope.dropped) {
-    const isReplaced = scope.result.counterpart(object) !== undefined;
+    const isReplaced = counterpartIn(scope.result, object) !== undefined;
     const goesWithTable =
       isImplied(object, scope.dropped, live) && scope.result.objectByName(object.owner) === undefined;
     if (isReplaced || goesWithTable) continue;
