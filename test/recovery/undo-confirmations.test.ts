@@ -155,6 +155,27 @@ test('a preview lists and covers an object that has taken the name of an earlier
   );
 });
 
+test('a confirmation covers what a contentless FTS5 table stores apart from its terms', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const search = `CREATE VIRTUAL TABLE search USING fts5(body, owner UNINDEXED, content='', contentless_unindexed=1);
+    INSERT INTO search (rowid, body, owner) VALUES (1, 'tea', 'Ada')`;
+  const update = "UPDATE search SET owner = 'Grace' WHERE rowid = 1";
+  for (const [setup, accident, later] of [
+    [search, '', update],
+    [search, "INSERT INTO search (rowid, body) VALUES (2, 'milk')", update],
+    ['', search, update],
+    ["CREATE VIRTUAL TABLE search USING fts5(body, content='')", '', "INSERT INTO search (rowid, body) VALUES (1, '')"],
+  ] as const) {
+    const scene = await UndoScene.play(cluster, `CREATE TABLE t (a); ${setup}`, `DROP TABLE t; ${accident}`);
+    t.after(() => scene.close());
+    const { differences: confirmed } = await scene.preview({ omitsDigests: false });
+    await scene.db.exec(later);
+    await assert.rejects(scene.undo({ confirmed }), { message: /^search has changed since the preview/ }, later);
+    await scene.undo({ confirmed: (await scene.preview({ omitsDigests: false })).differences });
+    assert.deepEqual((await scene.preview()).differences, []);
+  }
+});
+
 test('a leader of the last release gets no confirmed upload, and would reject one', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(t, { directory: temporaryDirectory(t), address, root: lastReleaseDirectory() });

@@ -8,6 +8,7 @@ import { sqlLiteral } from '../transfer/insert.ts';
 import { SourceText, type SourceValue } from '../transfer/source-database.ts';
 import type { TableDifference } from './difference.ts';
 import { differencesOf } from './differences.ts';
+import { scanDocuments } from './fts5.ts';
 import type { UndoPlan } from './plan.ts';
 import { readCounters, type RowReader } from './reader.ts';
 import type { RowIds } from './row-ids.ts';
@@ -133,6 +134,7 @@ async function addReplacedObject(digest: Digest, plan: UndoPlan, object: UndoSch
     const data = { ...object, name: `${object.name}_data`, key: [{ name: 'id' }] };
     await digest.addRows(scanRows(reader, data, ['block']));
   }
+  if (object.kind === 'contentless') await digest.addRows(scanDocuments(reader, object));
 }
 
 async function* allRows(reader: RowReader, table: UndoTable): AsyncGenerator<StoredRow[]> {

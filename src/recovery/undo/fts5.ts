@@ -2,12 +2,12 @@
 
 import { isBytes } from '../../base/lib/bytes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { fts5OptionOf } from '../../base/sql/virtual-table.ts';
+import { fts5OptionOf, shadowTables } from '../../base/sql/virtual-table.ts';
 import { positionChecksumSql } from '../transfer/fts5-rows.ts';
 import { sqlLiteral } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
-import type { RowReader, UndoRow } from './reader.ts';
-import { isSameRow } from './rows.ts';
+import { selectStrings, type RowReader, type UndoRow } from './reader.ts';
+import { isSameRow, scanRows, type StoredRow } from './rows.ts';
 import type { UndoTable, DatabaseVersion } from './schema.ts';
 
 const VOCAB_TABLE = 'temp."dqlite-node undo terms"';
@@ -47,6 +47,28 @@ export function isSameIndex(historical: RowReader, live: RowReader, table: UndoT
       last = then.at(-1);
     }
   });
+}
+
+/** Yields what a contentless table stores apart from its terms: the rowid of each row, and the values of UNINDEXED columns. */
+export async function* scanDocuments(reader: RowReader, table: UndoTable): AsyncGenerator<StoredRow[]> {
+  const shadows = shadowTables(table.name, table.sql);
+  const name = [`${table.owner}_content`, `${table.owner}_docsize`].find(shadow => shadows.includes(shadow));
+  if (name === undefined) return;
+  const from = `FROM pragma_table_info(${quoteText(name)}) WHERE name GLOB 'c[0-9]*' ORDER BY cid`;
+  const columns = (await selectStrings(reader, ['name'], from)).flat();
+  yield* scanRows(reader, { ...table, name, key: [{ name: 'id' }] }, columns);
+}
+
+export async function hasSameDocuments(historical: RowReader, live: RowReader, table: UndoTable): Promise<boolean> {
+  // Equal rows are split into equal batches.
+  const liveBatches = scanDocuments(live, table);
+  for await (const then of scanDocuments(historical, table)) {
+    const now: StoredRow[] = (await liveBatches.next()).value ?? [];
+    const isSame = ({ id, values }: StoredRow, i: number): boolean =>
+      id === now[i]!.id && isSameRow(values, now[i]!.values);
+    if (then.length !== now.length || !then.every(isSame)) return false;
+  }
+  return (await liveBatches.next()).done === true;
 }
 
 export function isEmptyIndex(reader: RowReader, table: UndoTable): Promise<boolean> {

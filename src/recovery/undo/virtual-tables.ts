@@ -4,7 +4,7 @@ import { quoteName } from '../../base/sql/quote.ts';
 import { fts5OptionOf } from '../../base/sql/virtual-table.ts';
 import type { Blocker } from './advice.ts';
 import { isUnchanged, type DatabaseComparison } from './comparison.ts';
-import { hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
+import { hasSameDocuments, hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
 import type { UndoFindings } from './foreign-keys.ts';
 import { isSameDefinition, type UndoSchema, type UndoTable } from './schema.ts';
 import type { UndoScope } from './scope.ts';
@@ -126,7 +126,9 @@ class SearchIndexPlanner {
     if (this.#table.kind === 'opaque') return this.#hasChangedSource ? this.#planReplay() : undefined;
     const { historical, live } = this.#comparison;
     if (this.#isCreated) return this.#planRebuild();
-    const isEqual = async (): Promise<boolean> => isSameIndex(historical.reader, live.reader, this.#table);
+    const isEqual = async (): Promise<boolean> =>
+      (await isSameIndex(historical.reader, live.reader, this.#table)) &&
+      (this.#table.kind === 'external' || hasSameDocuments(historical.reader, live.reader, this.#table));
     if (this.isExact) return (await isEqual()) ? undefined : this.#planRebuild();
     if (this.#hasChangedSource) return (await this.#isReplayable()) ? 'replay' : this.#planRebuild();
     if (!this.#hasTriggersIntact || (await this.#hasBecomeIncomplete())) return this.#planRebuild();
