@@ -4,6 +4,7 @@ import { countWithNoun } from '../base/lib/counted.ts';
 import { HELPER_TABLES } from '../base/lib/helper-tables.ts';
 import { listChanges, listHistory } from '../recovery/point-in-time/index.ts';
 import type { Change, HistoryEntry, PastOptions } from '../recovery/point-in-time/index.ts';
+import { gapBeforeChanges } from '../recovery/point-in-time/restore-point.ts';
 import { printLine, printNotice } from './print.ts';
 
 /** The number of changes to list, chosen to fit on one screen. */
@@ -18,7 +19,7 @@ export async function showChanges(
 ): Promise<Change | undefined> {
   const changes =
     tables === undefined
-      ? listChanges(options, database)
+      ? changesUntilGap(options, database, option)
       : listHistory(options, database, { tables, onGap: gap => warnOfGap(gap, option) });
   const subject = tables === undefined ? database : `${tables.join(', ')} in ${database}`;
   let count = 0;
@@ -47,6 +48,12 @@ export async function showChanges(
       : `To get the state before a change, use the previous entry: ${option} ${entry - 1} is the state before entry ${entry}.`,
   );
   return newest;
+}
+
+async function* changesUntilGap(options: PastOptions, database: string, option: string): AsyncGenerator<Change> {
+  yield* listChanges(options, database);
+  const gap = await gapBeforeChanges(options);
+  if (gap !== undefined) warnOfGap(gap, option);
 }
 
 /** `option` is the flag that sets where the search begins. */

@@ -96,6 +96,8 @@ test('history, verify and status report a gap, and a filtered commit names its o
   const [, before] = /ended at a gap.* add --until (\d+)/.exec(stderr)!;
   assert.match((await history('--until', before!)).stdout, /item: 1 inserted; also changed: note\n/);
   assert.equal((await history('--since', '200000')).stderr, '');
+  const found = await dqliteNode('undo', '-s', address, 'shop', '--find');
+  assert.match(found.stderr, new RegExp(`ended at a gap.* add --to ${before}`));
 
   const page = async (fields: object) => {
     const { text } = await ask(node.httpAddress!, '/shop/past', {
