@@ -92,7 +92,8 @@ test('the hint for an altered table copies its earlier rows without changing a v
   writeFileSync(secretFile, secret, { mode: 0o600 });
   const cluster = await TestCluster.start(t, 1, { archive: temporaryDirectory(t), secret });
   const db = await cluster.client('shop');
-  await db.exec(`CREATE TABLE "a $table" (n INTEGER, v, dropped);
+  // The first name matches that of the copy as a LIKE pattern.
+  await db.exec(`CREATE TABLE "old a, table" (a); CREATE TABLE "a $table" (n INTEGER, v, dropped);
     INSERT INTO "a $table" (v) VALUES (NULL), (''), (x'00ff'), ('007'), (1.0), (0.1 + 0.2), (9e999), (9007199254740993),
       (CAST(x'610062' AS TEXT)), (CAST(x'ff' AS TEXT)), ('it''s' || char(13, 10))`);
   const valuesIn = (table: string): Promise<unknown> =>

@@ -40,7 +40,7 @@ export async function queryStrings(query: ShellQuery, sql: string): Promise<stri
 /** Returns an SQL condition that is true if any column matches any of the `LIKE` patterns. */
 export function likeAny(columns: readonly string[], patterns: readonly string[]): string {
   if (patterns.length === 0) return '1';
-  return `(${patterns.flatMap(pattern => columns.map(column => `${column} LIKE ${quoteText(pattern)}`)).join(' OR ')})`;
+  return `(${patterns.flatMap(pattern => columns.map(column => `${column} LIKE ${quoteText(pattern)} ESCAPE '\\'`)).join(' OR ')})`;
 }
 
 /** Terminates a schema statement with a semicolon, on a new line if the statement ends in a comment. */

@@ -1,9 +1,3 @@
-/** Returns the missing entries at which `listChanges` ends, if the archive has earlier ones. @internal */
-export async function gapBeforeChanges(options: PastOptions): ReturnType<Archive['gapBefore']> {
-  const { archive } = await locateCurrentArchive(options);
-  return archive.gapBefore(restoreTargetOf(options));
-}
-
 /** All databases of a cluster as of a restore point. Their pages are read from the archive on demand. */
 
 import { isDate } from '../../base/host/realm.ts';
@@ -285,4 +279,10 @@ export class Past implements AsyncDisposable {
       if (--current.users === 0 && current !== this.#cachedSource) current.source.close();
     }
   }
+}
+
+/** Returns the missing entries at which `listChanges` ends, if the archive has earlier ones. @internal */
+export async function gapBeforeChanges(options: PastOptions): ReturnType<Archive['gapBefore']> {
+  const { archive } = await locateCurrentArchive(options);
+  return archive.gapBefore(restoreTargetOf(options));
 }

@@ -54,7 +54,7 @@ export class Advice {
     const commands = [
       this.forkCommand(fork),
       this.#command('sql', fork, create),
-      `${this.#command('sql', fork, `.dump ${copy}`)} | ${this.#command('sql', database)}`,
+      `${this.#command('sql', fork, `.dump ${copy.replaceAll('_', '\\_')}`)} | ${this.#command('sql', database)}`,
     ];
     const plan = `copy the earlier rows through a fork into the new table ${copy}, write back the ones you need with SQL, and delete both copies`;
     return `${forceEffect === undefined ? plan : this.withForce(plan, forceEffect)}. To copy the rows, run: ${commands.join(' && ')}`;

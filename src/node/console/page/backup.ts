@@ -221,7 +221,7 @@ async function listChanges(page: Page): Promise<void> {
 }
 
 function changeList(changes: readonly ChangeJson[], compareWith: (point: ChosenPoint) => void): HTMLElement {
-  if (changes.length === 0) return h('p.quiet', {}, 'The archive has no changes to this database.');
+  if (changes.length === 0) return h('p.quiet', {}, 'No recent changes were found. History shows whether the archive has a gap.');
   return h(
     'ol.log',
     {},
