@@ -83,10 +83,11 @@ function stateText(state: DirectoryState, report: DirectorySurvey): string {
     case 'empty':
       return 'no log found: the directory is new, or is not a data directory';
     case 'opens': {
-      const { term, firstIndex, lastIndex, snapshotIndex } = state;
+      const { term, lastTerm, firstIndex, lastIndex, snapshotIndex } = state;
       const snapshot = snapshotIndex === 0 ? '' : `snapshot at entry ${snapshotIndex}, `;
       const entries = lastIndex < firstIndex ? 'no entries' : `entries ${firstIndex} to ${lastIndex}`;
-      return `a node can start from it: ${snapshot}${entries}, term ${term}`;
+      const terms = lastTerm === term ? `term ${term}` : `last entry in term ${lastTerm}, current term ${term}`;
+      return `a node can start from it: ${snapshot}${entries}, ${terms}`;
     }
     case 'damaged':
       return hasUncheckedDamage(report) ? 'DAMAGED, some pages cannot be read' : 'DAMAGED, a node cannot start from it';

@@ -92,7 +92,14 @@ test('inspect --json reports the same information as the text output', async t =
     entries: { index: number; database?: string; pageNumbers?: number[]; configuration?: unknown }[];
     snapshots: { databases: unknown }[];
   };
-  assert.deepEqual(report.state, { kind: 'opens', term: 1, firstIndex: 97, lastIndex: 104, snapshotIndex: 96 });
+  assert.deepEqual(report.state, {
+    kind: 'opens',
+    term: 1,
+    lastTerm: 1,
+    firstIndex: 97,
+    lastIndex: 104,
+    snapshotIndex: 96,
+  });
   assert.deepEqual(report.metadata, [{ file: 'metadata1', version: 1, term: 1, vote: '0' }]);
   assert.deepEqual(report.snapshots[0]!.databases, [{ name: 'test.db', pages: 2 }]);
   assert.deepEqual(
@@ -208,4 +215,15 @@ test('inspect --dump rejects invalid requests and damaged data, unless --salvage
   assert.equal(salvaged.code, 0, salvaged.stderr);
   assert.match(salvaged.stdout, /^demo as of entry 6[567]: /);
   assert.deepEqual(readdirSync(target).sort(), ['folder', 'out.db'], 'nothing else is left');
+});
+
+test('inspect distinguishes the term of the last entry from a later current term', async t => {
+  const directory = copyOf(t, 'installed-snapshot-node');
+  // The node has voted in term 7, and has received no entry since.
+  const file = path.join(directory, 'metadata1');
+  const metadata = readFileSync(file);
+  metadata.writeBigUInt64LE(7n, 16);
+  writeFileSync(file, metadata);
+  assert.match(await inspect(t, directory, 'node', []), /entries 97 to 104, last entry in term 1, current term 7\n/);
+  assert.match(await inspect(t, directory, 'node', ['--json']), /"term": ?7,\s*"lastTerm": ?1,/);
 });

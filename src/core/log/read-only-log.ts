@@ -86,11 +86,14 @@ export class ReadOnlyLog implements LogContent {
     return this.#loaded.metadata.term;
   }
 
+  /** The term of the last entry, which can be lower than `term`. */
+  get lastTerm(): Term {
+    return this.#segments.at(-1)?.locate(this.lastIndex).term ?? this.snapshot?.term ?? 0;
+  }
+
   /** Returns the term of the last entry and the newest configuration, committed or not. Rejects with DecodeError. */
   async readTail(): Promise<{ readonly lastTerm: Term; readonly configuration: Configuration | undefined }> {
-    const { snapshot, lastIndex } = this;
-    const lastSegment = this.#segments[this.#segments.length - 1];
-    const lastTerm = lastSegment?.locate(lastIndex).term ?? snapshot?.term ?? 0;
+    const { snapshot, lastIndex, lastTerm } = this;
     for (let index = lastIndex; index > (snapshot?.configurationIndex ?? 0) && index >= this.firstIndex; index--) {
       if (findSegment(this.#segments, index).locate(index).type !== 'change') continue;
       const [entry] = await this.readEntries(index, index, 1);

@@ -13,6 +13,8 @@ export type DirectoryState =
   | {
       readonly kind: 'opens';
       readonly term: number;
+      /** The term of the last entry. Unlike `term`, it shows which of two logs is more recent. */
+      readonly lastTerm: number;
       /** The entries on disk. `lastIndex` is one less than `firstIndex` if there are none. */
       readonly firstIndex: number;
       readonly lastIndex: number;
@@ -44,10 +46,10 @@ export async function assessDirectory(host: Host, report: DirectorySurvey): Prom
     const isIntact = report.snapshots.every(({ damage }) => damage === undefined);
     const log = await ReadOnlyLog.open(isIntact ? { ...options, restore: undefined } : options);
     try {
-      const { snapshot, firstIndex, lastIndex, term, damagedSnapshot } = log;
+      const { snapshot, firstIndex, lastIndex, term, lastTerm, damagedSnapshot } = log;
       const snapshotIndex = snapshot?.index ?? 0;
       const damage = damagedSnapshot === undefined ? {} : { damagedSnapshot };
-      return { kind: 'opens', term, firstIndex, lastIndex, snapshotIndex, ...damage };
+      return { kind: 'opens', term, lastTerm, firstIndex, lastIndex, snapshotIndex, ...damage };
     } finally {
       await log.close();
     }
