@@ -70,6 +70,7 @@ function asJoiningNode({ options, host, raft, idFile, engine }: NodeParts, repli
         isOnlyVoter: raft.isOnlyVoter,
       };
     },
+    hasManualRoles: options.roles === false,
     get mayRequestRole() {
       return options.roles !== false || isRolePending();
     },

@@ -104,3 +104,43 @@ test('one of two voters keeps its vote when it stops, and the restart check warn
     await member.start();
     assert.equal(await listedRole(world, member), 'voter');
   }));
+
+test('a node that joins with manual roles does not promote a spare that the operator has demoted', () =>
+  simulate(async (world, member) => {
+    const leader = member.node!.leader!;
+    const spare = world.members.find(other => other !== member && other.address !== leader.address)!;
+    await world.cluster.assign(spare.id, 'spare');
+    member.end('kill');
+    await world.cluster.remove(member.id);
+    await member.start();
+    await world.sleep(NOTICE_MS);
+    assert.deepEqual([await listedRole(world, spare), await listedRole(world, member)], ['spare', 'standby']);
+  }));
+
+test('two nodes that join together with manual roles both become voters', () =>
+  simulate(async (world, member) => {
+    const leader = member.node!.leader!;
+    const joiners = world.members.filter(({ address }) => address !== leader.address);
+    for (let delayMs = 0; delayMs < 24; delayMs += 2) {
+      const { cluster } = world;
+      for (const { id, address } of await cluster.servers()) if (address !== leader.address) await cluster.remove(id);
+      for (const [index, joiner] of joiners.entries()) joiner.wipe(100 + delayMs + index);
+      await Promise.all(joiners.map((joiner, index) => world.sleep(index * delayMs).then(() => joiner.start())));
+      await world.sleep(5000);
+      const roles = (await cluster.servers()).map(({ role }) => role);
+      assert.deepEqual(roles, ['voter', 'voter', 'voter'], `with ${delayMs} ms between the starts`);
+    }
+  }));
+
+test('a node that becomes the second voter during its join promotes the standby that joined with it', () =>
+  simulate(async (world, member) => {
+    const leader = member.node!.leader!;
+    const standby = world.members.find(other => other !== member && other.address !== leader.address)!;
+    await world.cluster.assign(standby.id, 'standby');
+    member.end('kill');
+    const idFile = await IdFile.open(member.host.files, DIRECTORY);
+    await idFile.write({ id: member.id, address: member.address }, { role: 'pending' });
+    await member.start();
+    await world.sleep(NOTICE_MS);
+    assert.deepEqual([await listedRole(world, standby), await roleLine(member)], ['voter', undefined]);
+  }));

@@ -33,6 +33,8 @@ export interface JoiningNode {
   readonly formerMembership: { readonly id: bigint; readonly address: string } | undefined;
   /** The node's cluster id, if known. */
   readonly clusterId: string | undefined;
+  /** Whether an operator assigns the roles, so that another spare may have been demoted on purpose. */
+  readonly hasManualRoles: boolean;
   /** False if roles are managed manually, and the node has finished joining. Its role is then the operator's choice. */
   readonly mayRequestRole: boolean;
   /** Durably records that the node is about to add itself, so that it requests its first role even after a restart. */
@@ -253,9 +255,13 @@ export class Joiner {
 
   /** Returns the next change needed to give this node its role, or undefined if there is none. */
   async #nextRoleChange(members: readonly Server[]): Promise<RoleChange | undefined> {
-    const { id: self } = this.#options.node;
-    if (members.find(({ id }) => id === self)?.role === 'voter') return undefined;
-    const described = members.map(member => describeMember(this.#options.host, member));
+    const { id: self, hasManualRoles } = this.#options.node;
+    const voters = members.filter(({ role }) => role === 'voter');
+    // With manual roles, nobody else would promote a standby that finished its join while this node was still a spare.
+    if (voters.some(({ id }) => id === self) && !(hasManualRoles && voters.length === 2)) return undefined;
+    // A spare that is joining too requests a role itself.
+    const eligible = members.filter(({ id, role }) => !hasManualRoles || id === self || role !== 'spare');
+    const described = eligible.map(member => describeMember(this.#options.host, member));
     return roleChangeForJoiner(self, await Promise.all(described));
   }
 

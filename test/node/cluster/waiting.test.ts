@@ -12,6 +12,7 @@ type ServerEntry = Extract<WireResponse, { kind: 'servers' }>['servers'][number]
 
 const self = {
   ...{ id: 3n, address: 's3:9001', clusterId: undefined, formerMembership: undefined, mayRequestRole: true },
+  hasManualRoles: false,
   beginJoining: async () => {},
   finishJoining: async () => {},
   history: { id: 2n, address: 's3:9001', cluster: undefined, recovery: undefined, hasData: false, isOnlyVoter: false },
