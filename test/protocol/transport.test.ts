@@ -171,6 +171,7 @@ test('unknown request types and schemas are rejected, and the connection stays o
     requestType.query,
     requestType.execSql,
     requestType.querySql,
+    requestType.upload,
     requestType.changes,
     requestType.live,
   ];
