@@ -221,7 +221,8 @@ async function listChanges(page: Page): Promise<void> {
 }
 
 function changeList(changes: readonly ChangeJson[], compareWith: (point: ChosenPoint) => void): HTMLElement {
-  if (changes.length === 0) return h('p.quiet', {}, 'No recent changes were found. History shows whether the archive has a gap.');
+  if (changes.length === 0)
+    return h('p.quiet', {}, 'No recent changes were found. History shows whether the archive has a gap.');
   return h(
     'ol.log',
     {},
