@@ -206,7 +206,7 @@ test('history lists commits and their rows, on the command line and over HTTP', 
   assert.match(await run('history', '--entry', 1, '--since', '1h'), /--entry cannot be combined/);
   assert.match(
     await run('undo', '--find', '--table', 'ticket'),
-    new RegExp(`first:\n  entry ${accident}: .*2 updated\n`),
+    new RegExp(`first:\n  entry ${accident}: .*2 updated; also changed: search\n`),
   );
 
   const past = async (body: object): Promise<Record<string, unknown>> => {
