@@ -140,7 +140,7 @@ for (const years of [1, -1]) {
       await startImage(offsetMs);
       world.nodes[0]!.clock.stepWallClock(-offsetMs);
       const [current] = await writeFor(world, 0.5);
-      const hint = new RegExp(`--at ${new Date(real.timeMs).toISOString()}`);
+      const hint = new RegExp(`use the restore point ${new Date(real.timeMs).toISOString()}`);
       await assert.rejects(world.restore(new Date(real.timeMs + 1000)), { hint });
       await world.assertRestores(real, new Date(real.timeMs));
       await world.assertRestores(current!, new Date(current!.timeMs + 1000));

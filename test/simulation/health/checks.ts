@@ -124,7 +124,7 @@ export interface RestorePoint {
 function choicesIn(error: unknown): (Date | number)[] {
   if (!(error instanceof DqliteError) || !error.message.includes('is ambiguous')) throw error;
   const entries = /after entries (.+)$/.exec(error.message)?.[1];
-  return entries?.split(', ').map(Number) ?? [new Date(/--at (\S+)/.exec(error.hint!)![1]!)];
+  return entries?.split(', ').map(Number) ?? [new Date(/use the restore point (\S+)/.exec(error.hint!)![1]!)];
 }
 
 export async function checkHistory({ site, status }: Claim, { at, rows }: RestorePoint): Promise<void> {
