@@ -55,7 +55,7 @@ test('a server echoes each feature bit that a client requests, except unassigned
     const bit = 2 ** position;
     const welcome = await connection.call(requests.client(EXTENSION_ID, bit));
     assert.ok(welcome.kind === 'welcome');
-    assert.equal(welcome.features, bit & 0x6f7f_ffff, `bit ${position}`);
+    assert.equal(welcome.features, bit & 0x6fff_ffff, `bit ${position}`);
   }
 });
 
