@@ -65,3 +65,12 @@ for (const [name, bytes] of Object.entries(NOT_UTF8)) {
     for (const size of CHUNK_SIZES) await assert.rejects(decode(bytes, size), error, `chunks of ${size}`);
   });
 }
+
+test('yields the text before an invalid byte, and names its line', async () => {
+  for (const end of ['\n', '\r\n', '\r']) {
+    const valid = ['ä', '\uFFFD', '', 'caf'].join(end);
+    const bytes = Buffer.concat([Buffer.from(valid), Buffer.from(`é${end}x${end}`, 'latin1')]);
+    for (const size of CHUNK_SIZES) await assert.rejects(decode(bytes, size), /line 4 has invalid bytes/);
+    assert.equal((await decodeTextFile([bytes], { name: '', hint: '' }).next()).value, valid);
+  }
+});

@@ -13,7 +13,11 @@ export interface TextFileOptions {
 
 const LONGEST_BYTE_ORDER_MARK = 3;
 
-/** Rejects with DqliteError USAGE if the encoding is unknown, or if the bytes are not text in it. */
+/** Converts SQL whose lines all end with CR, or else its first `--` comment would include the rest of the file. */
+export const convertCrLineEnds = (text: string): string =>
+  text.trimEnd().includes('\n') ? text : text.replaceAll('\r', '\n');
+
+/** Rejects with DqliteError USAGE if the encoding is unknown, or after yielding the text before bytes that are invalid in it. */
 export async function* decodeTextFile(
   chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   { name, encoding = 'utf-8', hint }: TextFileOptions,
@@ -26,27 +30,43 @@ export async function* decodeTextFile(
     });
   }
 
-  let decoder: InstanceType<typeof TextDecoder> | undefined;
-  const decode = (bytes: Uint8Array, stream: boolean): string => {
-    decoder ??= new TextDecoder(getBOMEncoding(bytes) ?? encoding, { fatal: true });
-    const message = `${name} is not ${decoder.encoding.toUpperCase()} text: it probably has another encoding, or is a binary file`;
-    let text: string;
+  // A failed decoder loses its state. So `scout` tries each chunk first, and `decoder` can then find the invalid byte.
+  let scout: InstanceType<typeof TextDecoder> | undefined;
+  let decoder: typeof scout;
+  let [lineFeeds, carriageReturns] = [0, 0];
+  const decode = function* (bytes: Uint8Array, stream: boolean): Generator<string> {
+    scout ??= new TextDecoder(getBOMEncoding(bytes) ?? encoding, { fatal: true });
+    decoder ??= new TextDecoder(scout.encoding, { fatal: true });
+    let text = '';
+    let problem: string | undefined;
     try {
+      scout.decode(bytes, { stream });
       text = decoder.decode(bytes, { stream });
     } catch {
-      throw new DqliteError('USAGE', message, { hint });
+      problem = 'invalid bytes';
+      try {
+        for (const byte of bytes) text += decoder.decode(Uint8Array.of(byte), { stream: true });
+      } catch {
+        // `text` now ends before the invalid byte.
+      }
     }
     // UTF-16 without a byte-order mark can be valid UTF-8.
-    if (text.includes('\0')) throw new DqliteError('USAGE', `${message}. It contains a NUL character`, { hint });
-    return text;
+    if (text.includes('\0')) [text, problem] = [text.slice(0, text.indexOf('\0')), 'a NUL character'];
+    lineFeeds += text.split('\n').length - 1;
+    if (lineFeeds === 0) carriageReturns += text.split('\r').length - 1;
+    yield text;
+    if (problem === undefined) return;
+    const found = `line ${1 + (lineFeeds || carriageReturns)} has ${problem}`;
+    const message = `${name} is not ${decoder.encoding.toUpperCase()} text: ${found}. It probably has another encoding, or is a binary file`;
+    throw new DqliteError('USAGE', message, { hint });
   };
 
   let pending: Uint8Array = new Uint8Array();
   for await (const chunk of chunks) {
     pending = pending.length === 0 ? chunk : Buffer.concat([pending, chunk]);
     if (decoder === undefined && pending.length < LONGEST_BYTE_ORDER_MARK) continue;
-    yield decode(pending, true);
+    yield* decode(pending, true);
     pending = new Uint8Array();
   }
-  yield decode(pending, false);
+  yield* decode(pending, false);
 }

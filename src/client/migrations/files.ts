@@ -2,7 +2,7 @@
 
 import { readdir, readFile, stat } from 'node:fs/promises';
 import path from 'node:path';
-import { decodeTextFile } from '../../base/host/text-file.ts';
+import { convertCrLineEnds, decodeTextFile } from '../../base/host/text-file.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { hexDigest, type ToolFormat, type Migration, type MigrationRejection } from './migration.ts';
 import { extractUpSection } from './sections.ts';
@@ -58,8 +58,7 @@ export async function readText(root: string, file: string): Promise<{ bytes: Uin
 export async function readMigration(root: string, file: string, name: string, format: ToolFormat): Promise<Migration> {
   const { bytes, text } = await readText(root, file);
   const checksum = hexDigest('sha256', text.replaceAll('\r\n', '\n').trimEnd());
-  // Convert bare CR line endings, or else the first `--` comment would swallow the rest of the file.
-  const lines = text.trimEnd().includes('\n') ? text : text.replaceAll('\r', '\n');
+  const lines = convertCrLineEnds(text);
   const sections = extractUpSection(lines);
   const read = { name, file, text, bytes, checksum };
   if (format === 'plain') return { ...read, ...sections, format: sections.format ?? format };
