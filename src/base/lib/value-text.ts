@@ -7,6 +7,9 @@ export type StoredValue = null | string | number | bigint | Uint8Array;
 /** Other programs write NULL as one of these texts, without quotes. */
 export const NULL_MARKERS: ReadonlySet<string> = new Set([String.raw`\N`, 'NULL']);
 
+/** A BLOB as `valueText` writes it, if the number of digits is even. */
+export const BLOB_TEXT: RegExp = /^x'[\da-f]*'$/i;
+
 /** Formats a REAL so that it does not look like an INTEGER and round-trips exactly. */
 export function realText(value: number): string {
   if (value === Infinity) return 'Inf';
@@ -38,7 +41,10 @@ function csvField(text: string, separator: string, nullText: string): string {
 
 /** Returns one line of CSV (RFC 4180), but with a "\n" ending. By default, NULL is an empty field, and an empty string is "". */
 export function csvRecord(values: readonly StoredValue[], separator = ',', nullText = ''): string {
-  const fields = values.map(value => (value === null ? nullText : csvField(valueText(value, ''), separator, nullText)));
+  const fields = values.map(value => {
+    if (typeof value === 'string' && BLOB_TEXT.test(value)) return `"${value}"`;
+    return value === null ? nullText : csvField(valueText(value, ''), separator, nullText);
+  });
   return `${fields.join(separator)}\n`;
 }
 
