@@ -8,7 +8,7 @@ import type { OptionValues } from './options.ts';
 import { runCommand } from './shell/commands.ts';
 import { TabCompleter } from './shell/completion.ts';
 import { LineEditor } from './shell/editor.ts';
-import { ShellOutput, OutputClosed, decodeText } from './shell/io.ts';
+import { ShellOutput, OutputClosed, fileText } from './shell/io.ts';
 import { OUTPUT_MODES, type OutputMode } from './shell/modes.ts';
 import { ShellScript } from './shell/script.ts';
 import { asyncItems } from './shell/session.ts';
@@ -96,9 +96,9 @@ export async function run(args: string[]): Promise<number> {
     if (error instanceof OutputClosed) return 1;
     throw error;
   } finally {
-    await shell.redirectOutput(undefined);
     shell.close();
     await past?.close();
+    await shell.redirectOutput(undefined);
   }
 }
 
@@ -119,9 +119,7 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
   try {
     const succeeded =
       text === undefined
-        ? await new ShellScript(shell, 'the input').runFile(
-            decodeText(process.stdin, 'the input', shell.options.encoding),
-          )
+        ? await new ShellScript(shell, 'the input').runFile(fileText(undefined, shell.options.encoding))
         : await new ShellScript(shell, undefined).runFile(asyncItems(text));
     if (isInterrupted && !succeeded) return INTERRUPTED_EXIT_CODE;
     if (shell.hasQuit && shell.exitCode !== 0) return shell.exitCode;

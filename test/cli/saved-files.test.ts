@@ -51,11 +51,10 @@ const windows1252 = Buffer.from(SAMPLE, 'latin1');
 const LOADED: readonly (readonly [name: string, content: string | Uint8Array, options?: string])[] = [
   ['the unmodified sample', SAMPLE],
   ['a file with CRLF and a byte-order mark', `\uFEFF${SAMPLE.replaceAll('\n', '\r\n')}`],
-  [
-    'a file saved as Unicode Text by Excel',
-    Buffer.from(`\uFEFF${SAMPLE.replaceAll(/,(?! )/g, '\t')}`, 'utf16le'),
-    '--tsv',
-  ],
+  ['a file saved as Unicode Text by Excel', Buffer.from(`\uFEFF${SAMPLE.replaceAll(/,(?! )/g, '\t')}`, 'utf16le')],
+  ['quoted fields between semicolons', '"id";"name";"paid"\n"1";"Lovelace, Ada";"2.50"\n"2";"Zoë";"1250.75"\n'],
+  ['pipes', SAMPLE.replaceAll(/,(?! )/g, '|')],
+  ['a title with quotes, and an empty line', `"People" in May\n\n${SAMPLE}`, '--skip 2'],
   ['tabs', SAMPLE.replaceAll(/,(?! )/g, '\t'), String.raw`--separator "\t"`],
   ['windows-1252', windows1252, '--encoding windows-1252'],
   ['a file with a sep= line for Excel', `sep=;\r\n${SAMPLE.replaceAll(/,(?! )/g, ';')}`],
@@ -72,9 +71,24 @@ for (const [name, content, options] of LOADED) {
 }
 
 const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, message: RegExp, schema?: string])[] = [
-  ['windows-1252', windows1252, /people\.csv is not UTF-8 text: .*\n.*--encoding windows-1252/],
-  ['semicolons', SEMICOLONS, /line 1 has only one column name, "id;name;paid"\n.*--separator ";"/],
-  ['a title', `Report,,\n${SAMPLE}`, /line 1 is missing 2 of 3 column names\n.*--skip 1/],
+  ['windows-1252', windows1252, /people\.csv is not UTF-8 text: line 3 .*\n.*--encoding windows-1252/],
+  [
+    'two possible separators',
+    'bolt;2,50\nnut;0,75\n',
+    /line 1: .* "," or ";".*\n.*--csv or --separator ";"/,
+    'CREATE TABLE t (a, b);',
+  ],
+  ['a title', `Report,,\n\n${SAMPLE}`, /line 3 has 3 fields, but t expects 1.*\n.*--skip 2;/],
+  ['more fields than columns', 'bolt;M4;2,50\n', /the separator could be/, 'CREATE TABLE t (a, b);'],
+  ['a title above semicolons', `Report\n${SEMICOLONS}`, /line 2 has 3 fields.*\n.*--skip 1;/],
+  ['a title with gaps', `,Q1,,Q2\n${SAMPLE}`, /line 1 is missing 2 of 4 column names.*\n.*--skip 1;/],
+  ['a short line between semicolons', `${SEMICOLONS}3;Grace\n`, /line 4 has 2 fields, but t expects 3/],
+  [
+    'a header without --header',
+    SAMPLE,
+    /line 1 has the column names.*\n.*--header/,
+    'CREATE TABLE t (id, name, paid);',
+  ],
   [
     'misplaced quotes in a value',
     SAMPLE.replace('Zoë', '"Zoë" Z.'),
@@ -94,34 +108,92 @@ for (const [name, content, message, schema] of REFUSED) {
     assert.match((await load(content, '', schema)).stderr, message));
 }
 
-test('.import warns about decimal commas in numeric columns and parses them with --decimal', async () => {
-  assert.match(
-    (await load(SEMICOLONS, '--separator ;')).stderr,
-    /^\(line 2: "2,50" is stored as text in the new table\. .*\)\n$/,
-  );
-  const schema = 'CREATE TABLE t (id INTEGER, name TEXT, paid REAL);';
-  const { stderr } = await load(SEMICOLONS, '--header --separator ;', schema);
-  assert.match(stderr, /line 2: SQLite would store "2,50" as text .*\n.*--decimal , parses it as 2\.50/);
-  const { rows } = await load(SEMICOLONS, '--header --separator ; --decimal ,', schema);
-  assert.deepEqual(rows, [
+const TYPED = 'CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT, paid REAL);';
+
+test('.import rejects decimal commas in numeric columns, and parses them with --decimal', async () => {
+  const { stderr } = await load(SEMICOLONS, '--header', TYPED);
+  assert.match(stderr, /line 2, column "paid": "2,50" depends on .*\n.*--decimal , parses it as 2\.50/);
+  assert.deepEqual((await load(SEMICOLONS, '--header --decimal ,', TYPED)).rows, [
     { id: 1, name: 'Lovelace, Ada', paid: 2.5 },
     { id: 2, name: 'Zoë', paid: 1250.75 },
   ]);
 });
 
-test('.import treats an empty line as a value in a single-column table', async () => {
-  assert.deepEqual((await load('name\nAda\n\nGrace\n')).rows, [{ name: 'Ada' }, { name: '' }, { name: 'Grace' }]);
+test('the column names decide the separator, the line of the header and the trimming', async () => {
+  assert.deepEqual(await load('Paid, in euros;;\nname\n\n; Name ; ID ;\n; Ada, L. ; 1 ;\n;;;\n', '--header', TYPED), {
+    stderr:
+      '(the header is on line 4, so the lines above it were skipped)\n(skipped 1 row of empty fields, starting on line 6)\n',
+    rows: [{ id: 1, name: 'Ada, L.', paid: null }],
+  });
+  for (const [content, message] of [
+    ['id;name;pad\n1;id;2\n', /line 1: t has no column "pad"/],
+    ['x\n1\nid\n2\n', /line 1: t has no column "x"/],
+    ['id,ID\n', /line 1 lists the column "id" twice/],
+    [',id\n0,1\n', /line 2, column 1: the header has no name/],
+    ['id,paid\n1,2\n,2\n', /line 3, column "id": "" is not a key.*\n.*totals/],
+    ['id,paid\n1,2\nTotal,2\n', /line 3, column "id": "Total" is not a number/],
+  ] as const)
+    assert.match((await load(content, '--header', TYPED)).stderr, message);
 });
 
-test('.import warns when it stores text in a numeric column', async () => {
-  const schema = 'CREATE TABLE t (id INTEGER, paid REAL, on_day DATE);';
-  const { stderr, rows } = await load('id,paid,on_day\n1,€ 3.50,May\n2, 4e1 ,5/5\n3,(12),\n4,,\n', '--header', schema);
-  assert.equal(stderr, '(2 values were stored as text in a numeric column; the first is "€ 3.50" on line 2)\n');
-  assert.deepEqual(
-    (rows as { paid: unknown }[]).map(({ paid }) => paid),
-    ['€ 3.50', 40, '(12)', ''],
+test('a chosen separator wins over the one that the names suggest', async () => {
+  for (const [options, setting, prefix] of [
+    ['--csv', '', ''],
+    ['', '.separator ,', ''],
+    ['', '.mode tabs', ''],
+    ['', '', 'sep=,\n'],
+  ]) {
+    const { stderr } = await load(`${prefix}id;name\n1;Ada\n`, `--header ${options}`, `${TYPED}\n${setting}`);
+    assert.match(stderr, /t has no column "id;name"/);
+  }
+});
+
+test('--skip counts empty lines, also far into a file, and rejects a skipped header in another order', async () => {
+  assert.deepEqual((await load('Title\n\nid,name,paid\n1,Ada,2\n', '--skip 3', TYPED)).rows, [
+    { id: 1, name: 'Ada', paid: 2 },
+  ]);
+  const lines = Array.from({ length: 20_000 }, (_, i) => `${i + 1};Ada;2\n`).join('');
+  assert.deepEqual((await load(lines, '--skip 19999', TYPED)).rows, [{ id: 20_000, name: 'Ada', paid: 2 }]);
+  assert.match(
+    (await load('paid,name,id\n2,Ada,1\n', '--skip 1', TYPED)).stderr,
+    /line 1 .* different order.*\n.*omit --skip/,
   );
-  assert.equal((await load('1,2.5,x\n', '', schema)).stderr, '');
+});
+
+test('a new table gets unique column names, as in sqlite3', async () => {
+  const namesOf = async (header: string): Promise<string[]> =>
+    Object.keys(((await load(`${header}\n1,2,3\n`)).rows as object[])[0]!);
+  assert.deepEqual(await namesOf('id,name,ID'), ['id_1', 'name', 'ID_3']);
+  assert.deepEqual(await namesOf('a,a_1,a'), ['a_01', 'a_1', 'a_03']);
+  assert.deepEqual(await namesOf(',x, y'), ['', 'x', ' y']);
+});
+
+for (const [conflict, where] of [
+  ['ABORT', 'line 301'],
+  ['FAIL', 'lines 256 to 400'],
+  ['ROLLBACK', 'lines 256 to 400'],
+]) {
+  test(`what .import says about its rows is true after a conflict with ${conflict}`, async () => {
+    writeFileSync(file, Array.from({ length: 400 }, (_, i) => `${i === 300 ? 0 : i}\n`).join(''));
+    const args = ['sql', '-s', (await node).address, `conflict${count++}`];
+    const run = async (before: string, options: string): Promise<string> => {
+      const setUp = `DROP TABLE IF EXISTS t; CREATE TABLE t (n INTEGER UNIQUE ON CONFLICT ${conflict});`;
+      const input = `${setUp}\n.bail off\n${before}\n.import ${options} ${file} t\nSELECT count(*) FROM t;\n`;
+      const { stdout, stderr } = await commandLine.run(args, { input });
+      return /line 4: (.*) \(\d+\)\n/.exec(stderr)![1]!.replace(': UNIQUE constraint failed: t.n', '') + `: ${stdout}`;
+    };
+    assert.equal(await run('', ''), `${where}; nothing was imported: 0\n`);
+    assert.match(await run('', '--batch 120'), /; the first 240 rows were imported, up to line 240: 240\n$/);
+    const inTransaction = conflict === 'ROLLBACK' ? ', and the open transaction was rolled back: 0' : ': 1';
+    assert.equal(
+      await run('BEGIN; INSERT INTO t VALUES (-1);', ''),
+      `${where}; nothing was imported${inTransaction}\n`,
+    );
+  });
+}
+
+test('.import treats an empty line as a value in a single-column table', async () => {
+  assert.deepEqual((await load('name\nAda\n\nGrace\n')).rows, [{ name: 'Ada' }, { name: '' }, { name: 'Grace' }]);
 });
 
 test('imports while another client commits', async t => {
@@ -188,10 +260,7 @@ for (const [marker, other] of [
   test(`.import rejects an unquoted ${marker} unless an option says what it means`, async () => {
     const content = `id,name,paid\n1,"${marker}",${marker}\n2,${other},\n`;
     const { stderr } = await load(content);
-    assert.ok(
-      stderr.includes(`line 2: ${marker} in column "paid" may mean NULL or text; nothing was imported`),
-      stderr,
-    );
+    assert.ok(stderr.includes(`line 2, column "paid": ${marker} may mean NULL or text; nothing was imported`), stderr);
     assert.ok(stderr.includes(`use --null '${marker}'`), stderr);
     const valuesWith = async (options: string): Promise<unknown> =>
       ((await load(content, options)).rows as object[]).map(row => Object.values(row).slice(1));

@@ -96,11 +96,11 @@ test('.import --postgresql reads NULL, booleans and bytea, and is suggested when
     `CREATE TABLE typed (a TEXT, b INTEGER, c BLOB) STRICT; CREATE TABLE loose (c BLOB); CREATE TABLE line (a TEXT UNIQUE)`,
   );
   const text = 't,t,\\x00ff\n"",f,\\x\n,,\n\n';
-  assert.match((await load('', 'typed', text)).stderr, /nothing was imported \(3091\)\n.*--postgresql/);
-  assert.match((await load('', 'line', 'a\n\n\nb\n')).stderr, /UNIQUE.*\n.*--postgresql/);
+  assert.match((await load('', 'typed', text)).stderr, /line 1, column "b": .*nothing was imported\n.*--postgresql/);
+  assert.match((await load('', 'line', 'x\n\n\ny\n')).stderr, /UNIQUE.*\n.*--null ''/);
   assert.match((await load('', 'loose', '\\x00\n')).stderr, /--postgresql/);
-  assert.match((await load('--postgresql', 'typed', 'a,t,\\x0\n')).stderr, /line 1: .* hex format/);
-  assert.match((await load('--postgresql', 'typed', ',,,\n')).stderr, /has 4 fields/);
+  assert.match((await load('--postgresql', 'typed', 'a,t,\\x0\n')).stderr, /line 1, column "c": .* hex format/);
+  assert.match((await load('--postgresql', 'typed', ',,,x\n')).stderr, /has 4 fields/);
   assert.match((await load('--postgresql --trim', 'typed', text)).stderr, /cannot be combined/);
   assert.equal((await load('--postgresql', 'typed', text)).stderr, '');
   assert.deepEqual(await db.query('SELECT a, b, quote(c) FROM typed', [], ARRAYS), [
@@ -121,7 +121,9 @@ test('.import --postgresql converts vectors, and reports the text format', async
   };
   await db.exec('CREATE TABLE t (a TEXT, b BLOB, c vector(1))');
   assert.equal(await load('[1]\t[1,-2e0]\t[2]\n"\\N"\t\t\n'), '');
-  assert.match(await load('a\t[1e99]\t\n'), /line 1: element 1 of a vector is Infinity/);
+  assert.match(await load('a\t[1e99]\t\n'), /line 1, column "b": element 1 of a vector is Infinity/);
+  const detected = ['sql', '-s', address(), 'vectors', '.import --postgresql t.tsv t'];
+  assert.match((await commandLine.run(detected, { cwd: directory({ 't.tsv': 'a\t\t\n' }) })).stderr, /FORMAT csv/);
   assert.match(await load('a\\nb\t\t\n\\N\t\t\n'), /line 1: \\n is stored as written.*\n.*line 2: \\N is a NULL/);
   assert.deepEqual(await db.query('SELECT a, hex(b), hex(c) FROM t', [], ARRAYS), [
     ['[1]', '0000803F000000C0', '00000040'],

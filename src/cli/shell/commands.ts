@@ -209,7 +209,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
       const wasInTransaction = shell.inTransaction;
       shell.scriptDepth++;
       try {
-        const succeeded = await new ShellScript(shell, file).runFile(fileText(file!, shell.options.encoding));
+        const succeeded = await new ShellScript(shell, file).runFile(fileText(file, shell.options.encoding));
         if (!succeeded) throw new AlreadyReported();
         if (shell.scriptDepth === 1 && shell.options.isInteractive && !wasInTransaction && shell.inTransaction) {
           shell.notify(

@@ -1,4 +1,7 @@
-/** Reads CSV (RFC 4180) with a configurable separator. */
+/**
+ * Reads CSV (RFC 4180) with a configurable separator. `csv-parse` 7.0 cannot replace this: it counts a quoted CRLF as two lines,
+ * accepts `5" nail` only if it also accepts `"a" b`, and takes 2.8 times as long if it must report which fields are quoted.
+ */
 
 import { DqliteError } from '../../base/lib/errors.ts';
 
@@ -9,23 +12,22 @@ export interface CsvOptions {
   readonly noQuotes?: boolean | undefined;
   /** Whether to trim whitespace around fields. Whitespace inside quotes is kept. */
   readonly trim?: boolean | undefined;
-  /** Whether PostgreSQL wrote the text. Every line is then a record, and an empty field without quotes is NULL. */
-  readonly postgresql?: boolean | undefined;
+  /** The number of leading records in which misplaced quotes are not an error, because the caller skips them. */
+  readonly skip?: number | undefined;
 }
 
 export interface CsvRecord {
   readonly fields: readonly string[];
   /** The 1-based line number on which the record starts. */
   readonly line: number;
-  /** Whether the line contains only whitespace. Always false with `postgresql`. */
+  /** The 1-based position among the records, which include empty lines and a `sep=` line. */
+  readonly ordinal: number;
+  /** Whether the line contains only whitespace. */
   readonly isBlank: boolean;
-  /** With `postgresql`, whether each field is NULL. */
-  readonly areNull?: readonly boolean[];
-  /** Whether each field is in quotes. */
-  readonly areQuoted?: readonly boolean[];
+  readonly areQuoted: readonly boolean[];
 }
 
-const SEPARATOR_LINE = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
+export const SEPARATOR_LINE: RegExp = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
 /** The maximum length of a `sep=` line. */
 const SEPARATOR_LINE_LENGTH = '"sep=;"\r\n'.length;
 
@@ -38,7 +40,7 @@ const NO_QUOTES_HINT = 'use --no-quotes if the quotes are part of the values';
 // oxlint-disable-next-line max-lines-per-function -- all steps read and change the same state between two characters
 export async function* csvRecords(
   chunks: AsyncIterable<string>,
-  { separator = '', noQuotes = false, trim = false, postgresql = false }: CsvOptions = {},
+  { separator = '', noQuotes = false, trim = false, skip = 0 }: CsvOptions = {},
 ): AsyncGenerator<CsvRecord> {
   let text = '';
   let hasBegun = false;
@@ -48,12 +50,12 @@ export async function* csvRecords(
   let field = '';
   let fields: string[] = [];
   let areQuoted: boolean[] = [];
-  let startLine = 1;
+  let [startLine, ordinal] = [1, 1];
   const begin = (): void => {
-    const [first = '', named = ','] = postgresql ? [] : (SEPARATOR_LINE.exec(text) ?? []);
+    const [first = '', named = ','] = SEPARATOR_LINE.exec(text) ?? [];
     separator ||= named;
     text = text.slice(first.length);
-    if (first !== '') startLine = ++line;
+    if (first !== '') startLine = ordinal = ++line;
     hasBegun = true;
   };
   const endField = (): void => {
@@ -63,10 +65,9 @@ export async function* csvRecords(
     isAfterQuote = false;
   };
   const endRecord = (): CsvRecord => {
-    const isBlank = !postgresql && fields.length === 0 && !isAfterQuote && field.trim() === '';
+    const isBlank = fields.length === 0 && !isAfterQuote && field.trim() === '';
     endField();
-    const areNull = postgresql ? areQuoted.map((hasQuotes, i) => !hasQuotes && fields[i] === '') : [];
-    const record = { fields, line: startLine, isBlank, areNull, areQuoted };
+    const record = { fields, line: startLine, ordinal: ordinal++, isBlank, areQuoted };
     areQuoted = [];
     fields = [];
     return record;
@@ -111,18 +112,16 @@ export async function* csvRecords(
       } else if (trim && (field === '' || isAfterQuote) && character.trim() === '') {
         position++;
       } else {
-        if (isAfterQuote) throw csvError(line, 'unexpected text after a closing quote', NO_QUOTES_HINT);
+        if (isAfterQuote && ordinal > skip) {
+          const hint = `${NO_QUOTES_HINT}, ${character === ' ' ? 'or --trim to ignore spaces' : 'or another --separator'}`;
+          throw csvError(line, 'unexpected text after a closing quote', hint);
+        }
         let end = position + 1;
         while (end < text.length && text[end] !== separator && text[end] !== '\n' && text[end] !== '\r') end++;
         field += text.slice(position, end);
         position = end;
-        if (!noQuotes && field[0]! <= ' ' && /^\s+"/.test(field)) {
-          throw csvError(
-            line,
-            'unexpected space before an opening quote',
-            `use --trim to ignore spaces around fields, or ${NO_QUOTES_HINT}`,
-          );
-        }
+        if (!noQuotes && ordinal > skip && field[0]! <= ' ' && /^\s+"/.test(field))
+          throw csvError(line, 'unexpected space before an opening quote', `use --trim, or ${NO_QUOTES_HINT}`);
       }
     }
     text = text.slice(position);

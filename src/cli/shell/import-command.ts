@@ -1,11 +1,10 @@
 /** The arguments and output of `.import`. */
 
-import { stat } from 'node:fs/promises';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
-import { importRecords, SUGGESTED_BATCH_ROWS, type CsvImportOptions } from './import.ts';
-import type { DecimalSign } from './import-numbers.ts';
-import { fileText } from './io.ts';
+import { importRecords, type CsvImportOptions } from './import.ts';
+import type { DateOrder, DecimalSign } from './import-values.ts';
+import { fileText, isRegularFile } from './io.ts';
 import type { FormatSettings } from './modes.ts';
 import type { Shell } from './shell.ts';
 
@@ -13,48 +12,54 @@ export const IMPORT_USAGE = '[OPTION...] FILE TABLE';
 
 export const IMPORT_HELP: readonly string[] = [
   'creates the table if needed, with column names from the first record',
-  '--csv, --tsv, --separator C   field separator (default: comma)',
-  '--header                      the first record contains column names',
-  '--skip N                      skip the first N records',
+  '--csv, --tsv, --separator C   field separator (default: detected)',
+  '--header                      match columns by the names in the header row',
+  '--skip N                      skip the first N lines',
   '--batch N                     commit every N rows',
   '--encoding NAME               file encoding, if not UTF-8 or marked as UTF-16',
   '--decimal C                   decimal separator for numeric columns',
+  '--date-order dmy|mdy          the order of day and month in 03/04/2025',
   '--null TEXT                   import this text as NULL, unless it is quoted',
   '--trim                        remove spaces around fields',
   '--no-quotes                   treat quotes as ordinary characters',
   "--postgresql                  read PostgreSQL's NULL, booleans and bytea",
 ];
 
-const LONG_LOCK_NOTICE =
-  "(this import blocks the database's other writers until it commits: " +
-  `on a live database, use --batch ${SUGGESTED_BATCH_ROWS} outside a transaction)\n`;
+/** For each option that has a value: its description, and its pattern. */
+const VALUE_OPTIONS: ReadonlyMap<string, readonly [string, RegExp]> = new Map([
+  ['separator', ['a character', /^/]],
+  ['encoding', ['the name of an encoding, such as windows-1252', /./]],
+  ['decimal', ['a comma or a period', /^[.,]$/]],
+  ['date-order', ['dmy or mdy', /^(?:dmy|mdy)$/]],
+  ['null', ['the text that means NULL', /^/]],
+  ['skip', ['an integer', /^\d{1,9}$/]],
+  ['batch', ['an integer', /^\d{1,9}$/]],
+]);
 
 /** Runs `.import`. Rejects with DqliteError. */
 export async function importFile(shell: Shell, args: readonly string[]): Promise<void> {
-  const options = parseImportArguments(args);
-  const { file, table, encoding } = options;
-  let hasWarned = false;
-  const settings = {
-    ...options,
-    separator: options.separator ?? separatorOfMode(shell.format),
+  const { file, table, given } = parseImportArguments(args);
+  const options: CsvImportOptions = {
+    separator: given.has('separator') ? parseSeparator(given.get('separator')!) : separatorOfMode(shell.format),
+    decimal: given.get('decimal') as DecimalSign | undefined,
+    dateOrder: given.get('date-order') as DateOrder | undefined,
+    nullText: given.has('postgresql') ? '' : given.get('null'),
+    skip: Number(given.get('skip') ?? 0),
+    batch: Number(given.get('batch') ?? 0),
+    header: given.has('header'),
+    noQuotes: given.has('no-quotes'),
+    trim: given.has('trim'),
+    postgresql: given.has('postgresql'),
     checkInterrupt: shell.checkInterrupt,
-    notify: (text: string) => shell.notify(text),
-    onLongLock() {
-      if (!hasWarned) shell.notify(LONG_LOCK_NOTICE);
-      hasWarned = true;
-    },
+    notify: text => shell.notify(text),
   };
   let rows = 0;
   const insert = async (): Promise<void> => {
-    const text = fileText(file, encoding ?? shell.options.encoding);
-    rows = await importRecords(await shell.session(), table, text, settings);
+    const text = fileText(file, given.get('encoding') ?? shell.options.encoding);
+    rows = await importRecords(await shell.session(), table, text, options);
   };
   // Only a single-transaction import from a regular file can be rerun: a pipe cannot be reread, and batches stay committed.
-  const isFile = await stat(file).then(
-    stats => stats.isFile(),
-    () => false,
-  );
-  await shell.scriptForeignKeys.runInsertCommand(insert, isFile && options.batch === 0);
+  await shell.scriptForeignKeys.runInsertCommand(insert, options.batch === 0 && (await isRegularFile(file)));
   if (shell.options.isInteractive) shell.notify(`(${countWithNoun(rows, 'row')} imported)\n`);
 }
 
@@ -64,58 +69,33 @@ function separatorOfMode({ mode, separator }: FormatSettings): string | undefine
   return mode === 'tabs' ? '\t' : undefined;
 }
 
-interface ImportArguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'notify' | 'onLongLock'> {
-  readonly file: string;
-  readonly table: string;
-  readonly encoding: string | undefined;
-}
-
-/** Parses the arguments of `.import`. Throws DqliteError USAGE. */
-function parseImportArguments(args: readonly string[]): ImportArguments {
-  let separator: string | undefined;
-  let encoding: string | undefined;
-  let nullText: string | undefined;
-  let decimal: DecimalSign | undefined;
-  let [skip, batch] = [0, 0];
-  let [header, noQuotes, trim, postgresql] = [false, false, false, false];
-  const rest = [...args];
-  const names: string[] = [];
-  const value = (name: string, what: string, pattern: RegExp): string => {
-    const text = rest.shift();
-    if (text === undefined || !pattern.test(text)) throw new DqliteError('USAGE', `${name} requires ${what}`);
-    return text;
-  };
-  const count = (name: string): number => Number(value(name, 'an integer', /^\d{1,9}$/));
+/** `given` has the value of each option, by its name. Throws DqliteError USAGE. */
+function parseImportArguments([...rest]: readonly string[]): {
+  file: string;
+  table: string;
+  given: Map<string, string>;
+} {
+  const [given, names] = [new Map<string, string>(), [] as string[]];
   for (let word = rest.shift(); word !== undefined; word = rest.shift()) {
     // sqlite3 accepts one dash or two.
     const option = /^--?(.+)$/.exec(word)?.[1];
+    const [what, pattern] = VALUE_OPTIONS.get(option ?? '') ?? [];
     if (option === undefined) names.push(word);
-    else if (option === 'csv') separator = ',';
-    else if (option === 'tsv') separator = '\t';
-    else if (option === 'separator') separator = parseSeparator(rest.shift() ?? '');
-    else if (option === 'encoding') encoding = value(word, 'the name of an encoding, such as windows-1252', /./);
-    else if (option === 'decimal') decimal = value(word, 'a comma or a period', /^[.,]$/) as DecimalSign;
-    else if (option === 'null') nullText = value(word, 'the text that means NULL', /^/);
-    else if (option === 'header') header = true;
-    else if (option === 'no-quotes') noQuotes = true;
-    else if (option === 'trim') trim = true;
-    else if (option === 'postgresql') postgresql = true;
-    else if (option === 'skip') skip = count(word);
-    else if (option === 'batch') batch = count(word);
-    else throw new DqliteError('USAGE', `unknown option ${word} for .import`);
+    else if (option === 'csv' || option === 'tsv') given.set('separator', option === 'csv' ? ',' : '\t');
+    else if (['header', 'no-quotes', 'trim', 'postgresql'].includes(option)) given.set(option, '');
+    else if (pattern === undefined) throw new DqliteError('USAGE', `unknown option ${word} for .import`);
+    else if (rest.length > 0 && pattern.test(rest[0]!)) given.set(option, rest.shift()!);
+    else throw new DqliteError('USAGE', `${word} requires ${what}`);
   }
-  if (postgresql && (noQuotes || trim || nullText !== undefined))
-    throw new DqliteError(
-      'USAGE',
-      '--postgresql cannot be combined with --no-quotes, --trim or --null, which would change values',
-    );
+  if (given.has('postgresql') && ['no-quotes', 'trim', 'null'].some(name => given.has(name)))
+    throw new DqliteError('USAGE', '--postgresql cannot be combined with --no-quotes, --trim or --null');
   const [file, table, ...more] = names;
   if (file === undefined || table === undefined || more.length > 0) {
     throw new DqliteError('USAGE', `usage: .import ${IMPORT_USAGE}`, {
       hint: more.length > 0 ? 'quote a path that contains spaces' : undefined,
     });
   }
-  return { file, table, encoding, separator, decimal, nullText, skip, batch, header, noQuotes, trim, postgresql };
+  return { file, table, given };
 }
 
 /** Parses a field separator. Throws DqliteError USAGE. */

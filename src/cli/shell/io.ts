@@ -1,29 +1,33 @@
 /** The shell's input and output: line splitting, and writing with backpressure. */
 
-import { createReadStream } from 'node:fs';
-import { open } from 'node:fs/promises';
+import { createReadStream, fstatSync } from 'node:fs';
+import { open, stat } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
+import { finished } from 'node:stream/promises';
 import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { escapeControls } from '../../base/lib/terminal-text.ts';
-import { decodeTextFile } from '../../base/host/text-file.ts';
+import { convertCrLineEnds, decodeTextFile } from '../../base/host/text-file.ts';
 
 /** Thrown when the process that reads the output has exited. */
 export class OutputClosed extends Error {
   override readonly name = 'OutputClosed';
 }
 
+const fileError = (action: string, cause: unknown): DqliteError =>
+  new DqliteError('IO', `cannot ${action}: ${systemErrorText(cause)}`, { cause });
+
 export class ShellOutput {
   readonly #stream: Writable;
+  readonly #name: string;
   readonly isTerminal: boolean;
-  #isClosed = false;
+  #failure: Error | undefined = undefined;
 
-  constructor(stream: Writable & { readonly isTTY?: boolean }) {
-    this.#stream = stream;
+  constructor(stream: Writable & { readonly isTTY?: boolean }, name = 'the output') {
+    // The callback of `write` gets the same error.
+    this.#stream = stream.on('error', () => {});
+    this.#name = name;
     this.isTerminal = stream.isTTY === true;
-    stream.on('error', () => {
-      this.#isClosed = true;
-    });
   }
 
   /** The width of the terminal; undefined if it is unknown or the output is not a terminal. */
@@ -34,66 +38,74 @@ export class ShellOutput {
 
   /** Creates or truncates a file. Rejects with DqliteError IO. */
   static async toFile(path: string): Promise<ShellOutput> {
-    try {
-      return new ShellOutput((await open(path, 'w')).createWriteStream());
-    } catch (error) {
-      throw new DqliteError('IO', `cannot write ${path}: ${systemErrorText(error)}`, { cause: error });
-    }
+    const file = await open(path, 'w').catch((error: unknown) => Promise.reject(fileError(`write ${path}`, error)));
+    return new ShellOutput(file.createWriteStream(), path);
   }
 
-  /** Flushes and closes the output. */
+  /** Closes the output. Rejects like `write`, unless a write has already failed. */
   async end(): Promise<void> {
-    if (!this.#isClosed) await new Promise<void>(resolve => void this.#stream.on('close', resolve).end());
+    if (this.#failure === undefined) await finished(this.#stream.end()).catch(this.#fail);
   }
 
-  /** Writes text, escaping control characters on a terminal. Resolves when more can be written. Rejects with OutputClosed. */
+  /** Writes text, escaping control characters on a terminal. Rejects with OutputClosed, or with DqliteError IO. */
   async write(text: string): Promise<void> {
     if (text === '') return;
-    if (this.#isClosed || this.#stream.destroyed) throw new OutputClosed();
-    if (this.#stream.write(this.isTerminal ? escapeControls(text) : text)) return;
-    await new Promise<void>(resolve => {
-      const resume = (): void => {
-        this.#stream.off('drain', resume).off('close', resume).off('error', resume);
-        resolve();
-      };
-      this.#stream.on('drain', resume).on('close', resume).on('error', resume);
-    });
-    if (this.#isClosed) throw new OutputClosed();
+    const escaped = this.isTerminal ? escapeControls(text) : text;
+    const error = await new Promise<Error | null | undefined>(resolve => void this.#stream.write(escaped, resolve));
+    if (error) this.#fail(error);
   }
-}
 
-/** Decodes text in an encoding that the user can specify. Rejects with DqliteError USAGE for invalid bytes. */
-export function decodeText(bytes: AsyncIterable<Uint8Array>, name: string, encoding?: string): AsyncGenerator<string> {
-  const hint = 'save it as UTF-8, or specify its encoding (older Windows programs need --encoding windows-1252)';
-  return decodeTextFile(bytes, { name, encoding, hint });
+  readonly #fail = (error: NodeJS.ErrnoException): never => {
+    throw (this.#failure ??= error.code === 'EPIPE' ? new OutputClosed() : fileError(`write ${this.#name}`, error));
+  };
 }
 
 /** Yields lines in batches as they arrive. Each includes its newline, except possibly the last. */
 export async function* splitIntoLines(chunks: AsyncIterable<string>): AsyncGenerator<readonly string[]> {
-  let rest: string[] = [];
+  let rest = '';
   for await (const chunk of chunks) {
-    const lines: string[] = [];
-    let position = 0;
-    for (let end = chunk.indexOf('\n'); end !== -1; end = chunk.indexOf('\n', position)) {
-      lines.push([...rest, chunk.slice(position, end + 1)].join(''));
-      rest = [];
-      position = end + 1;
-    }
-    if (position < chunk.length) rest.push(chunk.slice(position));
+    const lines = chunk.split(/(?<=\n)/);
+    lines[0] = rest + lines[0]!;
+    rest = chunk.endsWith('\n') ? '' : lines.pop()!;
     if (lines.length > 0) yield lines;
   }
-  if (rest.length > 0) yield [rest.join('')];
+  if (rest !== '') yield [rest];
 }
 
-/** Reads a text file. Rejects with DqliteError IO, or USAGE for invalid bytes. */
-export async function* fileText(path: string, encoding?: string): AsyncGenerator<string> {
+/** Converts a script whose lines end with CR. Only such a first line makes this wait for more input. */
+export async function* withLineFeeds(batches: AsyncIterable<readonly string[]>): AsyncGenerator<readonly string[]> {
+  let held: readonly string[] | undefined = [];
+  for await (const lines of batches) {
+    held &&= [...held, ...lines];
+    const text = held?.join('').trimEnd() ?? '';
+    if (convertCrLineEnds(text) !== text) continue;
+    yield held ?? lines;
+    held = undefined;
+  }
+  if (held?.length) yield convertCrLineEnds(held.join('')).split(/(?<=\n)/);
+}
+
+export const isRegularFile = async (path: string): Promise<boolean> =>
+  (await stat(path).catch(() => null))?.isFile() === true;
+
+/**
+ * Reads a text file, or standard input if `path` is undefined. A regular file is checked completely before any text is yielded.
+ * Rejects with DqliteError IO, or USAGE for invalid bytes.
+ */
+export async function* fileText(path: string | undefined, encoding?: string): AsyncGenerator<string> {
+  const name = path ?? 'the input';
+  const hint = 'save it as UTF-8, or specify its encoding (older Windows programs need --encoding windows-1252)';
   // A stream that fails before its first read emits an unhandled error, so open the file only then.
-  const bytes = { [Symbol.asyncIterator]: () => createReadStream(path)[Symbol.asyncIterator]() };
+  const decode = (openStream: () => AsyncIterable<Uint8Array>): AsyncGenerator<string> =>
+    decodeTextFile({ [Symbol.asyncIterator]: () => openStream()[Symbol.asyncIterator]() }, { name, encoding, hint });
   try {
-    yield* decodeText(bytes, path, encoding);
+    // With `start`, the check does not move the position of standard input.
+    const options = path === undefined ? { fd: 0, start: 0, autoClose: false } : { start: 0 };
+    if (path === undefined ? fstatSync(0).isFile() : await isRegularFile(path))
+      for await (const _ of decode(() => createReadStream(name, options)));
+    yield* decode(() => (path === undefined ? process.stdin : createReadStream(path)));
   } catch (error) {
-    if (error instanceof DqliteError) throw error;
-    throw new DqliteError('IO', `cannot read ${path}: ${systemErrorText(error)}`, { cause: error });
+    throw error instanceof DqliteError ? error : fileError(`read ${name}`, error);
   }
 }
 

@@ -1,10 +1,11 @@
 /** Runs input line by line: interactive input, a command-line argument or a file. */
 
+import { DqliteError } from '../../base/lib/errors.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import { pragmaOf } from '../../base/sql/pragma.ts';
 import { STORAGE_PRAGMAS } from '../../base/sql/storage-pragmas.ts';
 import { findCounterFunction, firstWords } from '../../base/sql/words.ts';
-import { splitIntoLines } from './io.ts';
+import { splitIntoLines, withLineFeeds } from './io.ts';
 import { StatementSplitter, type SplitStatement } from './splitter.ts';
 import type { Shell } from './shell.ts';
 
@@ -110,6 +111,10 @@ export class ShellScript {
     let succeeded = false;
     try {
       succeeded = await this.#runLines(chunks);
+    } catch (error) {
+      if (!(error instanceof DqliteError) || this.#lineNumber === 0) throw error;
+      const message = `${error.message}; the statements up to line ${this.#lineNumber} have run`;
+      throw new DqliteError(error.code, message, { cause: error, hint: error.hint });
     } finally {
       const where = this.#name === undefined ? '' : ` in ${this.#name}`;
       if (!(await this.#runReportingErrors(() => scriptForeignKeys.leaveScript(succeeded), { where })))
@@ -122,7 +127,8 @@ export class ShellScript {
     // If the first line ends with CR LF, assume that Windows converted the file, and turn each CR LF back into LF. In other
     // files, a CR LF inside a string is data.
     let hasCrLf = this.#name === undefined ? false : undefined;
-    for await (const lines of splitIntoLines(chunks)) {
+    const batches = splitIntoLines(chunks);
+    for await (const lines of this.#name === undefined ? batches : withLineFeeds(batches)) {
       for (const line of lines) {
         hasCrLf ??= line.endsWith('\r\n');
         if (!(await this.runLine(hasCrLf && line.endsWith('\r\n') ? `${line.slice(0, -2)}\n` : line))) return false;
@@ -197,9 +203,8 @@ export class ShellScript {
     context: { readonly sql?: string; readonly where: string },
   ): Promise<boolean> {
     const { isOutputOnce } = this.#shell;
-    const succeeded = await this.#shell.runReportingErrors(work, context);
-    if (isOutputOnce) await this.#shell.redirectOutput(undefined);
-    if (succeeded) return true;
+    const endOutput = (): Promise<void> | false => isOutputOnce && this.#shell.redirectOutput(undefined);
+    if (await this.#shell.runReportingErrors(() => Promise.try(work).finally(endOutput), context)) return true;
     this.#shell.hasFailed = true;
     return !this.#shell.stopsAtErrors && !this.#shell.signal.aborted;
   }

@@ -115,14 +115,18 @@ export class SqlSession {
         await this.rollback();
         return false;
       }
-      try {
-        await this.exec('ROLLBACK TO dqlite_shell; RELEASE dqlite_shell');
-      } catch {
-        // The savepoint no longer exists, so the original error rolled back the whole transaction.
-        throw error;
-      }
-      return false;
+      if (await this.rollbackTo('dqlite_shell')) return false;
+      throw error;
     }
+  }
+
+  /** Undoes and releases a savepoint, even after Ctrl-C. Returns false if an error has ended the whole transaction. */
+  rollbackTo(savepoint: string): Promise<boolean> {
+    const plan = new ParsedSql(`ROLLBACK TO ${savepoint}; RELEASE ${savepoint}`);
+    return this.#session.execute({ plan, parameters: [] }, STORED_FORMAT, undefined).then(
+      () => true,
+      () => false,
+    );
   }
 
   /** Switches foreign keys on or off. Has no effect in a transaction. */

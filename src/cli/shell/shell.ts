@@ -367,6 +367,7 @@ export class Shell {
         error.code === 'NOT_LEADER'
           ? undefined
           : (HINTS.get(error.sqliteCode ?? 0) ??
+            (error.code === 'USAGE' ? error.hint : undefined) ??
             hintFor(error.message) ??
             error.hint ??
             (NO_SUCH_TABLE_ERROR.test(error.message) ? await this.#missingDatabaseHint() : undefined));
