@@ -22,7 +22,7 @@ const OTHER_ENTRY_POINTS = [
   'base/host/dqlite-node-thread.js',
   'base/host/missing-globals.js',
   'cli/commands.js',
-  'drivers/register/hook/commit-link.js',
+  'supervisor/hook/commit-link.js',
 ];
 /** Runs in a browser. scripts/console.ts bundles it. */
 const CONSOLE_PAGE = path.join(ROOT, 'src/node/console/page');

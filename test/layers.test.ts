@@ -9,7 +9,7 @@ import { ROOT } from './support/paths.ts';
 const SOURCE = path.join(ROOT, 'src');
 
 /** Each layer imports only those before it. `core` and `client` never import each other. */
-const LAYERS = ['base', 'protocol', 'core', 'client', 'recovery', 'node', 'drivers', 'cli', 'thread.ts'];
+const LAYERS = ['base', 'protocol', 'core', 'client', 'recovery', 'node', 'drivers', 'supervisor', 'cli', 'thread.ts'];
 
 /** The same rule holds for the modules of `core`. */
 const CORE = 'raft disk-format pages row-diff sqlite log peers in-process engine feed server replica'.split(' ');
@@ -40,11 +40,20 @@ const PLATFORM = [
   'node/startup',
   'node/testing',
   'drivers',
+  'supervisor',
   'cli',
 ];
 
 /** These get the host as an argument, so they import only its types. */
-const HOST_INJECTED = ['protocol', 'core/peers', 'core/engine', 'core/feed', 'core/server', 'client/cluster'];
+const HOST_INJECTED = [
+  'protocol',
+  'core/peers',
+  'core/engine',
+  'core/feed',
+  'core/server',
+  'client/cluster',
+  'node/membership',
+];
 
 const IMPURE =
   /\b(?:setTimeout|setImmediate|setInterval|queueMicrotask|Promise|async|await|Date|performance|process|Buffer|crypto|Math\.random)\b/;
@@ -212,6 +221,6 @@ test('only the listed files write to stdout or stderr directly, because names mu
     'cli/secret.ts',
     'cli/shell/io.ts',
     'cli/sql.ts',
-    'drivers/register/hook/print.ts',
+    'supervisor/hook/print.ts',
   ]);
 });

@@ -7,11 +7,11 @@ import path from 'node:path';
 import { createTemporaryDirectory, type Logger } from '../base/host/index.ts';
 import { readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import { pathWithShim, envWithHook, repairFiles } from '../drivers/register/index.ts';
+import { pathWithShim, envWithHook, repairFiles } from '../supervisor/index.ts';
 import { DEFAULT_DIRECTORY } from '../node/startup/default-directory.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { printErrorText } from './print.ts';
-import { parseEndpoint, probeEndpoint, spawnFailure } from './supervisor/index.ts';
+import { parseEndpoint, probeEndpoint, spawnFailure } from '../supervisor/process/index.ts';
 import { withUsageErrors, UsageError } from './usage.ts';
 
 const OPTIONS = {

@@ -4,13 +4,13 @@ import { sleep } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { parseNodeReport } from '../client/cluster/index.ts';
 import { requestReport, LeaderAccess, requireFencing, type WireConnection } from '../client/internal.ts';
-import { reportsUnreplicatedFiles } from '../drivers/register/index.ts';
+import { reportsUnreplicatedFiles } from '../supervisor/index.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { duration, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { printText } from './print.ts';
 import { resolveServer } from './shell/cluster-admin.ts';
-import { requestLease } from './supervisor/index.ts';
+import { requestLease } from '../supervisor/process/index.ts';
 import { positionalArguments } from './usage.ts';
 
 const OPTIONS = {

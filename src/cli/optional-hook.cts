@@ -5,7 +5,7 @@
 
 try {
   // oxlint-disable-next-line no-unassigned-import -- the hook installs itself
-  require('../../lib/drivers/register/hook/index.js');
+  require('../../lib/supervisor/hook/index.js');
 } catch (error) {
   console.error(
     'dqlite-node cannot check this program for databases that are not replicated:',

@@ -22,13 +22,13 @@ import {
   SupervisedFiles,
   type FilesOptions,
   type InvalidateImportOptions,
-} from '../drivers/register/index.ts';
+} from '../supervisor/index.ts';
 import type { Node } from '../node/index.ts';
 import { checkDefaultDirectory } from '../node/startup/default-directory.ts';
 import type { OptionValues } from './options.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
-import { addressText, probeEndpoint } from './supervisor/index.ts';
-import type { Endpoint, Machine, InstanceMonitor, StartingInstance } from './supervisor/index.ts';
+import { addressText, probeEndpoint } from '../supervisor/process/index.ts';
+import type { Endpoint, Machine, InstanceMonitor, StartingInstance } from '../supervisor/process/index.ts';
 import { durationOption } from './units.ts';
 import { UsageError, withUsageErrors } from './usage.ts';
 

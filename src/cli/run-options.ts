@@ -3,7 +3,7 @@
 import { isLoopback, isWildcard, parseAddress } from '../base/host/index.ts';
 import { isApplicationName } from '../protocol/lease/index.ts';
 import { text, flag, duration, integer, repeated, section, type OptionValues, type OptionTable } from './options.ts';
-import { addressText, parseEndpoint, type Endpoint, type MachineOptions } from './supervisor/index.ts';
+import { addressText, parseEndpoint, type Endpoint, type MachineOptions } from '../supervisor/process/index.ts';
 import { UsageError } from './usage.ts';
 
 const DAY_SECONDS = 86_400;

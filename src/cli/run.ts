@@ -6,7 +6,7 @@ import type { Host, Logger, Protection } from '../base/host/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import { surveyCluster } from '../client/cluster/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
-import { NO_SETUP, recordVotingOnly } from '../drivers/register/index.ts';
+import { NO_SETUP, recordVotingOnly } from '../supervisor/index.ts';
 import { checkHasJoinList } from '../node/bootstrap/single-node.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { runningNodeOf } from '../node/node.ts';
@@ -24,7 +24,7 @@ import { optionsHelp, parseArguments, type OptionValues } from './options.ts';
 import { envWithoutFiles, FileReplication, prepareWithoutFiles } from './run-files.ts';
 import { parseApplicationOptions, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
 import { startNode, type StartedNode } from './serve.ts';
-import { commandTask, Machine } from './supervisor/index.ts';
+import { commandTask, Machine } from '../supervisor/process/index.ts';
 import { UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node run --address <host:port> --join <host:port,...> [options] -- <command...>

@@ -3,7 +3,7 @@
 import { setting } from '../base/lib/setting-names.ts';
 import { openToMembersObstacle } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
-import type { Joiner } from '../client/cluster/index.ts';
+import type { Joiner } from './membership/joiner.ts';
 import { ByteWriter } from '../base/lib/bytes.ts';
 import { messageOf, type DqliteError } from '../base/lib/errors.ts';
 import { toJson } from '../base/lib/json.ts';

@@ -7,7 +7,8 @@ import { REPLACE_AFTER_MS } from '../protocol/report.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { findServer, leadershipRank, voters, type DiskState, type Raft, type RaftServer } from '../core/raft/index.ts';
 import { fetchMembers, fetchReport, probeShrinking, sendWitnessSync } from '../client/cluster/index.ts';
-import type { Joiner, MembershipLookup } from '../client/cluster/index.ts';
+import type { Joiner } from './membership/joiner.ts';
+import type { MembershipLookup } from './membership/membership-lookup.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
@@ -16,7 +17,7 @@ import { ClusterIdentity, ExcludedPeers, FollowerMonitor, Replica } from '../cor
 import type { ReplicaEvent, ReplicaOptions } from '../core/replica/index.ts';
 import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '../core/server/index.ts';
 import { watchMemberCa } from './member-ca.ts';
-import { createMembershipLookup, makeJoiner } from './membership.ts';
+import { createMembershipLookup, makeJoiner } from './membership/adapters.ts';
 import { startArchiver } from './archive.ts';
 import { replacesOrigin, restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { asFeedNode } from './feed-node.ts';

@@ -13,8 +13,8 @@ import { fork, importDatabase, previewUndo, SourceDatabase, undo } from '../../s
 import { inMemoryFile } from '../../src/recovery/transfer/wal-overlay.ts';
 import { nodejsHost } from '../../src/base/host/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
-import { markCopy } from '../../src/drivers/register/copy-mark.ts';
-import { importFiles, ReplicatedFiles } from '../../src/drivers/register/index.ts';
+import { markCopy } from '../../src/supervisor/copies/copy-mark.ts';
+import { importFiles, ReplicatedFiles } from '../../src/supervisor/index.ts';
 import {
   fileOf,
   openApplication,

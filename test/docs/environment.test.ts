@@ -122,7 +122,7 @@ const ENTRY_POINTS: Readonly<Record<string, (start: Start) => { args: string[]; 
     return { args: program(code), env: memberEnv(start) };
   },
   Hook: start => ({
-    args: ['--import', library('drivers/register/hook'), '-e', NATIVE],
+    args: ['--import', library('supervisor/hook'), '-e', NATIVE],
     env: { ...memberEnv(start), DQLITE_REPLICATE: 'app.db' },
   }),
   'Other commands': ({ name, probe }) => ({

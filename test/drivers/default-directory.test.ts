@@ -22,7 +22,7 @@ const order = (driver: string, file: string): string[] => [
 
 const ENTRY_POINTS: Readonly<Record<string, (file: string) => string[]>> = {
   'a drop-in driver': file => order(library('drivers/sync'), file),
-  'the hook': file => ['--import', library('drivers/register/hook'), ...order('node:sqlite', file)],
+  'the hook': file => ['--import', library('supervisor/hook'), ...order('node:sqlite', file)],
   run: file => [MAIN, 'run', '--', process.execPath, ...order('node:sqlite', file)],
 };
 

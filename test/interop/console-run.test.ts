@@ -3,7 +3,7 @@
 import { test } from 'node:test';
 import { nodejsHost, stderrLogger } from '../../src/base/host/index.ts';
 import { leaseTimeouts } from '../../src/protocol/lease/index.ts';
-import { Supervisor, type ProcessExit, type ApplicationInstance } from '../../src/cli/supervisor/supervisor.ts';
+import { Supervisor, type ProcessExit, type ApplicationInstance } from '../../src/supervisor/process/supervisor.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { Page, withoutBrowser } from '../support/http/browser.ts';
 

@@ -1,7 +1,9 @@
 /** Requests to a specific server, which need not be the leader. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { parseNodeReport, type NodeReport } from '../../protocol/report.ts';
 import { hasReason } from '../../protocol/wire/index.ts';
+import { requestReport } from '../admin/requests.ts';
 import type { ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
 import { WireConnection, isDqliteNode, negotiateExtensions } from '../transport/connection.ts';
@@ -116,4 +118,14 @@ export async function tryWithConnection<Result>(
     if (error instanceof DqliteError) return undefined;
     throw error;
   }
+}
+
+/** Resolves with undefined for a server without reports. Rejects with DqliteError. */
+export async function fetchReport(
+  host: ClientHost,
+  address: string,
+  timeoutMs?: number,
+): Promise<NodeReport | undefined> {
+  const json = await withConnection(host, address, requestReport, timeoutMs);
+  return json === undefined ? undefined : parseNodeReport(json);
 }

@@ -1,5 +1,4 @@
-export type { BootstrapArchive } from './bootstrap.ts';
-export { sendWitnessSync, fetchCommitIndex, fetchMembers, probeShrinking } from './dial.ts';
+export { sendWitnessSync, fetchCommitIndex, fetchMembers, probeShrinking, fetchReport } from './dial.ts';
 export { isNodeRunningAt, reportOf, surveyCluster, type SurveyReply } from './survey.ts';
 export { clusterStatus, deriveStatus, openToMembersObstacle } from './status.ts';
 export { writesText } from './write-availability.ts';
@@ -23,10 +22,6 @@ export type {
   RoleOptions,
 } from '../../protocol/report.ts';
 export { parseNodeReport, REPLACE_AFTER_MS } from '../../protocol/report.ts';
-export { fetchReport, showsExclusion } from './recovery-check.ts';
-export { Joiner, type JoiningNode } from './joiner.ts';
-export { MembershipLookup } from './membership-lookup.ts';
-export { RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
 export { pendingPromotion } from './roles.ts';
 export { removeMember, type DamagedNode } from './removal.ts';
 export { FeedRetentionNotifier } from './retain-notifier.ts';

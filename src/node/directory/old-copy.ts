@@ -3,7 +3,8 @@
 import { isSrvName, type Host } from '../../base/host/index.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { fetchReport, showsExclusion, type NodeReport } from '../../client/cluster/index.ts';
+import { fetchReport, type NodeReport } from '../../client/cluster/index.ts';
+import { showsExclusion } from '../membership/recovery-check.ts';
 import { voters, type Configuration, type LoadedState, type RaftPeer } from '../../core/raft/index.ts';
 import type { IdFile } from '../../core/replica/id-file.ts';
 import { CLUSTER_KEY, markExcluded, markOldCopy, readRecovery, witnessLocationOf } from '../../core/replica/index.ts';

@@ -3,7 +3,8 @@
 import { formatBytes } from '../../base/lib/bytes-text.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import { clusterStatus, deriveStatus, surveyCluster, type SurveyReply } from '../../client/cluster/index.ts';
-import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
+import type { ClusterStatus, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
+import type { Joiner } from '../membership/joiner.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
 import { restoredFrom } from '../../recovery/directory/restored-identity.ts';
 import { VERSION } from '../../base/lib/version.ts';

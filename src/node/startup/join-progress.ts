@@ -1,6 +1,6 @@
 /** Tracks whether a node still has to get its role or its data (design rules, "Startup"). */
 
-import type { Joiner } from '../../client/cluster/index.ts';
+import type { Joiner } from '../membership/joiner.ts';
 import { findServer } from '../../core/raft/index.ts';
 import type { Replica } from '../../core/replica/index.ts';
 import type { JoinState } from '../../protocol/report.ts';

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { nodejsHost } from '../../../src/base/host/index.ts';
-import { DELETED_HASH, ImportManifests } from '../../../src/drivers/register/files/import-manifests.ts';
+import { DELETED_HASH, ImportManifests } from '../../../src/supervisor/files/import-manifests.ts';
 import { Child, completeLines, run } from '../../support/child.ts';
 import { MAIN } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { test } from 'node:test';
-import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
+import { MAX_FILE_BYTES } from '../../../src/supervisor/files/disk.ts';
 import { fullTest } from '../../support/gate.ts';
 import { until } from '../../support/wait.ts';
 import { GLOBS } from './file-trees.ts';

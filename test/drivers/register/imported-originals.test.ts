@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { fingerprintOf } from '../../../src/drivers/register/fingerprint.ts';
-import { ImportedOriginals, signatureWithWal } from '../../../src/drivers/register/imported-originals.ts';
+import { fingerprintOf } from '../../../src/supervisor/copies/fingerprint.ts';
+import { ImportedOriginals, signatureWithWal } from '../../../src/supervisor/copies/imported-originals.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { fileWith } from './machine.ts';
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { readEntry, statSignatureOf } from '../../../src/drivers/register/files/disk.ts';
+import { readEntry, statSignatureOf } from '../../../src/supervisor/files/disk.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 

@@ -5,18 +5,13 @@ import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { FileCatalog } from '../../../src/drivers/register/catalog.ts';
-import { TEMP_PREFIX } from '../../../src/drivers/register/copy-record.ts';
-import { MachineTable } from '../../../src/drivers/register/machines.ts';
-import { PublishedFile } from '../../../src/drivers/register/published-file.ts';
+import { FileCatalog } from '../../../src/supervisor/catalog.ts';
+import { TEMP_PREFIX } from '../../../src/supervisor/copies/copy-record.ts';
+import { MachineTable } from '../../../src/supervisor/machines.ts';
+import { PublishedFile } from '../../../src/supervisor/copies/published-file.ts';
 import { Node } from '../../../src/node/index.ts';
-import { HookReports } from '../../../src/drivers/register/evidence.ts';
-import {
-  importFiles,
-  ReplicationCheck,
-  ReplicatedFiles,
-  SupervisedFiles,
-} from '../../../src/drivers/register/index.ts';
+import { HookReports } from '../../../src/supervisor/evidence.ts';
+import { importFiles, ReplicationCheck, ReplicatedFiles, SupervisedFiles } from '../../../src/supervisor/index.ts';
 import { Child } from '../../support/child.ts';
 import { freePort, freePorts } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { test, type TestContext } from 'node:test';
-import { HookReports } from '../../../src/drivers/register/evidence.ts';
+import { HookReports } from '../../../src/supervisor/evidence.ts';
 import { Child } from '../../support/child.ts';
 import { MAIN } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';

@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Joiner, MembershipLookup } from '../../../src/client/cluster/index.ts';
+import { Joiner } from '../../../src/node/membership/joiner.ts';
+import { MembershipLookup } from '../../../src/node/membership/membership-lookup.ts';
 import { silentLogger, type Logger } from '../../../src/base/host/types.ts';
 import type { WireResponse } from '../../../src/protocol/wire/index.ts';
 import { SimulatedServers } from '../../support/client/simulated-servers.ts';

@@ -2,7 +2,7 @@
 
 import { FileError } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
-import { Supervisor } from '../../../src/cli/supervisor/supervisor.ts';
+import { Supervisor } from '../../../src/supervisor/process/supervisor.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { majorityOf, voters } from '../../../src/core/raft/index.ts';
 import { leaseTimeouts } from '../../../src/protocol/lease/index.ts';

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LeaseClient } from '../../../src/cli/supervisor/lease-client.ts';
-import type { SupervisorOptions } from '../../../src/cli/supervisor/supervisor.ts';
+import { LeaseClient } from '../../../src/supervisor/process/lease-client.ts';
+import type { SupervisorOptions } from '../../../src/supervisor/process/supervisor.ts';
 import type { Member } from '../cluster-world.ts';
 import { IdleInstance, SupervisedWorld } from './world.ts';
 import { repetitions } from '../../support/gate.ts';

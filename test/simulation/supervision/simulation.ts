@@ -8,7 +8,7 @@ import { Client } from '../../../src/client/client.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { randomStreamFor } from '../../../src/base/simulation/index.ts';
-import { LeaseClient } from '../../../src/cli/supervisor/lease-client.ts';
+import { LeaseClient } from '../../../src/supervisor/process/lease-client.ts';
 import type { Member } from '../cluster-world.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';

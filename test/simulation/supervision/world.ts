@@ -7,7 +7,7 @@ import {
   type ProcessExit,
   type ApplicationInstance,
   type SupervisorOptions,
-} from '../../../src/cli/supervisor/supervisor.ts';
+} from '../../../src/supervisor/process/supervisor.ts';
 import { ClusterWorld, type ClusterWorldOptions, type Member } from '../cluster-world.ts';
 import type { World } from '../world.ts';
 

@@ -10,7 +10,7 @@ import { realClock } from '../../../base/host/index.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../../base/sql/quote.ts';
 import { HISTORY_TABLE_NAME, UNSUPPORTED_HISTORY_TABLE_NAME } from '../../../client/internal.ts';
-import { hasAnyMark } from '../../register/copy-mark.ts';
+import { hasAnyMark } from '../file-header.ts';
 import { SqlFailure, sqliteFailure, type RawValue, type SyncConnection } from '../connection.ts';
 import { MemoryConnection } from '../memory/connection.ts';
 import { printNotice } from '../print.ts';
