@@ -11,8 +11,19 @@ const SOURCE = path.join(ROOT, 'src');
 /** Each layer imports only those before it. `core` and `client` never import each other. */
 const LAYERS = ['base', 'protocol', 'core', 'client', 'recovery', 'node', 'drivers', 'supervisor', 'cli', 'thread.ts'];
 
-/** The same rule holds for the modules of `core`. */
-const CORE = 'raft disk-format pages row-diff sqlite log peers in-process engine feed server replica'.split(' ');
+/** The same rule holds for the files and directories in each of these, and includes type imports. */
+const ORDERS: Readonly<Record<string, string>> = {
+  core: 'raft disk-format pages row-diff sqlite log peers in-process engine feed server replica',
+  'core/engine':
+    'failure options replicator response-sink text statistics memory rows runners database settings session ' +
+    'dedicated-connections maintenance live online-index engine admin warm-up local index',
+  client:
+    'real types options evidence host values tracing parsing transport pool coordination changes query transactions ' +
+    'live migrations admin client databases held-lock index internal cluster',
+  drivers: 'scopes once live retried-transaction sync drizzle kysely prisma socket.io',
+};
+
+const moduleName = (entry: string): string => entry.replace(/\.ts$/, '');
 
 /** Deterministic and synchronous: no clock, randomness or promises. */
 const PURE = [
@@ -76,14 +87,14 @@ function importsOf(file: string, text: string): { target: string; isExternal: bo
   });
 }
 
-const ABOVE_TRANSPORT = ['client/pool', 'client/local', 'client/query', 'client/admin', 'client/databases'];
-
 function mayImport(file: string, target: string): boolean {
-  const [fromLayer = '', fromModule = ''] = file.split('/');
-  const [toLayer = '', toModule = ''] = target.split('/');
+  const [fromLayer, toLayer] = [file.split('/')[0]!, target.split('/')[0]!];
   if (fromLayer === 'client' && toLayer === 'core') return false;
-  if (isIn(file, ['client/parsing', 'client/transport']) && isIn(target, ABOVE_TRANSPORT)) return false;
-  if (fromLayer === 'core' && toLayer === 'core') return CORE.indexOf(toModule) <= CORE.indexOf(fromModule);
+  for (const [directory, order] of Object.entries(ORDERS)) {
+    const positionOf = (name: string): number =>
+      order.split(' ').indexOf(moduleName(name.slice(directory.length + 1).split('/')[0]!));
+    if (isIn(file, [directory]) && isIn(target, [directory]) && positionOf(target) > positionOf(file)) return false;
+  }
   return LAYERS.indexOf(toLayer) <= LAYERS.indexOf(fromLayer) && !isIn(target, ['base/simulation']);
 }
 
@@ -127,9 +138,12 @@ const filesIn = (directory: string): Map<string, string> =>
   );
 const sources = filesIn(SOURCE);
 
-test('src has only the listed layers, and core only the listed modules', () => {
+test('src has only the listed layers, and each ordered directory only the listed modules', () => {
   assert.deepEqual(readdirSync(SOURCE).sort(), LAYERS.toSorted());
-  assert.deepEqual(readdirSync(path.join(SOURCE, 'core')).sort(), CORE.toSorted());
+  for (const [directory, order] of Object.entries(ORDERS)) {
+    const entries = readdirSync(path.join(SOURCE, directory)).filter(entry => !entry.includes('.test.'));
+    assert.deepEqual(entries.map(moduleName).sort(), order.split(' ').sort());
+  }
 });
 
 test('every file imports only what its layer may import', () => {
@@ -206,6 +220,10 @@ test('the layer check rejects forbidden imports and accepts the others', () => {
     ['client/x.ts', "import type { Engine } from '../core/engine/index.ts';", 1],
     ['recovery/x.ts', "await import('../node/index.ts');", 1],
     ['node/x.ts', "import { World } from '../base/simulation/index.ts';", 1],
+    ['core/engine/text/x.ts', "import type { Session } from '../session/session.ts';", 1],
+    ['core/engine/session/x.ts', "import { SqlSource } from '../text/sql-text.ts';", 0],
+    ['client/transport/x.ts', "import type { Pool } from '../pool/pool.ts';", 1],
+    ['drivers/sync/x.ts', "import { markCopy } from '../../supervisor/copies/copy-mark.ts';", 1],
     ['cli/x.ts', "import { Plan } from '../client/internal.ts';", 0],
   ];
   for (const [file, text, count] of cases) assert.equal(violations(file, text).length, count, `${file}: ${text}`);

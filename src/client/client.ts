@@ -7,12 +7,12 @@ import { parseResume } from './changes/resume.ts';
 import type { StreamContext } from './changes/node-stream.ts';
 import { LockManager, once } from './coordination/index.ts';
 import type { LockOptions, OnceOptions, KeyFor, OnceResult } from './coordination/index.ts';
-import type { PerNodeSockets } from './databases/node-sockets.ts';
+import type { PerNodeSockets } from './pool/node-sockets.ts';
 import type { ClientHost } from './host.ts';
 import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
-import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
+import { LocalReplica, type EmbeddedNode } from './pool/local-replica.ts';
 import { readMigrationDirectory, type MigrationDirectory } from './migrations/directory.ts';
 import { type MigrateOptions, migrate, migrationStatus, type MigrationStatusOptions } from './migrations/migrate.ts';
 import type { MigrationStatus } from './migrations/plan.ts';
@@ -33,7 +33,7 @@ import { TemporaryObjects } from './pool/temporary-objects.ts';
 import { transactionLeftOpenError, poolHazardError } from './parsing/connection-state.ts';
 import { Executor } from './query/executor.ts';
 import { ParsedSql, ParsedSqlCache, impliedTransactionStatus, type BoundSql } from './parsing/parsed-sql.ts';
-import type { OpenedStream } from './query/row-iterator.ts';
+import type { OpenedStream } from './transport/row-stream.ts';
 import type { LeaderSession } from './transport/session.ts';
 import { requestReadToken, StatementDispatcher } from './query/statement-dispatcher.ts';
 import { eventChannels } from './tracing/events.ts';
@@ -55,7 +55,7 @@ import type {
   Row,
   TransactionOptions,
 } from './types.ts';
-import type { Fragment } from './values/fragment.ts';
+import type { Fragment } from './parsing/fragment.ts';
 import { combineResults, withToJson } from './values/result.ts';
 
 const DEFAULT_CLOSE_MS = 10_000;

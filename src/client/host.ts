@@ -2,7 +2,7 @@
 
 import { waitAtMost } from '../base/host/index.ts';
 import type { Host } from '../base/host/types.ts';
-import type { EvidenceSampler } from './transport/evidence.ts';
+import type { EvidenceSampler } from './evidence.ts';
 
 export { isLoopbackMember, isSrvName, sleep, waitAtMost } from '../base/host/index.ts';
 

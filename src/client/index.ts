@@ -58,11 +58,11 @@ export {
 export { DatabasesError, type DatabaseFailure, type DatabaseProgress, type EachOptions } from './databases/each.ts';
 export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';
 export type { QueryTag } from './query/executor.ts';
-export { Fragment, sql, type SqlBuilder, type SqlHelpers, type TemplateValue } from './values/fragment.ts';
+export { Fragment, sql, type SqlBuilder, type SqlHelpers, type TemplateValue } from './parsing/fragment.ts';
 export { Subscription, type ListenOptions, type Notification } from './live/subscription.ts';
 export type { PoolState } from './pool/pool.ts';
 export { Query } from './query/query.ts';
-export { real, type Real } from './values/real.ts';
+export { real, type Real } from './real.ts';
 export type { ClusterPermissions, Grant, Permission } from './admin/permissions.ts';
 export type { Quota } from './admin/quotas.ts';
 export { Statement } from './query/statement.ts';

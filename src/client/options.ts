@@ -3,8 +3,9 @@
 import { parseAddress, validateServerAddresses, type Protection } from '../base/host/index.ts';
 import { parseEpoch } from '../base/lib/epoch.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import { MAX_TIMER_MS } from './transport/cancellation.ts';
 import type { ConnectOptions, QueryOptions } from './types.ts';
+
+export const MAX_TIMER_MS: number = 2 ** 31 - 1;
 
 type OptionWithoutDefault = 'lockTimeoutMs' | 'epoch' | 'onFenced';
 

@@ -1,7 +1,7 @@
 /** The public types of the client: options, values, results. */
 
 import type { Dial, Protection } from '../base/host/types.ts';
-import type { Real } from './values/real.ts';
+import type { Real } from './real.ts';
 
 /**
  * A value that can be bound. Integers are sent as INTEGER and other numbers as REAL; use `real(1)` to send an integer

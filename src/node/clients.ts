@@ -3,7 +3,7 @@
 import type * as ClientApi from '../client/index.ts';
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
 import type { ClientHost } from '../client/host.ts';
-import { EvidenceSampler } from '../client/transport/evidence.ts';
+import { EvidenceSampler } from '../client/evidence.ts';
 import { lazyImport, createClientHost, nodejsHost, NodejsThreads, withNet } from '../base/host/index.ts';
 import type { Host, Net, Protection } from '../base/host/index.ts';
 import type { InProcessReader } from '../core/engine/local.ts';

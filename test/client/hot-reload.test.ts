@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect, createClient, type Client } from '../../src/client/index.ts';
-import type * as fragments from '../../src/client/values/fragment.ts';
-import type * as reals from '../../src/client/values/real.ts';
+import type * as fragments from '../../src/client/parsing/fragment.ts';
+import type * as reals from '../../src/client/real.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 
 test('in development mode, creating a new client makes the previous client release its idle connections', async t => {

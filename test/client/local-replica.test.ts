@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LocalReplica, type EmbeddedNode } from '../../src/client/local/local-replica.ts';
+import { LocalReplica, type EmbeddedNode } from '../../src/client/pool/local-replica.ts';
 import { resolveSettings } from '../../src/client/options.ts';
 import type { LeaderFinder } from '../../src/client/transport/leader.ts';
 import { formatToken } from '../../src/protocol/read-token.ts';

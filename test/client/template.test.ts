@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { fc } from '../support/fast-check.ts';
 import { sql, type Fragment } from '../../src/client/index.ts';
-import { buildFragment, type TemplateValue } from '../../src/client/values/fragment.ts';
+import { buildFragment, type TemplateValue } from '../../src/client/parsing/fragment.ts';
 import { ParsedSqlCache } from '../../src/client/parsing/parsed-sql.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Parameter } from '../../src/client/types.ts';

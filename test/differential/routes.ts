@@ -229,7 +229,7 @@ const clusterRoute = (client: 'separate' | 'on a follower', patches: readonly Pa
 
 /** Reads wait for their node's evidence, however busy the machine is. */
 const ALWAYS_EVIDENCE: Patch = {
-  file: 'client/transport/evidence',
+  file: 'client/evidence',
   find: 'const MAX_WAIT_MS = 2;',
   replace: 'const MAX_WAIT_MS = 60_000;',
 };

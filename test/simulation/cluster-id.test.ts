@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Databases } from '../../src/client/databases/databases.ts';
-import { PerNodeSockets } from '../../src/client/databases/node-sockets.ts';
+import { PerNodeSockets } from '../../src/client/pool/node-sockets.ts';
 import { Client } from '../../src/client/index.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
 import { LeaderFinder } from '../../src/client/transport/leader.ts';

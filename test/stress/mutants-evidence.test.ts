@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { findFailingSeed } from '../support/builds/failing-seed.ts';
 import { assertPatchesApply, type Patch } from '../support/builds/patched-build.ts';
 
-const SAMPLER = 'client/transport/evidence';
+const SAMPLER = 'client/evidence';
 const RULE = 'core/raft/evidence';
 
 const MUTANTS: Record<string, readonly Patch[]> = {

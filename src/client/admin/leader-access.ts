@@ -2,7 +2,7 @@
 
 import type { ClientHost } from '../host.ts';
 import { Cluster, type ClusterSettings } from './cluster.ts';
-import { PerNodeSockets } from '../databases/node-sockets.ts';
+import { PerNodeSockets } from '../pool/node-sockets.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import { checkServers } from '../options.ts';

@@ -26,7 +26,7 @@ import { expectKind } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import type { CallOptions, ConnectOptions } from '../types.ts';
 import { eachDatabase, listMatching, type EachOptions } from './each.ts';
-import { PerNodeSockets } from './node-sockets.ts';
+import { PerNodeSockets } from '../pool/node-sockets.ts';
 
 /** The options of `connect`, which apply to each database, and a limit for all of them. */
 export interface ConnectManyOptions extends Omit<ConnectOptions, 'database' | 'minConnections'> {

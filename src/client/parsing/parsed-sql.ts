@@ -7,7 +7,7 @@ import { isTransactionControl, scanSql, type StatementKind, type StatementInfo }
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import type { NamedParameters, Parameter } from '../types.ts';
-import { buildFragment, Fragment, valuesByIndex, type TemplateValue } from '../values/fragment.ts';
+import { buildFragment, Fragment, valuesByIndex, type TemplateValue } from './fragment.ts';
 import { copyParameter, orderNamedValues } from '../values/parameters.ts';
 import type { RowShape } from '../values/row-decoder.ts';
 import { analyzeConnectionStateUse, type ConnectionStateUse } from './connection-state.ts';

@@ -10,7 +10,7 @@ import type { ClientSettings } from '../options.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';
 import type { CallTrace } from '../tracing/trace.ts';
-import { CallTracer } from '../tracing/traces.ts';
+import { CallTracer } from './traces.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { EventLoopMonitor } from '../transport/event-loop.ts';

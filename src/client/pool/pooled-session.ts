@@ -2,7 +2,7 @@
 
 import { beginMode } from '../../base/sql/words.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
-import type { DirectReads } from '../local/direct-reads.ts';
+import type { DirectReads } from './direct-reads.ts';
 import type { ConnectionStateUse } from '../parsing/connection-state.ts';
 import type { BoundSql, ParsedSql } from '../parsing/parsed-sql.ts';
 import type { CollectingCall } from '../transport/call.ts';

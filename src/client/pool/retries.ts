@@ -4,7 +4,7 @@ import { sleep } from '../../base/host/index.ts';
 import { jitteredDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
-import type { LocalReplica } from '../local/local-replica.ts';
+import type { LocalReplica } from './local-replica.ts';
 import type { ClientSettings } from '../options.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { eventChannels } from '../tracing/events.ts';

@@ -3,7 +3,7 @@
 import { notify } from '../coordination/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { CollectingCall } from '../transport/call.ts';
-import { withHelpers, Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
+import { withHelpers, Fragment, type SqlHelpers, type TemplateValue } from '../parsing/fragment.ts';
 import { CALL_OPTIONS, checkCallOptions, checkOverrides, type ClientOptionValues } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
@@ -15,7 +15,8 @@ import {
   type BooleanFilter,
   type RowFormat,
 } from '../values/row-decoder.ts';
-import { RowIterator, type OpenedStream } from './row-iterator.ts';
+import { RowIterator } from './row-iterator.ts';
+import type { OpenedStream } from '../transport/row-stream.ts';
 import { Statement } from './statement.ts';
 import type { UnstartedWrites } from './unstarted-writes.ts';
 import type {

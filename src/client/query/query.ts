@@ -5,7 +5,7 @@ import { parseResume } from '../changes/resume.ts';
 import { checkCallOptions } from '../options.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { unreadableResultError } from '../transport/failure.ts';
-import { Fragment } from '../values/fragment.ts';
+import { Fragment } from '../parsing/fragment.ts';
 import { isCompleteWrite } from '../parsing/complete-write.ts';
 import { ParsedSql, type BoundSql } from '../parsing/parsed-sql.ts';
 import { RowIterator } from './row-iterator.ts';

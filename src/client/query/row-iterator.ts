@@ -2,13 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Column } from '../types.ts';
-import type { RowStream } from '../transport/row-stream.ts';
-
-export interface OpenedStream {
-  readonly stream: RowStream;
-  /** Waits until the stream has ended and its connection is released. Rejects if the stream failed. */
-  end(): Promise<void>;
-}
+import type { OpenedStream } from '../transport/row-stream.ts';
 
 const DONE: IteratorResult<unknown> = { done: true, value: undefined };
 

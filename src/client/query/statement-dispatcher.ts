@@ -4,14 +4,13 @@ import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { formatToken } from '../../protocol/read-token.ts';
 import { feature, NO_MEMBER } from '../../protocol/wire/index.ts';
-import type { LocalReplica } from '../local/local-replica.ts';
+import type { LocalReplica } from '../pool/local-replica.ts';
 import type { ClientSettings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { SingleCallerGuard } from '../pool/single-caller.ts';
 import { eventChannels } from '../tracing/events.ts';
-import type { StatementObserver } from '../transactions/transaction.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
@@ -20,8 +19,8 @@ import { plainSql, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { transactionLeftOpenError } from '../parsing/connection-state.ts';
-import type { BoundSql } from '../parsing/parsed-sql.ts';
-import type { OpenedStream } from './row-iterator.ts';
+import type { BoundSql, ParsedSql } from '../parsing/parsed-sql.ts';
+import type { OpenedStream } from '../transport/row-stream.ts';
 
 /** A read below both limits is quick enough to share a connection with other reads. */
 const MAX_FAST_READ_MS = 50;
@@ -236,3 +235,12 @@ async function requestLeaderId(connection: WireConnection): Promise<bigint> {
   if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');
   return leader.id;
 }
+
+/** Called after each statement. */
+export type StatementObserver = (
+  session: PooledSession,
+  plan: ParsedSql,
+  startMs: number,
+  rowCount: number,
+  error: unknown,
+) => void;

@@ -12,14 +12,14 @@ import { CALL_OPTIONS, checkOverrides, type ClientOptionValues } from '../option
 import type { PooledSession } from '../pool/pooled-session.ts';
 import { Executor } from '../query/executor.ts';
 import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
-import type { OpenedStream } from '../query/row-iterator.ts';
+import type { OpenedStream } from '../transport/row-stream.ts';
 import { UnstartedWrites } from '../query/unstarted-writes.ts';
-import type { CallTracer } from '../tracing/traces.ts';
+import type { CallTracer } from '../pool/traces.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { withOutcome } from '../transport/failure.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions, TransactionOptions } from '../types.ts';
-import type { Fragment } from '../values/fragment.ts';
+import type { Fragment } from '../parsing/fragment.ts';
 import { combineResults } from '../values/result.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import {
@@ -30,21 +30,13 @@ import {
   type WithRows,
 } from './returned-queries.ts';
 import { StatementQueue } from './statement-queue.ts';
+import type { StatementObserver } from '../query/statement-dispatcher.ts';
 
 const LATE_CALL_HINT =
   "await every statement before the transaction's function returns: forEach does not wait for an async callback";
 
 /** How long the server may keep sending rows of a stopped stream before the client closes the connection. */
 const DRAIN_TIMEOUT_MS = 30_000;
-
-/** Called after each statement. */
-export type StatementObserver = (
-  session: PooledSession,
-  plan: ParsedSql,
-  startMs: number,
-  rowCount: number,
-  error: unknown,
-) => void;
 
 /** The parts of a client that all its transactions share. */
 export interface TransactionServices {

@@ -3,8 +3,7 @@
 import type { Clock, Timer } from '../../base/host/types.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { withOutcome } from './failure.ts';
-
-export const MAX_TIMER_MS: number = 2 ** 31 - 1;
+import { MAX_TIMER_MS } from '../options.ts';
 
 export class Cancellation {
   readonly #signal: AbortSignal | undefined;

@@ -139,3 +139,9 @@ export class RowStream extends StatementCall {
     if (this.end === undefined) this.#connection.resume();
   }
 }
+
+export interface OpenedStream {
+  readonly stream: RowStream;
+  /** Waits until the stream has ended and its connection is released. Rejects if the stream failed. */
+  end(): Promise<void>;
+}

@@ -7,7 +7,7 @@ import type { StatementInfo } from '../../base/sql/statements.ts';
 import { valueType, writeBlob } from '../../protocol/wire/index.ts';
 import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
 import { formatSqliteDate } from './dates.ts';
-import { Real } from './real.ts';
+import { Real } from '../real.ts';
 
 /** The parameter limit of schema 0, which encodes the count in one byte. */
 export const MAX_SCHEMA_0_PARAMETERS = 255;

@@ -2,7 +2,7 @@
 
 import type { PageStore } from '../pages/index.ts';
 import { SqlConnection } from '../sqlite/index.ts';
-import type { ConnectionHolder, ConnectionSource, SessionEngine } from './interfaces.ts';
+import type { ConnectionHolder, ConnectionSource, SessionEngine } from './session/interfaces.ts';
 
 /** Once this many connections are open, opening another closes the oldest one that has no client state, if any. */
 const MAX_IDLE_CONNECTIONS = 256;

@@ -27,31 +27,24 @@ import { ForkManager } from './database/forks.ts';
 import { whenAllPassed, type LockBarrier } from './database/lock-barrier.ts';
 import { EntryBuffers } from './database/entry-buffers.ts';
 import { notLeader } from './failure.ts';
-import { HeapLimiter } from './memory/heap-limiter.ts';
-import type {
-  DoneCallback,
-  DatabaseEngine,
-  MaintenanceEngine,
-  IncompatibilityKind,
-  VersionHolder,
-  ProposerEngine,
-  Replicator,
-  ClosableDatabase,
-  SessionEngine,
-} from './interfaces.ts';
+import { HeapLimiter } from './maintenance/heap-limiter.ts';
+import type { DoneCallback, IncompatibilityKind, Replicator } from './replicator.ts';
+import type { DatabaseEngine, VersionHolder, ProposerEngine, ClosableDatabase } from './database/interfaces.ts';
+import type { SessionEngine } from './session/interfaces.ts';
+import type { MaintenanceEngine } from './maintenance/interfaces.ts';
 import { LiveQueries } from './live/live-queries.ts';
 import { IndexBuilds } from './online-index/index-builds.ts';
-import { EngineMaintenance } from './memory/maintenance.ts';
+import { EngineMaintenance } from './maintenance/maintenance.ts';
 import { largeBufferBytes, MAX_RECORD_MEMORY_BYTES, type EngineOptions } from './options.ts';
 import { DedicatedConnections } from './dedicated-connections.ts';
-import type { RetainedDiskSpace } from './memory/old-reads.ts';
+import type { RetainedDiskSpace } from './maintenance/old-reads.ts';
 import { PageFetcher, type BackgroundReader } from './database/page-fetcher.ts';
 import { LongStepPause } from './database/pause.ts';
 import { isLastSlice, SplitTransactions } from './database/batch-slice.ts';
 import type { InProcessReaders } from './database/in-process-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
-import { GrantSuspension } from './admin/grant-suspension.ts';
+import { GrantSuspension } from './maintenance/grant-suspension.ts';
 import { isSystemDatabase, Permissions } from './settings/permissions.ts';
 import { Epochs } from './settings/epochs.ts';
 import type { SpoolLimits } from './rows/row-size.ts';

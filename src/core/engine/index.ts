@@ -5,14 +5,11 @@ export { commandError, nameError } from './database/catalog.ts';
 export { advanceEpoch } from './admin/epoch-change.ts';
 export { Engine } from './engine.ts';
 export { ErasureRequests } from './admin/erasure-change.ts';
-export type {
-  DropTableGuard,
-  LeadershipCallback,
-  ProposedCommand,
-  IncompatibilityKind,
-  Replicator,
-} from './interfaces.ts';
-export { executionRequest, type ResponseSink, type ExecutionMode, type RowSource } from './request.ts';
+export type { DropTableGuard } from './session/interfaces.ts';
+export type { LeadershipCallback, ProposedCommand, IncompatibilityKind, Replicator } from './replicator.ts';
+export { executionRequest } from './rows/request.ts';
+export type { ExecutionMode } from './text/execution-mode.ts';
+export type { ResponseSink, RowSource } from './response-sink.ts';
 export type { Parameters, BoundValue } from './rows/json/parameters.ts';
 export type { StatementDescription } from './rows/form.ts';
 export { delimiters, jsonBeforeRows, type RowStyle, type ValueStyle } from './rows/json/rows.ts';
@@ -28,8 +25,9 @@ export { main as writerMain } from './runners/write-program.ts';
 export { runFreezeCommand, FREEZE_KINDS, type FreezeChange } from './admin/freeze.ts';
 export { changePermissions, limitsClient, type PermissionChange } from './admin/permission-change.ts';
 export * from './settings/permissions.ts';
+export { accessDenied, PERMISSIONS, type PermissionLevel } from './text/permission-levels.ts';
 export { Session, type HandshakeOptions } from './session/session.ts';
-export { reportStatistics } from './statistics/report.ts';
+export { reportStatistics } from './admin/statistics-report.ts';
 export { DatabaseImage } from './database/database-image.ts';
 export { bytesToKey, keyToBytes } from './text/sql-text.ts';
 export { UPLOAD_CHUNK_BYTES, type Upload } from './database/upload.ts';

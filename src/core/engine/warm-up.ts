@@ -6,8 +6,9 @@
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import type { Engine } from './engine.ts';
 import { notLeader } from './failure.ts';
-import type { ProposedCommand, Replicator } from './interfaces.ts';
-import { executionRequest, type ResponseSink, type ExecutionRequest } from './request.ts';
+import type { ProposedCommand, Replicator } from './replicator.ts';
+import { executionRequest, type ExecutionRequest } from './rows/request.ts';
+import type { ResponseSink } from './response-sink.ts';
 import { NODE_IDENTITY } from './settings/permissions.ts';
 import type { Session } from './session/session.ts';
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { SqlError, type Session } from '../../../src/core/engine/index.ts';
-import { PERMISSION_LEVEL } from '../../../src/core/engine/settings/permissions.ts';
+import { PERMISSION_LEVEL } from '../../../src/core/engine/text/permission-levels.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SQLITE_FULL, SQLITE_IOERR_NOT_LEADER } from '../../../src/base/lib/sqlite-codes.ts';
 import type { WireRequest } from '../../../src/protocol/wire/index.ts';

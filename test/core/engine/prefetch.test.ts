@@ -12,8 +12,8 @@ import {
 import { DatabaseImage } from '../../../src/core/engine/database/database-image.ts';
 import { ShadowConnection } from '../../../src/core/engine/database/shadow.ts';
 import { MEMBER_IDENTITY, SqlError } from '../../../src/core/engine/index.ts';
-import { PERMISSION_LEVEL } from '../../../src/core/engine/settings/permissions.ts';
-import { executionRequest } from '../../../src/core/engine/request.ts';
+import { PERMISSION_LEVEL } from '../../../src/core/engine/text/permission-levels.ts';
+import { executionRequest } from '../../../src/core/engine/rows/request.ts';
 import type { Session } from '../../../src/core/engine/session/session.ts';
 import { PAGE_SIZE, PageFile } from '../../../src/core/pages/index.ts';
 import { EngineWorld, type Outcome } from '../../support/engine/engine-world.ts';

@@ -7,9 +7,9 @@ import { quoteText } from '../../../base/sql/quote.ts';
 import type { SqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
 import { notLeader } from '../failure.ts';
-import type { DoneCallback } from '../interfaces.ts';
+import type { DoneCallback } from '../replicator.ts';
 import { createTablesSql } from '../settings/system-database.ts';
-import { writeAsNode } from './system-write.ts';
+import { writeAsNode } from '../session/system-write.ts';
 
 /** Commits `next` as the application's epoch, then calls `finished`, with an error on failure. Leader only. */
 export function advanceEpoch(engine: Engine, application: string, next: LeaseAssignment, finished: DoneCallback): void {

@@ -12,7 +12,7 @@ import { SqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
 import { cannotShrinkError } from '../failure.ts';
 import { drainWrites, writeInNextTurn } from './freeze.ts';
-import type { DoneCallback } from '../interfaces.ts';
+import type { DoneCallback } from '../replicator.ts';
 import { isSystemDatabase } from '../settings/permissions.ts';
 import { createTablesSql } from '../settings/system-database.ts';
 import { keyToBytes } from '../text/sql-text.ts';

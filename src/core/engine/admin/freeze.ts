@@ -6,10 +6,10 @@ import { quoteText } from '../../../base/sql/quote.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, catchSqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
-import type { DoneCallback } from '../interfaces.ts';
+import type { DoneCallback } from '../replicator.ts';
 import { isSystemDatabase } from '../settings/permissions.ts';
 import { createTablesSql } from '../settings/system-database.ts';
-import { writeAsNode } from './system-write.ts';
+import { writeAsNode } from '../session/system-write.ts';
 import { bytesToKey } from '../text/sql-text.ts';
 
 export const FREEZE_KINDS = ['freeze', 'unfreeze', 'deleteFrozen'] as const;

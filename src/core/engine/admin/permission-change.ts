@@ -4,10 +4,10 @@ import { PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
 import { quoteText } from '../../../base/sql/quote.ts';
 import type { Engine } from '../engine.ts';
 import { recordGrantSql } from '../settings/grant-indexes.ts';
-import type { DoneCallback } from '../interfaces.ts';
+import type { DoneCallback } from '../replicator.ts';
 import { EVERYBODY, type PermissionGrant, type PermissionState } from '../settings/permissions.ts';
 import { createTablesSql } from '../settings/system-database.ts';
-import { writeAsNode } from './system-write.ts';
+import { writeAsNode } from '../session/system-write.ts';
 
 export type PermissionChange =
   | ({ readonly kind: 'grant' } & PermissionGrant)

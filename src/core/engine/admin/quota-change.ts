@@ -7,10 +7,10 @@ import { quoteText } from '../../../base/sql/quote.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import type { Engine } from '../engine.ts';
-import type { DoneCallback } from '../interfaces.ts';
+import type { DoneCallback } from '../replicator.ts';
 import { hasWildcard, type QuotaRule } from '../settings/quotas.ts';
 import { createTablesSql } from '../settings/system-database.ts';
-import { writeAsNode } from './system-write.ts';
+import { writeAsNode } from '../session/system-write.ts';
 
 /** The fields of a request, which are not validated yet. */
 export interface QuotaChange {

@@ -2,7 +2,8 @@
 
 import { sortedPages, type PageBatch } from '../../pages/index.ts';
 import type { LoggedReceipt } from '../../disk-format/index.ts';
-import type { SplitDatabase, IncompatibilityKind } from '../interfaces.ts';
+import type { SplitDatabase } from './interfaces.ts';
+import type { IncompatibilityKind } from '../replicator.ts';
 
 /** The pages of a batch that go into one log entry: `batch.pages[from]` up to, but excluding, `batch.pages[to]`. */
 export interface BatchSlice {

@@ -3,7 +3,7 @@
 import type { Clock, Logger } from '../../../base/host/types.ts';
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
-import type { ClosableDatabase } from '../interfaces.ts';
+import type { ClosableDatabase } from './interfaces.ts';
 
 /** A client with a short timeout can fail behind any transaction, so shorter holds are not reported. */
 const MIN_HOLD_MS = 5000;

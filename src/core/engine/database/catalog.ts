@@ -22,7 +22,8 @@ import {
 } from '../../pages/index.ts';
 import { decodeCommand, MAX_UNWRITTEN_PAGES, type FramesCommand } from '../../disk-format/index.ts';
 import { pageFileError, SqlError } from '../../sqlite/index.ts';
-import type { IncompatibilityKind, SplitDatabase } from '../interfaces.ts';
+import type { IncompatibilityKind } from '../replicator.ts';
+import type { SplitDatabase } from './interfaces.ts';
 import { bytesToKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { incompatibilityOf } from './batch-slice.ts';

@@ -4,7 +4,7 @@ import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { Flush, PAGE_SIZE, plainFirstPage, withHeaderPageCount } from '../../pages/index.ts';
 import type { VersionHold, SharedVersion, StoredVersion, WriteSet } from '../../pages/index.ts';
 import { pageFileError, SqlError } from '../../sqlite/index.ts';
-import type { VersionHolder, StreamEngine } from '../interfaces.ts';
+import type { VersionHolder, StreamEngine } from './interfaces.ts';
 import type { ReplicatedDatabase } from './database.ts';
 
 /** A database can get a new store, whose version numbers and schema generations start again. */

@@ -20,14 +20,8 @@ import {
 import type { Sqlite, SqlError } from '../../sqlite/index.ts';
 import { framesSize, writeFrames, writeReceipts } from '../../disk-format/index.ts';
 import type { FramesCommand, PageImages } from '../../disk-format/index.ts';
-import type {
-  DoneCallback,
-  DatabaseEngine,
-  DatabaseSession,
-  GroupDatabase,
-  IncompatibilityKind,
-  ClosableDatabase,
-} from '../interfaces.ts';
+import type { DoneCallback, IncompatibilityKind } from '../replicator.ts';
+import type { DatabaseEngine, DatabaseSession, GroupDatabase, ClosableDatabase } from './interfaces.ts';
 import { RecentSql, StatementCache, TrialHistory } from '../text/statement-cache.ts';
 import { ChangeHub } from './changes.ts';
 import { LockBarrier } from './lock-barrier.ts';
@@ -35,7 +29,7 @@ import { BatchQueue } from './batch-queue.ts';
 import { isLastSlice, isPartialSlice, incompatibilityOf, type BatchSlice } from './batch-slice.ts';
 import { ReaderPool } from './readers.ts';
 import { PendingReceipts } from './receipts.ts';
-import { SchemaSizeLimiter } from './schema-size.ts';
+import { SchemaSizeLimiter } from '../text/schema-size.ts';
 import { ShadowConnection } from './shadow.ts';
 import { InProcessReaders } from './in-process-readers.ts';
 import { keyToBytes } from '../text/sql-text.ts';

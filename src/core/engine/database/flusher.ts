@@ -7,7 +7,7 @@ import { PAGE_SIZE, pagesToRelocate, type Flush, type StoredVersion } from '../.
 import { largeBufferBytes } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { DatabaseCatalog } from './catalog.ts';
-import type { EngineBase } from '../interfaces.ts';
+import type { EngineBase } from './interfaces.ts';
 
 /** The number of pages that are written in one turn of the event loop (1 MiB), unless the flush is falling behind. */
 const PAGES_PER_TURN = 256;

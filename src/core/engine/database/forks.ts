@@ -25,8 +25,8 @@ import {
   catchSqlError,
 } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
-import type { EngineBase, DoneCallback, ProposedCommand, IncompatibilityKind } from '../interfaces.ts';
-import type { Permissions } from '../settings/permissions.ts';
+import type { EngineBase } from './interfaces.ts';
+import type { DoneCallback, ProposedCommand, IncompatibilityKind } from '../replicator.ts';
 import { bytesToKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import type { DatabaseCatalog } from './catalog.ts';
@@ -36,7 +36,10 @@ import type { LockOwner } from './write-lock.ts';
 interface ForkEngine extends EngineBase {
   readonly catalog: DatabaseCatalog;
   readonly proposer: Proposer;
-  readonly permissions: Permissions;
+  readonly permissions: {
+    check(user: string, key: string, right: 'read'): void;
+    replacementRejection(user: string, key: string): SqlError | undefined;
+  };
   readonly flusher: { readonly maxBytes: number };
   whenCurrent(ready: () => void, key: string): void;
 }

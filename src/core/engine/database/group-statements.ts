@@ -11,9 +11,9 @@
 import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
 import { catchSqlError, CONNECTION_INDEPENDENT_FLAGS, SqlError } from '../../sqlite/index.ts';
 import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
-import type { GroupDatabase } from '../interfaces.ts';
+import type { GroupDatabase } from './interfaces.ts';
 import { SEPARATE_ENTRY_ROWS, type EngineOptions } from '../options.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { runRequest, needsNoCleanup, type RequestClient } from '../rows/run-statement.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';

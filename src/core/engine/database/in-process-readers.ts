@@ -4,7 +4,7 @@
  */
 
 import { SharedPageTable, type HeldVersion, type PageStore } from '../../pages/index.ts';
-import type { ReaderPort } from '../interfaces.ts';
+import type { ReaderPort } from './interfaces.ts';
 import type { ChangeListener, ChangeHub } from './changes.ts';
 
 export class InProcessReaders {

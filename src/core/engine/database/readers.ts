@@ -19,7 +19,7 @@ import {
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { compile } from '../text/compile.ts';
-import { maxValueBytesOf } from '../rows/fast-read.ts';
+import { maxValueBytesOf } from '../runners/fast-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
 import { hasStatement, statementKind, type SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';

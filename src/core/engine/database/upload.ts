@@ -53,7 +53,7 @@ import {
 import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrinkError, clientClosed, databaseLocked } from '../failure.ts';
 import { checkFileIntegrity } from './file-check.ts';
-import type { DoneCallback } from '../interfaces.ts';
+import type { DoneCallback } from '../replicator.ts';
 import type { LongReadExecutor } from '../runners/runner-read.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { LockOwner, LockWaiter } from './write-lock.ts';

@@ -17,7 +17,7 @@
 import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
 import { SqlConnection, type Sqlite, type SqlError, type SqlStatement } from '../../sqlite/index.ts';
-import type { GroupDatabase } from '../interfaces.ts';
+import type { GroupDatabase } from './interfaces.ts';
 import { BATCH_BYTES, type EngineOptions } from '../options.ts';
 import { GroupStatements, type GroupOutcome } from './group-statements.ts';
 import type { LockOwner } from './write-lock.ts';

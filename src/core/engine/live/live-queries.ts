@@ -11,7 +11,7 @@ import type { ParameterTuple } from '../../../protocol/wire/index.ts';
 import { SqlError, catchSqlError } from '../../sqlite/index.ts';
 import type { ChangeListener, CommittedChange } from '../database/changes.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
-import { executionRequest, type ExecutionRequest } from '../request.ts';
+import { executionRequest, type ExecutionRequest } from '../rows/request.ts';
 import { FairQueue } from '../runners/fair-queue.ts';
 import { bytesToKey, toSqlSource, type SqlSource } from '../text/sql-text.ts';
 import { hasPage, PageWatchers, watchMemoryBytes } from './page-watchers.ts';

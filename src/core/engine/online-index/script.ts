@@ -12,7 +12,7 @@ import { PAGE_SIZE, readUint32 } from '../../pages/index.ts';
 import { readSchema, type DiffSchema, type DiffTable } from '../../row-diff/index.ts';
 import { SqlError, STMT_DEFINES_SCHEMA, STMT_LEAVES_STATE, STMT_MAY_WRITE } from '../../sqlite/index.ts';
 import type { SqlStatement } from '../../sqlite/index.ts';
-import { SchemaSizeLimiter } from '../database/schema-size.ts';
+import { SchemaSizeLimiter } from '../text/schema-size.ts';
 import { statementTailError } from '../failure.ts';
 import { hasStatement, statementName } from '../text/sql-text.ts';
 import { buildError, schemaChangedError } from './errors.ts';

@@ -6,7 +6,7 @@ import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { ParameterCursor, valueType, type ParameterTuple } from '../../../protocol/wire/index.ts';
 import type { JsonFormat } from './form.ts';
 import { bindAll } from './json/parameters.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from './request.ts';
 
 /**
  * Binds the parameters and the time zone of a request to its current statement. In a script, each statement consumes as many parameters

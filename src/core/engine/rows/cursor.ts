@@ -8,7 +8,7 @@ import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { beginMessage, endMessage, responseType, writeColumns, writeRowsEnd } from '../../../protocol/wire/index.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { rowsFromExecError } from '../failure.ts';
-import type { ExecutionMode } from '../runners/read-messages.ts';
+import type { ExecutionMode } from '../text/execution-mode.ts';
 import { MAX_MAIN_THREAD_BYTES, SLICE_MS } from '../options.ts';
 import { RowEncoder, type RowWriter } from './row-encoder.ts';
 import type { RowAdmission } from './row-size.ts';

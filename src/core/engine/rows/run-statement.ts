@@ -31,7 +31,7 @@ import {
 } from '../../sqlite/index.ts';
 import type { ChangedRows, ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
 import { foreignKeyActionError, rowsFromExecError, type ForeignKeyGuard } from '../failure.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from './request.ts';
 import type { UnreadResponses } from '../memory/unread.ts';
 import { bindParameters } from './bind.ts';
 import { RowidInsert, type RowidChooser } from './rowid-insert.ts';

@@ -5,7 +5,7 @@ import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, stepTimeoutError, type SqlStatement, type TimeLimits } from '../../sqlite/index.ts';
 import type { UnreadResponses } from '../memory/unread.ts';
 import { defaultEngineOptions, type EngineOptions } from '../options.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from './request.ts';
 import { readWriter, RowCursor, rowWriter } from './cursor.ts';
 import type { RowLimit, SpoolLimits } from './row-size.ts';
 

@@ -17,16 +17,16 @@ import {
   type SqlStatement,
   stepTimeoutError,
 } from '../../sqlite/index.ts';
-import { SchemaSizeLimiter } from '../database/schema-size.ts';
+import { SchemaSizeLimiter } from '../text/schema-size.ts';
 import { SLICE_MS } from '../options.ts';
-import { checkNoTail } from '../request.ts';
+import { checkNoTail } from '../text/execution-mode.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
 import { readWriter, RowCursor } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import { countersOf, isRead, ZERO_COUNTERS } from '../rows/run-statement.ts';
 import { ScriptRecorder } from '../statistics/meter.ts';
 import { compile } from '../text/compile.ts';
-import { permissionError } from '../text/rejections.ts';
+import { permissionError } from '../text/permission-levels.ts';
 import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
 import { CHUNK_SIZE, type ReadJob } from './read-messages.ts';
 import { decodeBatch, encodeBatch } from './record-codec.ts';

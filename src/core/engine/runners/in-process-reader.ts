@@ -9,7 +9,7 @@ import { STMT_INTEGRITY_CHECK, STMT_NEEDS_RUNNER, SqlError } from '../../sqlite/
 import type { SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
-import { maxValueBytesOf, tryReadOnMainThread } from '../rows/fast-read.ts';
+import { maxValueBytesOf, tryReadOnMainThread } from './fast-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
 import { compile } from '../text/compile.ts';
 import { hasStatement, toSqlSource, type SqlSource } from '../text/sql-text.ts';

@@ -10,15 +10,11 @@ import {
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonFormat } from '../rows/form.ts';
 import type { ScanEvidence } from '../statistics/index-advice.ts';
+import type { ExecutionMode } from '../text/execution-mode.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 
 /** About how many bytes of rows a client gets at a time. */
 export const CHUNK_SIZE: number = 64 * 1024;
-
-/**
- * `prepare`: compile the first statement. `exec`: run one statement, no rows. `script`: run all statements of an SQL
- * string, no rows. `query`: run one statement, with rows.
- */
-export type ExecutionMode = 'prepare' | 'exec' | 'script' | 'query';
 
 /** A read that runs on a runner, from its first row to its last. */
 export interface ReadJob {
@@ -173,3 +169,17 @@ export type ReadReply = ReadOutcome & {
 
 /** `ready` is the reply to `begin`. */
 export type FromReadRunner = ReadReply | ChunkBatch | { readonly kind: 'ready' };
+
+/** Builds a runner job from a request. Copies the SQL and parameters, because they are views of a larger message. */
+export function readJobOf(
+  { sql, key, strictNames, parameters, form, mode, timeZone }: ExecutionRequest,
+  storedValues: boolean,
+  wallMs: number,
+): ReadJob {
+  const tuple =
+    parameters === undefined
+      ? undefined
+      : { bytes: parameters.bytes.slice(parameters.start), schema: parameters.schema };
+  const json = form === undefined ? undefined : { parameters: form.parameters, style: form.style };
+  return { sql: sql.slice(), key, strictNames, parameters: tuple, form: json, mode, storedValues, wallMs, timeZone };
+}

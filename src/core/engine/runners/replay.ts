@@ -25,7 +25,8 @@ import {
 } from '../../sqlite/index.ts';
 import type { ClientCounters, SqlConnection, SqlStatement, TimeAndSeed, TimeLimits } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
-import type { ExecutionMode, ExecutionRequest } from '../request.ts';
+import type { ExecutionMode } from '../text/execution-mode.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import {

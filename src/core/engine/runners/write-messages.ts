@@ -12,7 +12,8 @@ import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementCost
 import type { SpoolLimits } from '../rows/row-size.ts';
 import type { StatementDescription } from '../rows/form.ts';
 import type { ScriptCost } from '../statistics/meter.ts';
-import type { ExecutionMode, RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
+import type { ExecutionMode } from '../text/execution-mode.ts';
+import type { RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
 import type { ForeignKeyGuard } from '../failure.ts';
 
 /** One autocommit write of a client. */

@@ -19,10 +19,10 @@ import {
 } from '../../sqlite/index.ts';
 import { parametersAfter } from '../rows/bind.ts';
 import { compile } from '../text/compile.ts';
-import { permissionError } from '../text/rejections.ts';
-import { checkNoTail } from '../request.ts';
+import { permissionError } from '../text/permission-levels.ts';
+import { checkNoTail } from '../text/execution-mode.ts';
 import { countersOf, runRequest } from '../rows/run-statement.ts';
-import { SchemaSizeLimiter } from '../database/schema-size.ts';
+import { SchemaSizeLimiter } from '../text/schema-size.ts';
 import { isMaintenance } from './time-limit.ts';
 import { statementKind } from '../text/sql-text.ts';
 import type { SqliteCrashMessage } from './read-messages.ts';

@@ -13,10 +13,10 @@ import {
   stepTimeoutError,
 } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
-import { readJobOf } from '../request.ts';
+import { readJobOf } from '../runners/read-messages.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { readWriter, RowCursor } from '../rows/cursor.ts';
-import { maxValueBytesOf, tryReadOnMainThread } from '../rows/fast-read.ts';
+import { maxValueBytesOf, tryReadOnMainThread } from '../runners/fast-read.ts';
 import { countersOf, runStatement, type StepOutcome } from '../rows/run-statement.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { RunnerRows } from './moving-rows.ts';

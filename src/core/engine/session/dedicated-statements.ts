@@ -20,12 +20,13 @@ import {
 import type { SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled, statementTailError, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
-import { expectsRows, checkNoTail, type ExecutionRequest } from '../request.ts';
-import { PERMISSION_LEVEL } from '../settings/permissions.ts';
+import { expectsRows, type ExecutionRequest } from '../rows/request.ts';
+import { checkNoTail } from '../text/execution-mode.ts';
+import { PERMISSION_LEVEL, permissionError } from '../text/permission-levels.ts';
 import { emptyRowsMessage } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { commitRejection, deletionRejection, permissionError, writeRejection } from '../text/rejections.ts';
+import { commitRejection, deletionRejection, writeRejection } from './rejections.ts';
 import {
   parseBeginConcurrent,
   endsCommitted,

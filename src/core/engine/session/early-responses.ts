@@ -9,7 +9,7 @@ import type { StatementKind } from '../../../base/sql/statements.ts';
 import { STMT_FOREIGN_KEY_ACTION, STMT_RANDOM, type ClientCounters, type SqlStatement } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { sameRows, type ShadowClient, type ShadowWrite } from '../database/shadow.ts';
-import { executionRequest, type ExecutionRequest } from '../request.ts';
+import { executionRequest, type ExecutionRequest } from '../rows/request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 
 /** The STMT_* flags that allow an early response. A statement with any other may depend on page 1 or the connection, or be slow. */

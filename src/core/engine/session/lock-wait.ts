@@ -4,7 +4,7 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import type { LockOwner, LockWaiter } from '../database/write-lock.ts';
 import { databaseLocked } from '../failure.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import type { ClientState } from './client-state.ts';
 import type { PendingResponse } from './response.ts';

@@ -9,12 +9,12 @@ import type { ClientState } from './client-state.ts';
 import { notLeader } from '../failure.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import { unreadLimitError, RunnerPages } from './runner-pages.ts';
-import { readJobOf, type ExecutionRequest } from '../request.ts';
+import { readJobOf, errorOf } from '../runners/read-messages.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { RunnerWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
 import { statementName } from '../text/sql-text.ts';
-import { errorOf } from '../runners/read-messages.ts';
 import { foreignKeyGuardOf } from './foreign-key-guard.ts';
 
 export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {

@@ -11,7 +11,7 @@ import { SQLITE_FULL, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../..
 import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled } from '../failure.ts';
 import { defaultEngineOptions, SLICE_MS } from '../options.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { errorOf, type ReadJob } from '../runners/read-messages.ts';
 import { RunnerRead } from '../runners/runner-read.ts';

@@ -5,7 +5,7 @@ import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import { STMT_DEFINES_SCHEMA, type SqlStatement } from '../../sqlite/index.ts';
 import { clientClosed } from '../failure.ts';
 import { TRANSACTION_MOVE_FACTOR } from '../options.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { isLongDml, statementName } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { LongWrite, writeJobOf, type LongWriteOutcome } from './long-write.ts';

@@ -6,9 +6,10 @@
 import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlConnection, stepTimeoutError } from '../../sqlite/index.ts';
-import type { DoneCallback, StreamEngine } from '../interfaces.ts';
+import type { DoneCallback } from '../replicator.ts';
+import type { StreamEngine } from '../database/interfaces.ts';
 import type { RowCursor } from '../rows/cursor.ts';
-import { tryReadOnMainThread, type RunnerFallback } from '../rows/fast-read.ts';
+import { tryReadOnMainThread, type RunnerFallback } from '../runners/fast-read.ts';
 import type { RunnerRead } from '../runners/runner-read.ts';
 
 /** Produces rows, one chunk at a time, for a statement that can only run on the node's main thread. */

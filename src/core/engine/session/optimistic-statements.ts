@@ -3,9 +3,10 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { nestedBegin } from '../failure.ts';
-import { expectsRows } from '../request.ts';
+import { expectsRows } from '../rows/request.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { commitRejection, permissionError } from '../text/rejections.ts';
+import { commitRejection } from './rejections.ts';
+import { permissionError } from '../text/permission-levels.ts';
 import { hasStatement } from '../text/sql-text.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { OptimisticTransaction, RequestStatement } from './optimistic-transaction.ts';

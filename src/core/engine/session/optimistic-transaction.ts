@@ -28,12 +28,12 @@ import {
   type SqlConnection,
   type SqlStatement,
 } from '../../sqlite/index.ts';
-import type { SessionEngine } from '../interfaces.ts';
+import type { SessionEngine } from './interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { RecentWrites } from '../database/recent-writes.ts';
 import { countersOf, isRead } from '../rows/run-statement.ts';
 import { MAX_OPTIMISTIC_BYTES, SLICE_MS } from '../options.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { checkOf, hasEffect, isRepeatableError, replay, runInTransaction } from '../runners/replay.ts';
 import type { EncodedRowsOutcome, StatementCompiler } from '../runners/replay.ts';
 import type { RecordedStatement, ReplayCheck, TransactionStatement } from '../runners/write-messages.ts';

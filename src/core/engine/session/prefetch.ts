@@ -4,8 +4,8 @@
  */
 
 import type { PageFetcher } from '../database/page-fetcher.ts';
-import { PERMISSION_LEVEL } from '../settings/permissions.ts';
-import type { ExecutionRequest } from '../request.ts';
+import { PERMISSION_LEVEL } from '../text/permission-levels.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { NO_KEY, statementKind, statementName } from '../text/sql-text.ts';
 import type { TrialHistory } from '../text/statement-cache.ts';
 import type { ClientState } from './client-state.ts';

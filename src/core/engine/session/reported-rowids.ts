@@ -1,7 +1,7 @@
 /** The rowids in the RESULT responses of an optimistic transaction, and which of them the application has read. */
 
 import { ROWID_BITS_PER_WORD } from '../../../protocol/wire/index.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { leadingIntegersOf } from '../rows/bind.ts';
 
 export interface RowidEntry {

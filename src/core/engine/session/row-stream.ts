@@ -7,9 +7,11 @@ import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { SqliteCrashError, SqlError } from '../../sqlite/index.ts';
 import type { RowCursor } from '../rows/cursor.ts';
-import type { DoneCallback, VersionHolder, StreamEngine, StreamResponse } from '../interfaces.ts';
-import type { RowSource } from '../request.ts';
-import type { RunnerFallback } from '../rows/fast-read.ts';
+import type { DoneCallback } from '../replicator.ts';
+import type { VersionHolder, StreamEngine } from '../database/interfaces.ts';
+import type { StreamResponse } from './interfaces.ts';
+import type { RowSource } from '../response-sink.ts';
+import type { RunnerFallback } from '../runners/fast-read.ts';
 import { DedicatedRows, RowsWithRunnerFallback, RunnerRows } from './moving-rows.ts';
 
 export class RowProducer implements RowSource, VersionHolder {

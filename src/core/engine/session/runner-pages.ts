@@ -7,7 +7,7 @@ import { databasesFullMessage, diskSpaceError, quotaError, SqlError, catchSqlErr
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrinkError } from '../failure.ts';
-import type { SessionEngine } from '../interfaces.ts';
+import type { SessionEngine } from './interfaces.ts';
 import type { WriteBase, WriteResult } from '../runners/write-messages.ts';
 import { isQuerying, newProgressCounters, decodeWriteProgress, setQuerying } from '../runners/write-meter.ts';
 import type { WriteReport } from '../runners/write-meter.ts';

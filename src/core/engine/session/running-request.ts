@@ -1,7 +1,7 @@
 /** The state of a request whose statements run on the client's dedicated connection. */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { hasStatement } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';

@@ -14,9 +14,11 @@ import type { ReplicatedDatabase } from '../database/database.ts';
 import { Prefetch } from './prefetch.ts';
 import { RequestRouter } from './request-router.ts';
 import { noDatabaseError, noStatementError, resultCanceled } from '../failure.ts';
-import type { ConnectionHolder, DatabaseSession, SessionEngine } from '../interfaces.ts';
-import type { ResponseSink, ExecutionRequest } from '../request.ts';
-import { PERMISSION_LEVEL, accessDenied } from '../settings/permissions.ts';
+import type { ConnectionHolder, SessionEngine } from './interfaces.ts';
+import type { DatabaseSession } from '../database/interfaces.ts';
+import type { ResponseSink } from '../response-sink.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
+import { PERMISSION_LEVEL, accessDenied } from '../text/permission-levels.ts';
 import { toSqlSource, type SqlSource } from '../text/sql-text.ts';
 
 /** The options that a client negotiated in the handshake. */

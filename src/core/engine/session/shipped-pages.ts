@@ -15,7 +15,7 @@ import {
 import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStoredForm, type WriteSet } from '../../pages/index.ts';
 import { changesOption, type WireRequest } from '../../../protocol/wire/index.ts';
 import { databasesFullMessage, transactionSizeError, SqlError, type MainFile } from '../../sqlite/index.ts';
-import { PERMISSION_LEVEL } from '../settings/permissions.ts';
+import { PERMISSION_LEVEL } from '../text/permission-levels.ts';
 import type { ClientState } from './client-state.ts';
 
 /** Adds pages to the open transaction. Throws SqlError. */

@@ -1,7 +1,7 @@
 /** A request's position in its SQL string, and in the parameters that a script's statements share. */
 
 import type { ParameterCursor } from '../../../protocol/wire/index.ts';
-import type { ExecutionRequest } from '../request.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import { parametersAfter } from '../rows/bind.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { hasStatement } from '../text/sql-text.ts';

@@ -12,7 +12,7 @@ import {
   STMT_LEAVES_STATE,
   type SqlStatement,
 } from '../../sqlite/index.ts';
-import { PERMISSION_LEVEL } from '../settings/permissions.ts';
+import { PERMISSION_LEVEL } from '../text/permission-levels.ts';
 import { countersOf, isRead, runRequest, type RequestRules } from '../rows/run-statement.ts';
 import { checkToRecord, runChecked, type EncodedRowsOutcome } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';

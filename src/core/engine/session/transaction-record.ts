@@ -6,8 +6,9 @@
 import { isBytes, concatParts } from '../../../base/lib/bytes.ts';
 import { SQLITE_IOERR_READ } from '../../../base/lib/sqlite-codes.ts';
 import { isFileError, SqlError, TempFile } from '../../sqlite/index.ts';
-import type { SessionEngine } from '../interfaces.ts';
-import { readJobOf, type ExecutionRequest } from '../request.ts';
+import type { SessionEngine } from './interfaces.ts';
+import { readJobOf } from '../runners/read-messages.ts';
+import type { ExecutionRequest } from '../rows/request.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { decodeBatch, encodeBatch } from '../runners/record-codec.ts';
 import type { RecordedStatement } from '../runners/write-messages.ts';

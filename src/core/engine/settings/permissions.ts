@@ -17,6 +17,7 @@ import { Quotas, readQuotas } from './quotas.ts';
 import { SuspendedGrants } from './suspended-grants.ts';
 import { SystemDatabase, type SettingsEngine } from './system-database.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
+import { accessDenied, PERMISSION_LEVEL, PERMISSIONS, type PermissionLevel } from '../text/permission-levels.ts';
 
 /** Whether a database is reserved for the node's internal writes. Administrators can only read it. */
 export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DATABASE || key === EPOCHS_DATABASE;
@@ -29,18 +30,6 @@ export const UNVERIFIED_IDENTITY = 'unverified';
 export const EVERYBODY = 'everybody';
 /** The identity with which this node itself changes grants and epochs. */
 export const NODE_IDENTITY = 'node';
-
-export const PERMISSIONS = ['read', 'write', 'owner', 'admin'] as const;
-export type PermissionLevel = (typeof PERMISSIONS)[number];
-
-/** Numeric permission levels. Each level includes the lower ones. */
-export const PERMISSION_LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
-
-const ACTION_VERBS: Readonly<Record<Exclude<PermissionLevel, 'admin'>, string>> = {
-  read: 'read',
-  write: 'write to',
-  owner: 'change the schema of',
-};
 
 export interface PermissionGrant {
   /** The client: `key:` or `token:` with the SHA-256 of its public key or token, `shared`, or `everybody`. */
@@ -243,12 +232,4 @@ function readGrants(database: SystemDatabase): PermissionState {
 function readFrozen(database: SystemDatabase): Set<string> {
   const names = database.rowsOf('frozen', 'database', 'database');
   return new Set(names.map(([name]) => bytesToKey(encodeUtf8(name!))));
-}
-
-/** The error for a client that lacks a permission. `key` is the database name as a byte string. */
-export function accessDenied(key: string, right: PermissionLevel): SqlError {
-  if (right === 'admin') return new SqlError(SQLITE_PERM, FAILURES.needsAdmin.text);
-  const name = decodeUtf8(keyToBytes(key));
-  const what = `the database ${JSON.stringify(name)}`;
-  return new SqlError(SQLITE_PERM, `this client has no right to ${ACTION_VERBS[right]} ${what}`);
 }

@@ -4,7 +4,7 @@ import { EPOCHS_DATABASE, PERMISSIONS_DATABASE } from '../../../base/lib/interna
 import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { catchSqlError, SqlConnection, type SqlError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
-import type { EngineBase } from '../interfaces.ts';
+import type { EngineBase } from '../database/interfaces.ts';
 
 /** Released versions write all columns by position, so new data needs a new table. SQLite stores this text verbatim. */
 const TABLES = {

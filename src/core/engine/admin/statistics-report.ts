@@ -18,10 +18,10 @@ import type { Engine } from '../engine.ts';
 import { isSystemDatabase } from '../settings/permissions.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
-import { NOT_COMPILED_SUFFIX } from './normalize.ts';
-import type { ScanEvidence } from './index-advice.ts';
-import { Totals, type DatabaseEntries, type StatisticsEntry } from './store.ts';
-import { sumStatements, type StatementSum } from './sums.ts';
+import { NOT_COMPILED_SUFFIX } from '../statistics/normalize.ts';
+import type { ScanEvidence } from '../statistics/index-advice.ts';
+import { Totals, type DatabaseEntries, type StatisticsEntry } from '../statistics/store.ts';
+import { sumStatements, type StatementSum } from '../statistics/sums.ts';
 
 const EXPLAINABLE_SQL = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 /** The time budget of one report. After it, the remaining statements are not explained. */

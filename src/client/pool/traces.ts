@@ -2,8 +2,8 @@
 
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
 import type { BoundSql } from '../parsing/parsed-sql.ts';
-import type { OpenedStream } from '../query/row-iterator.ts';
-import { CallTrace, type TraceSubject } from './trace.ts';
+import type { OpenedStream } from '../transport/row-stream.ts';
+import { CallTrace, type TraceSubject } from '../tracing/trace.ts';
 
 const queryChannel = tracingChannel('dqlite-node:query');
 const transactionChannel = tracingChannel('dqlite-node:transaction');

@@ -1,7 +1,7 @@
 /** Wraps `Client.lock` for callers that release the lock explicitly instead of returning from a callback. */
 
-import { watchLease } from '../coordination/index.ts';
-import type { Client } from '../client.ts';
+import { watchLease } from './coordination/index.ts';
+import type { Client } from './client.ts';
 
 export interface HeldLock {
   /** Aborted when another instance may have acquired the lock. */

@@ -7,7 +7,8 @@
 import type { Logger, Timer } from '../../../base/host/types.ts';
 import type { PageStore } from '../../pages/index.ts';
 import { BlockedWrites } from '../database/blocked-writes.ts';
-import type { MaintenanceEngine, ClosableDatabase } from '../interfaces.ts';
+import type { MaintenanceEngine } from './interfaces.ts';
+import type { ClosableDatabase } from '../database/interfaces.ts';
 import { OldReadLimiter } from './old-reads.ts';
 
 const INTERVAL_MS = 1000;

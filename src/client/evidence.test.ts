@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Scheduler, simulatedHost, SimulatedNetwork, randomStreamFor } from '../../base/simulation/index.ts';
-import type { ReadEvidence } from '../../protocol/wire/index.ts';
+import { Scheduler, simulatedHost, SimulatedNetwork, randomStreamFor } from '../base/simulation/index.ts';
+import type { ReadEvidence } from '../protocol/wire/index.ts';
 import { EvidenceSampler } from './evidence.ts';
 
 /** A node that answers each question after `delayMs`. The term of an answer is the number of its question. */

@@ -3,12 +3,12 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { freePageCount, PAGE_SIZE } from '../../pages/index.ts';
-import { STMT_DEFINES_SCHEMA, STMT_MAY_WRITE, SqlError } from '../../sqlite/index.ts';
+import { STMT_DEFINES_SCHEMA, SqlError } from '../../sqlite/index.ts';
 import type { SqlStatement } from '../../sqlite/index.ts';
 import { cannotShrinkError } from '../failure.ts';
-import type { ClientState } from '../session/client-state.ts';
+import type { ClientState } from './client-state.ts';
 import { RESIDENT_VACUUM_BYTES } from '../options.ts';
-import { PERMISSION_LEVEL, accessDenied } from '../settings/permissions.ts';
+import { PERMISSION_LEVEL, permissionError } from '../text/permission-levels.ts';
 
 /** Checks a write that holds the lock. `length` is the size of its SQL. */
 export function writeRejection(
@@ -60,30 +60,6 @@ function whyCannotSpill({ engine, isThreadBound }: ClientState): string | undefi
   return isThreadBound
     ? 'this connection has temporary objects or settings that a worker thread cannot use'
     : undefined;
-}
-
-/** The client whose permissions are checked. `engine` is undefined on a runner. */
-interface WritingClient extends Partial<Pick<ClientState, 'engine'>> {
-  readonly database: { readonly key: string };
-  readonly level: number;
-}
-
-const TRANSACTION_CONTROL_KINDS: readonly StatementKind[] = ['begin', 'savepoint', 'commit', 'release'];
-
-/**
- * Checks a statement that needs the write lock. Changing rows requires the write permission. Schema changes, pragmas
- * and VACUUM require the owner permission.
- */
-export function permissionError(
-  { database, engine, level }: WritingClient,
-  { sqlFlags }: SqlStatement,
-  kind: StatementKind,
-): SqlError | undefined {
-  if (level >= PERMISSION_LEVEL.owner) return undefined;
-  if (level < PERMISSION_LEVEL.write)
-    return engine?.permissions.deniedError(database.key, 'write') ?? accessDenied(database.key, 'write');
-  const changesOnlyRows = kind === 'change' && (sqlFlags & (STMT_DEFINES_SCHEMA | STMT_MAY_WRITE)) === 0;
-  return changesOnlyRows || TRANSACTION_CONTROL_KINDS.includes(kind) ? undefined : accessDenied(database.key, 'owner');
 }
 
 /** Checks the COMMIT of a transaction that has written. */

@@ -5,7 +5,7 @@
 
 import { waitAtMost } from '../../base/host/index.ts';
 import type { ClientHost } from '../host.ts';
-import type { Connector } from '../pool/shared-socket.ts';
+import type { Connector } from './shared-socket.ts';
 import { WireConnection } from '../transport/connection.ts';
 import { fetchClusterId, LAST_LEADER_HEAD_START_MS, requestLeaderAddress } from '../transport/leader.ts';
 import type { LeaderFinder } from '../transport/leader.ts';

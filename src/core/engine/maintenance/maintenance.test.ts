@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../../../base/host/index.ts';
 import { PAGE_SIZE, PagePool, PageStore } from '../../pages/index.ts';
-import type { MaintenanceEngine } from '../interfaces.ts';
+import type { MaintenanceEngine } from './interfaces.ts';
 import { EngineMaintenance } from './maintenance.ts';
 
 const PAGES = 3000;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../../../base/host/index.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
-import type { MaintenanceEngine } from '../interfaces.ts';
+import type { MaintenanceEngine } from './interfaces.ts';
 import { OldReadLimiter } from './old-reads.ts';
 
 test('reports long-running reads that pin disk space, and cancels the oldest only when the disk is nearly full', () => {

@@ -7,8 +7,8 @@
 import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
-import type { RunnerRead } from '../runners/runner-read.ts';
-import type { RowCursor } from './cursor.ts';
+import type { RunnerRead } from './runner-read.ts';
+import type { RowCursor } from '../rows/cursor.ts';
 
 /**
  * The limit for (instructions between two clock checks) × (value size in bytes). At this limit the slowest instructions,

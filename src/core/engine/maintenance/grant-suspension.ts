@@ -13,11 +13,12 @@ import type { DatabaseCatalog } from '../database/catalog.ts';
 import type { ChangedDatabases } from '../database/changed-databases.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { Proposer } from '../database/proposer.ts';
-import type { DoneCallback, EngineBase } from '../interfaces.ts';
+import type { DoneCallback } from '../replicator.ts';
+import type { EngineBase } from '../database/interfaces.ts';
 import type { Permissions } from '../settings/permissions.ts';
 import { createTablesSql } from '../settings/system-database.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
-import { writeAsNode, type WritingEngine } from './system-write.ts';
+import { writeAsNode, type WritingEngine } from '../session/system-write.ts';
 
 const RETRY_MS = 100;
 

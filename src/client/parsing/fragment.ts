@@ -4,10 +4,10 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { NumberedParameters } from '../parsing/numbered-parameters.ts';
+import { NumberedParameters } from './numbered-parameters.ts';
 import type { Parameter } from '../types.ts';
-import { copyParameter } from './parameters.ts';
-import { enableCrossBundleInstanceof } from './real.ts';
+import { copyParameter } from '../values/parameters.ts';
+import { enableCrossBundleInstanceof } from '../real.ts';
 
 /** A value or a SQL fragment that can appear in `${}`. */
 export type TemplateValue = Parameter | Fragment;

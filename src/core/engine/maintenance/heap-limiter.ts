@@ -5,7 +5,8 @@
  */
 
 import type { Logger } from '../../../base/host/types.ts';
-import type { HeapEngine, VersionHolder } from '../interfaces.ts';
+import type { HeapEngine } from './interfaces.ts';
+import type { VersionHolder } from '../database/interfaces.ts';
 
 /** Memory is reclaimed above this fraction of the limit. The rest is reserved for running statements. */
 const RECLAIM_FRACTION = 3 / 4;

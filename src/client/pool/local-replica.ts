@@ -15,7 +15,7 @@ import { isFromOtherCluster, parseToken, type ReadToken, type ReplicaPosition } 
 import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { ClientSettings } from '../options.ts';
-import { Pool } from '../pool/pool.ts';
+import { Pool } from './pool.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { WireConnection } from '../transport/connection.ts';

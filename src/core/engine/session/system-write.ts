@@ -2,9 +2,9 @@
 
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { noDatabaseError } from '../failure.ts';
-import type { DoneCallback } from '../interfaces.ts';
-import { executionRequest } from '../request.ts';
-import type { HandshakeOptions, Session } from '../session/session.ts';
+import type { DoneCallback } from '../replicator.ts';
+import { executionRequest } from '../rows/request.ts';
+import type { HandshakeOptions, Session } from './session.ts';
 import { NODE_IDENTITY } from '../settings/permissions.ts';
 
 export interface WritingEngine {

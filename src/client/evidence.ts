@@ -1,7 +1,7 @@
 /** Gets read evidence from the node on this machine, so that the leader can skip its probe (design rules, "Read evidence"). */
 
-import type { Clock } from '../../base/host/types.ts';
-import type { ReadEvidence } from '../../protocol/wire/index.ts';
+import type { Clock } from '../base/host/types.ts';
+import type { ReadEvidence } from '../protocol/wire/index.ts';
 
 /** If a question is unanswered for this long, all waiting reads take the probe. */
 const MAX_WAIT_MS = 2;

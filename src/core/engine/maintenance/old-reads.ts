@@ -2,7 +2,8 @@
 
 import type { Logger } from '../../../base/host/types.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
-import type { MaintenanceEngine, VersionHolder } from '../interfaces.ts';
+import type { MaintenanceEngine } from './interfaces.ts';
+import type { VersionHolder } from '../database/interfaces.ts';
 import { OLD_READ_AGE_MS } from '../options.ts';
 
 const WARN_INTERVAL_MS = 600_000;
