@@ -5,7 +5,6 @@ import { setImmediate as nextCallback } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import type * as ClientModule from '../../src/client/index.ts';
 import type * as SyncModule from '../../src/drivers/sync/index.ts';
-import type { ReadMode } from '../../src/drivers/sync/replicated/options.ts';
 import type * as NodeModule from '../../src/node/index.ts';
 import { dqliteDatabase, postgresDatabase, type Statements } from './database.ts';
 import type { EmbeddedNode } from './embedded-cluster.ts';
@@ -21,7 +20,7 @@ export interface InstanceSetup {
     | { readonly kind: 'postgres'; readonly port: number }
     | { readonly kind: 'embedded'; readonly root: string; readonly node: EmbeddedNode }
     | { readonly kind: 'separate'; readonly root: string; readonly servers: string[] }
-    | { readonly kind: 'sync'; readonly root: string; readonly node: EmbeddedNode; readonly reads: ReadMode };
+    | { readonly kind: 'sync'; readonly root: string; readonly node: EmbeddedNode };
 }
 
 export interface ReadsRequest {
@@ -63,7 +62,7 @@ async function open(): Promise<Lookup> {
     }
     case 'sync': {
       const { default: Database } = await importFrom<typeof SyncModule>(server.root, 'drivers/sync');
-      const db = new Database(database, { ...nodeOptionsOf(server.node), reads: server.reads });
+      const db = new Database(database, nodeOptionsOf(server.node));
       let statement: SyncModule.default.Statement<[number]> | undefined;
       // Each read gets its own callback, because the reads of one callback share a confirmation.
       return id => nextCallback().then(() => (statement ??= db.prepare<[number]>(SQL)).get(id));

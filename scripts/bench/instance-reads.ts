@@ -64,15 +64,13 @@ function startInstance(server: InstanceSetup['server'], env: NodeJS.ProcessEnv =
 
 /** Starts one cluster of embedded clients, and one whose followers run the synchronous driver. */
 async function startOurs(name: SideName, directory: string, route: Route, root: string): Promise<Side> {
-  // In 1.0.0-rc.4, only this mode of the synchronous driver is linearizable.
-  const reads = name === 'baseline' ? 'leader' : 'confirmed';
   const nodes: EmbeddedNode[] = [];
   const embedded = await startEmbeddedCluster(newFolder(directory, 'embedded'), route, (_, node) => {
     nodes.push(node);
     return startInstance({ kind: 'embedded', root, node });
   });
   const sync = await startEmbeddedCluster(newFolder(directory, 'sync'), route, (position, node) =>
-    startInstance(position === 0 ? { kind: 'embedded', root, node } : { kind: 'sync', root, node, reads }),
+    startInstance(position === 0 ? { kind: 'embedded', root, node } : { kind: 'sync', root, node }),
   );
   for (const { servers } of [embedded, sync]) {
     await using db = await connect({ servers, database: DATABASE });
@@ -80,7 +78,7 @@ async function startOurs(name: SideName, directory: string, route: Route, root: 
   }
   // A supervised process reaches its machine's node directly, and not through the relay.
   const startSecondary = (node: EmbeddedNode): Instance =>
-    startInstance({ kind: 'sync', root, node: { ...node, address: node.bind }, reads }, { DQLITE_SUPERVISED: '1' });
+    startInstance({ kind: 'sync', root, node: { ...node, address: node.bind } }, { DQLITE_SUPERVISED: '1' });
   const instances = {
     embedded: embedded.instances.slice(1),
     sync: sync.instances.slice(1),

@@ -101,10 +101,7 @@ export interface NodeReport {
   /** The node's role management settings, or undefined if it does not manage roles. */
   readonly roles?: RoleOptions | undefined;
   readonly encryption: EncryptionReport;
-  /**
-   * Whether permissions are enforced for all clients, and whether limited clients, quotas or frozen databases exist.
-   * 1.0.0-rc.4 omits `hasLimitedClients`, and does not limit them.
-   */
+  /** Whether permissions are enforced for all clients, and whether limited clients, quotas or frozen databases exist. */
   readonly rights?:
     | {
         readonly isOn: boolean;
@@ -115,8 +112,6 @@ export interface NodeReport {
     | undefined;
   /** Undefined if the node has no archive. */
   readonly archive?: ArchiveReport | undefined;
-  /** Always 2. Members that run 1.0.0-rc.4 need it to merge the archive and to choose a deputy. */
-  readonly archiveFormat?: number | undefined;
   /** Undefined if the node knows of no witness. */
   readonly witness?: WitnessReport | undefined;
   /** What is wrong with the node's page file, and what to do. Undefined if no damage is known. */

@@ -1,4 +1,4 @@
-/** The bits and fields that 1.0.0-rc.4 reads from this version during a rolling upgrade. They are literals on purpose. */
+/** The bits and fields that 1.0.0-rc.5 reads from this version during a rolling upgrade. They are literals on purpose. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -23,19 +23,19 @@ async function jsonOf(request: WireRequest): Promise<Record<string, unknown>> {
   return JSON.parse(response.json) as Record<string, unknown>;
 }
 
-test('the Raft feature word has every bit without which a leader restricts a member like C dqlite', () => {
-  assert.equal(encodeFeatures(1000), 0xd700_03e8_0000_b20dn);
-  assert.equal(withDeltas(encodeFeatures(0, true, true)), 0xd700_0000_0000_b23fn);
+test('the Raft feature word has the signature, the election timeout and the flags', () => {
+  assert.equal(encodeFeatures(1000), 0xd700_03e8_0000_0000n);
+  assert.equal(withDeltas(encodeFeatures(0, true, true)), 0xd700_0000_0000_0032n);
 });
 
 test('the Raft feature word has the state of the disk, and both scales of spare space', () => {
   const wordOf = (spareBytes: number): bigint =>
     withDiskReport(encodeFeatures(0), { state: 'impaired', latencyMs: 7, spareBytes });
-  assert.equal(wordOf(2 ** 28), 0xd700_0000_001d_be8dn);
-  assert.equal(wordOf(2 ** 31), 0xd718_0000_001d_f20dn);
+  assert.equal(wordOf(2 ** 28), 0xd700_0000_001d_0c80n);
+  assert.equal(wordOf(2 ** 31), 0xd718_0000_001d_4000n);
 });
 
-test('a client requests every session feature before it opens a database', async t => {
+test('a client requests the session feature before it opens a database', async t => {
   const fake = await FakeServer.start();
   t.after(() => fake.stop());
   let requested: WireRequest | undefined;
@@ -46,7 +46,7 @@ test('a client requests every session feature before it opens a database', async
   const db = await connect({ servers: [fake.address], database: 'app.db', optimistic: false });
   t.after(() => db.close());
   await db.exec('DELETE FROM t');
-  assert.deepEqual(requested, { kind: 'client', id: EXTENSION_ID, features: 0x6866_1e93 });
+  assert.deepEqual(requested, { kind: 'client', id: EXTENSION_ID, features: 0x0040_0013 });
 });
 
 test('a server echoes each feature bit that a client requests, except unassigned ones and "disk full"', async () => {
@@ -55,13 +55,12 @@ test('a server echoes each feature bit that a client requests, except unassigned
     const bit = 2 ** position;
     const welcome = await connection.call(requests.client(EXTENSION_ID, bit));
     assert.ok(welcome.kind === 'welcome');
-    assert.equal(welcome.features, bit & 0x6fff_ffff, `bit ${position}`);
+    assert.equal(welcome.features, bit & 0x45c8_013f, `bit ${position}`);
   }
 });
 
-test('a report has the archive format, and the fields whose absence marks a member as outdated', async () => {
+test('a report has the fields whose absence marks a member as outdated', async () => {
   const report = await jsonOf({ kind: 'report' });
-  assert.equal(report['archiveFormat'], 2);
   assert.deepEqual(report['rights'], { isOn: false, hasLimitedClients: false, hasQuotas: false, hasFrozen: false });
   assert.deepEqual(report['erasure'], { entry: 0, setAside: [] });
   for (const field of ['version', 'findings', 'uptimeMs', 'limits', 'timing']) assert.ok(field in report, field);

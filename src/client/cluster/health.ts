@@ -50,15 +50,11 @@ function restartBlocker(kind: string, address: string, message: string, problem?
 }
 
 /** A grant is allowed in any cluster, so its obstacles are only warnings until permissions are on. */
-function permissionIssues({ rights, replies }: HealthInputs): HealthIssue[] {
+function permissionIssues({ rights }: HealthInputs): HealthIssue[] {
   if (!rights.isOn && rights.hasLimitedClients !== true) return [];
-  const outdated = replies.flatMap(({ report }) =>
-    !rights.isOn && report?.rights !== undefined && report.rights.hasLimitedClients === undefined
-      ? `${report.address} runs ${report.version}, which enforces grants only after "cluster permissions on"`
-      : [],
+  const messages = [...new Set(rights.obstacles)].map(
+    obstacle => `client permissions do not protect the databases: ${obstacle}`,
   );
-  const obstacles = new Set([...rights.obstacles, ...outdated]);
-  const messages = [...obstacles].map(obstacle => `client permissions do not protect the databases: ${obstacle}`);
   return issuesOf('permissions-ineffective', rights.isOn ? 'problem' : 'warning', messages);
 }
 

@@ -344,10 +344,6 @@ test('warns of a member that does not enforce the grants of limited clients', ()
   const encryption = { isOn: true };
   const current = { encryption, rights: { isOn: false, hasLimitedClients: true } };
   assert.deepEqual(pairStatus(current, current).warnings, []);
-  assert.match(
-    pairStatus(current, { encryption, rights: { isOn: false } }).warnings.join(),
-    /n2:1 runs 1, which enforces/,
-  );
   const { warnings, problems } = pairStatus(current, { ...current, encryption: { isOn: true, isOpenToMembers: true } });
   assert.deepEqual([warnings.length, problems], [1, []]);
 });

@@ -3,7 +3,7 @@
 import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { formatToken } from '../../protocol/read-token.ts';
-import { feature, NO_MEMBER } from '../../protocol/wire/index.ts';
+import { NO_MEMBER } from '../../protocol/wire/index.ts';
 import type { LocalReplica } from '../pool/local-replica.ts';
 import type { ClientSettings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
@@ -13,7 +13,6 @@ import type { SingleCallerGuard } from '../pool/single-caller.ts';
 import { eventChannels } from '../tracing/events.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
-import type { WireConnection } from '../transport/connection.ts';
 import { notSentError, RetryElsewhere, withOutcome } from '../transport/failure.ts';
 import { plainSql, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
@@ -225,15 +224,8 @@ export async function requestReadToken(session: LeaderSession): Promise<string> 
       hint: 'upgrade all members to dqlite-node, or read from the leader',
     });
   }
-  const member = session.supports(feature.readEvidence) ? NO_MEMBER : await requestLeaderId(connection);
-  const { index, term } = await session.readIndex(member);
+  const { index, term } = await session.readIndex(NO_MEMBER);
   return formatToken(connection.clusterId, index, term);
-}
-
-async function requestLeaderId(connection: WireConnection): Promise<bigint> {
-  const leader = await connection.call({ kind: 'leader' });
-  if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');
-  return leader.id;
 }
 
 /** Called after each statement. */

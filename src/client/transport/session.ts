@@ -129,7 +129,6 @@ export class LeaderSession {
       const features =
         feature.storedValues |
         feature.session |
-        feature.timeZone |
         feature.readEvidence |
         (options.optimistic === true ? feature.optimistic : 0) |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |

@@ -5,7 +5,7 @@
  * ("Shrinking databases").
  * - Bits 32-55: the election timeout, or 0 without leases. The member refuses to vote for this long after it hears from its
  * leader, and after it starts ("Leases").
- * - Bits 1, 4 and 5: the flags in `FLAGS`. Bits 0, 2-3, 9, 12-13 and 15: always set (`CONSTANT_BITS`).
+ * - Bits 1, 4 and 5: the flags in `FLAGS`. Bits 0, 2-3, 9, 12-13 and 15: ignored. 1.0.0-rc.5 sets them, so do not reuse them.
  * - Bits 6-8 and 10-11: the low and high bits of the member's level of spare disk space ("Full disks").
  * - Bit 14: the spare space is at least 1 GiB, and bits 51-55 hold its level instead of the top of the election timeout.
  * - Bits 16-17: the state of the member's disk. Bits 18-31: its latency in milliseconds, or 0 if unknown ("Slow disks").
@@ -23,9 +23,6 @@ const FLAGS = {
   /** The member accepts page deltas. `peers` sets this bit; the core never does ("Page deltas"). */
   acceptsDeltas: 5,
 } as const;
-
-/** 1.0.0-rc.4 restricts a member like C dqlite unless these bits are set. Do not reuse them. */
-const CONSTANT_BITS = 0xb20dn;
 
 type MemberFlag = keyof typeof FLAGS;
 
@@ -70,7 +67,7 @@ export const UNMEASURED_DISK: DiskReport = { state: 'healthy', latencyMs: undefi
 /** Returns the word of this node, without the disk report and `acceptsDeltas`. */
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
-  let bits = CONSTANT_BITS;
+  let bits = 0n;
   if (wantsCommits) bits |= bitOf('wantsCommitAnnouncements');
   if (isDamaged) bits |= bitOf('isDamaged');
   return (DQLITE_NODE_SIGNATURE << SIGNATURE_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;

@@ -190,7 +190,7 @@ test('5.3: a stale request does not delete existing entries', () => {
     term: 2,
     rejected: 0,
     lastIndex: 2,
-    features: 0xd700_03e8_0000_b20dn,
+    features: 0xd700_03e8_0000_0000n,
   });
 });
 

@@ -5,7 +5,7 @@ import type { Finding } from '../../base/lib/finding.ts';
 import { clusterStatus, deriveStatus, surveyCluster, type SurveyReply } from '../../client/cluster/index.ts';
 import type { ClusterStatus, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
 import type { Joiner } from '../membership/joiner.ts';
-import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
+import type { Archiver } from '../../recovery/archive/index.ts';
 import { restoredFrom } from '../../recovery/directory/restored-identity.ts';
 import { VERSION } from '../../base/lib/version.ts';
 import type { RaftServer } from '../../core/raft/index.ts';
@@ -76,7 +76,6 @@ export class Reporter {
         hasFrozen: frozen.length > 0,
       },
       archive: archiver?.report,
-      archiveFormat: ARCHIVE_FORMAT,
       witness: replica.witness.state,
       pageDamage: replica.pageDamage,
       applications: this.#node.leases.status(),

@@ -109,10 +109,8 @@ export const feature = {
    * - The header of a response has the transaction status and the cold flag.
    * - If a request's header has the transaction status `open`, the server runs BEGIN IMMEDIATE before its statement.
    * - Without `lockTimeout`, the `flags` field of OPEN holds the minimum time in milliseconds that writes wait for the lock.
-   *
-   * It has several bits, because 1.0.0-rc.4 tests each one.
    */
-  session: 0x2826_1e90,
+  session: 16,
   /** The server reads from its local replica for this client, even as a follower, and rejects everything except reads. */
   localReads: 32,
   /** The `flags` field of OPEN holds the time in milliseconds that writes wait for the lock. */
@@ -121,7 +119,7 @@ export const feature = {
   separateEntries: 524_288,
   /** The server answers EVIDENCE, and accepts evidence in QUERY, QUERY_SQL and READINDEX. It grants this only to members. */
   readEvidence: 4_194_304,
-  /** The server accepts a base in UPLOAD, and `NO_MEMBER` in READINDEX. */
+  /** The server accepts a base in UPLOAD. */
   conditionalUpload: 8_388_608,
   /** OPEN fails if the database does not exist, and deleting the database ends the session. */
   mustExist: 16_777_216,
@@ -129,14 +127,16 @@ export const feature = {
   optimistic: 67_108_864,
   /** Granted only while the server's disk is full, which can explain why there is no leader. */
   diskFull: 268_435_456,
-  /** The server accepts TIME_ZONE. */
+  /** Changes nothing. Clients of 1.0.0-rc.5 send TIME_ZONE only if it is granted. */
   timeZone: 1_073_741_824,
 } as const;
 
-/** The bits that a server grants to any client that requests them. 1.0.0-rc.4 also tests those that `feature` does not name. */
-export const ALWAYS_GRANTED_FEATURES: number = 0x7fbf_ffff & ~(feature.clusterId | feature.diskFull);
+/** The bits that a server grants to any client that requests them. */
+export const ALWAYS_GRANTED_FEATURES: number =
+  Object.values(feature).reduce<number>((all, bit) => all | bit, 0) &
+  ~(feature.clusterId | feature.diskFull | feature.readEvidence);
 
-/** The id in READINDEX if the index is not meant for a member's replica. It requires the feature `readEvidence` or `conditionalUpload`. */
+/** The id in READINDEX if the index is not meant for a member's replica. */
 export const NO_MEMBER = 0n;
 
 /** What a LIVE request does. */
@@ -166,8 +166,6 @@ export const mirrorOption = {
   partial: 4,
 } as const;
 
-/** Added to `maxBytes` in FOLLOW, which is otherwise even. Without it, 1.0.0-rc.4 rejects a larger database. */
-export const FOLLOW_PARTIAL = 1;
 /** Marks a word from a partial mirror as a page request. High 32 bits: flag plus page count. Low: first page. */
 export const FETCH_FLAG: number = 2 ** 31;
 

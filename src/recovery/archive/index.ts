@@ -4,7 +4,6 @@ export type { ArchivedNode, MemberArchiveInfo, RestoredFrom } from './archived-n
 export { RESTORED_TERM } from './archived-node.ts';
 export { Archiver } from './archiver.ts';
 export { updateClusterRecord } from './cluster-record.ts';
-export { ARCHIVE_FORMAT } from './format/names.ts';
 export { main as packerMain } from './pack-program.ts';
 export { openArchiveLocation, type ArchiveOptions, type PlaceOptions } from './location.ts';
 export { Archive, type AbandonedHistory, type RestoreTarget, type RestorePoint } from './read/archive.ts';

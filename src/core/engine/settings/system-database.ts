@@ -1,4 +1,4 @@
-/** The tables of the two system databases, and reads of their committed version. `admin/system-write.ts` writes them. */
+/** The tables of the two system databases, and reads of their committed version. `session/system-write.ts` writes them. */
 
 import { EPOCHS_DATABASE, PERMISSIONS_DATABASE } from '../../../base/lib/internal-databases.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';

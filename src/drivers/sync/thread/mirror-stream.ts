@@ -8,7 +8,6 @@ import {
   decodeResponse,
   encodeRequest,
   FETCH_FLAG,
-  FOLLOW_PARTIAL,
   type WireResponse,
 } from '../../../protocol/wire/index.ts';
 
@@ -57,11 +56,7 @@ export class MirrorStream {
     receiver: MirrorReceiver,
   ): Promise<MirrorStream> {
     const connection = await WireConnection.open(net, address, CONNECT_TIMEOUT_MS);
-    encodeRequest(connection.writer, {
-      kind: 'follow',
-      name: encodeUtf8(database),
-      maxBytes: maxBytes + FOLLOW_PARTIAL,
-    });
+    encodeRequest(connection.writer, { kind: 'follow', name: encodeUtf8(database), maxBytes });
     connection.submit({
       message: ({ type, schema, body }) => {
         const response = decodeResponse(type, schema, body);

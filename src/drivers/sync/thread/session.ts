@@ -26,7 +26,7 @@ import {
 } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import { feature, hasReason, sessionOption } from '../../../protocol/wire/index.ts';
+import { hasReason, sessionOption } from '../../../protocol/wire/index.ts';
 import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
 import { createsTempObject, TemporaryNames } from '../replicated/placement.ts';
 import { toScriptPart, type ScriptPart } from '../replicated/script.ts';
@@ -669,9 +669,9 @@ export class DriverSession {
   }
 }
 
-/** Returns false if the leader keeps using its own zone, because it does not support the request or does not know the name. */
+/** Returns false if the leader keeps using its own zone, because it runs C dqlite or does not know the name. */
 export async function sendTimeZone({ session }: Reserved, name: string): Promise<boolean> {
-  if (!session.supports(feature.timeZone)) return false;
+  if (!session.isDqliteNode) return false;
   try {
     await session.connection.call({ kind: 'timeZone', name });
     return true;

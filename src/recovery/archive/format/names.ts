@@ -42,9 +42,6 @@ export interface BaseSnapshotName {
 /** Format 1 snapshots consist of `part` and `last` objects, and format 2 snapshots of `pages` and `index` objects. */
 export type SnapshotPartKind = 'part' | 'last' | 'pages' | 'index';
 
-/** The archive format that a node reports. A 1.0.0-rc.4 member accepts only members that report exactly 2 as deputies. */
-export const ARCHIVE_FORMAT = 2;
-
 const INDEX_DIGITS = 16;
 const PART_NUMBER_DIGITS = 5;
 const CHUNK_NAME_PATTERN = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
