@@ -11,13 +11,9 @@ export async function askConfirmation(hint = 'add --yes to confirm'): Promise<bo
       hint,
     });
   }
-  const lines = createInterface({ input: process.stdin, output: process.stdout });
-  try {
-    // `question` rejects after Ctrl-C or Ctrl-D, but never settles if the input ends in another way.
-    const closed = once(lines, 'close').then(() => '');
-    const answer = await Promise.race([lines.question('Continue? [y/N] ').catch(() => ''), closed]);
-    return /^y(?:es)?$/i.test(answer.trim());
-  } finally {
-    lines.close();
-  }
+  using lines = createInterface({ input: process.stdin, output: process.stdout });
+  // `question` rejects after Ctrl-C or Ctrl-D, but never settles if the input ends in another way.
+  const closed = once(lines, 'close').then(() => '');
+  const answer = await Promise.race([lines.question('Continue? [y/N] ').catch(() => ''), closed]);
+  return /^y(?:es)?$/i.test(answer.trim());
 }

@@ -43,14 +43,10 @@ export async function run(args: string[]): Promise<number> {
     printLine(`copied ${database} to ${as} as of entry ${entry}`);
     return 0;
   }
-  const past = await openRestorePoint(restorePointOptionsOf(values, at));
-  try {
-    const notes = await past.checkNotes(database);
-    await withRestoreProgress(past, () => past.fork(database, as));
-    printLine(`copied ${database} to ${as} as of entry ${past.entry}`);
-    for (const note of notes) printNotice(`note: ${note}`);
-    return 0;
-  } finally {
-    await past.close();
-  }
+  await using past = await openRestorePoint(restorePointOptionsOf(values, at));
+  const notes = await past.checkNotes(database);
+  await withRestoreProgress(past, () => past.fork(database, as));
+  printLine(`copied ${database} to ${as} as of entry ${past.entry}`);
+  for (const note of notes) printNotice(`note: ${note}`);
+  return 0;
 }

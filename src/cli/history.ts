@@ -147,24 +147,20 @@ async function showRows(
   { entry, tables }: { readonly entry: number; readonly tables: readonly string[] | undefined },
   { limit, isJson }: OutputOptions,
 ): Promise<void> {
-  const opened = await openEntry(options, database, entry);
-  try {
-    let count = 0;
-    let hidden: string | undefined;
-    for await (const row of opened.storedRows(tables)) {
-      if (!isJson && tables === undefined && HELPER_TABLES.has(row.table)) {
-        hidden = row.table;
-        continue;
-      }
-      if (count++ === limit) return (isJson ? printNotice : printLine)('For all rows, add --limit 0.');
-      if (!(await writeLine(isJson ? rowJson(row) : onOneLine(rowText(row))))) return;
+  await using opened = await openEntry(options, database, entry);
+  let count = 0;
+  let hidden: string | undefined;
+  for await (const row of opened.storedRows(tables)) {
+    if (!isJson && tables === undefined && HELPER_TABLES.has(row.table)) {
+      hidden = row.table;
+      continue;
     }
-    if (count > 0 || isJson) return;
-    if (hidden === undefined) printLine(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);
-    else printLine(`entry ${entry} changed only helper tables: add --table ${hidden}`);
-  } finally {
-    await opened.close();
+    if (count++ === limit) return (isJson ? printNotice : printLine)('For all rows, add --limit 0.');
+    if (!(await writeLine(isJson ? rowJson(row) : onOneLine(rowText(row))))) return;
   }
+  if (count > 0 || isJson) return;
+  if (hidden === undefined) printLine(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);
+  else printLine(`entry ${entry} changed only helper tables: add --table ${hidden}`);
 }
 
 function rowText({ table, kind, key, before = {}, after = {} }: EntryRow): string {

@@ -65,28 +65,24 @@ export async function run(args: string[]): Promise<number> {
   if (dir !== undefined) await checkDirectoryIsFree(nodejsHost(), dir);
   else if (database !== undefined) await checkOutput({ files: nodejsHost().files, path: target, force });
   else checkOutputDirectory(target);
-  const past = await openRestorePoint({ ...options, at });
-  try {
-    const { databases, entry } = past;
-    if (dir !== undefined) {
-      await warnOfErasures(options, past);
-      await withRestoreProgress(past, () => past.saveDirectory(dir, address!));
-      printLine(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
-      printText(startInstructions(dir, address!, options));
-      return 0;
-    }
-    if (database !== undefined) await withRestoreProgress(past, () => past.save(database, target, { force }));
-    const saved =
-      database === undefined
-        ? await withRestoreProgress(past, () => past.saveAll(target, { force }))
-        : [{ database, file: target }];
-    for (const one of saved) printLine(`${one.database} as of entry ${entry}: written to ${one.file}`);
-    // The files are restored even if they cannot be checked.
-    for (const { file } of saved) await warnOfIndexProblems(file).catch(() => {});
+  await using past = await openRestorePoint({ ...options, at });
+  const { databases, entry } = past;
+  if (dir !== undefined) {
+    await warnOfErasures(options, past);
+    await withRestoreProgress(past, () => past.saveDirectory(dir, address!));
+    printLine(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
+    printText(startInstructions(dir, address!, options));
     return 0;
-  } finally {
-    await past.close();
   }
+  if (database !== undefined) await withRestoreProgress(past, () => past.save(database, target, { force }));
+  const saved =
+    database === undefined
+      ? await withRestoreProgress(past, () => past.saveAll(target, { force }))
+      : [{ database, file: target }];
+  for (const one of saved) printLine(`${one.database} as of entry ${entry}: written to ${one.file}`);
+  // The files are restored even if they cannot be checked.
+  for (const { file } of saved) await warnOfIndexProblems(file).catch(() => {});
+  return 0;
 }
 
 async function warnOfIndexProblems(file: string): Promise<void> {

@@ -111,9 +111,8 @@ export async function startNode(values: NodeValues, options: NodeOptions, logger
   for (const file of worldReadableKeyFiles(values)) {
     logger.warn({ file }, 'every user of this machine can read the key in this file: chmod 600 it');
   }
-  let failure: ((error: unknown) => void) | undefined;
-  const failed = new Promise<unknown>(resolve => (failure = resolve));
-  const node = await Node.start({ ...options, ...protection, onFailure: error => failure?.(error) });
+  const { promise: failed, resolve: onFailure } = Promise.withResolvers<unknown>();
+  const node = await Node.start({ ...options, ...protection, onFailure });
   flushCompileCache();
   warnOfUnsafeAddress(node.boundAddress, protection, logger);
   rehearseCommand(node, values, { protection, http: options.http }, logger);

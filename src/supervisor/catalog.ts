@@ -300,12 +300,8 @@ export class FileCatalog {
   }
 
   async #withClient<T>(database: string, work: (client: Client) => Promise<T>): Promise<T> {
-    const client = await this.#options.connect(database);
-    try {
-      return await work(client);
-    } finally {
-      await client.close();
-    }
+    await using client = await this.#options.connect(database);
+    return await work(client);
   }
 
   close(): Promise<void> {

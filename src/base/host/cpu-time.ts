@@ -18,14 +18,11 @@ export function cpuTimeMs(thread: number): number {
   }
 }
 
-/** Node.js has this since 22.19. */
-const { threadCpuUsage } = process as { threadCpuUsage?: () => NodeJS.CpuUsage };
-
 /** Like `cpuTimeMs` for the calling thread, which needs one system call for it instead of reading a file. */
 export function currentCpuTimeMs(): number {
   const thread = currentOsThreadId();
-  if (thread === UNKNOWN_THREAD || threadCpuUsage === undefined) return cpuTimeMs(thread);
-  const { user, system } = threadCpuUsage();
+  if (thread === UNKNOWN_THREAD) return cpuTimeMs(thread);
+  const { user, system } = process.threadCpuUsage();
   return (user + system) / 1000;
 }
 

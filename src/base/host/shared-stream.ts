@@ -1,5 +1,5 @@
 /**
- * Makes a byte stream usable from another thread. Sockets cannot move between threads, so messages carry their bytes. Each
+ * Makes a byte stream usable from another thread. A TLS socket cannot move between threads, so messages carry the bytes. Each
  * side tracks how many bytes the other has not acknowledged. The owning thread stops reading while they exceed a limit, and
  * the proxy reports them in `writableLength`, as a socket does. This bounds the memory on both sides.
  */

@@ -67,14 +67,7 @@ export class Disk {
 /** Caches the result for each file, because a file can have two names after an interrupted rename. */
 function memoized(make: ContentMapper): ContentMapper {
   const made = new Map<FileContent, FileContent>();
-  return content => {
-    let result = made.get(content);
-    if (result === undefined) {
-      result = make(content);
-      made.set(content, result);
-    }
-    return result;
-  };
+  return content => made.getOrInsertComputed(content, make);
 }
 
 /** Returns an absolute path without `.` and `..`. Relative paths start at the root. */

@@ -213,8 +213,7 @@ export class FileContent {
       for (let number = first; number < end; number++) {
         const start = (number - first) * SECTOR_SIZE;
         const before = number === first ? firstBefore : restBefore.subarray(start - SECTOR_SIZE, start);
-        const sector = this.#unsyncedSectors.get(number) ?? { durableBytes: before, versions: [] };
-        this.#unsyncedSectors.set(number, sector);
+        const sector = this.#unsyncedSectors.getOrInsert(number, { durableBytes: before, versions: [] });
         // A version has the current bytes until the next change shows what it really wrote.
         const previous = sector.versions.at(-1);
         if (previous !== undefined) previous.bytes = before;

@@ -45,8 +45,7 @@ export class SimulatedNetwork implements NetworkView {
 
   /** Blocks messages from one machine to another until `heal`. The other direction stays open. */
   block(from: string, to: string): void {
-    const blocked = this.#blockedRoutes.get(from) ?? new Set();
-    this.#blockedRoutes.set(from, blocked.add(to));
+    this.#blockedRoutes.getOrInsert(from, new Set()).add(to);
   }
 
   unblock(from: string, to: string): void {

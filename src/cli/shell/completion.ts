@@ -114,8 +114,7 @@ export class TabCompleter {
       : await (await this.#ensureSession()).query(SCHEMA_QUERY);
     for await (const rows of batches) {
       for (const [table, column] of rows as [string, string | null][]) {
-        const columns = names.get(table) ?? [];
-        names.set(table, columns);
+        const columns = names.getOrInsert(table, []);
         if (column !== null) columns.push(column);
       }
     }

@@ -35,12 +35,7 @@ export class CallTracer {
   async #tracedStream(bound: BoundSql, open: (bound: BoundSql) => Promise<OpenedStream>): Promise<OpenedStream> {
     const trace = this.#createTrace(bound.plan);
     let opening!: Promise<OpenedStream>;
-    let succeed!: () => void;
-    let fail!: (error: unknown) => void;
-    const completion = new Promise<void>((resolve, reject) => {
-      succeed = resolve;
-      fail = reject;
-    });
+    const { promise: completion, resolve: succeed, reject: fail } = Promise.withResolvers<void>();
     const begin = (): Promise<void> => {
       opening = open({ ...bound, trace });
       return completion;

@@ -216,12 +216,7 @@ export class Transaction extends Executor {
    * a separate one, because V8's async stack traces reach the caller only if nothing else awaits the returned promise.
    */
   async #trackStatement<T>(work: () => Promise<T>, isRead = false): Promise<T> {
-    let succeed!: () => void;
-    let fail!: (error: unknown) => void;
-    const running = new Promise<void>((resolve, reject) => {
-      succeed = resolve;
-      fail = reject;
-    });
+    const { promise: running, resolve: succeed, reject: fail } = Promise.withResolvers<void>();
     running.catch(() => {});
     this.#runningStatements.set(running, isRead);
     try {

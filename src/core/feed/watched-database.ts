@@ -43,8 +43,7 @@ export class WatchedDatabase {
   /** Returns the listener's filter. Listeners of the same tables get the same object. */
   add(listener: FeedListener, tables: readonly string[] | undefined): TableFilter {
     const filter = TableFilter.of(tables);
-    const entry = this.#filters.get(filter.key) ?? { filter, users: 0 };
-    this.#filters.set(filter.key, entry);
+    const entry = this.#filters.getOrInsert(filter.key, { filter, users: 0 });
     if (entry.users++ === 0) this.#unionFilter = undefined;
     this.#listeners.add(listener);
     return entry.filter;

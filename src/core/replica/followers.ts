@@ -103,8 +103,7 @@ export class FollowerMonitor {
 
   #updateState(id: ServerId, member: FollowerProgress, lastIndex: number, nowMs: number): void {
     const state = this.stateOf(member, nowMs);
-    const seen = this.#records.get(id) ?? { state, sinceMs: nowMs, loggedState: 'upToDate', slowerForMs: 0 };
-    this.#records.set(id, seen);
+    const seen = this.#records.getOrInsert(id, { state, sinceMs: nowMs, loggedState: 'upToDate', slowerForMs: 0 });
     if (seen.state !== state) {
       seen.state = state;
       seen.sinceMs = nowMs;

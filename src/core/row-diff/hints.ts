@@ -14,8 +14,7 @@ export class PageHints {
 
   set(page: number, hint: number): void {
     const key = Math.floor(page / CHUNK_PAGES);
-    const chunk = this.#chunks.get(key) ?? new Uint32Array(CHUNK_PAGES);
-    this.#chunks.set(key, chunk);
+    const chunk = this.#chunks.getOrInsertComputed(key, () => new Uint32Array(CHUNK_PAGES));
     chunk[page % CHUNK_PAGES] = hint;
   }
 }

@@ -145,12 +145,8 @@ async function withClient(
   options: TestClientOptions,
   work: (client: Client) => Promise<unknown>,
 ): Promise<void> {
-  const client = createClient(database, options);
-  try {
-    await work(client);
-  } finally {
-    await client.close();
-  }
+  await using client = createClient(database, options);
+  await work(client);
 }
 
 async function deleteDatabase(client: Client, database: string): Promise<void> {

@@ -299,12 +299,7 @@ class DirectoryInspector {
   }
 
   #countsFor(name: string): { transactions: number; pageImages: number } {
-    let database = this.#databases.get(name);
-    if (database === undefined) {
-      database = { transactions: 0, pageImages: 0 };
-      this.#databases.set(name, database);
-    }
-    return database;
+    return this.#databases.getOrInsert(name, { transactions: 0, pageImages: 0 });
   }
 
   async #sizeOf(name: string): Promise<number> {

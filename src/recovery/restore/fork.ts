@@ -13,15 +13,11 @@ const MAX_ATTEMPTS = 5;
 
 /** Rejects with DqliteError CONFIGURATION if the database has tables or views. */
 export async function checkForkTarget(target: DatabaseAddress): Promise<void> {
-  const server = await connectToLeader(target);
-  try {
-    if ((await server.rows("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1")).length === 0) return;
-    throw new DqliteError('CONFIGURATION', `${target.database}: the database is not empty`, {
-      hint: 'choose a new name for the copy, or remove the old one with "dqlite-node delete"',
-    });
-  } finally {
-    server.close();
-  }
+  using server = await connectToLeader(target);
+  if ((await server.rows("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1")).length === 0) return;
+  throw new DqliteError('CONFIGURATION', `${target.database}: the database is not empty`, {
+    hint: 'choose a new name for the copy, or remove the old one with "dqlite-node delete"',
+  });
 }
 
 /** Forks the live database without copying pages. Resolves with the fork's log index, or undefined if instant forks are unavailable. */

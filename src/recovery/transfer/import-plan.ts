@@ -114,20 +114,16 @@ export function layoutNotes(source: SourceDatabase): string[] {
 
 /** Returns the first definition that plain SQLite rejects, for example because it calls a function of the application. */
 export function findRejectedDefinition(objects: readonly ImportedObject[]): string | undefined {
-  const scratch = SourceDatabase.openScratch();
-  try {
-    for (const { name, sql } of objects) {
-      try {
-        scratch.exec(sql);
-      } catch (error) {
-        if (!(error instanceof DqliteError)) throw error;
-        return `"${name}": ${messageOf(error.cause ?? error)}`;
-      }
+  using scratch = SourceDatabase.openScratch();
+  for (const { name, sql } of objects) {
+    try {
+      scratch.exec(sql);
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      return `"${name}": ${messageOf(error.cause ?? error)}`;
     }
-    return undefined;
-  } finally {
-    scratch.close();
   }
+  return undefined;
 }
 
 /** Returns the tables, indexes, views and triggers in their order in `sqlite_schema`. */

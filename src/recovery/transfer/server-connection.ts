@@ -97,4 +97,8 @@ export class TransferConnection {
   close(): void {
     this.#session.close();
   }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
 }

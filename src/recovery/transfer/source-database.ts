@@ -160,15 +160,11 @@ export class SourceDatabase {
   indexProblems(): string[] {
     const tables = this.queryStrings("SELECT DISTINCT tbl_name FROM sqlite_schema WHERE type = 'index'").flat();
     if (tables.length === 0) return [];
-    const checker = new SourceDatabase(this.#file, {});
-    try {
-      checker.queryStrings('PRAGMA ignore_check_constraints = ON');
-      // Check each table separately, so that one that SQLite cannot check does not hide the others.
-      const miscounted = tables.flatMap(table => checker.#miscountedIndexes(table));
-      return describeIndexProblems(miscounted, this.queryStrings(VECTOR_INDEXES_SQL).flat());
-    } finally {
-      checker.close();
-    }
+    using checker = new SourceDatabase(this.#file, {});
+    checker.queryStrings('PRAGMA ignore_check_constraints = ON');
+    // Check each table separately, so that one that SQLite cannot check does not hide the others.
+    const miscounted = tables.flatMap(table => checker.#miscountedIndexes(table));
+    return describeIndexProblems(miscounted, this.queryStrings(VECTOR_INDEXES_SQL).flat());
   }
 
   #miscountedIndexes(table: string): string[] {
@@ -251,6 +247,10 @@ export class SourceDatabase {
   close(): void {
     this.#instance.exports.sqlite3_close_v2(this.#dbPointer);
     this.#onClose?.();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
   }
 
   #columnValue(statement: Pointer, column: number): SourceValue {

@@ -65,7 +65,7 @@ function findAddedColumns(then: UndoTable, now: UndoTable): AddedColumns | undef
 
   const isStrict = terms.slice(terms.indexOf(list)).some(term => isKeyword(term, 'strict'));
   const table = quoteName(now.name);
-  const scratch = SourceDatabase.openScratch();
+  using scratch = SourceDatabase.openScratch();
   try {
     for (const sql of [
       'PRAGMA foreign_keys = ON',
@@ -81,7 +81,5 @@ function findAddedColumns(then: UndoTable, now: UndoTable): AddedColumns | undef
   } catch (error) {
     if (error instanceof DqliteError) return undefined;
     throw error;
-  } finally {
-    scratch.close();
   }
 }

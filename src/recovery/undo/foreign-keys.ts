@@ -30,8 +30,7 @@ export async function checkReferences(
 ): Promise<void> {
   const { advice } = comparison;
   const warnings = new Map<string, ReferenceWarning[]>();
-  const warn = (parent: string, warning: ReferenceWarning): unknown =>
-    warnings.set(parent, [...(warnings.get(parent) ?? []), warning]);
+  const warn = (parent: string, warning: ReferenceWarning): unknown => warnings.getOrInsert(parent, []).push(warning);
   for (const state of ['historical', 'live'] as const) {
     // Restored children are checked against current parents, and current children against restored parents.
     const isChildRestored = state === 'historical';

@@ -59,15 +59,11 @@ async function newerGrants(target: UndoTarget): Promise<Grant[] | undefined> {
 }
 
 async function clientsGrantedAfter({ host, servers, database }: UndoTarget, entry: number): Promise<string[]> {
-  const server = await connectToLeader({ host, servers, database: PERMISSIONS_DATABASE });
-  try {
-    const reader = serverReader(server);
-    if (!(await hasInternalTable(reader, 'grant_indexes'))) return [];
-    const from = `FROM grant_indexes WHERE database = ${quoteText(database)} AND read_index > ${entry}`;
-    return (await selectStrings(reader, ['client'], from)).flat();
-  } finally {
-    server.close();
-  }
+  using server = await connectToLeader({ host, servers, database: PERMISSIONS_DATABASE });
+  const reader = serverReader(server);
+  if (!(await hasInternalTable(reader, 'grant_indexes'))) return [];
+  const from = `FROM grant_indexes WHERE database = ${quoteText(database)} AND read_index > ${entry}`;
+  return (await selectStrings(reader, ['client'], from)).flat();
 }
 
 /** Returns whether a commit after the restore point deleted the database, or undefined if some commits are unavailable. */

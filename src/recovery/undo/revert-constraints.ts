@@ -129,9 +129,8 @@ export class RevertConstraints {
   }
 
   #addDependency(skip: SkippedRow, reversal: TableReversal, id: RowId): void {
-    const rows = this.#dependents.get(reversal) ?? new Map<RowId, SkippedRow[]>();
-    this.#dependents.set(reversal, rows);
-    if (rows.get(id)?.push(skip) === undefined) rows.set(id, [skip]);
+    const rows = this.#dependents.getOrInsert(reversal, new Map<RowId, SkippedRow[]>());
+    rows.getOrInsert(id, []).push(skip);
   }
 
   async #checkUnique(reversal: TableReversal, key: readonly KeyColumn[]): Promise<void> {

@@ -95,8 +95,11 @@ export async function readRevertedEntry(
     const table = after.schema.table(owningTableName(tableOf(batch[0]!)));
     if (table === undefined) continue;
     const primaryKeys = table.hasImplicitRowid && table.primaryKey.length > 0 ? new RowIds() : undefined;
-    const keys = tables.get(table.owner) ?? { rowids: new RowIds(), primaryKeys, checksumDelta: 0 };
-    tables.set(table.owner, keys);
+    const keys = tables.getOrInsertComputed(table.owner, () => ({
+      rowids: new RowIds(),
+      primaryKeys,
+      checksumDelta: 0,
+    }));
     for (const change of storesRows(table) && table.key.length > 0 ? batch : []) {
       for (const id of affectedIds(change, table)) keys.rowids.add(id);
       for (const [row, sign] of [

@@ -60,8 +60,7 @@ export class RowIds implements Iterable<RowId> {
     this.length += change;
     if (!SMALL_INTEGER.test(id)) return void this.#otherKeys[change === 1 ? 'add' : 'delete'](id);
     const block = Math.floor(Number(id) / BLOCK_ROWS);
-    const bounds = this.#blocks.get(block) ?? [];
-    this.#blocks.set(block, bounds);
+    const bounds = this.#blocks.getOrInsert(block, []);
     for (const bound of [Number(id), Number(id) + 1]) {
       const position = countBoundsUpTo(bounds, bound);
       if (bounds[position - 1] === bound) bounds.splice(position - 1, 1);

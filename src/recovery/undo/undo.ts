@@ -190,24 +190,19 @@ async function withRevertOperation<Result>(
       },
     );
   }
-  const before = await openVersion(step.before);
-  let after: SourceDatabase | undefined;
-  try {
-    const reader = sourceReader((after = await openVersion(step.after)));
-    const entry = await readRevertedEntry(step.entry, step, { reader, schema: await readSchema(reader) });
-    const target = { ...address, restorePoint: { at: step.entry - 1 } };
-    return await work({
-      source: before,
-      target,
-      options: { tables, force, allOrNothing, confirmed, omitsDigests },
-      advice: new Advice(target, wording),
-      makePlan: comparison => planRevert(comparison, entry, { ...options, allOrNothing }),
-      entry: step,
-    });
-  } finally {
-    before.close();
-    after?.close();
-  }
+  using before = await openVersion(step.before);
+  using after = await openVersion(step.after);
+  const reader = sourceReader(after);
+  const entry = await readRevertedEntry(step.entry, step, { reader, schema: await readSchema(reader) });
+  const target = { ...address, restorePoint: { at: step.entry - 1 } };
+  return await work({
+    source: before,
+    target,
+    options: { tables, force, allOrNothing, confirmed, omitsDigests },
+    advice: new Advice(target, wording),
+    makePlan: comparison => planRevert(comparison, entry, { ...options, allOrNothing }),
+    entry: step,
+  });
 }
 
 async function withPlanner<Result>(

@@ -207,8 +207,7 @@ function findContentConflict(reports: ReadonlyMap<string, readonly ReportedFile[
   const first = new Map<string, ReportedFile & { readonly address: string }>();
   for (const [address, files] of reports) {
     for (const dbFile of files) {
-      const other = first.get(dbFile.database) ?? { ...dbFile, address };
-      first.set(dbFile.database, other);
+      const other = first.getOrInsert(dbFile.database, { ...dbFile, address });
       if (other.fingerprint === dbFile.fingerprint) continue;
       const message = `${other.file} on ${other.address} and ${dbFile.file} on ${address} have different contents, so nothing was imported`;
       return new DqliteError('CONFIGURATION', message, {

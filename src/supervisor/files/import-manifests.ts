@@ -154,7 +154,7 @@ export class ImportManifests {
   add(address: string, claims: readonly ManifestEntry[]): void {
     for (const [name, hash, kind = 'new', mode] of claims) {
       if (mode !== undefined) this.modes.set(name, mode & (this.modes.get(name) ?? mode));
-      this.#filesByName.set(name, [...(this.#filesByName.get(name) ?? []), { address, hash, kind }]);
+      this.#filesByName.getOrInsert(name, []).push({ address, hash, kind });
       if (kind === 'copy') this.#machinesWithCopies.add(address);
     }
   }

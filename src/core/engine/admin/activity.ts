@@ -115,8 +115,7 @@ export class ActivityMonitor {
   }
 
   #idOf(session: Session): string {
-    let number = this.#sessionNumbers.get(session);
-    if (number === undefined) this.#sessionNumbers.set(session, (number = ++this.#lastSessionNumber));
+    const number = this.#sessionNumbers.getOrInsertComputed(session, () => ++this.#lastSessionNumber);
     return `${this.#idPrefix}-${number}-${Math.round(session.workSinceMs ?? 0)}`;
   }
 }

@@ -58,9 +58,7 @@ export class ErasureRequests {
   }
 
   #run(key: string): Promise<void> {
-    const running = this.#running.get(key) ?? this.#runSteps(key).finally(() => this.#running.delete(key));
-    this.#running.set(key, running);
-    return running;
+    return this.#running.getOrInsertComputed(key, () => this.#runSteps(key).finally(() => this.#running.delete(key)));
   }
 
   /** A loss of leadership fails the running step, so no step acts on what an earlier term has seen. */

@@ -32,8 +32,7 @@ export class StoreChecks {
   /** Returns this process's test of the store at `location`. */
   atomicityOf(location: string): AtomicityTest {
     const tests = this.#atomicityTests;
-    const test = tests.get(location) ?? new AtomicityTest(location, () => this.#race(location));
-    tests.set(location, test);
+    const test = tests.getOrInsertComputed(location, () => new AtomicityTest(location, () => this.#race(location)));
     if (tests.size > MAX_REMEMBERED_TESTS) tests.delete(tests.keys().next().value!);
     return test;
   }

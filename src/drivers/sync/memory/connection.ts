@@ -424,8 +424,7 @@ export function registerDefinition(
   definition: UserDefinition,
   onError: OnError,
 ): number {
-  const shared = registriesByInstance.get(sqlite) ?? {};
-  registriesByInstance.set(sqlite, shared);
+  const shared = registriesByInstance.getOrInsert(sqlite, {});
   if ('make' in definition) return (shared.tables ??= new VirtualTableRegistry(sqlite)).define(db, definition, onError);
   return (shared.functions ??= new FunctionRegistry(sqlite)).define(db, definition, onError);
 }

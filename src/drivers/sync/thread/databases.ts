@@ -422,14 +422,10 @@ export class OpenDatabases {
     sql: string,
     values: readonly number[],
   ): Promise<readonly unknown[]> {
-    const client = await this.#newClient({ database, isAsync: false }, MIN_LEADER_WAIT_MS);
-    try {
-      await using connection = await client.reserve({ timeoutMs: MIN_LEADER_WAIT_MS });
-      if (await sendTimeZone(connection, timeZone)) return [];
-      return await connection.query(sql, values, { ...STORED_ROW_OPTIONS, timeoutMs: MIN_LEADER_WAIT_MS });
-    } finally {
-      await client.close();
-    }
+    await using client = await this.#newClient({ database, isAsync: false }, MIN_LEADER_WAIT_MS);
+    await using connection = await client.reserve({ timeoutMs: MIN_LEADER_WAIT_MS });
+    if (await sendTimeZone(connection, timeZone)) return [];
+    return await connection.query(sql, values, { ...STORED_ROW_OPTIONS, timeoutMs: MIN_LEADER_WAIT_MS });
   }
 
   #newClient({ database, isAsync }: Pick<OpenDatabase, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {

@@ -147,8 +147,7 @@ function versionsIn({ slice: { object } }: IndexedBlock, content: Uint8Array): B
     const pages = new Map<number, { entries: LogIndex[]; images: Uint8Array[] }>();
     for (const [entry, command] of commands) {
       for (let i = 0; i < command.count; i++) {
-        const versions = pages.get(command.pageNumber(i)) ?? { entries: [], images: [] };
-        pages.set(command.pageNumber(i), versions);
+        const versions = pages.getOrInsert(command.pageNumber(i), { entries: [], images: [] });
         versions.entries.push(entry);
         versions.images.push(command.pageData(i));
       }
