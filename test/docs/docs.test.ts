@@ -1,9 +1,10 @@
 /**
- * The codecs read and write the examples in docs/internals byte for byte. Cited design rules and sections exist.
+ * The codecs read and write the examples in docs/internals byte for byte. Cited design rules and sections exist, and
+ * the index of the rules is up to date.
  */
 
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import {
@@ -244,6 +245,59 @@ test('every design rule is cited by at least one comment', () => {
     [...headings].filter(heading => !cited.has(heading)),
     [],
   );
+});
+
+/** The pages of docs/internals/design-rules, in the order of the layers. */
+const RULE_PAGES = [
+  'base',
+  'raft',
+  'storage',
+  'sqlite',
+  'engine-commits',
+  'engine-transactions',
+  'engine-scheduling',
+  'engine-administration',
+  'server',
+  'replica',
+  'client',
+  'recovery',
+  'node',
+  'drivers',
+  'supervisor',
+].map(name => `${name}.md`);
+
+const rulesOf = (text: string): string[] => text.match(/(?<=^## ).+/gm) ?? [];
+
+const anchorOf = (heading: string): string =>
+  heading
+    .toLowerCase()
+    .replaceAll(/[^\w -]/g, '')
+    .replaceAll(' ', '-');
+
+function indexRowOf(page: string, text: string): string {
+  const opening = /^# (.+)\n\nThese are the \[design rules\]\(\S+\) for (.+)\.$/m.exec(text);
+  assert.ok(opening !== null, `${page} must start with a title and the directories that it covers`);
+  const [, title, directories] = opening;
+  const links = rulesOf(text).map(rule => `[${rule}](design-rules/${page}#${anchorOf(rule)})`);
+  return `| [${title}](design-rules/${page}) | ${directories} | ${links.join(' · ')} |\n`;
+}
+
+test('the index of the design rules is up to date, and each name is unique', () => {
+  const directory = path.join(ROOT, 'docs/internals/design-rules');
+  assert.deepEqual(readdirSync(directory).sort(), RULE_PAGES.toSorted());
+  const pages = RULE_PAGES.map(page => ({ page, text: readFileSync(path.join(directory, page), 'utf8') }));
+  const names = pages.flatMap(({ text }) => rulesOf(text));
+  assert.deepEqual(
+    names.filter((name, i) => names.indexOf(name) !== i),
+    [],
+  );
+
+  const file = `${directory}.md`;
+  const [introduction] = readFileSync(file, 'utf8').split('\n## Index\n');
+  const rows = pages.map(({ page, text }) => indexRowOf(page, text)).join('');
+  const index = `${introduction}\n## Index\n\n| page | source | rules |\n| --- | --- | --- |\n${rows}`;
+  if (process.env['REWRITE'] !== undefined) writeFileSync(file, index);
+  assert.deepEqual(readFileSync(file, 'utf8').split('\n'), index.split('\n'), 'design-rules.md: run npm run rewrite');
 });
 
 test('every specification section cited in a comment exists', () => {

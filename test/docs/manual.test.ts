@@ -57,7 +57,7 @@ test('commands have no comments, which an interactive zsh passes as arguments', 
 test('the manual and the design rules explain every reason for losing leadership', () => {
   const [, union] = /type StepDownReason =([^;]+);/.exec(read('src/core/raft/types.ts'))!;
   const reasons = union!.match(/(?<=\| ')[a-z-]+/g)!;
-  for (const page of ['operations/troubleshooting.md', 'internals/design-rules/raft.md']) {
+  for (const page of ['operations/troubleshooting.md', 'internals/design-rules/replica.md']) {
     const text = read('docs', page);
     assert.deepEqual(
       reasons.filter(reason => !text.includes(`\`${reason}\``)),
