@@ -1,6 +1,11 @@
 /**
- * Operators' accidents on real machines, one at a time. Whenever `status` then says "healthy", that claim is tested by
- * a restore and a restart (design rules, "Health"). The simulator has more kinds (test/simulation/health).
+ * Operators' accidents on real machines, one at a time: a file is removed, or moved aside and put back; a clock jumps
+ * by years; a node runs with other flags; a copy of the cluster shares the archive; and the archive hangs, cannot be
+ * written, or is emptied. A run shorter than 60 s has one accident. The simulator has more kinds
+ * (test/simulation/health).
+ *
+ * Whenever `status` then says "healthy", the test restores the archive, kills and restarts the affected node, and
+ * checks the result (design rules, "Health").
  */
 
 import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';

@@ -1,6 +1,7 @@
 /**
- * A machine that runs an application with the synchronous driver instead of `serve`: two processes, one of them with a worker
- * thread. The first of the three to lock the directory runs the node.
+ * A machine that runs an application with the synchronous driver instead of `serve`: two processes, one of them with a
+ * worker thread. The first of the three to lock the directory runs the node. Individual processes are killed too, so
+ * that another takes over the directory.
  */
 
 import { spawn, type ChildProcess } from 'node:child_process';

@@ -1,6 +1,10 @@
 /**
  * A machine that runs C dqlite. It has the highest weight, so it is a standby unless no other member can replace a voter.
  * It cannot join by itself, so it keeps its id, its address and its directory.
+ *
+ * It gets all faults except those that change its directory or address, and must hold the same rows after each round. A
+ * C leader does not confirm its reads, so the history-checking clients connect only to the other nodes, and the
+ * applications run no statements.
  */
 
 import { mkdirSync } from 'node:fs';

@@ -1,12 +1,23 @@
 /**
- * Real nodes on machines of their own, to which everything happens at once, in rounds. After each round the faults end.
- * Then the cluster must be whole again within `WHOLE_MS`, without help: three voters, every member well, one cluster. Everything that
- * clients were told must be true, and all members with data must hold the same databases. In the end all machines are lost, and
- * the archive brings the cluster back.
+ * `npm run chaos`: five real nodes, each in its own network namespace, under concurrent faults (`faults.ts`). Nothing
+ * is repaired by hand. The leader manages the roles, and each node always starts with the same command.
  *
  * The clients are those of the simulation (`History`, `Worker`, `SyncWorker`), and the product's own client with its
- * repetitions. The last machines run an application with the synchronous driver instead of `serve`. Every second machine
- * has its databases in the page file.
+ * retries. The last two machines run an application with the synchronous driver instead of `serve`. Every second
+ * machine has its databases in the page file (`paging.ts`). With `--mixed`, one node runs the last release. With
+ * `--c-member`, an additional machine runs C dqlite (`c-machine.ts`).
+ *
+ * The faults pause after each round of 25 s. Then:
+ *
+ * - `dqlite-node status` must report a healthy cluster within 60 s, with three voters and the original cluster ID.
+ * - Writes must succeed, and every response that clients got must be true.
+ * - All members with data must hold identical databases that pass `integrity_check`.
+ *
+ * After the last round come operators' accidents (`accidents.ts`), and the test reads every database once more. It then
+ * destroys all disks, and the archive must restore the cluster (`lost-cluster.ts`). A run also fails if no node has
+ * received page deltas, or if one failed verification.
+ *
+ * On two cores, a run of ten minutes has about 12 rounds, 130 faults and 4,000 acknowledged writes.
  */
 
 import { mkdirSync, readFileSync } from 'node:fs';

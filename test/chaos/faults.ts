@@ -1,6 +1,17 @@
 /**
- * Concurrent faults on the machines of a cluster, chosen from a seed. They stay within the cluster's durability guarantee: at
- * any time, at most one voter has lost acknowledged entries.
+ * Concurrent faults on the machines of a cluster, chosen from a seed:
+ *
+ * - Processes are killed, paused and gracefully restarted. Machines lose power, or stay down long enough to be
+ *   replaced.
+ * - Links between machines, or to clients, silently drop packets in one or both directions.
+ * - Disks are lost, so that a node starts with an empty directory.
+ * - Data directories are replaced with older copies.
+ * - Machines change addresses, sometimes to an address that another machine had.
+ * - Leadership moves to an application's node and back, or that node misses an election and wakes up as the partition
+ *   heals.
+ *
+ * They stay within the cluster's durability guarantee: at any time, at most one voter has lost acknowledged entries.
+ * Another disk is destroyed only after the cluster has three up-to-date voters again.
  */
 
 import { administer, DqliteError, type Cluster } from '../../src/client/index.ts';

@@ -1,7 +1,15 @@
 /**
- * The availability guarantee, with real processes and default timeouts. Each round injects random faults, heals one majority
- * and leaves every other fault in place. Writes must then resume in time and keep succeeding, and within a minute no faulty
- * machine may lead. The simulator's clients check the history throughout.
+ * `npm run chaos -- --liveness`: the availability guarantee, with real processes and default timeouts. It runs on five
+ * voters, on three (`--nodes 3`) or on a pair (`--witness`).
+ *
+ * Each round injects random faults: hung, slow, failing and full disks, one-way and partial partitions, SIGSTOP, and a
+ * slow store with `--witness s3`. It then heals one majority, and leaves every other fault in place. The real client's
+ * writes must never pause for more than 15 s, and after a minute no machine with a faulty disk may lead. The
+ * simulator's clients check the history throughout.
+ *
+ * Each data directory is a tmpfs of 512 MiB that the test can fill, so a failed run keeps only its logs. The other disk
+ * faults come from `test/support/faults/faulty-disk.ts`, which preloads a library into the node and therefore needs
+ * gcc.
  */
 
 import assert from 'node:assert/strict';

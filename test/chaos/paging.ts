@@ -1,4 +1,8 @@
-/** Thresholds of a few pages for some machines, so that real threads race with evictions and sweeps. */
+/**
+ * Thresholds of a few pages for every second machine, so that real threads race with evictions and sweeps. Such a
+ * machine flushes and spills above 8 pages, takes a snapshot every 20 entries, and runs its reads on runners. Its
+ * mirrors cache 16 pages. A checksum error in any node's log fails the test.
+ */
 
 import { readFileSync } from 'node:fs';
 import path from 'node:path';

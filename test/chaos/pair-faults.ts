@@ -1,4 +1,8 @@
-/** The faults of `pair.ts`. Each one checks whether writes must continue or must stop, and then ends itself. */
+/**
+ * The faults of `pair.ts`. They include a store that is down, slow, late, emptied or unmounted, both nodes down, an old
+ * copy of a directory, and `recover`. Each one checks whether writes must resume or must stay stopped, and then ends
+ * itself.
+ */
 
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';

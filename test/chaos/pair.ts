@@ -1,6 +1,10 @@
 /**
  * Two machines and a witness. Each round starts with a protected pair and has one fault, while the simulator's clients
  * check that no acknowledged write is lost and no read is stale. Afterwards the pair must become protected by itself.
+ *
+ * `npm run chaos -- --witness s3` uses SeaweedFS as the witness, and `--witness directory` a shared directory. The run
+ * prints the failover times. `--leases` turns leases on, `--fault PATTERN` selects faults, and `--supervisor` runs an
+ * application (`pair-application.ts`).
  */
 
 import assert from 'node:assert/strict';

@@ -1,6 +1,20 @@
 /**
- * `dqlite-node run` on three machines of their own. The active machine's supervisor, application or both are killed,
- * paused and partitioned while the application writes rows and files. Its disk hangs. Operators make mistakes too.
+ * `npm run chaos -- --supervisor`: an application under `dqlite-node run` on three machines. It counts in memory, so a
+ * write of an old instance stores a number twice. It also writes rows and files that refer to each other.
+ *
+ * Each round kills, pauses or partitions the active machine's supervisor, guard, application or several of them, or
+ * hangs its disk, and prints how long the failover took. Exactly one instance must survive, with every acknowledged
+ * write. Just before each fault, the application deletes and creates databases, and its directory must list exactly the
+ * remaining ones afterwards.
+ *
+ * Operators' mistakes are among the faults:
+ *
+ * - A standby has other globs, databases or environment variables, or changed files.
+ * - A standby or the active machine has a wrong `--replicate` path, or no hook.
+ * - A file is over the limit, or is a symbolic link.
+ *
+ * Each mistake must show in `status` or be harmless. As soon as `status` is healthy again, the active machine is
+ * killed, and everything that was acknowledged must be on the next one.
  */
 
 import assert from 'node:assert/strict';

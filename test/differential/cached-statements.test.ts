@@ -1,6 +1,9 @@
 /**
  * Statements that run many times with changing parameters, on every route. The workload and the reference are those of
  * `planner.test.ts`, which covers `:memory:`. `SEED=7 SEEDS=1 ROUTE=sync npm test -- cached-statements` repeats a run.
+ *
+ * SQLite can choose a plan for the values that are bound, so every route's cache must notice when one of them changes.
+ * `npm run search -- --kind cached-statements` tries fresh seeds.
  */
 
 import assert from 'node:assert/strict';

@@ -1,6 +1,11 @@
 /**
- * One random workload through every execution path, compared with plain SQLite. `SEED=7 SEEDS=1 ROUTE=sync npm test --
- * differential/differential` repeats a run; a larger SEEDS makes a long one.
+ * Runs one seeded random workload through every execution path, and compares each result and the final contents with
+ * plain SQLite. `routes.ts` forces the statements onto the paths. Code coverage shows that each route takes its paths
+ * (`paths.ts`), including cold reads and spills on each kind of thread.
+ *
+ * Each seed runs about 250 statements per route. `SEED=7 SEEDS=1 ROUTE=sync npm test -- differential/differential`
+ * repeats a run, and `SEEDS=300` makes a long one. `npm run stress -- mutants-differential` injects bugs that this test
+ * must find.
  */
 
 import assert from 'node:assert/strict';

@@ -4,6 +4,9 @@
  *
  * A failure prints the tables, the indexes, and the executions of the statement that differed. The reference can be the one
  * that is wrong, and a fault that both share without indexes goes unnoticed.
+ *
+ * The gate runs 200 seeds, and other runs 2,000. `npm run search -- --kind planner` tries fresh ones.
+ * `npm run stress -- mutants-planner` checks that this test fails without any one of the patches to SQLite.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,24 @@
-/** The routes of the differential test: an API, and thresholds that force its statements onto certain execution paths. */
+/**
+ * The routes of the differential test. A route is an API, and thresholds that force its statements onto certain
+ * execution paths. For example, statements move to a runner never, always, or after they start.
+ *
+ * - The routes with `PAGED` keep the database in the page file. Transactions spill above 4 pages, and a snapshot evicts
+ *   the changed pages every 5 entries. The `prefetch` routes also force background fetches.
+ * - `lazy` lets another client write just before a lazy transaction's first statement.
+ * - `live` repeats each read as a live query.
+ * - `cluster` has three nodes, multiplexed clients and page deltas.
+ * - `sequences` uses `optimistic: true`, and runs every eligible INSERT with ids from its sequence. It leaves no gaps,
+ *   so `npm run sim -- --kind optimistic` covers those.
+ * - `sqlite3` and `libsql` use the APIs of those packages. `libsql` runs in a secondary process. Its second client is a
+ *   thread of the same machine, so local reads must see that client's commits at once.
+ * - `moved-transactions`, `optimistic-moved` and `sequences-moved` move transactions to a runner at every third
+ *   statement, and back at every eighth.
+ * - `separate-entries` and `cluster` give every transaction of two or more rows a separate log entry.
+ * - The `early-responses` routes hold back another client's commit while a transaction gets the lock. A response that
+ *   arrives meanwhile must be SQLite's response both with and without that write, and a third client must read the
+ *   write.
+ * - `sync-partial-mirror` runs in a secondary process whose mirror caches 3 pages.
+ */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';

@@ -1,6 +1,13 @@
 /**
  * The seeded workload of the differential test. It does not depend on any answer, so every route runs the same one.
  *
+ * It includes FTS5, R-Tree, temporary tables and triggers, deferred foreign keys, savepoints, connection settings,
+ * caught errors, declared types, user functions, search functions, DDL, schema edits, VACUUM and file uploads. A second
+ * client writes in between.
+ *
+ * Statements with a bound `LIMIT` run repeatedly. The asynchronous client leaves out a last parameter that is NULL, so
+ * an integer from an earlier call would show in the result.
+ *
  * Left out, because the product differs from SQLite on purpose (design rules): writes that fail after several rows for
  * another reason than a constraint inside a transaction, and `PRAGMA foreign_keys` inside a transaction.
  */

@@ -1,4 +1,7 @@
-/** The adapter with the real Socket.IO: three instances, each with one browser-side client. */
+/**
+ * The adapter with the real Socket.IO: three instances, each with one browser-side client, also while leaders are
+ * killed.
+ */
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';

@@ -1,4 +1,9 @@
-/** Archives in real S3 servers: SeaweedFS, and Garage, which checks signatures more strictly, also behind a reverse proxy. */
+/**
+ * Archives in real S3 servers: SeaweedFS, and Garage, which checks signatures more strictly, also behind Traefik as a
+ * reverse proxy. `weed`, `garage` and `traefik` must be on the PATH. All three are on conda-forge.
+ *
+ * The tests in `src/base/host/s3` cover malformed responses, credentials and STS against a mock.
+ */
 
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';

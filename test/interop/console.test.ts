@@ -1,4 +1,9 @@
-/** The web console in Chromium, against a real cluster. PICTURES=DIRECTORY writes screenshots. */
+/**
+ * The web console in Chromium, against a real cluster. PICTURES=DIRECTORY writes screenshots.
+ *
+ * This file and the other `console-*` tests use each page. Exports, scripts, restores and reverts also run over HTTPS
+ * with a client certificate, and with an S3 archive.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

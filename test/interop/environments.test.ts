@@ -1,4 +1,9 @@
-/** The package where it shares neither globals, nor environment variables, nor the module format with the application. */
+/**
+ * The package where it shares neither globals, nor environment variables, nor the module format with the application.
+ *
+ * One test runs in every pool and environment of Jest and Vitest. The ORM adapters run in a CommonJS TypeScript
+ * project.
+ */
 
 import assert from 'node:assert/strict';
 import { copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';

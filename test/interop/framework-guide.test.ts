@@ -1,4 +1,8 @@
-/** Builds and deploys an application of each framework with the code and the commands of docs/guides/frameworks.md. */
+/**
+ * Builds an application of Next.js, SvelteKit, Nuxt and NestJS with the code and the commands of
+ * docs/guides/frameworks.md. The tests deploy each recipe on three instances, stop the leader under writes, reload a
+ * development server during a request, and restore Next.js from the archive.
+ */
 
 import assert from 'node:assert/strict';
 import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,7 @@
-/** The bundlers and development servers of Next.js and Vite. `framework-guide.test.ts` covers deployments. */
+/**
+ * The bundlers and development servers of Next.js and Vite, including hot reloads. `framework-guide.test.ts` covers
+ * deployments.
+ */
 
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,7 @@
-/** An application's nodes and their worker threads, under the tools with which developers start a process. */
+/**
+ * A node, a test database and the synchronous driver, with their worker threads, under the tools that start a process:
+ * watch mode, the inspector, profiling, coverage, `tsx`, a preloaded OpenTelemetry SDK and the permission model.
+ */
 
 import assert from 'node:assert/strict';
 import { symlinkSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,18 @@
-/** Debian's LXD daemon, with dqlite-node in place of C dqlite (lxd-shim.c). lxd-process.ts and lxd-cluster-process.ts drive it. */
+/**
+ * Debian's LXD daemon in private namespaces, with dqlite-node in place of C dqlite (lxd-shim.c). It needs the packages
+ * `lxd` and `lxd-client`.
+ *
+ * lxd-process.ts drives a standalone daemon: from an empty directory, from C dqlite and back, with concurrent `lxc`
+ * calls, and across `kill -9`.
+ *
+ * lxd-cluster-process.ts drives three members that connect through LXD's dial function. The gate omits these tests. The
+ * first member runs on dqlite-node in one test, and on C dqlite in the other. Two members join it, the leader is killed
+ * twice under writes, and every acknowledged write is checked. The first member must install a snapshot, and later
+ * serve that data as the leader. The nodes keep a short log for this, and the shim ignores LXD's snapshot, latency and
+ * failure domain settings.
+ *
+ * Not covered: snapshots sent by C dqlite, partitions, member removal and instances.
+ */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';

@@ -1,4 +1,7 @@
-/** Reads and sets every pragma of either SQLite build, on a C node and on ours. */
+/**
+ * Reads and sets every pragma of either SQLite build, on a C node and on ours. Every rejection is compared with the
+ * compatibility page.
+ */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';

@@ -1,4 +1,7 @@
-/** The documentation site, built from the Markdown, served below a path as on GitHub Pages, and opened in Chromium. */
+/**
+ * The documentation site, built from the Markdown and served below a path as on GitHub Pages. Its links are checked.
+ * Chromium searches it, and opens every page at a phone's width and at 1,400 pixels, where no example may scroll.
+ */
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';

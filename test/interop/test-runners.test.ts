@@ -1,4 +1,7 @@
-/** `dqlite-node/testing`, the client and an embedded node in Vitest and Jest, under their fake timers. */
+/**
+ * `dqlite-node/testing`, the client and an embedded node in Vitest and Jest, under their fake timers. The testing
+ * guide's examples run there too.
+ */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';

@@ -1,4 +1,7 @@
-/** Keeps every caller reading and writing at a modest pace, and records the outcomes. */
+/**
+ * Keeps every caller reading and writing, and records the outcomes. The application makes about 40 calls per second.
+ * Writes speed up around leader changes and the bad UPDATE, so that commits overlap them.
+ */
 
 import { setTimeout as pause } from 'node:timers/promises';
 import { until, within } from '../support/wait.ts';

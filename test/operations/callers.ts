@@ -1,4 +1,10 @@
-/** The ways in which the application reaches its database. None of them retries a call itself. */
+/**
+ * The ways in which the application reaches its database: statements, scripts, default and optimistic transactions,
+ * Drizzle, the JSON API and Hrana over WebSocket. None of them retries a call itself.
+ *
+ * Two clients have a long `busyTimeoutMs`, and one of them has fewer connections than writers. HTTP is unencrypted, and
+ * is drained from a node before it stops, as behind a load balancer.
+ */
 
 import { eq, sql } from 'drizzle-orm';
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core';

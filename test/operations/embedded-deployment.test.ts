@@ -1,4 +1,8 @@
-/** Runs the embedding guide's deployment recipe on three instances under load: a good release, two bad ones, and the rollback. */
+/**
+ * Runs the embedding guide's service and the deployment recipe (docs/operations/deployment.md) on three instances under
+ * load: a good release, one whose migration fails, one that crashes after its migration, and the rollback. Every 100
+ * ms, at least two instances must complete a write.
+ */
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';

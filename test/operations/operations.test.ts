@@ -1,4 +1,9 @@
-/** One cycle of the online procedures on a small database. `npm run operations` is the long version. */
+/**
+ * One cycle of the online procedures with 20,000 rows, which is part of the gate.
+ *
+ * `npm run operations -- --minutes 30 --rows 1000000` repeats the cycles, and continues after a violation. It prints
+ * each procedure's errors and slowest read and write, and each node's RSS at 30 s intervals.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,18 @@
-/** Runs the manual's online procedures beside a checked application (docs/internals/testing.md, "Online procedures"). */
+/**
+ * Runs every procedure in the table of docs/operations/maintenance.md on three `serve` processes with TLS and an
+ * archive, while an application uses the same database. After each procedure:
+ *
+ * - Every acknowledged write is stored once, no write with `committed: false` is stored, and no transaction is partial.
+ *   Forks and exports get the same check.
+ * - Every read has found the latest acknowledged write of any caller.
+ * - Every reader and writer succeeds again. Readers must also progress while a transaction holds the lock for 11 s.
+ * - Every error is in the procedure's row of the table, which the test parses. Clients with a long `busyTimeoutMs` must
+ *   not get `SQLITE_BUSY`.
+ * - A client and WebSockets that were idle during the procedure succeed on their first call.
+ *
+ * Latency is printed but not asserted, because it depends on the machine. To add a procedure, add it to `PROCEDURES`
+ * and to the table.
+ */
 
 import type { Client } from '../../src/client/index.ts';
 import type { Scope } from '../support/temporary.ts';

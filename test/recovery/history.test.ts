@@ -1,4 +1,7 @@
-/** Historical queries, restores and undo that read their pages from the archive on demand. */
+/**
+ * Historical queries, restores and undo that read their pages from the archive on demand. The results and the restored
+ * files are compared with the live databases.
+ */
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,8 @@
-/** The data directories and archives of every stored format open whole (test/fixtures/releases/README.md). */
+/**
+ * `test/fixtures/releases` has a data directory and an archive that a real release wrote, for each stored format. The
+ * test opens each directory, restores each archive, and compares every row with what that release returned. The README
+ * in that directory explains how to add one.
+ */
 
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';

@@ -1,4 +1,9 @@
-/** Confirmed restores from an archive, through each interface. The simulator cannot run these, and has its own test. */
+/**
+ * Confirmed restores from an archive on real nodes, through the API, HTTP and the prompt, with leadership transfers.
+ * Each write that is acknowledged between a preview and its commit must survive.
+ *
+ * The simulator cannot run these, and has its own test (`test/simulation/confirmations.test.ts`).
+ */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';

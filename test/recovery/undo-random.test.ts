@@ -1,6 +1,8 @@
 /**
  * Random accidents to random schemas, then undo.
  * Either nothing changes, or the result is sound and equals the restore point except for what the notes name.
+ *
+ * `SEEDS=1000 npm run system -- undo-random` runs more seeds.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,10 @@
-/** The clients of a simulated cluster that run the product's own client code: synchronous applications, and `transaction()`. */
+/**
+ * The clients of a simulated cluster that run the product's own client code: a primary process of the synchronous
+ * driver on each node, a secondary process, optimistic transactions with `retries`, and lazy transactions.
+ *
+ * A synchronous write must take effect exactly once. Default reads must see every acknowledged write, and local reads
+ * the process's own writes. Every unknown outcome must have a documented cause.
+ */
 
 import { Client } from '../../src/client/client.ts';
 import { randomStreamFor } from '../../src/base/simulation/index.ts';

@@ -1,4 +1,7 @@
-/** Reading a restore point page by page: what it costs, and what happens when objects or the local disk fail. */
+/**
+ * Reading a restore point page by page: what it costs, and what happens when objects or the local disk fail. Range
+ * reads are compared with a full replay.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

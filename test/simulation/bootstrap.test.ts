@@ -1,10 +1,14 @@
 /**
- * Starts generated deployments, and then cuts their power or destroys their disks. No second cluster may accept a write while the
- * archive or a machine has the first one's data, and a correct deployment must serve. The nodes bootstrap with the code of `run`,
- * `embed` and the drivers, or by an operator's command.
+ * Starts generated deployments, which vary the join lists, the DNS answers, the order of starts and the state of the
+ * archive. It then cuts their power or destroys their disks. It also replaces each disk as soon as the previous
+ * instance has started. The nodes bootstrap with the code of `run`, `embed` and the drivers, or by an operator's
+ * command.
  *
- * These cases are excluded, because no node could detect them: nodes with explicit ids, join lists or DNS answers that form
- * disjoint groups, an empty mount point on every machine, and commits that were not archived yet.
+ * No second cluster may accept a write while the archive or a machine has the first one's data. A correct deployment
+ * must serve, and must come back without DNS and without its archive. `test/node/startup` covers real processes.
+ *
+ * These cases are excluded, because no node could detect them: nodes with explicit ids, join lists or DNS answers that
+ * form disjoint groups, an empty mount point on every machine, and commits that were not archived yet.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,8 @@
-/** A new cluster has its id before it serves a client, and a client keeps to the first cluster that has served it. */
+/**
+ * A new cluster has its id before it serves a client, and a client keeps to the first cluster that has served it.
+ *
+ * The tests cut the power at each step of a bootstrap.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

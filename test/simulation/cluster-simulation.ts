@@ -1,8 +1,22 @@
 /**
- * A deterministic, seeded run of a whole cluster with several clients: partitions, slow networks, disks and CPUs, full and
- * failing disks, suspended machines, lost connections, kills and power failures of any node, leadership transfers and role
- * changes. `History` checks the responses to clients. At the end, all nodes are running and connected. There must then be a
- * leader, every acknowledged write must exist, and the databases must be byte-identical on all nodes.
+ * A deterministic, seeded run of three or five nodes with several clients (`npm run sim -- --kind cluster`):
+ * partitions, slow networks, disks and CPUs, full, failing and lost disks, suspended machines, lost connections, kills,
+ * graceful shutdowns, power failures of one node or all, leadership transfers and role changes. Depending on the seed,
+ * 10% or 70% of the faults are scripted leader changes (`leader-faults.ts`).
+ *
+ * `History` checks the responses to clients. At the end, all nodes are running and connected. There must then be a
+ * leader that commits, and every acknowledged write must exist. The databases must be byte-identical on all nodes, and
+ * pass `integrity_check`.
+ *
+ * - In half of the runs, nodes join automatically and change addresses, and the leader assigns roles and removes
+ *   members that stay down.
+ * - In every fifth seed, all reads and writes move to worker threads. In a third of those, transactions move at a
+ *   random statement and are replayed.
+ * - All runs replicate with page deltas. In every seventh seed, bits flip in their bases, so members must detect that
+ *   and fall back to full pages. In the other seeds, a mismatch is a failure.
+ *
+ * `npm run stress -- mutants-shipping` injects bugs into the applications' paths (`applications.ts`), early responses
+ * and page deltas, which this simulation must find.
  */
 
 import { createHash } from 'node:crypto';

@@ -1,4 +1,7 @@
-/** Confirmed restores through the API, on a simulated cluster whose leader is killed, paused or cut off. */
+/**
+ * Confirmed restores through the API, on a simulated cluster whose leader is killed, paused or cut off. Clients write,
+ * replace rows and hold the lock between a preview and its commit. Each acknowledged write must survive.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

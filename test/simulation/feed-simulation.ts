@@ -1,6 +1,7 @@
 /**
  * A seeded run in which consumers rebuild tables from the change feed while leaders are killed, nodes are cut off, and
- * snapshots are installed. Odd seeds keep their pages in the page file. In the end each copy must equal the database.
+ * snapshots are installed. Odd seeds keep their pages in the page file. Each change must fit the consumer's copy
+ * exactly, and in the end each copy must equal the database.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,7 @@
-/** The change feed in a simulated cluster. `test/stress/feed.test.ts` has the long runs. */
+/**
+ * The change feed in a simulated cluster. `npm run stress -- stress/feed` has the long runs, and
+ * `npm run stress -- mutants-feed` injects bugs.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

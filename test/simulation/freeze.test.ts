@@ -1,6 +1,8 @@
 /**
  * Freezes a database in a simulated cluster while clients write and nodes fail. What the database holds when the freeze
  * returns must include every acknowledged write, and must not change. `SEED` and `SEEDS` select other runs.
+ *
+ * The faults are kills and partitions. `npm run stress -- mutants-freeze` injects bugs that this test must find.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,11 @@
-/** Sequences of faults around a change of the leader, which independent random faults would rarely produce. */
+/**
+ * Sequences of faults around a change of the leader, which independent random faults would rarely produce:
+ *
+ * - Leadership moves from A to B and back.
+ * - A leader is deposed and does not know it yet.
+ * - The leader loses its quorum, also while several lock holders in a row are not committed.
+ * - The leader is partitioned during a request, and the partition heals before the request ends.
+ */
 
 import { WireConnection } from '../../src/client/transport/connection.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';

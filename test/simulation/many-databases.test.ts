@@ -1,6 +1,8 @@
 /**
  * Clients of many databases in a simulated cluster. Subscribers copy one value from each database that is reported, while
  * leaders are killed and nodes are cut off. After each fault, every copy must match. `SEED` and `SEEDS` select other runs.
+ *
+ * `npm run bench -- --only tenants` measures memory, sockets and time.
  */
 
 import assert from 'node:assert/strict';

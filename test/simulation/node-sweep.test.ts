@@ -1,4 +1,7 @@
-/** Part of the sweeps of `node-sweep.ts`; test/stress tries every operation. */
+/**
+ * A sample of the sweeps of `node-sweep.ts`, which includes the first operation of each kind.
+ * `npm run stress -- node-sweep` tries every operation.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

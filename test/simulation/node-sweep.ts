@@ -1,7 +1,9 @@
 /**
- * A short run of a whole node, with a crash or a disk fault at every operation. One client writes in several ways and reads
- * after each write. The node takes snapshots and shuts down cleanly. After any fault, the restarted node must be usable, and
- * must have every acknowledged write and no rejected one.
+ * A short run of a whole node, in which the Nth disk operation fails or is the last before a crash, for N = 1, 2, 3 and
+ * so on. One client writes in several ways and reads after each write. The node takes snapshots and shuts down cleanly.
+ * After any fault, the restarted node must be usable, and must have every acknowledged write and no rejected one.
+ *
+ * A second variant keeps the database in the page file, and also fails each cold read.
  */
 
 import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';

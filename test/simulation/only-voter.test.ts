@@ -1,4 +1,7 @@
-/** The only voter hands its vote to a standby when it stops gracefully, in simulated time. */
+/**
+ * The only voter hands its vote to a standby when it stops gracefully, in simulated time. The tests kill or stop either
+ * node at each step of the handover, and start old copies of the voter's directory.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,7 @@
-/** Counts what nodes do with their page files, so that tests can require that it happens. */
+/**
+ * Counts what nodes do with their page files, so that tests can require that it happens: cold reads by kind of reader,
+ * spills, flushes, root files, sweeps, truncations and dormant databases.
+ */
 
 import type { TestContext } from 'node:test';
 import { DatabaseCatalog } from '../../src/core/engine/database/catalog.ts';

@@ -1,4 +1,7 @@
-/** The simulations with thresholds of a few pages (`paging.ts`). `npm run sim -- --paged` runs more seeds. */
+/**
+ * The simulations with thresholds of a few pages (`paging.ts`). The tests run seeds until each event of
+ * `page-events.ts` has occurred. `npm run sim -- --paged` runs more seeds.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,6 +1,16 @@
 /**
  * A paged run has thresholds of a few pages, so that its small databases use the page file constantly, and it injects
  * faults into that file. All choices come from a separate random stream, so they do not affect other runs.
+ *
+ * Every third seed of the node, cluster and recovery simulations is paged, and `npm run sim -- --paged` makes all seeds
+ * paged. `flushBytes`, `spillBytes` and `cacheBytes` are then between 1 and 60 pages, and nodes take a snapshot every 3
+ * to 40 entries. Cluster runs also cut the leader off during a VACUUM.
+ *
+ * In two thirds of the paged runs, reads, writes and syncs of the page file fail. In addition to the usual checks:
+ *
+ * - A write that fails with `SQLITE_IOERR_READ` never takes effect.
+ * - No page has a wrong checksum, unless the run has flipped a bit.
+ * - A single node stops only if it cannot sync the page file, or cannot read a page that it must replicate or apply.
  */
 
 import type { SeededRandom } from '../../src/base/lib/random.ts';

@@ -1,4 +1,7 @@
-/** Every way to pass a value to the client stores the value at the call, whenever the application changes it afterwards. */
+/**
+ * Every way to pass a value to the client stores the value at the call. Each way is crossed with random values, which
+ * change after the call, while it waits for a connection, and before it is resent.
+ */
 
 import assert from 'node:assert/strict';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';

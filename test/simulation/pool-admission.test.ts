@@ -1,6 +1,9 @@
 /**
- * Runs random programs of nested calls on small pools, in simulated time. The reference is the client of the last release
- * (design rules, "Pool admission").
+ * Runs random programs of nested calls on small pools, in simulated time (design rules, "Pool admission"). If a program
+ * fails, the client of the last release must fail it too, at one of 40 timings.
+ *
+ * After every event, no call may wait while there is an idle connection that it could take. `pool-fairness.test.ts` and
+ * `steady-traffic.test.ts` check that too.
  */
 
 import assert from 'node:assert/strict';

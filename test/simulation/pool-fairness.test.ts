@@ -1,6 +1,9 @@
 /**
- * Runs the same traffic on this client and on that of the last release. No kind of call may fail
- * or wait clearly more (design rules, "Pool admission").
+ * Runs the same traffic on this client and on that of the last release: steady arrivals, looping workers and one
+ * transaction that pauses for up to 8 s, without nesting (design rules, "Pool admission").
+ *
+ * For each kind of call, the median wait may be twice as long plus 100 ms, and failures 1.5 times as many plus four.
+ * Mixes that overload the last release are skipped.
  */
 
 import assert from 'node:assert/strict';

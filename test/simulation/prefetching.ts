@@ -1,6 +1,7 @@
 /**
- * A paged cluster whose disks count as slow. Fetches fail or take long enough for their slots to be reused, and writes are
- * canceled while they wait.
+ * A paged cluster whose disks count as slow, which forces background fetches (`npm run sim -- --kind prefetch`).
+ * Fetches fail or take long enough for their slots to be reused, leaders change, and writes are canceled while they
+ * wait. `npm run stress -- mutants-prefetch` injects bugs that this simulation or a scenario must find.
  */
 
 import { decodeUtf8 } from '../../src/base/lib/bytes.ts';

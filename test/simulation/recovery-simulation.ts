@@ -1,11 +1,12 @@
 /**
- * A seeded run of a cluster with `autoRestore` that loses all its disks, several times. The nodes come back at random
- * times, and are killed, paused and cut off, often in the middle of a restore. Sometimes one of them keeps its disk, and
- * sometimes they first run without `autoRestore`, while clients ask them to bootstrap.
+ * A seeded run of a cluster with `autoRestore` that loses all its disks, several times
+ * (`npm run sim -- --kind recovery`). The nodes come back at random times, and are killed, paused and cut off, often in
+ * the middle of a restore. Disks and S3 have faults too. Sometimes one node keeps its disk, and sometimes the nodes
+ * first run without `autoRestore`, while clients ask them to bootstrap.
  *
  * After each loss at most one new cluster may appear, and none while a node has its disk or `autoRestore` is off. It
- * must have the rows of the lost one in their order, and at least those that were archived. A new cluster often
- * takes snapshots before it first reaches the archive, and must not skip any entry without reporting a gap.
+ * must have the rows of the lost one in their order, and at least those that were archived. A new cluster's archive
+ * often stalls while the nodes take snapshots, and the cluster must not skip any entry without reporting a gap.
  */
 
 import { createHash } from 'node:crypto';

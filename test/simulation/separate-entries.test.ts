@@ -1,6 +1,6 @@
 /**
- * Small and large transactions run on every execution path of a simulated cluster while nodes fail. The change feed, which
- * has one event per log entry, must show each large one alone. Odd seeds use the page file.
+ * Small and large transactions run on every execution path of a simulated cluster amid kills and partitions. The change
+ * feed, which has one event per log entry, must show each large one alone. Odd seeds use the page file.
  */
 
 import assert from 'node:assert/strict';

@@ -1,6 +1,9 @@
 /**
- * Calls arrive at a fixed rate, whether or not earlier ones have ended, and one short fault occurs. The same client must then
- * return to normal while the calls keep arriving (design rules, "Pool admission").
+ * Random programs of client calls arrive at a fixed rate, whether or not earlier ones have ended, and one pause, lock
+ * wait or failover occurs (design rules, "Pool admission"). Within twice `acquireTimeoutMs`, calls on the same client
+ * must stop failing and have their normal latency. Each response must belong to its call.
+ *
+ * A mix may fail without a fault only if it nests calls on a pool of at most three connections.
  */
 
 import assert from 'node:assert/strict';

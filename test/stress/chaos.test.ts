@@ -1,4 +1,8 @@
-/** The short form of `npm run chaos`: real nodes on separate machines, with concurrent faults. */
+/**
+ * Short forms of every kind of `npm run chaos`: real nodes on separate machines, with concurrent faults. One run also
+ * replaces the directories of all nodes with older copies (`--lose-writes`), and the checker must detect the lost
+ * writes.
+ */
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** Real nodes whose system calls on the data directory hang. Requires gcc. */
+/** `status` and `/ready` on real nodes whose system calls on the data directory hang. Requires gcc. */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';

@@ -1,4 +1,7 @@
-/** Injects bugs into read evidence. The simulation must find a stale read for each. */
+/**
+ * Injects bugs into read evidence: a term that was read before the call, a dead thread's term, the leader's own
+ * evidence, and that of a demoted voter. The simulation must find a stale read for each.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,7 @@
-/** The package as users get it: its contents, the results of package linters, its types, and what its client loads. */
+/**
+ * The package as users get it: its contents, the results of publint and attw, its types under several compilers, and
+ * what its client loads.
+ */
 
 import assert from 'node:assert/strict';
 import {

@@ -1,4 +1,8 @@
-/** Large results on simulated runners (design rules, "Large results"). */
+/**
+ * Large results on simulated runners (design rules, "Large results"). Random reads get batches of chunks amid slow
+ * clients, cancellations, disconnects and terminated threads. Each must return its rows exactly once, unless its own
+ * thread was terminated, and release its buffers.
+ */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';

@@ -1,6 +1,9 @@
 /**
  * Short and long reads compete for simulated runners (design rules, "Read scheduling"). A simulated thread cannot be
  * interrupted, so every read here is as hard to preempt as the worst full-text query.
+ *
+ * Random reads run amid slow clients and disconnects. Each must return its rows exactly once, and release its version.
+ * `test/node/cluster/priorities.test.ts` checks the priorities of real threads.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,7 @@
-/** Live queries in the engine. `SEED=7 npm run system -- live/engine` repeats a comparison with fresh queries. */
+/**
+ * Live queries in the engine. Their results are compared with fresh queries under random writes and schema changes.
+ * `SEED=7 npm run system -- live/engine` repeats a comparison.
+ */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';

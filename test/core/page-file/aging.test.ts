@@ -1,4 +1,4 @@
-/** The reads and the space that a page file needs after many updates. */
+/** The reads and the space that a page file needs after many updates, such as nine for each page. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,4 @@
-/** Nodes that start with a fragmented page file. */
+/** Nodes that start with a fragmented page file. One test cuts the power at every operation of the repair. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

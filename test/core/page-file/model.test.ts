@@ -1,4 +1,8 @@
-/** Runs the page file model (`model.ts`). */
+/**
+ * Runs the page file model (`model.ts`). `SEED=100 SEEDS=1000 npm test -- page-file/model` runs more seeds.
+ *
+ * `npm run stress -- mutants-page-file` removes safeguards, and the tests in this directory must then fail.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,10 @@
-/** The exhaustive search of the consensus core. `LARGE_SEARCH=1` uses the large bounds. */
+/**
+ * The exhaustive search of the consensus core, which `search/search.ts` describes. The test also injects bugs into
+ * elections, leases, read evidence, the witness rules and the store, and must find each.
+ *
+ * Most bounds are 1 or 2. This command raises them in the scenarios that have larger bounds:
+ * `LARGE_SEARCH=1 node --max-old-space-size=8192 --test dist/test/core/raft/search.test.js`
+ */
 
 import assert from 'node:assert/strict';
 import { after } from 'node:test';

@@ -4,6 +4,11 @@
  *
  * SQLite can choose a plan for the values that are bound when it compiles a statement. So in half of the series, at most one
  * parameter changes between two executions. In the others, the values come from one row after another.
+ *
+ * The tables are skewed, and have collations and composite, partial and expression indexes. The statements have
+ * aggregates, `IN` lists, `NULLS` orders, windows, CTEs and joins, or update and delete rows. They avoid the known
+ * faults of SQLite (docs/reference/sqlite-faults.md). The reference is `node:sqlite`, which has no indexes and compiles
+ * every call anew.
  */
 
 import { plain, type Step, type TransactionUnit, type Unit, type Value } from '../workload.ts';

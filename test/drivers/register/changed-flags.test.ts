@@ -1,4 +1,4 @@
-/** `dqlite-node run` when the operator changes its flags, or gives the machines different ones. */
+/** `dqlite-node run` when the operator changes its globs or other flags, or gives the machines different ones. */
 
 import assert from 'node:assert/strict';
 import fs from 'node:fs';

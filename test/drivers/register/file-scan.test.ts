@@ -1,4 +1,8 @@
-/** The scan and the checkout of `--replicate-files` beside busy, oversized and unfinished files. */
+/**
+ * The scan and the checkout of `--replicate-files` beside busy, oversized and unfinished files.
+ *
+ * One test interleaves a store's writes with the scan's system calls at random. Each committed state must have existed.
+ */
 
 import assert from 'node:assert/strict';
 import fs from 'node:fs';

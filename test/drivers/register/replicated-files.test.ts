@@ -1,4 +1,9 @@
-/** `dqlite-node run --replicate-files` with real processes. */
+/**
+ * `dqlite-node run --replicate-files` with real processes.
+ *
+ * Random calls of `node:fs` run with and without the option, and must have the same results. After each call, the
+ * cluster must have exactly the local files. `SEED=1 STEPS=5000 npm run system -- replicated-files` runs more.
+ */
 
 import assert from 'node:assert/strict';
 import fs from 'node:fs';

@@ -1,6 +1,7 @@
 /**
- * Each ORM on our adapter and on libSQL, over generated tables. Results and stored bytes must be the same, except for the
- * differences that the reference lists. The gate runs a sample of the cases, and so does `SEED=7 npm run interop -- orm-values`.
+ * Drizzle, Kysely and Prisma run on our adapters and on libSQL over generated tables, and save back what they read.
+ * Results and stored bytes must be the same, except for the differences that the reference lists. The gate runs a
+ * sample of the cases, and so does `SEED=7 npm run interop -- orm-values`.
  */
 
 import assert from 'node:assert/strict';

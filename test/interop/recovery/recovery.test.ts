@@ -1,6 +1,13 @@
 /**
- * Every recommended integration, after one fault. All integrations meet each fault together, each in its own process and
- * database. `INTEGRATION=Prisma` selects those whose names contain that text.
+ * Every library and transport that the manual recommends is set up with the manual's code, and must recover from one
+ * fault: a lock timeout, an idle timeout, a killed leader or an outage. The fault strikes at its first use, at BEGIN,
+ * between statements, at COMMIT or at ROLLBACK. In the same process, transactions must then be atomic, writes must
+ * commit, and the lock must be free.
+ *
+ * All integrations meet each fault together, each in its own process and database. `INTEGRATION=Prisma` selects those
+ * whose names contain that text.
+ *
+ * `test/docs/resuming.test.ts` and `test/simulation/resume.test.ts` cover subscriptions.
  */
 
 import assert from 'node:assert/strict';

@@ -1,6 +1,9 @@
 /**
- * What must work on every operating system, with real processes. These tests need no other program and no POSIX signal.
- * `npm run wine` runs them with the Windows build of Node.js.
+ * What must work on every operating system, with real processes: the README's embedded example, the synchronous driver,
+ * recovery after kills, a three-node failover with a graceful stop, and renames of files that another handle holds
+ * open.
+ *
+ * These tests need no other program and no POSIX signal. `npm run wine` runs them with the Windows build of Node.js.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,7 @@
-/** Rolling upgrades from the last release and their rollback, while clients of both versions write. */
+/**
+ * Rolling upgrades from the last release, also with a witness, while clients of both versions write. One upgrade is
+ * also rolled back under writes. `test/cli/run-upgrade.test.ts` covers upgrades under `run`.
+ */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';

@@ -1,4 +1,7 @@
-/** `embed` in real processes: startup, the calls that wait for it, and `stop`. */
+/**
+ * `embed` in real processes that start, fail, stop and exit, also with an open transaction, and the calls that wait for
+ * the start.
+ */
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync } from 'node:fs';

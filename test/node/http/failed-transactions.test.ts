@@ -1,4 +1,8 @@
-/** What a Hrana stream does after a failed COMMIT, and after a statement that has rolled back its transaction. */
+/**
+ * What a Hrana stream does after a failed COMMIT, and after a statement that has rolled back its transaction.
+ *
+ * Random requests are compared with plain SQLite and the rules for errors in a transaction.
+ */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';

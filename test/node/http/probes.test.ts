@@ -1,4 +1,9 @@
-/** The forms of the health probes, and what /caught-up reports on real clusters. */
+/**
+ * Every form of the health probes, and what /caught-up reports on real clusters: across a bootstrap, a full restart, an
+ * empty directory, spares, partitions and a leader of the last release.
+ *
+ * `src/node/report/catch-up.test.ts` covers lag and pending promotions.
+ */
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';

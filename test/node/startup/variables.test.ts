@@ -1,4 +1,7 @@
-/** The four ways to start a node read the same variables, and refuse the same mistakes. */
+/**
+ * `serve`, `run`, `embed` and the synchronous driver, as processes, read the same variables and refuse the same
+ * mistakes.
+ */
 
 import assert from 'node:assert/strict';
 import { existsSync, rmSync, writeFileSync } from 'node:fs';

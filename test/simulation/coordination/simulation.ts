@@ -1,7 +1,17 @@
 /**
- * A seeded run of three nodes and three instances of an application that use `once`, idempotency keys over HTTP, and locks.
- * A run of kind `live` uses notifications and live queries instead, and one of kind `optimistic` uses that client option.
- * Nodes and instances are killed, paused and cut off, often just when a write commits. The same seed gives the same run.
+ * A seeded run of three nodes and three instances of an application. Nodes and instances are killed, paused and cut
+ * off, and half of the faults strike during a commit. `npm run sim -- --kind KIND` selects what the instances do:
+ *
+ * - `coordination` uses `once`, idempotency keys over HTTP, and locks. Each key takes effect at most once, and all
+ *   results for a key are equal. A failed call never takes effect. Two lock owners never overlap, unless one is paused.
+ *   Callers with short timeouts eventually acquire the lock of a dead owner.
+ * - `live` uses notifications and live queries. Each listener must get exactly the committed messages of its channel,
+ *   in order. A live query must never go back in time, and must end with the current rows.
+ * - `optimistic` uses clients with that option, and ordinary clients that take and delete reserved ids. No id may be
+ *   used twice, no update may be lost, and every reported outcome must be true. In ledgers, histories and outboxes, no
+ *   row may hide below an older one.
+ *
+ * `npm run stress -- mutants-coordination mutants-optimistic` injects bugs that these runs must find.
  */
 
 import { createHash } from 'node:crypto';

@@ -1,6 +1,11 @@
 /**
- * A seeded test of the guarantee for full disks (design rules, "Full disks"): SQL never costs the cluster its leader, and the
- * runbook restores writes. The disks are unequal, and one member may be late or stopped.
+ * A seeded test of the guarantee for full disks (design rules, "Full disks"): SQL never costs the cluster its leader,
+ * and the runbook restores writes. `npm run sim -- --kind disks` runs it with one to five voters, sometimes with an
+ * archive.
+ *
+ * The disks are unequal, and a minority can have gigabytes. A client fills them, and runs large transactions and loops
+ * of small updates and deletes, while one member may be late or stopped. Each write must commit or get a clean
+ * `SQLITE_FULL`. After the runbook, every member must catch up, or be replaced on the advice of `status`.
  */
 
 import { createHash } from 'node:crypto';

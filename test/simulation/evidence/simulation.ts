@@ -1,6 +1,12 @@
 /**
  * Reads that carry evidence, while leaders are deposed without knowing it. Most readers can reach every node during a partition,
  * so they keep sending reads to the deposed leader. Writers use every node that claims to lead, and no read may miss their writes.
+ *
+ * `npm run sim -- --kind evidence` runs three or four nodes with embedded clients, secondary processes, and
+ * applications that outlive their node's thread. A leader is deposed while its machine is suspended. The other faults
+ * are partitions, paused threads, kills, transfers, role changes and replaced disks.
+ *
+ * `npm run stress -- mutants-evidence` injects bugs, and this simulation must find a stale read for each.
  */
 
 import { createHash } from 'node:crypto';

@@ -1,4 +1,13 @@
-/** What operators and their scripts do by mistake. An accident knows nothing about how the cluster detects it. */
+/**
+ * What operators and their scripts do by mistake. An accident knows nothing about how the cluster detects it.
+ *
+ * - Files of a running node are removed, or moved aside and put back. A node is started without its snapshots.
+ * - A disk or the archive hangs. A permission on the archive is missing, or archived objects are removed.
+ * - Files lose their permissions. The followers lose their link or their write access to the archive, or get a low size
+ *   limit. If `status` misses that, the leader is killed.
+ * - Clocks jump by years. An old image is started, with or without its old clock.
+ * - A clone runs with the same settings, a node runs with other flags, or the secret is rotated, also during an outage.
+ */
 
 import { createHash } from 'node:crypto';
 import type { Client } from '../../../src/client/client.ts';

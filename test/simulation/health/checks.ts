@@ -1,6 +1,11 @@
 /**
- * Tests what "healthy" promises (design rules, "Health") by doing it: copies of the disks are started, one machine is
- * left out, and the archive is restored. No check reads the state of a running node to reach its verdict.
+ * Tests what "healthy" promises (design rules, "Health") by doing it, on copies of the disks. No check reads the state
+ * of a running node to reach its verdict.
+ *
+ * 1. Each node starts from a copy of its disk, cut off from the others, and has its ID and its log.
+ * 2. With three voters, one of these machines is destroyed. The others must serve every acknowledged row.
+ * 3. A restore with the current secret alone has every row that is older than the reported lag.
+ * 4. An earlier restore point still exists, and an automatic restore either refuses or returns this cluster's rows.
  */
 
 import { openArchive, openRestoredState, RestoredSource, type RestoreTarget } from '../../../src/recovery/index.ts';

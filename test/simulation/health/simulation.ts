@@ -1,6 +1,9 @@
 /**
- * A seeded run in which an operator has accidents. Whenever `status` then says "healthy", the run tests that claim
- * (checks.ts). After an accident that was undone, the cluster must also become healthy again.
+ * A seeded run in which an operator has accidents (`accidents.ts`; `npm run sim -- --kind health`). The run waits for
+ * the documented time in which a fault may go unnoticed. Whenever `status` then says "healthy", the run tests that
+ * claim (`checks.ts`). After an accident that was undone, the cluster must also become healthy again.
+ *
+ * `npm run stress -- mutants-health` puts bugs into the safeguards, and this simulation must find them.
  */
 
 import { createHash } from 'node:crypto';

@@ -1,7 +1,14 @@
 /**
- * A seeded test of the availability guarantee. After random faults, it heals one majority and leaves every other fault in place.
- * Writes must then resume in time and keep succeeding, and within a minute no machine with a faulty disk may lead or run the
- * application. Some rounds slow down all disks instead, which must cause no election. The history is checked throughout.
+ * A seeded test of the availability guarantee with two, three or five voters and the default timeouts
+ * (`npm run sim -- --kind liveness`). It injects faults, heals one majority at a random moment, and leaves every other
+ * fault in place. Writes must resume within 15 s and keep succeeding. After a minute, no machine with a faulty disk may
+ * lead or run the application. The history is checked throughout.
+ *
+ * The faults are hung, slow, failing and full disks, also for single files; killed, stopped, frozen and starved
+ * processes; one-way and partial partitions; slow links; and a slow witness. A tenth of the rounds slow down all disks
+ * instead, which must cause no election.
+ *
+ * `npm run stress -- mutants-liveness` removes one rule at a time, and random schedules must notice each.
  */
 
 import { createHash } from 'node:crypto';

@@ -1,6 +1,11 @@
 /**
- * A seeded run of an application under `dqlite-node run`. The supervisor, the application or both are killed, paused and
- * partitioned. No write of an old epoch may commit after a new one has begun.
+ * A seeded run of the real supervisor of `dqlite-node run` on three machines (`npm run sim -- --kind supervision`). The
+ * supervisor, the application or both are killed, paused and partitioned, and the application often outlives its
+ * supervisor.
+ *
+ * No write of an old epoch may commit in any database after a new epoch has begun. No acknowledged write may be lost,
+ * and only one instance may survive. `npm run stress -- mutants-supervision` removes the fence, and this simulation
+ * must notice. `scenarios.test.ts` checks the failover times.
  */
 
 import { createHash } from 'node:crypto';

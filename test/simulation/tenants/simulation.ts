@@ -1,6 +1,13 @@
 /**
- * A seeded run in which tenants come and go amid faults (`tenant.ts`). Whenever an erasure reports a member, that member's disk is
- * searched. The other members must be clean soon after the faults end, and the archive must miss no entry.
+ * A seeded run that creates, forks, grants, limits, freezes, moves, deletes, erases and reuses databases (`tenant.ts`;
+ * `npm run sim -- --kind tenants`). The cluster is idle or busy, and has kills, power failures, partitions, disk errors
+ * and archive outages.
+ *
+ * Each value has a marker. Whenever an erasure reports a member, the run searches that member's decoded files, also as
+ * a power failure could leave them. The other members must be clean soon after the faults end. All other data must be
+ * intact, and the archive must miss no entry.
+ *
+ * `npm run stress -- mutants-erasure` injects bugs that this simulation must find.
  */
 
 import { createHash } from 'node:crypto';

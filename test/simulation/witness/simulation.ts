@@ -1,7 +1,18 @@
 /**
- * A seeded run of two voters with a witness. Faults of the machines, the network, the store and the operator overlap at
- * random. No acknowledged write may be lost, no read may be stale, and no term may have two leaders. Whenever the faults
- * end, the cluster must become protected again, and it must then survive the loss of either machine in time.
+ * A seeded run of two voters with a witness, and sometimes a third machine (`npm run sim -- --kind witness`). Clients
+ * use every node that believes it leads. These faults overlap at random:
+ *
+ * - The store is down, slow, flaky, effective after the timeout, emptied, expiring, unmounted, copied or not atomic.
+ * - Machines and the network have kills, power failures, pauses, full disks, partitions, a flapping link and false
+ *   suspicions. Both machines can be down, and some runs use leases.
+ * - The operator starts an old copy of a directory, replaces a machine, runs `recover` and restarts the excluded node,
+ *   runs a version without a witness, moves the witness, and grows and shrinks the cluster.
+ *
+ * No acknowledged write may be lost, no read may be stale, and no term may have two leaders. Whenever the faults end,
+ * the cluster must become protected again. Writes must then resume within 2 s of a kill, and 8 s of any other loss.
+ *
+ * One run in seven also has the readers of the evidence simulation. `npm run stress -- mutants-witness` removes
+ * safeguards, and this simulation must notice each.
  */
 
 import { createHash } from 'node:crypto';

@@ -1,4 +1,16 @@
-/** A statement's results, errors and effects do not depend on how long it, or another statement, takes. */
+/**
+ * A statement's results, errors and effects do not depend on how long it, or another statement, takes. Each random
+ * program runs twice on simulated threads, without and with delays. The test compares rows, errors, counters, the
+ * transaction status, and the final contents and settings.
+ *
+ * A delay advances the clock while SQLite steps a statement, on any thread and in every replay. It exceeds the
+ * thresholds for moving or `maxStepMs`, or passes without CPU time, as on a busy machine. Each seed enables a few
+ * features, such as pragmas, ANALYZE, large results and cancellations. `exemptions.ts` models the documented
+ * exceptions, and keeps those statements below `maxStepMs`.
+ *
+ * The first failure is shrunk to a short program. `npm run stress -- mutants-duration` injects bugs that these programs
+ * must find.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

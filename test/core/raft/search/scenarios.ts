@@ -1,4 +1,8 @@
-/** The initial states and the bounds of the exhaustive search. */
+/**
+ * The initial states and the bounds of the exhaustive search. The scenarios cover the witness, competing elections,
+ * fast failover, leadership transfer, leases, the only voter's handover, voters that lost entries, and members that
+ * return from snapshots.
+ */
 
 import type { Budget, Scenario } from './search.ts';
 

@@ -1,7 +1,21 @@
 /**
- * A bounded exhaustive search of the real consensus core (testing.md, "Exhaustive search"). From a prepared state, it
- * visits every interleaving of steps, breadth first, so a violation comes with a shortest trace. Delivering a message,
- * finishing a write and all steps of the witness are free. Every other step takes from a budget.
+ * A bounded exhaustive search of the real consensus core on two or three nodes. From a prepared state, it visits every
+ * interleaving of steps, breadth first, so a violation comes with a shortest trace.
+ *
+ * In each state it checks Raft's five safety properties. A leader that is missing a committed entry also gets a read,
+ * which it must never confirm. Neither may it accept any evidence that a node could have given since that commit
+ * (design rules, "Read evidence").
+ *
+ * - Unlimited steps: delivering or delaying a message, finishing a write, suspecting the peer of a pair, and reading
+ *   the witness. A request to the witness takes effect at any later time, or never.
+ * - Steps that the scenario bounds: timeouts, crashes, writes that stay unsynced, lost and repeated messages, client
+ *   writes and reads, membership changes, arming, transfers, and reports that the leader is gone.
+ *
+ * The search checks safety, not progress. It leaves snapshots, failed writes and C members to the simulations. Time
+ * passes only in steps that are longer than every timeout, so it cannot find a lease that is slightly too long.
+ *
+ * To compare states, it runs a copy of the compiled core whose private fields are public and whose election timeouts
+ * are the shortest. Each node skips a fixed number of terms, which the scenario sets. The default is 0.
  */
 
 import { messageOf } from '../../../../src/base/lib/errors.ts';
