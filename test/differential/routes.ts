@@ -91,7 +91,7 @@ const MOVES: readonly Patch[] = [
   {
     file: 'core/engine/session/moved-write',
     find: 'return Math.min(isLarge',
-    replace: 'if ((MovedWrite.calls = (MovedWrite.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(isLarge',
+    replace: 'if ((mainThreadMs.calls = (mainThreadMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(isLarge',
   },
   {
     file: 'core/engine/runners/hosted-transaction',

@@ -10,7 +10,8 @@ import { SQLITE_BUSY } from '../../src/base/lib/sqlite-codes.ts';
 import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import type { BackgroundReader } from '../../src/core/engine/database/page-fetcher.ts';
 import { Engine, SqlError } from '../../src/core/engine/index.ts';
-import { RequestRouter } from '../../src/core/engine/session/request-router.ts';
+import { PendingResponse } from '../../src/core/engine/session/response.ts';
+import { RunningRequest } from '../../src/core/engine/session/running-request.ts';
 import { Session } from '../../src/core/engine/session/session.ts';
 import { Flush, type PageFile } from '../../src/core/pages/index.ts';
 import { simulateCluster } from './cluster-simulation.ts';
@@ -89,14 +90,15 @@ class FetchFaults {
 
   /** Uses an error that workers accept at any time. They then check that the write never appears. */
   cancelWrites(): () => void {
-    const { cancelWork } = RequestRouter.prototype;
+    const { stop } = RunningRequest.prototype;
     const { execute } = Session.prototype;
     const count = this.#count.bind(this);
     const random = this.#random;
-    RequestRouter.prototype.cancelWork = function () {
-      if (!this.waitsForPages) return;
+    RunningRequest.prototype.stop = function (reason, error) {
+      if (reason !== 'workCanceled') return stop.call(this, reason, error);
+      if (this.response.state !== 'waitingForPages') return false;
       count('writes canceled during a fetch');
-      cancelWork.call(this, new SqlError(SQLITE_BUSY, 'database is locked'));
+      return stop.call(this, reason, new SqlError(SQLITE_BUSY, 'database is locked'));
     };
     Session.prototype.execute = function (request, sink) {
       execute.call(this, request, sink);
@@ -105,20 +107,20 @@ class FetchFaults {
       engine.clock.defer(() => meter !== undefined && meter === this.client.meter && this.cancelWork('canceled'));
     };
     return () => {
-      RequestRouter.prototype.cancelWork = cancelWork;
+      RunningRequest.prototype.stop = stop;
       Session.prototype.execute = execute;
     };
   }
 
   countEvents(): (() => void)[] {
-    const { failIfRunning } = RequestRouter.prototype;
+    const { failNow } = PendingResponse.prototype;
     const count = this.#count.bind(this);
-    RequestRouter.prototype.failIfRunning = function (error) {
-      if (this.waitsForPages && error.message === 'not leader') count('leaders deposed during a fetch');
-      failIfRunning.call(this, error);
+    PendingResponse.prototype.failNow = function (error) {
+      if (this.state === 'waitingForPages' && error.message === 'not leader') count('leaders deposed during a fetch');
+      failNow.call(this, error);
     };
     return [
-      () => (RequestRouter.prototype.failIfRunning = failIfRunning),
+      () => (PendingResponse.prototype.failNow = failNow),
       watch(Flush, 'uncachedTables', tables => tables.length > 0 && count('flushes that fetch page tables')),
     ];
   }

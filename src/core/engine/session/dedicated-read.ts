@@ -22,6 +22,7 @@ import type { CompiledSql } from '../text/compile.ts';
 import { RunnerRows } from './moving-rows.ts';
 import { earlyResponsesFor, type NextAction, type RunningRequest } from './running-request.ts';
 import type { SlowPath } from './slow-path.ts';
+import { mainThreadMs, restartOnRunner } from './moved-write.ts';
 
 /** Throws SqlError. */
 export function runRead(
@@ -43,7 +44,7 @@ export function runRead(
     if (slowPath === 'none') return streamToClient(running, compiled, kind);
     client.finish(request.key, compiled);
     if (slowPath === 'readRunner') readOnRunner(running, compiled, kind, flags);
-    else running.movedWrite.begin(kind, flags, true);
+    else restartOnRunner(running, kind, flags, true);
     return 'stop';
   }
   client.finish(request.key, compiled);
@@ -68,13 +69,13 @@ function tryToBuffer(
   rows: ByteWriter,
   slowPath: SlowPath,
 ): StepOutcome<boolean> {
-  const { client, request, position, movedWrite } = running;
+  const { client, request, position } = running;
   const { clock, pause, options } = client.engine;
   const cursor = cursorOf(running, statement);
   const bind = (): void => bindParameters(statement, request, position.parameters);
   const read = (): boolean => {
     if (slowPath === 'movedTransaction') {
-      const maxMs = movedWrite.mainThreadMs(statement);
+      const maxMs = mainThreadMs(running, statement);
       return maxMs > 0 && cursor.tryFillAll(rows, maxMs, false);
     }
     const maxMs = readRunnerAfterMs(running, statement);
@@ -107,7 +108,7 @@ function readOnRunner(
   kind: StatementKind,
   flags: number,
 ): void {
-  const { client, request, response, position, resume } = running;
+  const { client, request, response, position } = running;
   const { engine, database, storedValues } = client;
   const { connection, parameterCount } = statement;
   const { committed } = database.store;
@@ -116,7 +117,7 @@ function readOnRunner(
   // An uncommitted version could be undone while a runner reads it. Without a pin, any later version will do, so wait only once.
   running.isSlowRead =
     connection.file.version > committed && (!running.isSlowRead || connection.file.pin !== undefined);
-  if (running.isSlowRead) return response.retryWhenCommitted(() => response.guard(resume));
+  if (running.isSlowRead) return response.retryWhenCommitted(running.resumeGuarded);
   const { offset, usedParameters } = position;
   const job = readJobOf({ ...request, sql: request.sql.subarray(offset, tail) }, storedValues, engine.clock.wallMs());
   const version = new DatabaseImage(database, undefined, connection.file.pin?.version ?? committed);
@@ -125,7 +126,7 @@ function readOnRunner(
     version,
     client.meter,
   );
-  const proceed = (): void => (position.advance(tail, parameterCount) ? resume() : response.succeed(false));
+  const proceed = (): void => (position.advance(tail, parameterCount) ? running.resume() : response.succeed(false));
   response.stream(new RunnerRows(engine, read), () => {}, undefined, proceed);
 }
 

@@ -18,9 +18,9 @@ import {
   SqlError,
 } from '../../sqlite/index.ts';
 import type { SqlConnection } from '../../sqlite/index.ts';
-import { emptyStatement, statementCanceled, statementTailError, transactionAborted } from '../failure.ts';
+import { emptyStatement, statementTailError, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
-import { expectsRows, type ExecutionRequest } from '../rows/request.ts';
+import { expectsRows } from '../rows/request.ts';
 import { checkNoTail } from '../text/execution-mode.ts';
 import { PERMISSION_LEVEL, permissionError } from '../text/permission-levels.ts';
 import { emptyRowsMessage } from '../rows/cursor.ts';
@@ -29,57 +29,54 @@ import type { CompiledSql } from '../text/compile.ts';
 import { commitRejection, deletionRejection, writeRejection } from './rejections.ts';
 import {
   parseBeginConcurrent,
-  endsCommitted,
   hasStatement,
   isSizePragma,
   mayActWhenCompiled,
   statementKind,
 } from '../text/sql-text.ts';
-import type { ClientState } from './client-state.ts';
 import { LockWait, type LockContinuation, type QueuedWrite } from './lock-wait.ts';
-import { mayCompileOnRunner, MovedWrite } from './moved-write.ts';
+import { mayCompileOnRunner, restartOnRunner } from './moved-write.ts';
 import { OptimisticStatements } from './optimistic-statements.ts';
-import type { PendingResponse } from './response.ts';
 import type { NextAction, RunningRequest } from './running-request.ts';
 import { stepStatement } from './statement-step.ts';
-import { SqlPosition } from './sql-position.ts';
+import { MovedTransaction } from './moved-transaction.ts';
+
+/** What decides how the next statement continues. */
+type StatementState =
+  | 'ready'
+  /** It is the ROLLBACK of a transaction that the server has already rolled back. */
+  | 'rolledBack'
+  /** Its transaction is on a runner. */
+  | 'moved'
+  | 'tooLongToCompile'
+  /** The main thread pauses after a long step (`pause.ts`). */
+  | 'paused'
+  /** It may change a setting, so an optimistic transaction must first replay its earlier statements under the lock. */
+  | 'needsReplay'
+  /** It is a script's BEGIN CONCURRENT. An optimistic transaction neither sees nor waits for uncommitted versions. */
+  | 'afterUncommittedStatements'
+  /** It needs a version that the lock barrier hides (`lock-barrier.ts`). */
+  | 'atBarrier';
 
 export class DedicatedStatements implements LockContinuation {
-  readonly #client: ClientState;
-  readonly #request: ExecutionRequest;
-  readonly #response: PendingResponse;
+  readonly #running: RunningRequest;
   /**
    * Restarts the request from the current statement. Used when the connection was closed, or when the statement may need a table
    * that is not committed yet.
    */
   readonly #restart: () => void;
-  readonly #position: SqlPosition;
   readonly #lockWait: LockWait;
-  readonly #movedWrite: MovedWrite;
-  readonly #running: RunningRequest;
   /** Created only if the client is in an optimistic transaction. */
   #optimisticStatements: OptimisticStatements | undefined = undefined;
   /** The statements of a script before this offset have waited for their commit. */
   #committedOffset = 0;
 
-  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, restart: () => void) {
-    this.#client = client;
-    this.#request = request;
-    this.#response = response;
+  constructor(running: RunningRequest, restart: () => void) {
+    this.#running = running;
     this.#restart = restart;
-    this.#position = new SqlPosition(request, response.meter);
-    const resume = (): void => this.run();
-    this.#movedWrite = new MovedWrite(client, request, response, this.#position, resume);
-    this.#running = {
-      client,
-      request,
-      response,
-      position: this.#position,
-      movedWrite: this.#movedWrite,
-      resume,
-      isSlowRead: false,
-    };
-    this.#lockWait = new LockWait(client, request, response, this);
+    this.#lockWait = new LockWait(running, this);
+    running.resume = () => this.run();
+    running.resumeGuarded = () => running.response.guard(running.resume);
   }
 
   get #optimistic(): OptimisticStatements {
@@ -88,95 +85,104 @@ export class DedicatedStatements implements LockContinuation {
 
   /** Whether a script has run its first statement. */
   get hasBegun(): boolean {
-    return this.#position.offset > 0;
+    return this.#running.position.offset > 0;
   }
 
   /** Runs the request, starting at the current statement. Throws SqlError. */
   run(): void {
-    const { database, engine } = this.#client;
+    const { database, engine } = this.#running.client;
     const { clock } = engine;
-    if (this.#client.optimistic === undefined) {
+    if (this.#running.client.optimistic === undefined) {
       // BEGIN CONCURRENT by itself needs neither the lock nor the newest version, so it lets the group grow.
-      const { sql } = this.#request;
+      const { sql } = this.#running.request;
       if (parseBeginConcurrent(sql, 0) !== sql.length) database.commitGroup();
-      this.#response.dependOnNewest();
+      this.#running.response.dependOnNewest();
     } else if (!this.hasBegun) {
-      this.#response.dependOnCommitted();
+      this.#running.response.dependOnCommitted();
     }
     const startMs = clock.monotonicMs();
     while (this.#runNextStatement() === 'next') {
       if (clock.monotonicMs() - startMs < SLICE_MS) continue;
       // Yield to other clients between the statements of a long script.
-      clock.defer(() => this.#response.whenReady(() => this.#response.guard(() => this.run())));
+      clock.defer(() => this.#running.response.whenReady(this.#running.resumeGuarded));
       return;
     }
   }
 
-  /** Stops a request that waits, or runs on another thread. The caller must then complete or fail the request. */
-  stop(): void {
-    const client = this.#client;
-    const { isAfterBegin, offset } = this.#position;
-    const hasBegunTransaction = isAfterBegin && client.inTransaction;
-    this.#movedWrite.cancel();
-    this.#lockWait.stop();
-    // A script that stops halfway must not leave its transaction open. A failed wait for the lock does, as in SQLite.
-    if (!hasBegunTransaction || client.isClosed || this.#response.state === 'waitingForLock') return;
-    client.holder.abort(statementCanceled());
-    // Unless the script was complete, the client may have sent more of the transaction, which must fail until its ROLLBACK.
-    if (endsCommitted(this.#request.sql, offset)) client.acknowledgeAbort();
-  }
-
-  /** Whether `stop` could abort a transaction that began before this request. */
-  get isInInteractiveMove(): boolean {
-    return this.#response.state === 'inLongWrite' && this.#client.inTransaction && !this.#position.isAfterBegin;
-  }
-
-  /** Handles an INTERRUPT. Returns true if the caller may call `stop` now. */
-  interrupt(): boolean {
-    return this.#movedWrite.interrupt();
-  }
-
   #runNextStatement(): NextAction {
-    const client = this.#client;
-    const response = this.#response;
-    const { mode, sql } = this.#request;
-    const { offset } = this.#position;
-    const kind = statementKind(sql, offset);
+    const running = this.#running;
+    const { request, response, position, resumeGuarded } = running;
+    const kind = statementKind(request.sql, position.offset);
     response.onStatementStart();
+    switch (this.#stateOf(kind)) {
+      case 'ready':
+        return this.#runHere(kind);
+      case 'rolledBack':
+        return this.#acknowledgeAbort();
+      case 'tooLongToCompile':
+        return this.#compileOnRunner(kind);
+      case 'needsReplay':
+        return this.#takeLockForReplay(kind);
+      case 'moved':
+        new MovedTransaction(running).run(kind);
+        break;
+      case 'paused':
+        // Resume on this connection. Restarting on a shared connection would compile a long SQL string and block the thread again.
+        response.retryAfterPause(resumeGuarded);
+        break;
+      case 'afterUncommittedStatements':
+        this.#committedOffset = position.offset;
+        response.retryWhenCommitted(resumeGuarded);
+        break;
+      case 'atBarrier':
+        response.retryAfterBarrier(resumeGuarded);
+    }
+    return 'stop';
+  }
+
+  /** Throws SqlError. */
+  #stateOf(kind: StatementKind): StatementState {
+    const { client, request, position } = this.#running;
+    const { mode, sql } = request;
+    const { offset } = position;
     if (client.abortCause !== undefined && mode !== 'prepare') {
-      if (kind === 'rollback') return this.#acknowledgeAbort();
+      if (kind === 'rollback') return 'rolledBack';
       throw client.abortedError(client.abortCause);
     }
-    if (client.rollbackCause !== undefined && mode !== 'prepare' && kind === 'rollback')
-      return this.#acknowledgeAbort();
-    if (client.longTransaction !== undefined && !isSizePragma(sql, offset)) {
-      this.#movedWrite.movedTransaction.run(kind);
-      return 'stop';
-    }
-    if (mayCompileOnRunner(client, this.#request, this.#position)) return this.#compileOnRunner(kind);
-    if (client.engine.pause.delays(client.isThreadBound) && !isTransactionControl({ kind })) {
-      // Wait for the pause to end, then resume on this connection. Restarting on a shared connection would compile the long
-      // SQL string and block the thread again.
-      response.retryAfterPause(() => response.guard(() => this.run()));
-      return 'stop';
-    }
-    // This statement may change a setting. Take the lock and replay the optimistic transaction first, so that its
-    // earlier statements run with the old setting.
-    if (client.optimistic !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockForReplay(kind);
+    if (client.rollbackCause !== undefined && mode !== 'prepare' && kind === 'rollback') return 'rolledBack';
+    if (client.longTransaction !== undefined && !isSizePragma(sql, offset)) return 'moved';
+    if (mayCompileOnRunner(client, request, position)) return 'tooLongToCompile';
+    if (client.engine.pause.delays(client.isThreadBound) && !isTransactionControl({ kind })) return 'paused';
+    if (client.optimistic !== undefined && mayActWhenCompiled(sql, offset)) return 'needsReplay';
+    const connection = client.connection();
+    const followsUncommitted =
+      !client.inTransaction && offset !== this.#committedOffset && client.database.hasUncommitted;
+    if (this.#isConcurrent(kind) && followsUncommitted) return 'afterUncommittedStatements';
+    return this.#meetsBarrier(kind) && this.#needsCommittedVersion(connection) ? 'atBarrier' : 'ready';
+  }
+
+  /** A read-only client gets a deferred transaction instead of an optimistic one. */
+  #isConcurrent(kind: StatementKind): boolean {
+    const { client, request, position } = this.#running;
+    if (kind !== 'begin' || client.level < PERMISSION_LEVEL.write) return false;
+    return parseBeginConcurrent(request.sql, position.offset) !== undefined;
+  }
+
+  #meetsBarrier(kind: StatementKind): boolean {
+    return (
+      this.#running.response.mustWaitForBarrier && !this.#isConcurrent(kind) && kind !== 'commit' && kind !== 'rollback'
+    );
+  }
+
+  #runHere(kind: StatementKind): NextAction {
+    const { client, request, response, position } = this.#running;
+    const { mode } = request;
     const connection = client.connection();
     const { inTransaction } = client;
-    // A read-only client gets a deferred transaction instead of an optimistic one.
-    const isConcurrent =
-      kind === 'begin' && client.level >= PERMISSION_LEVEL.write && parseBeginConcurrent(sql, offset) !== undefined;
-    if (isConcurrent && this.#waitForEarlierStatements()) return 'stop';
-    const waitsForBarrier = response.mustWaitForBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
-    if (waitsForBarrier && this.#needsCommittedVersion(connection)) {
-      response.retryAfterBarrier(() => response.guard(() => this.run()));
-      return 'stop';
-    }
+    const isConcurrent = this.#isConcurrent(kind);
     // A script runs entirely on the newest version, because any write in it needs that version.
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
-    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || waitsForBarrier;
+    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || this.#meetsBarrier(kind);
     if (!inTransaction) connection.selectVersion(onNewest ? 'newest' : 'committed');
     // In a deferred transaction, do not pin a version before a write that may have to wait for the lock.
     const mayRead = !inTransaction || (kind === 'other' && !client.isThreadBound) || client.optimistic !== undefined;
@@ -185,7 +191,7 @@ export class DedicatedStatements implements LockContinuation {
     if (compiled === 'retry') return 'stop';
     if (compiled === undefined) {
       if (mode !== 'script') throw emptyStatement();
-      response.succeed(offset === 0);
+      response.succeed(position.offset === 0);
       return 'stop';
     }
     if (mode === 'prepare' && !onNewest) response.dependOnCommitted();
@@ -198,50 +204,41 @@ export class DedicatedStatements implements LockContinuation {
    */
   #checkAfterRollback(cause: string, compiled: CompiledSql, kind: StatementKind): void {
     if (kind === 'begin') return;
-    if (kind === 'commit') this.#client.acknowledgeAbort();
+    if (kind === 'commit') this.#running.client.acknowledgeAbort();
     const { needsLock, isReadOnly, isExplain } = compiled.statement;
     const isWrite = (needsLock || !isReadOnly) && !isExplain;
     // SAVEPOINT would begin a new transaction, which its RELEASE would commit.
     if (isWrite || kind === 'commit' || kind === 'savepoint') this.#reject(compiled, transactionAborted(cause));
   }
 
-  /**
-   * Suspends a script before BEGIN CONCURRENT until its earlier statements are committed, because an optimistic transaction
-   * neither sees nor waits for uncommitted versions. Returns whether it did.
-   */
-  #waitForEarlierStatements(): boolean {
-    const { inTransaction, database } = this.#client;
-    const { offset } = this.#position;
-    if (inTransaction || offset === this.#committedOffset || !database.hasUncommitted) return false;
-    this.#committedOffset = offset;
-    this.#response.retryWhenCommitted(() => this.#response.guard(() => this.run()));
-    return true;
-  }
-
   /** Whether a statement at the lock barrier waits for it, instead of running on the newest version. */
   #needsCommittedVersion({ file }: SqlConnection): boolean {
-    const { optimistic, inTransaction, database } = this.#client;
+    const { optimistic, inTransaction, database } = this.#running.client;
     // An optimistic transaction's first statement pins a version, which must be committed.
     if (optimistic !== undefined) return file.pin === undefined;
     // On the newest version, an autocommit read would also wait for the large changes behind the barrier.
-    return !inTransaction && this.#request.mode !== 'script' && database.batches.hasBacklog;
+    return !inTransaction && this.#running.request.mode !== 'script' && database.batches.hasBacklog;
   }
 
   /** Returns undefined if no statements remain, and `retry` if the request will restart. Throws SqlError. */
   #compile(kind: StatementKind, onNewest: boolean): CompiledSql | 'retry' | undefined {
-    const { clock, pause } = this.#client.engine;
+    const { clock, pause } = this.#running.client.engine;
     const startMs = clock.monotonicMs();
     let compiled: CompiledSql | undefined;
     try {
-      compiled = this.#client.compile(this.#request, this.#position.offset, this.#request.mode !== 'prepare');
+      compiled = this.#running.client.compile(
+        this.#running.request,
+        this.#running.position.offset,
+        this.#running.request.mode !== 'prepare',
+      );
     } catch (error) {
       if (error instanceof SqlError) this.#optimistic.recordCompileError(kind, error);
       if (!(error instanceof SqlError) || onNewest) throw error;
-      if (!this.#response.mayRetry) {
-        this.#response.dependOnCommitted();
+      if (!this.#running.response.mayRetry) {
+        this.#running.response.dependOnCommitted();
         throw error;
       }
-      this.#response.retryWhenCommitted(this.#restart);
+      this.#running.response.retryWhenCommitted(this.#restart);
       return 'retry';
     } finally {
       pause.recordStep(startMs);
@@ -260,7 +257,7 @@ export class DedicatedStatements implements LockContinuation {
   }
 
   #finish(compiled: CompiledSql): void {
-    this.#client.finish(this.#request.key, compiled);
+    this.#running.client.finish(this.#running.request.key, compiled);
   }
 
   #reject(compiled: CompiledSql, error: SqlError): never {
@@ -271,17 +268,18 @@ export class DedicatedStatements implements LockContinuation {
   #respondPrepared(compiled: CompiledSql, kind: StatementKind): NextAction {
     const { parameterCount } = compiled.statement;
     // A PREPARE response depends only on the schema, so it need not wait if the newest version has the committed schema.
-    if (this.#client.earlyResponses?.isEligible(compiled.statement, kind) === true) this.#response.dependOnCommitted();
-    this.#request.form?.compiled?.(describeStatement(compiled.statement));
+    if (this.#running.client.earlyResponses?.isEligible(compiled.statement, kind) === true)
+      this.#running.response.dependOnCommitted();
+    this.#running.request.form?.compiled?.(describeStatement(compiled.statement));
     this.#finish(compiled);
-    checkNoTail(this.#request, compiled.tail);
-    this.#response.prepared(parameterCount, compiled.tail);
+    checkNoTail(this.#running.request, compiled.tail);
+    this.#running.response.prepared(parameterCount, compiled.tail);
     return 'stop';
   }
 
   #runCompiled(compiled: CompiledSql, kind: StatementKind, onNewest: boolean): NextAction {
-    const client = this.#client;
-    const { mode, sql } = this.#request;
+    const { client } = this.#running;
+    const { mode, sql } = this.#running.request;
     const { statement, tail } = compiled;
     const { connection } = statement;
     if (mode === 'query' && hasStatement(sql, tail)) this.#reject(compiled, statementTailError());
@@ -297,7 +295,7 @@ export class DedicatedStatements implements LockContinuation {
     if (statement.needsLock) return this.#runWithLock(compiled, kind);
     // A setting reveals no data. New connections send one before their first read, which must not wait for a large commit.
     const isLoneSetting = (statement.sqlFlags & STMT_SETTING) !== 0 && !this.hasBegun && !hasStatement(sql, tail);
-    if (!onNewest || (isLoneSetting && !client.inTransaction)) this.#response.dependOnCommitted();
+    if (!onNewest || (isLoneSetting && !client.inTransaction)) this.#running.response.dependOnCommitted();
     // Read the schema before the transaction begins. Reading it inside the transaction would pin the current database
     // version, so a write that had to wait for the lock would fail.
     if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
@@ -311,7 +309,7 @@ export class DedicatedStatements implements LockContinuation {
   // --- Writes ---------------------------------------------------------------------------------------------------
 
   #runWithLock(compiled: CompiledSql, kind: StatementKind): NextAction {
-    const client = this.#client;
+    const { client } = this.#running;
     const { store } = client.database;
     const { file } = compiled.statement.connection;
     if (file.lockLevel === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
@@ -325,7 +323,7 @@ export class DedicatedStatements implements LockContinuation {
 
   /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqlError. */
   #compileOnRunner(kind: StatementKind): NextAction {
-    const { database, engine, level, rollbackCause } = this.#client;
+    const { database, engine, level, rollbackCause } = this.#running.client;
     if (rollbackCause !== undefined) throw transactionAborted(rollbackCause);
     const rejection =
       engine.writeRejection() ??
@@ -348,25 +346,25 @@ export class DedicatedStatements implements LockContinuation {
   }
 
   restart(): void {
-    this.#client.releaseLock();
-    this.#response.whenReady(this.#restart);
+    this.#running.client.releaseLock();
+    this.#running.response.whenReady(this.#restart);
   }
 
   /** Runs a write once the client holds the lock. */
   #runAfterGrant({ compiled, kind, isConversion = false }: QueuedWrite): NextAction {
     if (isConversion) return this.#optimistic.convertToLocked(kind);
     if (compiled === undefined) {
-      this.#movedWrite.begin(kind, this.#client.connection().flags);
+      restartOnRunner(this.#running, kind, this.#running.client.connection().flags);
       return 'stop';
     }
-    const client = this.#client;
+    const { client } = this.#running;
     const { connection } = compiled.statement;
     if (connection.closed) {
       // While this write waited, the engine closed the connection to discard uncommitted changes or to restart SQLite.
       this.restart();
       return 'stop';
     }
-    const rejection = writeRejection(client, compiled.statement, kind, compiled.tail - this.#position.offset);
+    const rejection = writeRejection(client, compiled.statement, kind, compiled.tail - this.#running.position.offset);
     if (rejection !== undefined) {
       this.#finish(compiled);
       client.statementEnded(kind, undefined);
@@ -375,7 +373,7 @@ export class DedicatedStatements implements LockContinuation {
     if (connection.autocommit) connection.selectVersion('newest');
     connection.file.hasWritePermit = true;
     // The previous lock owner may have created newer versions while this write waited.
-    this.#response.dependOnNewest();
+    this.#running.response.dependOnNewest();
     return stepStatement(this.#running, this.#recompileIfStale(compiled, kind), kind);
   }
 
@@ -384,14 +382,14 @@ export class DedicatedStatements implements LockContinuation {
    * dropped column in double quotes as a string, even for clients that have disabled double-quoted strings. Throws SqlError.
    */
   #recompileIfStale(compiled: CompiledSql, kind: StatementKind): CompiledSql {
-    const client = this.#client;
+    const { client } = this.#running;
     const { connection } = compiled.statement;
     const hasNewStatistics = !connection.isWriting && catchSqlError(() => connection.refreshStatistics());
     if (hasNewStatistics === false && compiled.schemaCookie === connection.file.schemaCookie) return compiled;
     this.#finish(compiled);
     try {
       if (hasNewStatistics instanceof SqlError) throw hasNewStatistics;
-      const recompiled = client.compile(this.#request, this.#position.offset);
+      const recompiled = client.compile(this.#running.request, this.#running.position.offset);
       assert(recompiled !== undefined, 'the statement is still there');
       return recompiled;
     } catch (error) {
@@ -404,31 +402,31 @@ export class DedicatedStatements implements LockContinuation {
 
   /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect at COMMIT. */
   #deleteDatabase(connection: SqlConnection, tail: number): NextAction {
-    const rejection = deletionRejection(this.#client, connection.isWriting);
+    const rejection = deletionRejection(this.#running.client, connection.isWriting);
     if (rejection !== undefined) throw rejection;
-    this.#client.transaction.deleteOnCommit = true;
-    if (this.#position.advance(tail, 0)) return 'next';
+    this.#running.client.transaction.deleteOnCommit = true;
+    if (this.#running.position.advance(tail, 0)) return 'next';
     this.#succeedWithoutRows(false);
     return 'stop';
   }
 
   /** Answers the ROLLBACK of a transaction that the server has already rolled back. */
   #acknowledgeAbort(): NextAction {
-    const client = this.#client;
+    const { client } = this.#running;
     client.connection().selectVersion('committed');
-    const compiled = client.compile(this.#request, this.#position.offset);
+    const compiled = client.compile(this.#running.request, this.#running.position.offset);
     if (compiled === undefined) throw emptyStatement();
     this.#finish(compiled);
-    if (this.#request.mode === 'query') checkNoTail(this.#request, compiled.tail);
+    if (this.#running.request.mode === 'query') checkNoTail(this.#running.request, compiled.tail);
     client.acknowledgeAbort();
-    if (this.#position.advance(compiled.tail, 0)) return 'next';
+    if (this.#running.position.advance(compiled.tail, 0)) return 'next';
     this.#succeedWithoutRows(true);
     return 'stop';
   }
 
   /** Sends RESULT, or ROWS without columns if the request is a QUERY. */
   #succeedWithoutRows(atOnce: boolean): void {
-    if (expectsRows(this.#request)) this.#response.deliverRows(emptyRowsMessage(), atOnce);
-    else this.#response.succeed(atOnce);
+    if (expectsRows(this.#running.request)) this.#running.response.deliverRows(emptyRowsMessage(), atOnce);
+    else this.#running.response.succeed(atOnce);
   }
 }

@@ -11,7 +11,6 @@ import { SQLITE_FULL, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../..
 import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled } from '../failure.ts';
 import { defaultEngineOptions, SLICE_MS } from '../options.ts';
-import type { ExecutionRequest } from '../rows/request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { errorOf, type ReadJob } from '../runners/read-messages.ts';
 import { RunnerRead } from '../runners/runner-read.ts';
@@ -19,52 +18,35 @@ import { replayExactly } from '../runners/replay.ts';
 import type { StepResult } from '../runners/write-messages.ts';
 import { foreignKeyGuardOf, recordPragma } from './foreign-key-guard.ts';
 import { statementKind } from '../text/sql-text.ts';
-import type { ClientState } from './client-state.ts';
 import { unreadLimitError } from './runner-pages.ts';
 import { LongTransaction, type RunnerStep } from './long-transaction.ts';
 import { RunnerRows } from './moving-rows.ts';
-import type { PendingResponse } from './response.ts';
-import type { SqlPosition } from './sql-position.ts';
 import { TransactionRecord } from './transaction-record.ts';
 import type { Timer } from '../../../base/host/types.ts';
+import type { CancelableWait, RunningRequest } from './running-request.ts';
 
 const NO_RECORD_MESSAGE =
   'this transaction was rolled back because the disk had no room for the record of its statements';
 
-export class MovedTransaction {
-  readonly #client: ClientState;
-  readonly #request: ExecutionRequest;
-  readonly #response: PendingResponse;
-  readonly #position: SqlPosition;
-  /** Resumes the request at the current statement. */
-  readonly #resume: () => void;
+/** Runs one step of a request. The request's next statement gets a new instance. */
+export class MovedTransaction implements CancelableWait {
+  readonly #running: RunningRequest;
   /** Cancels the operation that the request is waiting for. */
   #cancel: (() => void) | undefined = undefined;
   /** The step that the request is waiting for. */
   #step: RunnerStep | undefined = undefined;
   /** Whether the main thread has compiled that step's statement, and found a write. */
   #isKnownWrite = false;
-  /** Whether the client has sent an INTERRUPT that could not stop the request immediately. */
-  #isInterrupted = false;
   #interruptTimer: Timer | undefined = undefined;
 
-  constructor(
-    client: ClientState,
-    request: ExecutionRequest,
-    response: PendingResponse,
-    position: SqlPosition,
-    resume: () => void,
-  ) {
-    this.#client = client;
-    this.#request = request;
-    this.#response = response;
-    this.#position = position;
-    this.#resume = resume;
+  constructor(running: RunningRequest) {
+    this.#running = running;
+    running.wait = this;
   }
 
   /** Moves the transaction to a runner, and runs the current statement there. Throws SqlError. */
   begin(kind: StatementKind, flags: number, isRead: boolean): void {
-    const client = this.#client;
+    const { client } = this.#running;
     const connection = client.connection();
     const record = client.record ?? new TransactionRecord(client, true);
     this.#resetTransaction(connection, kind, true);
@@ -92,19 +74,19 @@ export class MovedTransaction {
         if (needsBegin) connection.beginImmediate();
       });
     } catch (error) {
-      if (error instanceof SqlError) this.#client.statementEnded(kind, error, true);
+      if (error instanceof SqlError) this.#running.client.statementEnded(kind, error, true);
       throw error;
     }
   }
 
   /** Runs the current statement of a transaction that has moved. Throws SqlError. */
   run(kind: StatementKind): void {
-    const client = this.#client;
+    const { client } = this.#running;
     const { engine, database, level } = client;
-    const { mode, mayHaveTail } = this.#request;
-    const { offset, usedParameters } = this.#position;
+    const { mode, mayHaveTail } = this.#running.request;
+    const { offset, usedParameters } = this.#running.position;
     const [long, record] = [client.longTransaction!, client.record!];
-    const job = record.jobOf(this.#request);
+    const job = record.jobOf(this.#running.request);
     const statement = {
       job,
       mode,
@@ -113,13 +95,13 @@ export class MovedTransaction {
       wallMs: engine.sqlite.environment.wallMs(),
       counters: countersOf(client),
       flags: client.connection().flags,
-      foreignKeyGuard: foreignKeyGuardOf(client, this.#request.sql, this.#position.offset),
+      foreignKeyGuard: foreignKeyGuardOf(client, this.#running.request.sql, this.#running.position.offset),
     };
     const error = engine.writeRejection();
     const rejection = error && { code: error.code, message: error.message, offset: -1 };
     const permissions = { level, database: { key: database.key }, rejection };
-    this.#response.transitionTo('inLongWrite');
-    this.#response.meter.runnerStarted();
+    this.#running.response.transitionTo('inLongWrite');
+    this.#running.response.meter.runnerStarted();
     const step = long.send(
       { kind: 'run', ...statement, ...permissions, mayHaveTail, mayMoveBack: record.isComplete },
       reply => {
@@ -128,7 +110,7 @@ export class MovedTransaction {
           if (reply === 'return') this.#moveBack(long, kind, false);
           else if (!(reply instanceof SqlError)) this.#handleReply(long, job, reply);
           // A ROLLBACK must succeed even if the transaction was aborted while it waited.
-          else if (kind === 'rollback') this.#resume();
+          else if (kind === 'rollback') this.#running.resume();
           else this.#fail(reply);
         });
       },
@@ -136,7 +118,7 @@ export class MovedTransaction {
     this.#step = step;
     this.#cancel = () => long.cancel(step);
     // Failing a step would leave open a transaction that the script has begun. The client ends that one by disconnecting.
-    if (this.#isInterrupted && !this.#position.isAfterBegin) this.#cancelAfterGracePeriod();
+    if (this.#running.isInterrupted && !this.#running.position.isAfterBegin) this.#cancelAfterGracePeriod();
   }
 
   // --- Cancellation ---------------------------------------------------------------------------------------------
@@ -146,8 +128,8 @@ export class MovedTransaction {
    * so a write first gets `maxStepMs` to finish, as it would on the main thread, unless this request has begun the transaction.
    */
   interrupt(): boolean {
-    if (this.#cancel === undefined || this.#position.isAfterBegin || this.#mayCancelStep) return true;
-    this.#isInterrupted = true;
+    if (this.#cancel === undefined || this.#running.position.isAfterBegin || this.#mayCancelStep) return true;
+    this.#running.isInterrupted = true;
     if (this.#step !== undefined) this.#cancelAfterGracePeriod();
     return false;
   }
@@ -155,12 +137,12 @@ export class MovedTransaction {
   get #mayCancelStep(): boolean {
     const step = this.#step;
     if (step === undefined || this.#isKnownWrite) return false;
-    return step.hasStarted !== true || this.#client.longTransaction?.isQuerying(step) === true;
+    return step.hasStarted !== true || this.#running.client.longTransaction?.isQuerying(step) === true;
   }
 
   /** Polls during the grace period, because the statement may turn out to be a query once the runner has compiled it. */
   #cancelAfterGracePeriod(): void {
-    const { clock, options } = this.#client.engine;
+    const { clock, options } = this.#running.client.engine;
     const endMs = clock.monotonicMs() + (options.maxStepMs || defaultEngineOptions.maxStepMs);
     const check = (): void => {
       if (clock.monotonicMs() < endMs && !this.#mayCancelStep) {
@@ -168,7 +150,8 @@ export class MovedTransaction {
         return;
       }
       this.cancel();
-      if (this.#response.state !== 'ended') this.#response.failNow(new SqlError(SQLITE_INTERRUPT, 'interrupted'));
+      if (this.#running.response.state !== 'ended')
+        this.#running.response.failNow(new SqlError(SQLITE_INTERRUPT, 'interrupted'));
     };
     this.#interruptTimer ??= clock.setTimer(SLICE_MS, check);
   }
@@ -188,40 +171,38 @@ export class MovedTransaction {
 
   #continueRequest(work: () => void): void {
     this.#stopWaiting();
-    if (this.#response.state === 'ended') return;
-    this.#response.transitionTo('running');
-    this.#response.guard(work);
+    if (this.#running.response.state === 'ended') return;
+    this.#running.response.transitionTo('running');
+    this.#running.response.guard(work);
   }
 
   #fail(error: SqlError): void {
     // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
-    if (error.code === SQLITE_IOERR_NOT_LEADER) this.#response.failNow(error);
-    else this.#response.fail(error);
+    if (error.code === SQLITE_IOERR_NOT_LEADER) this.#running.response.failNow(error);
+    else this.#running.response.fail(error);
   }
 
   // --- Replies --------------------------------------------------------------------------------------------------
 
   #countWork({ completed, work }: StepResult): void {
-    if (completed !== undefined) this.#response.meter.recordScript(completed.cost);
-    this.#response.meter.runnerReplied(work);
+    if (completed !== undefined) this.#running.response.meter.recordScript(completed.cost);
+    this.#running.response.meter.runnerReplied(work);
   }
 
   /** Records the statements of a step, and advances to the last one. */
   #recordStep(job: ReadJob, { recorded, completed, counters, hasRun }: StepResult): void {
-    const client = this.#client;
+    const { client } = this.#running;
     if (recorded !== undefined) client.record!.addBatch(recorded, job);
     if (hasRun === true || completed !== undefined) client.copyCounters(counters);
     if (completed === undefined) return;
     client.transaction.writes += completed.count;
-    this.#position.offset = completed.offset;
-    this.#position.usedParameters = completed.usedParameters;
+    this.#running.position.offset = completed.offset;
+    this.#running.position.usedParameters = completed.usedParameters;
   }
 
   #handleReply(long: LongTransaction, job: ReadJob, result: StepResult): void {
-    const client = this.#client;
-    const response = this.#response;
-    const position = this.#position;
-    const { mode, form } = this.#request;
+    const { client, response, position } = this.#running;
+    const { mode, form } = this.#running.request;
     const { traits, tail, parameterCount, description, isOpen, rows } = result;
     this.#recordStep(job, result);
     const kind = statementKind(job.sql, position.offset);
@@ -239,22 +220,22 @@ export class MovedTransaction {
       if (description !== undefined) form?.compiled?.(description);
       return response.prepared(parameterCount, tail);
     }
-    if (position.advance(tail, parameterCount)) this.#resume();
+    if (position.advance(tail, parameterCount)) this.#running.resume();
     else if (rows === undefined || mode !== 'query') response.succeed(false);
     else response.deliverRows(writerOf(rows), false, traits.isQuery);
   }
 
   /** Applies a runner's reply to the client and the database, like `applyEffects`. Returns the statement's error. */
   #applyEffects(long: LongTransaction, kind: StatementKind, result: StepResult): SqlError | undefined {
-    const client = this.#client;
+    const { client } = this.#running;
     const connection = client.connection();
-    const { sql, key } = this.#request;
+    const { sql, key } = this.#running.request;
     const { traits, tail, changed, isOpen, hasRun } = result;
-    const { offset } = this.#position;
+    const { offset } = this.#running.position;
     let error = result.failure && errorOf(result.failure);
     if (traits !== undefined && ((traits.sqlFlags & STMT_SETTING) !== 0 || traits.autoVacuumMode !== undefined)) {
       // Compile the PRAGMA on the client's connection too. That applies the setting and keeps the connection from being closed.
-      client.finish(key, client.compile(this.#request, offset)!);
+      client.finish(key, client.compile(this.#running.request, offset)!);
     }
     if (hasRun === true && traits !== undefined) {
       if (error === undefined && !traits.isReadOnly) client.transaction.writes++;
@@ -268,7 +249,7 @@ export class MovedTransaction {
     else connection.rollBack();
     if (changed !== undefined) {
       error = long.pages.publish(changed, undefined);
-      if (error === undefined) this.#response.published(client.database.store.newest, tail);
+      if (error === undefined) this.#running.response.published(client.database.store.newest, tail);
     }
     client.statementEnded(kind, error, true);
     return error;
@@ -276,14 +257,14 @@ export class MovedTransaction {
 
   /** Returns the result of a query whose first chunk has arrived. */
   #remainingRows(long: LongTransaction, job: ReadJob, first: StepResult): RunnerRead<undefined> {
-    const { clock, unread } = this.#client.engine;
+    const { clock, unread } = this.#running.client.engine;
     let step: RunnerStep | undefined;
     const receive = (reply: StepResult | SqlError | 'return'): void => {
       step = undefined;
       assert(reply !== 'return', 'a query needs nothing from the main thread');
       if (reply instanceof SqlError) return read.failed(reply);
       const { rows, hasMore, failure } = reply;
-      if (reply !== first) this.#response.meter.runnerReplied(reply.work);
+      if (reply !== first) this.#running.response.meter.runnerReplied(reply.work);
       if (failure === undefined) read.received(rows!, hasMore !== true);
       else read.failAfterChunk(rows, errorOf(failure));
     };
@@ -301,7 +282,7 @@ export class MovedTransaction {
 
   /** Replays the transaction on the client's connection, and then runs the current statement there. */
   #moveBack(long: LongTransaction, kind: StatementKind, mayMoveAgain: boolean): void {
-    const client = this.#client;
+    const { client } = this.#running;
     const { engine, holder, record } = client;
     const connection = client.connection();
     const { flags } = connection;
@@ -329,18 +310,18 @@ export class MovedTransaction {
       if (!mayMoveAgain) record!.drop();
       connection.flags = flags;
       client.statementEnded(kind, undefined, true);
-      this.#resume();
+      this.#running.resume();
     };
     replaySlice();
   }
 
   /** Lets other clients run. A partly replayed transaction is aborted if its request ends meanwhile. */
   #yieldToClients(startMs: number, next: () => void): void {
-    const { engine, holder } = this.#client;
-    this.#response.transitionTo('inLongWrite');
+    const { engine, holder } = this.#running.client;
+    this.#running.response.transitionTo('inLongWrite');
     this.#cancel = () => holder.abort(statementCanceled());
     engine.pause.recordStep(startMs);
-    engine.pause.whenResumed(() => this.#response.whenReady(() => this.#continueRequest(next)));
+    engine.pause.whenResumed(() => this.#running.response.whenReady(() => this.#continueRequest(next)));
   }
 }
 

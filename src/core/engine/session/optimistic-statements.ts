@@ -11,18 +11,16 @@ import { hasStatement } from '../text/sql-text.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { OptimisticTransaction, RequestStatement } from './optimistic-transaction.ts';
 import type { NextAction, RunningRequest } from './running-request.ts';
-import type { ClientState } from './client-state.ts';
 import { GroupRequest } from './group-request.ts';
-import type { PendingResponse } from './response.ts';
 import { foreignKeyGuardOf } from './foreign-key-guard.ts';
 
 export class OptimisticStatements {
-  readonly #runningRequest: RunningRequest;
+  readonly #running: RunningRequest;
   /** Whether the COMMIT has already been attempted in a write group. */
   #hasTriedGroup = false;
 
   constructor(running: RunningRequest) {
-    this.#runningRequest = running;
+    this.#running = running;
   }
 
   /**
@@ -34,7 +32,7 @@ export class OptimisticStatements {
     compiled: CompiledSql,
     kind: StatementKind,
   ): NextAction | 'as usual' | 'needs lock' {
-    const { client, request } = this.#runningRequest;
+    const { client, request } = this.#running;
     if (kind === 'rollback' || (kind === 'commit' && !transaction.hasWritten)) return 'as usual';
     const { statement, tail } = compiled;
     // Reject a nested BEGIN without the lock. Clients send it after an error to test if the transaction is open.
@@ -49,12 +47,12 @@ export class OptimisticStatements {
 
   /** Records a compilation error of the current statement, which a replay must reproduce. */
   recordCompileError(kind: StatementKind, error: SqlError): void {
-    this.#runningRequest.client.optimistic?.recordCompileError(this.#currentStatement(kind), error);
+    this.#running.client.optimistic?.recordCompileError(this.#currentStatement(kind), error);
   }
 
   /** Converts the transaction to one that holds the lock. The request then resumes at its current statement. Throws SqlError. */
   convertToLocked(kind: StatementKind): NextAction {
-    const { client, response } = this.#runningRequest;
+    const { client, response } = this.#running;
     const { optimistic } = client;
     if (optimistic === undefined) {
       // The server aborted the transaction in the meantime.
@@ -67,7 +65,7 @@ export class OptimisticStatements {
       if (rejection !== undefined) throw rejection;
       if (!optimistic.convertToLocked(client.connection(), kind !== 'commit')) {
         const proceed = (): void => {
-          if (this.convertToLocked(kind) === 'next') this.#runningRequest.resume();
+          if (this.convertToLocked(kind) === 'next') this.#running.resume();
         };
         client.engine.clock.defer(() => response.whenReady(() => response.guard(proceed)));
         return 'stop';
@@ -90,7 +88,7 @@ export class OptimisticStatements {
     compiled: CompiledSql,
     kind: StatementKind,
   ): NextAction | 'as usual' | 'needs lock' {
-    const { client, request, response, position } = this.#runningRequest;
+    const { client, request, response, position } = this.#running;
     const { statement, tail } = compiled;
     // The foreign key guard applies only under the lock.
     const isGuarded = foreignKeyGuardOf(client, request.sql, position.offset) !== 'none';
@@ -121,20 +119,20 @@ export class OptimisticStatements {
 
   /** Commits the transaction together with the writes of other clients. Returns false if it needs the lock. */
   #commitInGroup(transaction: OptimisticTransaction, tail: number): boolean {
-    const { client, request, response, position } = this.#runningRequest;
+    const { client, request, position } = this.#running;
     const { lock, store } = client.database;
     const isOnlyStatement = position.offset === 0 && !hasStatement(request.sql, tail) && !expectsRows(request);
     // If no other client has written since the transaction began, its private pages can be published as they are.
     const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
     if (!isOnlyStatement || isNewest || this.#hasTriedGroup) return false;
-    return new OptimisticCommit(client, transaction, response, () => {
+    return new OptimisticCommit(this.#running, transaction, () => {
       this.#hasTriedGroup = true;
-      this.#runningRequest.resume();
+      this.#running.resume();
     }).join();
   }
 
   #currentStatement(kind: StatementKind): RequestStatement {
-    const { request, position } = this.#runningRequest;
+    const { request, position } = this.#running;
     return { request, offset: position.offset, usedParameters: position.usedParameters, kind };
   }
 }
@@ -150,38 +148,34 @@ const isRead = (statement: SqlStatement): boolean =>
 class OptimisticCommit extends GroupRequest {
   readonly #transaction: OptimisticTransaction;
 
-  constructor(
-    client: ClientState,
-    transaction: OptimisticTransaction,
-    response: PendingResponse,
-    runAlone: () => void,
-  ) {
-    super(client, response, runAlone);
+  constructor(running: RunningRequest, transaction: OptimisticTransaction, runAlone: () => void) {
+    super(running, runAlone);
     this.#transaction = transaction;
   }
 
   /** Replays the transaction in the open group, or begins a group. Returns false if it needs the write lock for itself. */
   join(): boolean {
-    const { client } = this;
+    const { client } = this.running;
     if (!this.#transaction.mayJoinGroup || commitRejection(client) !== undefined) return false;
     return this.joinGroup(client.needsSeparateEntry(client));
   }
 
   run(statements: GroupStatements): GroupOutcome | undefined {
-    return this.response.meter.measure(this.client.engine.sqlite, () => this.#transaction.runInGroup(statements));
+    const { client, response } = this.running;
+    return response.meter.measure(client.engine.sqlite, () => this.#transaction.runInGroup(statements));
   }
 
   groupCommitted({ error, ...counters }: GroupOutcome, version: number, isCreator: boolean): void {
-    const client = this.client;
+    const { client, response } = this.running;
     if (error === undefined) client.copyCounters(counters);
     if (client.optimistic === this.#transaction) {
       // Drop the private pages.
       client.connection().rollBack();
       client.statementEnded('commit', error);
     }
-    this.response.groupPublished(version, isCreator && error === undefined);
-    if (error !== undefined) return this.response.fail(error);
-    this.response.newRowids = this.#transaction.rowids.reassigned;
-    this.response.succeed(false);
+    response.groupPublished(version, isCreator && error === undefined);
+    if (error !== undefined) return response.fail(error);
+    response.newRowids = this.#transaction.rowids.reassigned;
+    response.succeed(false);
   }
 }

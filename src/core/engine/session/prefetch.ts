@@ -9,16 +9,14 @@ import type { ExecutionRequest } from '../rows/request.ts';
 import { NO_KEY, statementKind, statementName } from '../text/sql-text.ts';
 import type { TrialHistory } from '../text/statement-cache.ts';
 import type { ClientState } from './client-state.ts';
-import type { PendingResponse } from './response.ts';
+import type { RunningRequest } from './running-request.ts';
 
 /** Each trial run repeats the statement from its start. A statement that needs more pages is better served by a runner. */
 const MAX_FETCHES = 32;
 
 export class Prefetch {
   readonly #fetcher: PageFetcher;
-  readonly #client: ClientState;
-  readonly #request: ExecutionRequest;
-  readonly #response: PendingResponse;
+  readonly #running: RunningRequest;
   readonly #history: TrialHistory;
   readonly #execute: () => void;
   #fetchCount = 0;
@@ -36,11 +34,10 @@ export class Prefetch {
   }
 
   /** `execute` runs the request as if it had just arrived. */
-  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, execute: () => void) {
+  constructor(running: RunningRequest, execute: () => void) {
+    const { client, request } = running;
     this.#fetcher = client.engine.fetcher!;
-    this.#client = client;
-    this.#request = request;
-    this.#response = response;
+    this.#running = running;
     this.#history = client.database.trialHistoryOf(request.key);
     this.#execute = execute;
   }
@@ -55,7 +52,7 @@ export class Prefetch {
    * has written on a new connection.
    */
   clientLeft(hasLaterRequests = false): void {
-    const { mode, sql } = this.#request;
+    const { mode, sql } = this.#running.request;
     if (hasLaterRequests || mode === 'script' || statementKind(sql) === 'change') this.#endWait(true);
   }
 
@@ -67,21 +64,21 @@ export class Prefetch {
   }
 
   #runTrial(): void {
-    this.#response.guard(() => {
-      const client = this.#client;
+    this.#running.response.guard(() => {
+      const { client } = this.#running;
       if (client.level < PERMISSION_LEVEL.read) return;
       const mayWrite = !client.isLocal && client.level >= PERMISSION_LEVEL.write;
-      const outcome = client.database.trialShadow.findMissingPage(this.#request, client, mayWrite);
+      const outcome = client.database.trialShadow.findMissingPage(this.#running.request, client, mayWrite);
       if (outcome === 'complete') this.#history.recordComplete();
       else if (outcome === 'unsuitable' || this.#fetchCount >= MAX_FETCHES) this.#history.recordUnsuitable();
       else this.#fetch(outcome);
     });
-    if (this.#response.state === 'running') this.#finish();
+    if (this.#running.response.state === 'running') this.#finish();
   }
 
   /** Suspends the request while a page or its page table is fetched. Returns false if no fetch has begun. */
   #fetch(page: number): boolean {
-    const { store, lock } = this.#client.database;
+    const { store, lock } = this.#running.client.database;
     const location = store.findUncached(page, store.committed);
     if (location === undefined) return false;
     const hasBegun = this.#fetcher.fetch(store.baseAt(store.committed), location, hasFailed =>
@@ -91,7 +88,7 @@ export class Prefetch {
     this.#fetchCount++;
     this.#fetcher.statementDelayed(lock.waiting);
     this.#history.recordMiss();
-    this.#resume = this.#response.waitForPages(() => {
+    this.#resume = this.#running.response.waitForPages(() => {
       if (this.#isAbandoned) this.#finish();
       // After a page table, the page itself is known to be needed.
       else if (!location.isTable || this.#fetchCount >= MAX_FETCHES || !this.#fetch(page)) this.#runTrial();
@@ -101,7 +98,7 @@ export class Prefetch {
 
   #finish(): void {
     const { slowReads } = this.#fetcher;
-    this.#client.isColdStatement = this.#history.isCold;
+    this.#running.client.isColdStatement = this.#history.isCold;
     this.#execute();
     if (this.#fetcher.slowReads > slowReads) this.#history.recordMiss();
   }

@@ -13,7 +13,15 @@ import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { Prefetch } from './prefetch.ts';
 import { RequestRouter } from './request-router.ts';
-import { noDatabaseError, noStatementError, resultCanceled } from '../failure.ts';
+import { RunningRequest } from './running-request.ts';
+import {
+  clientClosed,
+  databaseLocked,
+  noDatabaseError,
+  noStatementError,
+  resultCanceled,
+  statementCanceled,
+} from '../failure.ts';
 import type { ConnectionHolder, SessionEngine } from './interfaces.ts';
 import type { DatabaseSession } from '../database/interfaces.ts';
 import type { ResponseSink } from '../response-sink.ts';
@@ -64,7 +72,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   readonly #preparedSql: (SqlSource | undefined)[] = [];
   #preparedCount = 0;
   #preparedSqlBytes = 0;
-  #router: RequestRouter | undefined = undefined;
+  #running: RunningRequest | undefined = undefined;
   #runningPrefetch: Prefetch | undefined = undefined;
   /** When the last response was sent while the client held the write lock, on the monotonic clock. */
   #idleSinceMs = 0;
@@ -193,7 +201,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Runs a request. The previous one must have ended. */
   execute(request: ExecutionRequest, sink: ResponseSink): void {
-    assert(this.#router === undefined, 'a client has one request at a time');
+    assert(this.#running === undefined, 'a client has one request at a time');
     if (this.client.level < PERMISSION_LEVEL.read) return sink.failed(accessDenied(this.#database.key, 'read'));
     if (this.#isDatabaseMissing()) {
       this.terminate(noDatabaseError());
@@ -204,21 +212,21 @@ export class Session implements DatabaseSession, ConnectionHolder {
       this.#observedRequest = { sql: request.sql, startMs, changes: this.client.totalChanges };
     }
     this.client.onRequestStart();
-    const router = new RequestRouter(this.client, request, sink);
-    this.#router = router;
-    // The heap limiter may end idle sessions. This session is safe, because setting `#router` has marked it as busy.
+    const running = new RunningRequest(this.client, request, sink);
+    this.#running = running;
+    // The heap limiter may end idle sessions. This session is safe, because setting `#running` has marked it as busy.
     this.#engine.heapLimiter.reclaimIfNeeded();
     if (this.#engine.fetcher?.isDiskSlow() === true && Prefetch.appliesTo(this.client, request))
-      this.#prefetch(request, router);
-    else router.start();
+      this.#prefetch(running);
+    else new RequestRouter(running).start();
   }
 
-  #prefetch(request: ExecutionRequest, router: RequestRouter): void {
-    this.#runningPrefetch = new Prefetch(this.client, request, router.response, () => {
+  #prefetch(running: RunningRequest): void {
+    this.#runningPrefetch = new Prefetch(running, () => {
       // Repeat the checks of `execute`, because the request may have waited.
-      if (this.client.level < PERMISSION_LEVEL.read) router.failIfRunning(accessDenied(this.#database.key, 'read'));
+      if (this.client.level < PERMISSION_LEVEL.read) running.stop('rejected', accessDenied(this.#database.key, 'read'));
       else if (this.#isDatabaseMissing()) this.terminate(noDatabaseError());
-      else router.start();
+      else new RequestRouter(running).start();
     });
     this.#runningPrefetch.start();
   }
@@ -229,7 +237,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Adds shipped pages to the open transaction. Throws SqlError. */
   shipPages(request: Parameters<typeof shipPages>[1], commitIndex: number): void {
-    assert(this.#router === undefined, 'a client has one request at a time');
+    assert(this.#running === undefined, 'a client has one request at a time');
     this.#idleSinceMs = this.#engine.clock.monotonicMs();
     try {
       shipPages(this.client, request, commitIndex);
@@ -240,8 +248,8 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   requestEnded(): void {
-    const hasWaited = this.#router?.response.hasWaitedForLock === true;
-    this.#router = undefined;
+    const hasWaited = this.#running?.response.hasWaitedForLock === true;
+    this.#running = undefined;
     this.#runningPrefetch = undefined;
     const { client } = this;
     this.#engine.proposer.responseSent(this);
@@ -267,14 +275,14 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Handles INTERRUPT. Returns `stopped` if the running request gets no response, or `executed` if it cannot be stopped now. */
   interrupt(): 'stopped' | 'executed' {
-    return this.#router?.interrupt() ?? 'executed';
+    return this.#running?.stop('interrupted', statementCanceled()) === true ? 'stopped' : 'executed';
   }
 
   /** Makes writes fail instead of waiting for the lock. Called when the client half-closes or closes its connection. */
   halfClosed(hasLaterRequests = false): void {
     this.client.isHalfClosed = true;
     this.#runningPrefetch?.clientLeft(hasLaterRequests);
-    this.#router?.failPendingWrite();
+    this.#running?.stop('clientLeft', this.waitsForLock ? databaseLocked() : clientClosed());
   }
 
   /** Must be called when the client disconnects. Cancels the current result and any later ones. */
@@ -287,9 +295,9 @@ export class Session implements DatabaseSession, ConnectionHolder {
   /** Cancels the result that is being streamed, or the statement of a moved transaction. */
   cancelResult(): void {
     const { longTransaction: long, isDisconnected } = this.client;
-    if (long !== undefined && (isDisconnected || this.#router?.mayCancelNow() === true))
-      this.#router?.endLongWrite(resultCanceled());
-    this.#router?.cancelRead(resultCanceled());
+    if (long !== undefined && (isDisconnected || this.#running?.mayCancelNow() === true))
+      this.#running?.stop('longWriteEnded', resultCanceled());
+    this.#running?.stop('readCanceled', resultCanceled());
     this.#runningPrefetch?.clientLeft();
   }
 
@@ -300,7 +308,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
    * client waits for this node. Accurate only if the client holds the write lock.
    */
   get idleSince(): number | undefined {
-    return this.#router === undefined ? this.#idleSinceMs : this.#router.response.idleSince;
+    return this.#running === undefined ? this.#idleSinceMs : this.#running.response.idleSince;
   }
 
   get keepsIdleLock(): boolean {
@@ -338,22 +346,22 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   get isInLongWrite(): boolean {
-    return this.#router?.isInLongWrite === true;
+    return this.#running?.response.state === 'inLongWrite';
   }
 
   get waitsForLock(): boolean {
-    return this.#router?.waitsForLock === true;
+    return this.#running?.response.state === 'waitingForLock';
   }
 
   get isCommitting(): boolean {
-    return this.#router?.response.isCommitting === true;
+    return this.#running?.response.isCommitting === true;
   }
 
   /** Aborts the client's transaction or its pending request. */
   cancelWork(cause: string): void {
-    if (this.#router?.waitsForPages === true) this.#abortTransaction(cause);
+    if (this.#running?.response.state === 'waitingForPages') this.#abortTransaction(cause);
     if (this.client.inTransaction && this.idleSince !== undefined) this.#abortTransaction(cause);
-    else this.#router?.cancelWork(new SqlError(SQLITE_INTERRUPT, cause));
+    else this.#running?.stop('workCanceled', new SqlError(SQLITE_INTERRUPT, cause));
   }
 
   /** Applies the client's new permissions immediately. Work that they forbid is aborted in the next event loop turn. */
@@ -369,7 +377,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     if (error === undefined) return;
     // Revoke all permissions. Every write path checks the level, so this client's scheduled work cannot commit.
     this.client.level = PERMISSION_LEVEL.none;
-    this.#router?.response.endStream(error);
+    this.#running?.stop('resultEnded', error);
     this.terminate(error);
   }
 
@@ -385,14 +393,14 @@ export class Session implements DatabaseSession, ConnectionHolder {
     const { client } = this;
     if (client.level < PERMISSION_LEVEL.read) {
       const error = accessDenied(this.#database.key, 'read');
-      this.#router?.response.endStream(error);
+      this.#running?.stop('resultEnded', error);
       this.terminate(error);
     } else {
       const freeze = client.freezeError();
       const error = freeze ?? new SqlError(SQLITE_PERM, PERMISSIONS_CHANGED_MESSAGE);
-      this.#router?.endLongWrite(error);
+      this.#running?.stop('longWriteEnded', error);
       if (!client.ownsWriteLock) return;
-      if (freeze !== undefined && client.inTransaction) this.#router?.response.endStream(freeze);
+      if (freeze !== undefined && client.inTransaction) this.#running?.stop('resultEnded', freeze);
       this.#abortTransaction(error.message);
     }
   }
@@ -406,7 +414,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   abort(cause: SqlError): void {
     // An open result would report only its closed connection, but clients need the reason to retry.
     if (this.client.inTransaction && !this.client.hasConnectionState && hasReason(cause, 'handover'))
-      this.#router?.response.endStream(this.client.abortedError(cause.message));
+      this.#running?.stop('resultEnded', this.client.abortedError(cause.message));
     this.#abortTransaction(cause.message);
   }
 
@@ -423,7 +431,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
       return;
     }
     // The connection holds the client's temporary tables or settings, so it must stay open.
-    this.#router?.response.endStream(client.freezeError() ?? new SqlError(SQLITE_ABORT_ROLLBACK, cause));
+    this.#running?.stop('resultEnded', client.freezeError() ?? new SqlError(SQLITE_ABORT_ROLLBACK, cause));
     if (!client.rollBack(cause)) this.terminate(new SqlError(SQLITE_ERROR, cause));
   }
 
@@ -432,7 +440,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   get isDisposable(): boolean {
-    return this.hasConnection && !this.client.needsDedicatedConnection && this.#router === undefined;
+    return this.hasConnection && !this.client.needsDedicatedConnection && this.#running === undefined;
   }
 
   dispose(): void {
@@ -459,8 +467,8 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.#addPreparedBytes(-this.#preparedSqlBytes);
     this.#preparedSql.length = 0;
     this.#preparedCount = 0;
-    this.#router?.failIfRunning(error);
-    this.#router = undefined;
+    this.#running?.stop('rejected', error);
+    this.#running = undefined;
     this.client.dropConnection(error.message);
     this.#engine.connections.holderClosed(this);
     this.#database.removeSession(this);

@@ -17,6 +17,7 @@ import { readJobOf } from '../runners/read-messages.ts';
 import type { PendingResponse } from './response.ts';
 import type { RunnerRead } from '../runners/runner-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
+import type { RunningRequest } from './running-request.ts';
 
 /** A statement that has waited for the disk counts as long only after this many moves in a row, because disks stall briefly. */
 const MOVES_AFTER_DISK_WAITS = 3;
@@ -25,12 +26,7 @@ const MAX_LOOKUP_BYTES = 64 * 1024;
 const LOOKUP_TIME_FRACTION = 1 / 4;
 
 /** Throws SqlError. */
-export function streamRead(
-  read: ReadStatement,
-  request: ExecutionRequest,
-  client: ClientState,
-  response: PendingResponse,
-): void {
+export function streamRead(read: ReadStatement, { client, request, response }: RunningRequest): void {
   const { engine, storedValues } = client;
   const { maxRowBytes, maxStepMs } = engine.options;
   const { reader, statement } = read;
@@ -66,12 +62,7 @@ export function streamRead(
  * Answers a short read without waiting if it has the same rows on the committed version and on the lock barrier's version.
  * Otherwise frees the statement and returns false.
  */
-export function readBeforeBarrier(
-  read: ReadStatement,
-  request: ExecutionRequest,
-  client: ClientState,
-  response: PendingResponse,
-): boolean {
+export function readBeforeBarrier(read: ReadStatement, { client, request, response }: RunningRequest): boolean {
   const { database } = client;
   const { statement } = read;
   const isShortQuery = request.mode === 'query' && statement.columnCount > 0 && !read.isLong;

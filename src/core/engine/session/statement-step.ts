@@ -23,10 +23,11 @@ import { earlyResponsesFor, type NextAction, type RunningRequest } from './runni
 import { slowPathOf } from './slow-path.ts';
 import { TransactionRecord } from './transaction-record.ts';
 import type { RowidChooser } from '../rows/rowid-insert.ts';
+import { mainThreadMs, restartOnRunner } from './moved-write.ts';
 
 /** Runs one statement. The client must already hold the write lock if the statement needs it. Throws SqlError. */
 export function stepStatement(running: RunningRequest, compiled: CompiledSql, kind: StatementKind): NextAction {
-  const { client, request, response, position, movedWrite } = running;
+  const { client, request, response, position } = running;
   const { statement } = compiled;
   const { connection, isReadOnly, needsLock } = statement;
   const slowPath = slowPathOf(client, statement, kind);
@@ -48,7 +49,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   if (!client.transaction.hasMoved && !client.hasShippedPages) recentWrites.versionRecorded(base);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
-    movedWrite.begin(kind, flags);
+    restartOnRunner(running, kind, flags);
     return 'stop';
   }
   if (!wasInTransaction) position.isAfterBegin = kind === 'begin';
@@ -78,11 +79,11 @@ function tryRunOnMainThread(
   kind: StatementKind,
   mayMove: boolean,
 ): EncodedRowsOutcome | 'long' {
-  const { client, request, position, movedWrite } = running;
+  const { client, request, position } = running;
   const { engine, database, inTransaction } = client;
   const { sqlite, clock, pause, unread, spoolLimits } = engine;
   const { maxStepMs } = engine.options;
-  const grantedMs = mayMove ? movedWrite.mainThreadMs(statement) : maxStepMs;
+  const grantedMs = mayMove ? mainThreadMs(running, statement) : maxStepMs;
   if (mayMove && grantedMs === 0) return 'long';
   const rulesWith = (chooseRowid: RowidChooser | undefined): RequestRules => ({
     kind,
