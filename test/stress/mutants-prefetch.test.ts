@@ -35,8 +35,8 @@ const MUTANTS = {
     tests: ENGINE_TESTS,
     name: 'permission is revoked',
     file: 'core/engine/session/session',
-    find: "router.failIfRunning(accessDenied(this.#database.key, 'read'))",
-    replace: 'router.start()',
+    find: "running.stop('rejected', accessDenied(this.#database.key, 'read'))",
+    replace: 'new RequestRouter(running).start()',
   },
   'a request depends on versions from before its fetch': {
     tests: ENGINE_TESTS,
