@@ -16,11 +16,18 @@ export interface SimulatedMutant {
   readonly failure: RegExp;
 }
 
-const TRUSTS_OWN_NODE = {
-  file: 'drivers/sync/thread/node-replica',
-  find: 'const needed = index ??',
-  replace: 'const needed = this.#node.isLeader ? 0 : index ??',
-};
+const TRUSTS_OWN_NODE = [
+  {
+    file: 'drivers/sync/thread/node-replica',
+    find: 'get member()',
+    replace: 'get isLeader() { return this.#node.isLeader; } get member()',
+  },
+  {
+    file: 'drivers/sync/thread/freshness',
+    find: 'const needed = index ??',
+    replace: 'const needed = this.#replica.isLeader ? 0 : index ??',
+  },
+];
 
 const ACCEPTS_ANY_BASE = {
   file: 'core/engine/session/shipped-pages',
@@ -71,13 +78,13 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   { what: 'a shadow connection accepts any rows', edits: [IGNORES_ROWS], seed: 1, failure: VIOLATION },
   {
     what: 'pages are built on a node that believes it leads, and the leader does not check their base',
-    edits: [TRUSTS_OWN_NODE, ACCEPTS_ANY_BASE, NEVER_SHIPS_AGAIN],
+    edits: [...TRUSTS_OWN_NODE, ACCEPTS_ANY_BASE, NEVER_SHIPS_AGAIN],
     seed: 76,
     failure: VIOLATION,
   },
   {
     what: 'the driver reads from a node that believes it leads',
-    edits: [TRUSTS_OWN_NODE],
+    edits: TRUSTS_OWN_NODE,
     seed: 76,
     failure: VIOLATION,
   },

@@ -26,6 +26,7 @@ import type { WatchOptions } from '../types.ts';
 import { ReplicaSelector, type ReplicaSource } from './replicas.ts';
 import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
+import type { Freshness } from './freshness.ts';
 import type { PinnedReplicaVersion, DriverReplica } from './driver-replica.ts';
 import { checkWriteLockNotOwn, createEmbedHolder, findWriteLockHolder, type LockHolder } from './own-locks.ts';
 import { knownOutageError, ReadConfirmer } from './read-confirmer.ts';
@@ -214,7 +215,7 @@ export class OpenDatabases {
 
   #failFast({ database, session: { leaderRunsC } }: OpenDatabase): CallReply {
     const failed = toCallError(knownOutageError(), undefined);
-    const isReplicaBehind = this.#replicaOf(database)?.isBehind ?? true;
+    const isReplicaBehind = this.#replicaOf(database)?.freshness.isBehind ?? true;
     return { value: undefined, failed, inTransaction: false, isReplicaBehind, leaderRunsC };
   }
 
@@ -262,7 +263,7 @@ export class OpenDatabases {
   /** Like `respond`, but does not wait for the replica again. */
   async #respondToConfirm(work: () => Promise<unknown>, { database, session }: OpenDatabase): Promise<CallReply> {
     const { value, failed } = await this.respond(work);
-    const isReplicaBehind = value !== 'current' && (this.#replicaOf(database)?.isBehind ?? true);
+    const isReplicaBehind = value !== 'current' && (this.#replicaOf(database)?.freshness.isBehind ?? true);
     return { value, failed, isReplicaBehind, inTransaction: session.inTransaction, leaderRunsC: session.leaderRunsC };
   }
 
@@ -308,35 +309,39 @@ export class OpenDatabases {
     effects ??= opened.session.takeEffects();
     const mayHaveCommitted = effects.needsCatchUp === true && !inTransaction;
     if (!inTransaction) this.#unpin(opened);
-    const replica = this.#replicaOf(opened.database);
-    if (replica !== undefined && !inTransaction) await this.#catchUp(opened.session, replica, effects, startMs);
-    return {
-      value,
-      failed,
-      inTransaction,
-      isReplicaBehind: replica?.isBehind ?? true,
-      leaderRunsC,
-      mayHaveCommitted,
-    };
+    const freshness = this.#replicaOf(opened.database)?.freshness;
+    const hasCaughtUp =
+      freshness !== undefined && !inTransaction && (await this.#catchUp(opened.session, freshness, effects, startMs));
+    const isReplicaBehind = !hasCaughtUp && freshness?.isBehind !== false;
+    return { value, failed, inTransaction, isReplicaBehind, leaderRunsC, mayHaveCommitted };
   }
 
   async #refreshReplica(database: string): Promise<void> {
     const replica = this.#replicaOf(database);
-    const caughtUp = replica?.catchUp(this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS, undefined);
+    const caughtUp = replica?.freshness.catchUp(this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS);
     // Do not wait for a replica that is stalled or still in its initial transfer. The leader serves reads meanwhile.
-    if (replica?.member !== undefined && !(await replica.isStalled())) await caughtUp;
+    if (replica?.member !== undefined && !(await replica.freshness.isStalled())) await caughtUp;
   }
 
-  /** Waits for the replica to apply the writes of the call that began at `startMs`. */
-  async #catchUp(session: DriverSession, replica: DriverReplica, effects: CallEffects, startMs: number): Promise<void> {
-    if (effects.needsCatchUp !== true && (!replica.isBehind || replica.isCatchingUp)) return;
+  /** Requires the writes of the call that began at `startMs`. Resolves with true if it has waited until the replica applied them. */
+  async #catchUp(
+    session: DriverSession,
+    freshness: Freshness,
+    effects: CallEffects,
+    startMs: number,
+  ): Promise<boolean> {
     const isPrimary = this.#access.node() !== undefined;
+    const { isBehind, isCatchingUp } = freshness;
+    if (effects.needsCatchUp !== true && (!isBehind || (isCatchingUp && !isPrimary))) return false;
     // Do not wait for a stalled replica again. The leader serves reads meanwhile, so waiting would only add delay.
-    if (isPrimary && replica.isBehind && !session.isBlockingWriters && (await replica.isStalled())) return;
+    if (isPrimary && isBehind && !session.isBlockingWriters && (await freshness.isStalled())) {
+      freshness.invalidate();
+      return false;
+    }
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS);
-    const caughtUp = replica.catchUp(endMs, effects.index);
+    const caughtUp = freshness.catchUp(endMs, effects.index);
     // Wait for a mirror only while writers are blocked. Otherwise the leader serves reads until it catches up.
-    if (isPrimary || session.isBlockingWriters) await caughtUp;
+    return (isPrimary || session.isBlockingWriters) && caughtUp;
   }
 
   #deadlineOf({ timeoutMs }: DriverSession): number {
@@ -350,9 +355,13 @@ export class OpenDatabases {
     const replica = this.#replicaOf(database);
     const begun = await session.begin(replica?.member);
     if (begun === undefined || replica === undefined) return undefined;
-    if (replica.isBehind && !needsReplica && (await replica.isStalled())) return undefined;
-    await replica.catchUp(Math.max(endMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS), begun.index);
-    opened.pinnedVersion = replica.isBehind ? undefined : replica.pinNewest(database);
+    const { freshness } = replica;
+    if (freshness.isBehind && !needsReplica && (await freshness.isStalled())) return undefined;
+    const isReached = await freshness.catchUp(
+      Math.max(endMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS),
+      begun.index,
+    );
+    opened.pinnedVersion = isReached ? replica.pinNewest(database) : undefined;
     return (
       opened.pinnedVersion && {
         table: opened.pinnedVersion.table,
@@ -372,7 +381,7 @@ export class OpenDatabases {
       await sleep(this.#clock, RETRY_MS, true);
     }
     const waitMs = Math.max(session.timeoutMs, MIN_CATCH_UP_WAIT_MS);
-    await this.#replicaOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
+    await this.#replicaOf(database)?.freshness.catchUp(this.#clock.monotonicMs() + waitMs);
   }
 
   /** Starts a change feed. It gets a dedicated client, because `setLockTimeout` replaces the session's client. */

@@ -10,8 +10,8 @@ test('a mirror that has received no data yet blocks calls and is reported as beh
   // The mirror's timers do not keep the process alive.
   const alive = clock.setTimer(5000, () => {}, true);
   const startMs = clock.monotonicMs();
-  await copy.catchUp(startMs + 50, 7);
+  await copy.freshness.catchUp(startMs + 50, 7);
   alive.cancel();
-  assert.ok(copy.isBehind);
+  assert.ok(copy.freshness.isBehind);
   assert.ok(clock.monotonicMs() - startMs >= 49);
 });

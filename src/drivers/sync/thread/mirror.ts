@@ -10,6 +10,7 @@ import { PAGE_SIZE } from '../../../base/lib/bytes.ts';
 import type { Client } from '../../../client/index.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
 import type { DriverReplica } from './driver-replica.ts';
+import { Freshness } from './freshness.ts';
 import { MirrorPages } from './mirror-pages.ts';
 import type { MirrorUpdate, MirrorReceiver, MirrorStream, MirrorRequest } from './mirror-stream.ts';
 
@@ -29,7 +30,7 @@ export interface MirrorSource {
 }
 
 export class Mirror implements DriverReplica {
-  isBehind = true;
+  readonly freshness: Freshness = new Freshness(this, () => this.#clock.monotonicMs());
   member: bigint | undefined = undefined;
   readonly #clock: ThreadHost['clock'];
   readonly #source: MirrorSource;
@@ -39,11 +40,6 @@ export class Mirror implements DriverReplica {
   #appliedIndex = 0;
   readonly #appliedWaiters: AppliedIndexWaiters;
   #updateCount = 0;
-  /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
-  #catchUpGeneration = 0;
-  isCatchingUp = false;
-  /** The log index that a timed-out wait needed. The mirror counts as stalled until it has applied this index. */
-  #timedOutIndex = 0;
   /** Whether the node rejected the mirror, for example because the client has no read permission. */
   isRejected = false;
   readonly #onEnded: () => void;
@@ -106,24 +102,12 @@ export class Mirror implements DriverReplica {
     }
   }
 
-  async catchUp(endMs: number, index: number | undefined): Promise<void> {
-    const generation = ++this.#catchUpGeneration;
-    this.isBehind = true;
-    this.isCatchingUp = true;
-    const leftMs = (): number => Math.max(1, Math.ceil(endMs - this.#clock.monotonicMs()));
-    const needed = index ?? (await this.#committedIndex(leftMs()));
-    const isReached = needed !== undefined && (await this.waitForIndex(needed, leftMs()));
-    if (!isReached && this.#appliedIndex >= this.#timedOutIndex) this.#timedOutIndex = needed ?? 0;
-    if (generation !== this.#catchUpGeneration) return;
-    this.isBehind = !isReached;
-    this.isCatchingUp = false;
+  get appliedIndex(): number {
+    return this.#isClosed || this.#appliedIndex === 0 ? -1 : this.#appliedIndex;
   }
 
-  async isStalled(): Promise<boolean> {
-    return this.#appliedIndex < this.#timedOutIndex;
-  }
-
-  async #committedIndex(timeoutMs: number): Promise<number | undefined> {
+  async requestCommitIndex(endMs: number): Promise<number | undefined> {
+    const timeoutMs = Math.max(1, Math.ceil(endMs - this.#clock.monotonicMs()));
     try {
       return parseToken(await (await this.#source.client()).token({ timeoutMs }))?.index;
     } catch {
@@ -164,7 +148,6 @@ export class Mirror implements DriverReplica {
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.isBehind = true;
     this.#pages.close();
     this.#appliedWaiters.close();
     this.#stream?.close();

@@ -17,8 +17,8 @@ async function catchUp(code: ErrorCode): Promise<{ asked: number; ms: number }> 
   const node = { isLeader: true, id: 1n, connect: () => Promise.resolve({ token }) };
   const copy = new NodeReplica(node as unknown as Node, clock, 'x.db');
   const startMs = clock.monotonicMs();
-  await copy.catchUp(startMs + 200, undefined);
-  assert.ok(copy.isBehind);
+  await copy.freshness.catchUp(startMs + 200, undefined);
+  assert.ok(copy.freshness.isBehind);
   return { asked, ms: clock.monotonicMs() - startMs };
 }
 

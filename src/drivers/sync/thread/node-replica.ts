@@ -11,6 +11,7 @@ import type { Node } from '../../../node/index.ts';
 import { runningNodeOf } from '../../../node/node.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
 import type { DriverReplica } from './driver-replica.ts';
+import { Freshness } from './freshness.ts';
 
 const RETRY_DELAY_MS = 50;
 
@@ -19,12 +20,9 @@ export class NodeReplica implements DriverReplica {
   readonly #clock: ThreadHost['clock'];
   /** A client with local reads, so that the leader reports each commit to this node at once instead of in its next heartbeat. */
   readonly #client: Promise<Client>;
-  /** Initially true, because the application may have written while another process ran the node. */
-  isBehind = true;
-  /** Always false, because every call waits until `catchUp` has finished. */
-  readonly isCatchingUp = false;
-  /** The log index needed by the first wait that timed out since the replica was last up to date. */
-  #timedOutIndex: number | undefined = undefined;
+  readonly freshness: Freshness = new Freshness(this, () => this.#clock.monotonicMs());
+  /** As of the latest wait. */
+  appliedIndex = -1;
 
   /** `database` is needed only to create a client, so it can be any open database. */
   constructor(node: Node, clock: ThreadHost['clock'], database: string) {
@@ -39,28 +37,12 @@ export class NodeReplica implements DriverReplica {
     return this.#node.id;
   }
 
-  /** Without a leader, the commit index is unknown, so the replica stays marked as behind. */
-  async catchUp(endMs: number, index: number | undefined): Promise<void> {
-    this.isBehind = true;
-    const needed = index ?? (await this.#committedIndex(endMs));
-    if (needed === undefined) return;
-    const leftMs = Math.max(0, Math.ceil(endMs - this.#clock.monotonicMs()));
-    this.isBehind = (await runningNodeOf(this.#node).reach(needed, leftMs)).index < needed;
-    this.#timedOutIndex = this.isBehind ? (this.#timedOutIndex ?? needed) : undefined;
-  }
-
   async waitForIndex(index: number, timeoutMs: number): Promise<boolean> {
-    return (await runningNodeOf(this.#node).reach(index, timeoutMs)).index >= index;
+    this.appliedIndex = (await runningNodeOf(this.#node).reach(index, timeoutMs)).index;
+    return this.appliedIndex >= index;
   }
 
-  async isStalled(): Promise<boolean> {
-    const missed = this.#timedOutIndex;
-    if (missed !== undefined && !(await this.waitForIndex(missed, 0))) return true;
-    this.#timedOutIndex = undefined;
-    return false;
-  }
-
-  async #committedIndex(endMs: number): Promise<number | undefined> {
+  async requestCommitIndex(endMs: number): Promise<number | undefined> {
     for (;;) {
       const timeoutMs = Math.ceil(endMs - this.#clock.monotonicMs());
       if (timeoutMs <= 0) return undefined;

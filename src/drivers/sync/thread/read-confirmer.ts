@@ -67,8 +67,6 @@ export class ReadConfirmer {
   readonly #host: ConfirmerHost;
   /** Not a session's connection: there, the request would hang behind an unread cursor, and a timeout would lose its state. */
   #client: Promise<Client> | undefined = undefined;
-  /** For each lagging replica, the index that it did not apply in time. */
-  readonly #missedIndexes = new WeakMap<DriverReplica, number>();
   #outage: Outage | undefined = undefined;
   #isProbing = false;
 
@@ -84,23 +82,14 @@ export class ReadConfirmer {
     if (this.isKnownOutage(waitMs)) throw noLeaderError(KNOWN_OUTAGE_REASON);
     const replica = request.replica();
     if (replica?.member === undefined) return 'unavailable';
-    if (!needsReplica && (await this.#isLagging(replica))) return 'lagging';
+    const { freshness } = replica;
+    if (!needsReplica && ((await freshness.isStalled('read')) || (await freshness.isStalled()))) return 'lagging';
     const index = await this.#readIndex(replica.member, waitMs);
     if (typeof index !== 'number') return index;
     const leftMs = needsReplica ? Math.ceil(endMs - clock.monotonicMs()) : 0;
-    const isReached = await replica.waitForIndex(index, Math.max(leftMs, MAX_LAG_MS));
+    const isReached = await freshness.waitAs('read', index, Math.max(leftMs, MAX_LAG_MS));
     if (request.replica() !== replica) return 'unavailable';
-    if (isReached) return 'current';
-    this.#missedIndexes.set(replica, index);
-    return 'lagging';
-  }
-
-  /** Whether an earlier wait for the replica timed out, so that another one would only delay the read. */
-  async #isLagging(replica: DriverReplica): Promise<boolean> {
-    const missed = this.#missedIndexes.get(replica);
-    if (missed !== undefined && !(await replica.waitForIndex(missed, 0))) return true;
-    this.#missedIndexes.delete(replica);
-    return replica.isStalled();
+    return isReached ? 'current' : 'lagging';
   }
 
   /** Returns the index that `member` must apply, or why the leader must serve the read. */

@@ -57,7 +57,7 @@ export class ReplicaSelector {
 
   /** Marks all mirrors as behind until they have applied everything committed so far. */
   catchUpMirrors(limitMs: number): void {
-    for (const mirror of this.#mirrors.values()) void mirror.catchUp(this.#clock.monotonicMs() + limitMs, undefined);
+    for (const mirror of this.#mirrors.values()) void mirror.freshness.catchUp(this.#clock.monotonicMs() + limitMs);
   }
 
   /** Counts a call, and starts a mirror once the database is used often. Must be called for each call in a secondary process. */
