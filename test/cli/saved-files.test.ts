@@ -78,6 +78,13 @@ const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, m
     /line 1: .* "," or ";".*\n.*--csv or --separator ";"/,
     'CREATE TABLE t (a, b);',
   ],
+  [
+    'an irregular line between semicolons, if decimal commas split all lines evenly',
+    'bolt;2,50\nnut;0,75\nnail;M4;1,25\n3,25\n',
+    /line 1: .* "," or ";".*\n.*--csv or --separator ";"/,
+    'CREATE TABLE t (a, b REAL);',
+  ],
+  ['a total that has only a decimal comma', 'item;price, EUR\nbolt;2,50\nTotal 2,50\n', /the separator could be/],
   ['a title', `Report,,\n\n${SAMPLE}`, /line 3 has 3 fields, but t expects 1.*\n.*--skip 2;/],
   ['more fields than columns', 'bolt;M4;2,50\n', /the separator could be/, 'CREATE TABLE t (a, b);'],
   ['a title above semicolons', `Report\n${SEMICOLONS}`, /line 2 has 3 fields.*\n.*--skip 1;/],

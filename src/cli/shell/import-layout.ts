@@ -82,21 +82,23 @@ async function layoutByNames(
 
 /** `columnCount` is 0 if the first record decides it. */
 async function evenSeparator(sample: Sampler, columnCount: number): Promise<string> {
-  const even: { separator: string; option: string; line: number }[] = [];
+  const candidates: { separator: string; option: string; line: number }[] = [];
   let [likeliest, mostSplit] = [',', 0];
   for (const [separator, option] of columnCount === 1 ? [] : Object.entries(SEPARATOR_OPTIONS)) {
     const { records, isValid } = await sample(separator, true);
     const width = Math.max(columnCount, withoutTrailingEmpty(records[0]?.fields ?? []).length);
     const fits = ({ fields }: CsvRecord): boolean => fields.length >= width && fields.slice(width).every(isEmptyField);
     const split = records.filter(({ fields }) => fields.length > 1).length;
-    if (isValid && width > 1 && split > 0 && records.every(fits))
-      even.push({ separator, option, line: records[0]!.line });
+    const isEven = isValid && width > 1 && split > 0 && records.every(fits);
+    // Decimal commas split a file evenly by accident, so an irregular line must not rule out the real separator.
+    const rivalsComma = candidates[0]?.separator === ',' && split > records.length / 2 && records[0]!.fields.length > 1;
+    if (isEven || rivalsComma) candidates.push({ separator, option, line: records[0]!.line });
     if (split > Math.max(mostSplit, records.length / 2)) [likeliest, mostSplit] = [separator, split];
   }
   // If no separator fits, the likeliest one gives the error that names the irregular line.
-  if (even.length <= 1) return even[0]?.separator ?? likeliest;
-  const candidates = even.map(({ separator }) => JSON.stringify(separator)).join(' or ');
-  throw new DqliteError('USAGE', `line ${even[0]!.line}: the separator could be ${candidates}`, {
-    hint: `use ${even.map(({ option }) => option).join(' or ')}`,
+  if (candidates.length <= 1) return candidates[0]?.separator ?? likeliest;
+  const listed = candidates.map(({ separator }) => JSON.stringify(separator)).join(' or ');
+  throw new DqliteError('USAGE', `line ${candidates[0]!.line}: the separator could be ${listed}`, {
+    hint: `use ${candidates.map(({ option }) => option).join(' or ')}`,
   });
 }
