@@ -20,7 +20,7 @@ test('a numeric column takes numbers, booleans and empty fields', () => {
     for (const text of ['€ 3.50', '(12)', '5%', 'n/a', '1,2,3', '0x10', 'yes']) check(type, {}, { [text]: /--null/ });
   }
   check('INTEGER', {}, { '1.000': /--decimal , parses it as 1000/ });
-  check('REAL', {}, { '1.000': 1 });
+  check('REAL', {}, { '1.000': 1, inf: Infinity, '-inf': -Infinity });
   assert.equal(converterFor({ name: 'c', type: 'REAL' }, { nullText: 'n/a' })('n/a', true), null);
 });
 
@@ -42,6 +42,9 @@ test('a date column takes what SQLite reads, and converts other unambiguous nume
     check('DATE', {}, { [text]: /is not a/ });
   check('DATE', { dateOrder: 'dmy' }, { '3/4/2025': '2025-04-03', '2025/3/4': '2025-03-04', '4/13/2025': /dmy/ });
   check('DATE', {}, { 45720: /may be a date/, 20251231: /may be a date/ });
+  for (const text of ['31122025', '01022025', '311225', '12.2025', '31.12', '2025', '20251231120000'])
+    check('DATE', {}, { [text]: /may be a date/ });
+  check('DATE', {}, { 0: '0', '2460739.5': 2460739.5, 946684800: '946684800', '2019.04.19.': '2019-04-19' });
   check('DATE', { nullText: '' }, { 45720: '45720' });
   check('DATE', { dateOrder: 'mdy' }, { '3/4/2025': '2025-03-04' });
 });

@@ -37,10 +37,10 @@ const LOCAL_NUMBERS: Readonly<Record<DecimalSign, RegExp>> = {
 const THOUSANDS = /^[-+]?[1-9]\d{0,2}\.\d{3}$/;
 const SQLITE_DATE =
   /^\d{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])(?:[ T](?:[01]\d|2[0-4]):[0-5]\d(?::[0-5]\d(?:\.\d+)?)? ?(?:Z|[-+]\d\d:\d\d)?)?$/;
-/** A spreadsheet's serial number, or YYYYMMDD. SQLite reads neither as the date that it stands for. */
-const DISGUISED_DATE = /^(?:\d{5}(?:\.\d+)?|(?:19|20)\d\d[01]\d[0-3]\d)$/;
+/** A number that is an unlikely Julian day or Unix time, such as a spreadsheet's serial number, DDMMYYYY or MM.YYYY. */
+const DISGUISED_DATE = /^(?!0$|24\d{5}\b)(?:\d{1,8}(?:\.\d*)?|(?:19|20)\d{12})$/;
 const NUMERIC_DATE =
-  /^(\d{4}|\d\d?)([-./]) ?(\d\d?)\2 ?(\d{4}|\d\d?)(?:(?:T|,?\s+)(\d\d?)(:[0-5]\d(?::[0-5]\d(?:\.\d+)?)?)(?:\s?([ap])m)?(?: ?(Z|UTC)| ?([-+]\d\d)(?::?(\d\d))?)?)?$/i;
+  /^(\d{4}|\d\d?)([-./]) ?(\d\d?)\2 ?(\d{4}|\d\d?)\.?(?:(?:T|,?\s+)(\d\d?)(:[0-5]\d(?::[0-5]\d(?:\.\d+)?)?)(?:\s?([ap])m)?(?: ?(Z|UTC)| ?([-+]\d\d)(?::?(\d\d))?)?)?$/i;
 
 function invalid(text: string, problem: string, hint?: string): DqliteError {
   const shown = JSON.stringify(text.length > 60 ? `${text.slice(0, 60)}…` : text);
@@ -89,7 +89,7 @@ function bytesOf(field: string, isQuoted: boolean, { postgresql }: ValueOptions)
 function numberOf(text: string, isInteger: boolean, { decimal }: ValueOptions): string | number {
   // A string keeps all 64 bits of an integer.
   if (/^[-+]?\d+$/.test(text)) return text;
-  if (/^-?Inf(?:inity)?$/.test(text)) return text.startsWith('-') ? -Infinity : Infinity;
+  if (/^-?Inf(?:inity)?$/i.test(text)) return text.startsWith('-') ? -Infinity : Infinity;
   // SQLite does not always round a decimal to the nearest double, so this converts it.
   if (decimal === undefined && SQLITE_NUMBER.test(text) && !(isInteger && THOUSANDS.test(text))) return Number(text);
   const readWith = (sign: DecimalSign): string =>
