@@ -107,6 +107,8 @@ const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, m
     /line 1 lists the columns in a different order .*\n.*--header/,
     'CREATE TABLE t (paid, name, id);',
   ],
+  ['a title with quotes', `"People" in May\n${SAMPLE}`, /line 1: .*\n.*hint: if this line is a title, use --skip 1;/],
+  ['backslash escapes', 'id,name\n1,"a \\"b\\""\n', /line 2: .*\n.*hint: backslash escapes are not supported/],
   ['nothing', '', /cannot create table t: the file has no header record/],
 ];
 
@@ -305,3 +307,11 @@ test('CSV output imports again with the texts NULL and \\N, also beside a marker
 
 test('.import does not take a marker whose backslash the shell has removed for another one', async () =>
   assert.match((await load('a\n\\N\n', String.raw`--null "\N"`)).stderr, /may mean NULL or text[^]*use --null '\\N'/));
+
+test('--header finds the header below a title that is not valid CSV', async () => {
+  for (const title of ['"People" in May', '"Account","1"'])
+    assert.deepEqual(await load(`${title}\nid;name;paid\n1;"Ada";2\n`, '--header', TYPED), {
+      stderr: '(the header is on line 2, so the lines above it were skipped)\n',
+      rows: [{ id: 1, name: 'Ada', paid: 2 }],
+    });
+});

@@ -113,7 +113,9 @@ export async function* csvRecords(
         position++;
       } else {
         if (isAfterQuote && ordinal > skip) {
-          const hint = `${NO_QUOTES_HINT}, ${character === ' ' ? 'or --trim to ignore spaces' : 'or another --separator'}`;
+          let hint = `${NO_QUOTES_HINT}, ${character === ' ' ? 'or --trim to ignore spaces' : 'or another --separator'}`;
+          if (ordinal === skip + 1) hint = `if this line is a title, use --skip ${ordinal}; otherwise ${hint}`;
+          if (field.endsWith('\\')) hint = 'backslash escapes are not supported: write \\" as ""';
           throw csvError(line, 'unexpected text after a closing quote', hint);
         }
         let end = position + 1;

@@ -18,7 +18,11 @@ interface Layout {
 }
 
 /** Returns the complete records after `skip`, and whether the text is valid CSV up to its end. */
-type Sampler = (separator: string, trim: boolean | undefined) => Promise<{ records: CsvRecord[]; isValid: boolean }>;
+type Sampler = (
+  separator: string,
+  trim: boolean | undefined,
+  mayBeTitles?: boolean,
+) => Promise<{ records: CsvRecord[]; isValid: boolean }>;
 
 /** `text` is all of `chunks`. `columns` is empty for a new table. Rejects with DqliteError USAGE. */
 export async function findLayout(
@@ -38,11 +42,13 @@ export async function findLayout(
     if (rest !== undefined) yield* rest;
     else if (!isWhole) throw new RangeError('the sample ends inside a record');
   };
-  const sample: Sampler = async (separator, trim) => {
+  const sample: Sampler = async (separator, trim, mayBeTitles) => {
     const all: CsvRecord[] = [];
+    // Any line may turn out to be a title above the header, in which misplaced quotes do not matter.
+    const skip = mayBeTitles ? Infinity : options.skip;
     let isValid = true;
     try {
-      for await (const record of csvRecords(replay(undefined), { ...options, separator, trim }))
+      for await (const record of csvRecords(replay(undefined), { ...options, separator, trim, skip }))
         if (!record.fields.every(isEmptyField)) all.push(record);
     } catch (error) {
       isValid = !(error instanceof DqliteError);
@@ -70,7 +76,7 @@ async function layoutByNames(
   let [best, bestCount] = [undefined as Layout | undefined, 0];
   for (const trim of trims) {
     for (const separator of separators) {
-      for (const [position, header] of (await sample(separator, trim)).records.entries()) {
+      for (const [position, header] of (await sample(separator, trim, true)).records.entries()) {
         const count = names.intersection(new Set(header.fields.map(nameKey))).size;
         if (count > bestCount && (position === 0 || count >= Math.min(2, names.size)))
           [best, bestCount] = [{ separator, trim, header, hasTitles: position > 0 }, count];
