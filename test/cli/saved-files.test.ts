@@ -109,6 +109,12 @@ const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, m
   ],
   ['a title with quotes', `"People" in May\n${SAMPLE}`, /line 1: .*\n.*hint: if this line is a title, use --skip 1;/],
   ['backslash escapes', 'id,name\n1,"a \\"b\\""\n', /line 2: .*\n.*hint: backslash escapes are not supported/],
+  [
+    'values below a missing last name',
+    'id,name,\n1,Ada,x\n',
+    /line 2 has 3 fields.*\n.*name each column in the header/,
+  ],
+  ['titles of different lengths', `Account,1\nPeople\n${SAMPLE}`, /line 2 has 1 field.*\n.*titles, use --skip/],
   ['nothing', '', /cannot create table t: the file has no header record/],
 ];
 
@@ -314,4 +320,10 @@ test('--header finds the header below a title that is not valid CSV', async () =
       stderr: '(the header is on line 2, so the lines above it were skipped)\n',
       rows: [{ id: 1, name: 'Ada', paid: 2 }],
     });
+});
+
+test('.import says what to do about an unnamed column and a generated one', async () => {
+  assert.match((await load(',id\n0,1\n', '--header', TYPED)).stderr, /no name for this column.*\n.*name or remove/);
+  const { stderr } = await load('a,b\n1,2\n', '--header', 'CREATE TABLE t (a, b AS (a * 2));');
+  assert.match(stderr, /its writable columns are a\n/);
 });

@@ -42,7 +42,10 @@ export class ImportColumns {
     for (const [i, convert] of this.#converters.entries()) {
       try {
         if (convert !== undefined) values.push(convert(fields[i]!, areQuoted[i]!));
-        else if (!isEmptyField(fields[i]!)) throw new DqliteError('USAGE', 'the header has no name for this column');
+        else if (!isEmptyField(fields[i]!))
+          throw new DqliteError('USAGE', 'the header has no name for this column', {
+            hint: 'name or remove the column',
+          });
       } catch (error) {
         if (!(error instanceof DqliteError)) throw error;
         const column = convert === undefined ? i + 1 : `"${this.#columns[i]!.name}"`;
@@ -79,7 +82,7 @@ export function matchHeader(
       columns.find(({ name }) => trimmedKey(name) === trimmedKey(field));
     if (column !== undefined || isEmptyField(field)) return column;
     throw new DqliteError('USAGE', `line ${line}: ${table} has no column "${field}"`, {
-      hint: `its columns are ${columns.map(({ name }) => name).join(', ')}`,
+      hint: `its writable columns are ${columns.map(({ name }) => name).join(', ')}`,
     });
   });
   const duplicate = named.find((column, i) => column !== undefined && named.indexOf(column) < i);

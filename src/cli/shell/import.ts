@@ -167,12 +167,13 @@ class CsvImporter {
     try {
       this.#bufferedRows.push({ line: record.line, values: this.#columns!.valuesOf(record) });
     } catch (error) {
-      const isNew = this.#existing.length === 0;
-      const mayBeTitle = isNew ? record.fields.length > this.#columns!.names.length : !header && this.count === 0;
+      const [isNew, surplus] = [this.#existing.length === 0, record.fields.length - this.#columns!.names.length];
+      const mayBeTitle = isNew ? surplus !== 0 : !header && this.count === 0;
       if (!(error instanceof DqliteError) || !mayBeTitle) throw error;
-      const advice = isNew
-        ? `if this line is the header row, use --skip ${record.ordinal - 1}`
-        : `if this line is a title or the header row, use --header or --skip ${record.ordinal}`;
+      let advice = `if this line is a title or the header row, use --header or --skip ${record.ordinal}`;
+      if (isNew) advice = 'if the file starts with titles, use --skip';
+      if (isNew && surplus > 0)
+        advice = `if this line is the header row, use --skip ${record.ordinal - 1}; if not, name each column in the header`;
       throw new DqliteError('USAGE', error.message, { hint: `${advice}; otherwise ${error.hint}` });
     }
     this.count++;
