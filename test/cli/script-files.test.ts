@@ -59,3 +59,22 @@ test('a failed write of results is an error that stops the script', options, asy
   }
   assert.match((await shell(t, 'sql "SELECT 1" > /dev/full')).stderr, /cannot write the output: no space left/);
 });
+
+test('a script that continues after a rollback does not report its later commits as rolled back', options, async t => {
+  const setUp = 'CREATE TABLE t (n INT UNIQUE ON CONFLICT ROLLBACK);\n.bail off\nBEGIN;\nINSERT INTO t VALUES (1);\n';
+  for (const conflict of ['INSERT INTO t VALUES (1);', `.import ${file}.csv t`]) {
+    writeFileSync(`${file}.csv`, '1\n');
+    writeFileSync(file, `${setUp}SELECT 0;\n${conflict}\nSELECT 0;\nINSERT INTO t VALUES (7);\n`);
+    const { stdout, stderr } = await shell(t, `sql < ${file}; echo $?; sql "SELECT n FROM t; DROP TABLE t"`);
+    assert.equal(stdout, '0\n0\n1\n7\n');
+    assert.match(stderr, /open transaction was rolled back/);
+    assert.doesNotMatch(stderr, /left a transaction open/);
+  }
+});
+
+test('the error about invalid bytes in a pipe says that an open transaction is not committed', options, async t => {
+  writeFileSync(file, "BEGIN;\nCREATE TABLE t (a);\nSELECT 'café';\nCOMMIT;\n", 'latin1');
+  const { stdout, stderr } = await shell(t, `cat ${file} | sql; sql .tables`);
+  assert.equal(stdout, '');
+  assert.match(stderr, /up to line 2 have run, but the open transaction was not committed\n/);
+});

@@ -113,7 +113,8 @@ export class ShellScript {
       succeeded = await this.#runLines(chunks);
     } catch (error) {
       if (!(error instanceof DqliteError) || this.#lineNumber === 0) throw error;
-      const message = `${error.message}; the statements up to line ${this.#lineNumber} have run`;
+      const caveat = this.#shell.inTransaction ? ', but the open transaction was not committed' : '';
+      const message = `${error.message}; the statements up to line ${this.#lineNumber} have run${caveat}`;
       throw new DqliteError(error.code, message, { cause: error, hint: error.hint });
     } finally {
       const where = this.#name === undefined ? '' : ` in ${this.#name}`;

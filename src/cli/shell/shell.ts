@@ -376,7 +376,10 @@ export class Shell {
     if (this.#session?.isFatalError(error) === true) {
       if (this.inTransaction && error.committed !== 'unknown') this.notify('  The open transaction was rolled back.\n');
       this.close();
-    } else if (this.options.isInteractive && (await this.#session?.detectRollback()) === true) {
+    } else if (
+      (this.options.isInteractive || !this.stopsAtErrors) &&
+      (await this.#session?.detectRollback()) === true
+    ) {
       this.notify('  The open transaction was rolled back.\n');
     }
   }
