@@ -327,3 +327,8 @@ test('.import says what to do about an unnamed column and a generated one', asyn
   const { stderr } = await load('a,b\n1,2\n', '--header', 'CREATE TABLE t (a, b AS (a * 2));');
   assert.match(stderr, /its writable columns are a\n/);
 });
+
+test('the error names the irregular line of a semicolon-separated file with a comma in every line', async () => {
+  const { stderr } = await load('bolt;M4;2,50\nnut;0,75\n', '', 'CREATE TABLE t (a, b, c);');
+  assert.match(stderr, /line 2 has 2 fields, but t expects 3/);
+});

@@ -99,7 +99,7 @@ async function evenSeparator(sample: Sampler, columnCount: number): Promise<stri
     // Decimal commas split a file evenly by accident, so an irregular line must not rule out the real separator.
     const rivalsComma = candidates[0]?.separator === ',' && split > records.length / 2 && records[0]!.fields.length > 1;
     if (isEven || rivalsComma) candidates.push({ separator, option, line: records[0]!.line });
-    if (split > Math.max(mostSplit, records.length / 2)) [likeliest, mostSplit] = [separator, split];
+    if (split >= mostSplit && split > records.length / 2) [likeliest, mostSplit] = [separator, split];
   }
   // If no separator fits, the likeliest one gives the error that names the irregular line.
   if (candidates.length <= 1) return candidates[0]?.separator ?? likeliest;
