@@ -78,6 +78,13 @@ const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, m
     /line 1: .* "," or ";".*\n.*--csv or --separator ";"/,
     'CREATE TABLE t (a, b);',
   ],
+  [
+    'an irregular line between semicolons, if decimal commas split all lines evenly',
+    'bolt;2,50\nnut;0,75\nnail;M4;1,25\n3,25\n',
+    /line 1: .* "," or ";".*\n.*--csv or --separator ";"/,
+    'CREATE TABLE t (a, b REAL);',
+  ],
+  ['a total that has only a decimal comma', 'item;price, EUR\nbolt;2,50\nTotal 2,50\n', /the separator could be/],
   ['a title', `Report,,\n\n${SAMPLE}`, /line 3 has 3 fields, but t expects 1.*\n.*--skip 2;/],
   ['more fields than columns', 'bolt;M4;2,50\n', /the separator could be/, 'CREATE TABLE t (a, b);'],
   ['a title above semicolons', `Report\n${SEMICOLONS}`, /line 2 has 3 fields.*\n.*--skip 1;/],
@@ -100,6 +107,14 @@ const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, m
     /line 1 lists the columns in a different order .*\n.*--header/,
     'CREATE TABLE t (paid, name, id);',
   ],
+  ['a title with quotes', `"People" in May\n${SAMPLE}`, /line 1: .*\n.*hint: if this line is a title, use --skip 1;/],
+  ['backslash escapes', 'id,name\n1,"a \\"b\\""\n', /line 2: .*\n.*hint: backslash escapes are not supported/],
+  [
+    'values below a missing last name',
+    'id,name,\n1,Ada,x\n',
+    /line 2 has 3 fields.*\n.*name each column in the header/,
+  ],
+  ['titles of different lengths', `Account,1\nPeople\n${SAMPLE}`, /line 2 has 1 field.*\n.*titles, use --skip/],
   ['nothing', '', /cannot create table t: the file has no header record/],
 ];
 
@@ -298,3 +313,22 @@ test('CSV output imports again with the texts NULL and \\N, also beside a marker
 
 test('.import does not take a marker whose backslash the shell has removed for another one', async () =>
   assert.match((await load('a\n\\N\n', String.raw`--null "\N"`)).stderr, /may mean NULL or text[^]*use --null '\\N'/));
+
+test('--header finds the header below a title that is not valid CSV', async () => {
+  for (const title of ['"People" in May', '"Account","1"'])
+    assert.deepEqual(await load(`${title}\nid;name;paid\n1;"Ada";2\n`, '--header', TYPED), {
+      stderr: '(the header is on line 2, so the lines above it were skipped)\n',
+      rows: [{ id: 1, name: 'Ada', paid: 2 }],
+    });
+});
+
+test('.import says what to do about an unnamed column and a generated one', async () => {
+  assert.match((await load(',id\n0,1\n', '--header', TYPED)).stderr, /no name for this column.*\n.*name or remove/);
+  const { stderr } = await load('a,b\n1,2\n', '--header', 'CREATE TABLE t (a, b AS (a * 2));');
+  assert.match(stderr, /its writable columns are a\n/);
+});
+
+test('the error names the irregular line of a semicolon-separated file with a comma in every line', async () => {
+  const { stderr } = await load('bolt;M4;2,50\nnut;0,75\n', '', 'CREATE TABLE t (a, b, c);');
+  assert.match(stderr, /line 2 has 2 fields, but t expects 3/);
+});

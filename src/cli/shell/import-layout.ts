@@ -18,7 +18,11 @@ interface Layout {
 }
 
 /** Returns the complete records after `skip`, and whether the text is valid CSV up to its end. */
-type Sampler = (separator: string, trim: boolean | undefined) => Promise<{ records: CsvRecord[]; isValid: boolean }>;
+type Sampler = (
+  separator: string,
+  trim: boolean | undefined,
+  mayBeTitles?: boolean,
+) => Promise<{ records: CsvRecord[]; isValid: boolean }>;
 
 /** `text` is all of `chunks`. `columns` is empty for a new table. Rejects with DqliteError USAGE. */
 export async function findLayout(
@@ -38,11 +42,13 @@ export async function findLayout(
     if (rest !== undefined) yield* rest;
     else if (!isWhole) throw new RangeError('the sample ends inside a record');
   };
-  const sample: Sampler = async (separator, trim) => {
+  const sample: Sampler = async (separator, trim, mayBeTitles) => {
     const all: CsvRecord[] = [];
+    // Any line may turn out to be a title above the header, in which misplaced quotes do not matter.
+    const skip = mayBeTitles ? Infinity : options.skip;
     let isValid = true;
     try {
-      for await (const record of csvRecords(replay(undefined), { ...options, separator, trim }))
+      for await (const record of csvRecords(replay(undefined), { ...options, separator, trim, skip }))
         if (!record.fields.every(isEmptyField)) all.push(record);
     } catch (error) {
       isValid = !(error instanceof DqliteError);
@@ -70,7 +76,7 @@ async function layoutByNames(
   let [best, bestCount] = [undefined as Layout | undefined, 0];
   for (const trim of trims) {
     for (const separator of separators) {
-      for (const [position, header] of (await sample(separator, trim)).records.entries()) {
+      for (const [position, header] of (await sample(separator, trim, true)).records.entries()) {
         const count = names.intersection(new Set(header.fields.map(nameKey))).size;
         if (count > bestCount && (position === 0 || count >= Math.min(2, names.size)))
           [best, bestCount] = [{ separator, trim, header, hasTitles: position > 0 }, count];
@@ -82,21 +88,23 @@ async function layoutByNames(
 
 /** `columnCount` is 0 if the first record decides it. */
 async function evenSeparator(sample: Sampler, columnCount: number): Promise<string> {
-  const even: { separator: string; option: string; line: number }[] = [];
+  const candidates: { separator: string; option: string; line: number }[] = [];
   let [likeliest, mostSplit] = [',', 0];
   for (const [separator, option] of columnCount === 1 ? [] : Object.entries(SEPARATOR_OPTIONS)) {
     const { records, isValid } = await sample(separator, true);
     const width = Math.max(columnCount, withoutTrailingEmpty(records[0]?.fields ?? []).length);
     const fits = ({ fields }: CsvRecord): boolean => fields.length >= width && fields.slice(width).every(isEmptyField);
     const split = records.filter(({ fields }) => fields.length > 1).length;
-    if (isValid && width > 1 && split > 0 && records.every(fits))
-      even.push({ separator, option, line: records[0]!.line });
-    if (split > Math.max(mostSplit, records.length / 2)) [likeliest, mostSplit] = [separator, split];
+    const isEven = isValid && width > 1 && split > 0 && records.every(fits);
+    // Decimal commas split a file evenly by accident, so an irregular line must not rule out the real separator.
+    const rivalsComma = candidates[0]?.separator === ',' && split > records.length / 2 && records[0]!.fields.length > 1;
+    if (isEven || rivalsComma) candidates.push({ separator, option, line: records[0]!.line });
+    if (split >= mostSplit && split > records.length / 2) [likeliest, mostSplit] = [separator, split];
   }
   // If no separator fits, the likeliest one gives the error that names the irregular line.
-  if (even.length <= 1) return even[0]?.separator ?? likeliest;
-  const candidates = even.map(({ separator }) => JSON.stringify(separator)).join(' or ');
-  throw new DqliteError('USAGE', `line ${even[0]!.line}: the separator could be ${candidates}`, {
-    hint: `use ${even.map(({ option }) => option).join(' or ')}`,
+  if (candidates.length <= 1) return candidates[0]?.separator ?? likeliest;
+  const listed = candidates.map(({ separator }) => JSON.stringify(separator)).join(' or ');
+  throw new DqliteError('USAGE', `line ${candidates[0]!.line}: the separator could be ${listed}`, {
+    hint: `use ${candidates.map(({ option }) => option).join(' or ')}`,
   });
 }
