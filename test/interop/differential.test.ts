@@ -1,4 +1,4 @@
-/** Random SQL on our node and in Debian's `sqlite3` program: `../support/differential.ts`. */
+/** Random SQL on our node and in Debian's `sqlite3` program: `../support/engine/differential.ts`. */
 
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';

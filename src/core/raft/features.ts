@@ -1,6 +1,6 @@
 /**
- * The feature word of the 32-byte AppendEntriesResult. C dqlite ignores it. A cowsql leader misreads bit 0 and bits 16-31 as a
- * full disk (see the compatibility page). Quoted names are design rules.
+ * The feature word of the 32-byte AppendEntriesResult. C dqlite ignores it. Bit 0 must stay clear, or a cowsql leader
+ * misreads bits 16-31 as a full disk. Quoted names are design rules.
  * - Top byte: the dqlite-node signature. The member acknowledges only entries that it has compared with the leader's log
  * ("Shrinking databases").
  * - Bits 32-55: the election timeout, or 0 without leases. The member refuses to vote for this long after it hears from its

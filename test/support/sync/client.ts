@@ -1,4 +1,4 @@
-/** Runs SQL in a process that uses the synchronous driver (`sync-application.ts`). */
+/** Runs SQL in a process that uses the synchronous driver (`application.ts`). */
 
 import path from 'node:path';
 import { createInterface } from 'node:readline';

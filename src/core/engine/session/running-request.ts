@@ -35,8 +35,11 @@ export type StopReason =
   | 'interrupted'
   /** See design rules, "Clients that leave". */
   | 'clientLeft'
+  /** The client will not read the result (`Session.cancelResult`). A write that waits for pages continues. */
   | 'readCanceled'
+  /** The server ends the open result, because it aborts the transaction or the client has lost its access. */
   | 'resultEnded'
+  /** The server cancels a statement on a write runner, because the client has left or may no longer write. */
   | 'longWriteEnded'
   /** An operator has canceled the client's work. */
   | 'workCanceled'

@@ -1,6 +1,7 @@
 /**
  * Whether a replica may serve the application's reads: it may if it has applied the required index (design rules, "Reads in the
- * application's thread"). An own write, a sibling's commit and a lock each raise that index.
+ * application's thread"). An own write, a sibling's commit and a lock each raise that index. A confirmed read instead waits for
+ * its own index with `waitAs`, and may run even while `isBehind` is true.
  */
 
 export interface FollowedLog {
