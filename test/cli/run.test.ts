@@ -14,7 +14,7 @@ import { connect } from '../../src/client/index.ts';
 import { createSecret, nodejsHost } from '../../src/base/host/index.ts';
 import type { ClusterStatus } from '../../src/node/index.ts';
 import Database from '../../src/drivers/sync/index.ts';
-import { fileWith, valuesIn } from '../drivers/register/machine.ts';
+import { fileWith, valuesIn } from '../supervisor/machine.ts';
 import { Child, run } from '../support/child.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { MAIN } from '../support/paths.ts';

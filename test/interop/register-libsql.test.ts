@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { Machine, outputOf, valuesIn } from '../drivers/register/machine.ts';
+import { Machine, outputOf, valuesIn } from '../supervisor/machine.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 

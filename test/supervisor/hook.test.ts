@@ -5,10 +5,10 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { run } from '../../support/child.ts';
-import { ROOT } from '../../support/paths.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
-import { freePort } from '../../support/ports.ts';
+import { run } from '../support/child.ts';
+import { ROOT } from '../support/paths.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { freePort } from '../support/ports.ts';
 import { fileWith, Machine, outputOf, valuesIn } from './machine.ts';
 
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
@@ -234,7 +234,7 @@ test('the driver hook fails to start if Node.js may not require ES modules', asy
 test('the driver hook and the synchronous driver name the version that an old Node.js must be upgraded to', async t => {
   const pretence = `Object.defineProperty(process.versions, 'node', { value: '24.24.0' });`;
   for (const [entry, use] of [
-    ['drivers/register/hook', ''],
+    ['supervisor/hook', ''],
     ['drivers/sync', `new loaded.default('app.db');`],
   ]) {
     const url = pathToFileURL(path.join(ROOT, `dist/lib/${entry}/index.js`)).href;

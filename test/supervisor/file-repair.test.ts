@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { test } from 'node:test';
-import { MAX_FILE_BYTES } from '../../../src/supervisor/files/disk.ts';
-import { fullTest } from '../../support/gate.ts';
-import { until } from '../../support/wait.ts';
+import { MAX_FILE_BYTES } from '../../src/supervisor/files/disk.ts';
+import { fullTest } from '../support/gate.ts';
+import { until } from '../support/wait.ts';
 import { GLOBS } from './file-trees.ts';
 import { IDLE, Machine } from './files-machine.ts';
 

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import path from 'node:path';
-import type { Client } from '../../../src/client/index.ts';
+import type { Client } from '../../src/client/index.ts';
 
 export const GLOBS: readonly string[] = ['--replicate-files', 'data/**,conf/*.json', '--local', 'data/cache/**'];
 

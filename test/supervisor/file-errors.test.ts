@@ -1,8 +1,8 @@
 /** Calls that would fail on an ordinary database file fail in the same way on a replicated path. */
 
-import { freePort } from '../../support/ports.ts';
+import { freePort } from '../support/ports.ts';
 import { Machine, outputOf } from './machine.ts';
-import { gateTestIf } from '../../support/gate.ts';
+import { gateTestIf } from '../support/gate.ts';
 
 const SOURCE = `
   const { COPYFILE_EXCL, O_CREAT, O_EXCL, O_RDWR } = fs.constants;

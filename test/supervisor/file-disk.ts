@@ -3,12 +3,12 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import type { TestContext } from 'node:test';
-import type { Client } from '../../../src/client/index.ts';
-import { GlobHistory } from '../../../src/supervisor/files/glob-history.ts';
-import { FileGlobs, parseGlobs } from '../../../src/supervisor/files/globs.ts';
-import type { FileChange } from '../../../src/supervisor/files/uploader.ts';
-import { ReplicatedFiles } from '../../../src/supervisor/patterns.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
+import type { Client } from '../../src/client/index.ts';
+import { GlobHistory } from '../../src/supervisor/files/glob-history.ts';
+import { FileGlobs, parseGlobs } from '../../src/supervisor/files/globs.ts';
+import type { FileChange } from '../../src/supervisor/files/uploader.ts';
+import { ReplicatedFiles } from '../../src/supervisor/patterns.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 
 const NO_DATABASES = new ReplicatedFiles([]);
 

@@ -4,17 +4,17 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { clusterStatus } from '../../../src/client/cluster/index.ts';
-import { nodejsHost } from '../../../src/base/host/index.ts';
-import { DELETED_HASH, ImportManifests } from '../../../src/supervisor/files/import-manifests.ts';
-import { Child, completeLines, run } from '../../support/child.ts';
-import { MAIN } from '../../support/paths.ts';
-import { freePort } from '../../support/ports.ts';
-import { isAlive } from '../../support/supervision/machine.ts';
-import { until } from '../../support/wait.ts';
+import { clusterStatus } from '../../src/client/cluster/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
+import { DELETED_HASH, ImportManifests } from '../../src/supervisor/files/import-manifests.ts';
+import { Child, completeLines, run } from '../support/child.ts';
+import { MAIN } from '../support/paths.ts';
+import { freePort } from '../support/ports.ts';
+import { isAlive } from '../support/supervision/machine.ts';
+import { until } from '../support/wait.ts';
 import { IDLE, Machine } from './files-machine.ts';
 import { fileWith, valuesIn } from './machine.ts';
-import { fullTest } from '../../support/gate.ts';
+import { fullTest } from '../support/gate.ts';
 
 const ALL = ['--replicate-files', 'data/**'];
 /** Each request queries all members. */

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { readEntry, statSignatureOf } from '../../../src/supervisor/files/disk.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
-import { until } from '../../support/wait.ts';
+import { readEntry, statSignatureOf } from '../../src/supervisor/files/disk.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 test('detects a rewrite that keeps the size and the modification time', async t => {
   const file = path.join(temporaryDirectory(t), 'key');

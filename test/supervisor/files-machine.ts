@@ -3,14 +3,14 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import type { TestContext } from 'node:test';
-import { connect, type Client } from '../../../src/client/index.ts';
-import { clusterStatus } from '../../../src/client/cluster/index.ts';
-import { nodejsHost } from '../../../src/base/host/index.ts';
-import { Child, run } from '../../support/child.ts';
-import { MAIN } from '../../support/paths.ts';
-import { freePort } from '../../support/ports.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
-import { until } from '../../support/wait.ts';
+import { connect, type Client } from '../../src/client/index.ts';
+import { clusterStatus } from '../../src/client/cluster/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
+import { Child, run } from '../support/child.ts';
+import { MAIN } from '../support/paths.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 import { GLOBS, localFiles } from './file-trees.ts';
 
 export const IDLE = 'setInterval(() => {}, 1000)';

@@ -9,14 +9,14 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { clusterStatus } from '../../../src/client/cluster/index.ts';
-import { nodejsHost } from '../../../src/base/host/index.ts';
-import { completeLines, type Child, run } from '../../support/child.ts';
-import { FIRST_SEED } from '../../support/seeds.ts';
-import { ROOT } from '../../support/paths.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
-import { until } from '../../support/wait.ts';
-import { repetitions } from '../../support/gate.ts';
+import { clusterStatus } from '../../src/client/cluster/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
+import { completeLines, type Child, run } from '../support/child.ts';
+import { FIRST_SEED } from '../support/seeds.ts';
+import { ROOT } from '../support/paths.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
+import { repetitions } from '../support/gate.ts';
 import { GLOBS, localFiles, storedFiles } from './file-trees.ts';
 import { IDLE, Machine } from './files-machine.ts';
 
@@ -66,7 +66,7 @@ test('random file operations behave as in plain node:fs, and each is committed b
   const seed = FIRST_SEED;
   t.diagnostic(`SEED=${seed}`);
   const program = [
-    path.join(ROOT, 'dist/test/drivers/register/random-files-process.js'),
+    path.join(ROOT, 'dist/test/supervisor/random-files-process.js'),
     String(seed),
     process.env['STEPS'] ?? String(repetitions(200, { gate: 80 })),
   ];

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { fingerprintOf } from '../../../src/supervisor/copies/fingerprint.ts';
-import { ImportedOriginals, signatureWithWal } from '../../../src/supervisor/copies/imported-originals.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
+import { fingerprintOf } from '../../src/supervisor/copies/fingerprint.ts';
+import { ImportedOriginals, signatureWithWal } from '../../src/supervisor/copies/imported-originals.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 import { fileWith } from './machine.ts';
 
 test('an original counts as changed if its WAL cannot be read, but not after a touch', async t => {

@@ -2,10 +2,10 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
-import Database from '../../../src/drivers/sync/index.ts';
-import { Child } from '../../support/child.ts';
-import { MAIN, ROOT } from '../../support/paths.ts';
-import { temporaryDirectory, type Scope } from '../../support/temporary.ts';
+import Database from '../../src/drivers/sync/index.ts';
+import { Child } from '../support/child.ts';
+import { MAIN, ROOT } from '../support/paths.ts';
+import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 
 /** Stands in for the native package, which is not a dependency of this project. */
 const REAL_DRIVER = `

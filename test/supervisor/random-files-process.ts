@@ -11,8 +11,8 @@ import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
-import { connect } from '../../../src/client/index.ts';
-import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { connect } from '../../src/client/index.ts';
+import { SeededRandom } from '../../src/base/lib/random.ts';
 import { localFiles, storedFiles } from './file-trees.ts';
 
 const [seed, steps] = process.argv.slice(2).map(Number);

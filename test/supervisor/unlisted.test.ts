@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { test, type TestContext } from 'node:test';
-import { HookReports } from '../../../src/supervisor/evidence.ts';
-import { Child } from '../../support/child.ts';
-import { MAIN } from '../../support/paths.ts';
-import { freePort } from '../../support/ports.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
+import { HookReports } from '../../src/supervisor/evidence.ts';
+import { Child } from '../support/child.ts';
+import { MAIN } from '../support/paths.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 import { Machine, outputOf } from './machine.ts';
 
 const HELPERS = `const refused = open => assert.throws(open, /cannot open \\S+ for writing.*--local/);`;

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { test } from 'node:test';
-import { freePort } from '../../support/ports.ts';
+import { freePort } from '../support/ports.ts';
 import { fileWith, Machine, outputOf, valuesIn } from './machine.ts';
 
 const HELPERS = `

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync, renameSync, rmSync } from 'node:fs';
 import { test } from 'node:test';
-import { freePort } from '../../support/ports.ts';
+import { freePort } from '../support/ports.ts';
 import { Machine, outputOf, valuesIn } from './machine.ts';
 
 test('the copy and an export hold no deleted row, and the hook recognizes an export at the path', async t => {

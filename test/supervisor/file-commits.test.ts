@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { test, type TestContext } from 'node:test';
-import { connect, type Client } from '../../../src/client/index.ts';
-import { MAX_FILE_BYTES } from '../../../src/supervisor/files/disk.ts';
-import { advanceImport, unmarkOtherGlobs } from '../../../src/supervisor/files/first-import.ts';
-import { createTables, FileStore } from '../../../src/supervisor/files/store.ts';
-import { FileUploader } from '../../../src/supervisor/files/uploader.ts';
-import { serve } from '../../support/cluster/serve.ts';
-import { freePort } from '../../support/ports.ts';
-import { temporaryDirectory } from '../../support/temporary.ts';
+import { connect, type Client } from '../../src/client/index.ts';
+import { MAX_FILE_BYTES } from '../../src/supervisor/files/disk.ts';
+import { advanceImport, unmarkOtherGlobs } from '../../src/supervisor/files/first-import.ts';
+import { createTables, FileStore } from '../../src/supervisor/files/store.ts';
+import { FileUploader } from '../../src/supervisor/files/uploader.ts';
+import { serve } from '../support/cluster/serve.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 import { Disk, stored } from './file-disk.ts';
 
 test('replicated files are committed consistently across renames, scans and imports', async suite => {
