@@ -36,7 +36,7 @@ export type StopReason =
   /** See design rules, "Clients that leave". */
   | 'clientLeft'
   /** The client will not read the result (`Session.cancelResult`). A write that waits for pages continues. */
-  | 'readCanceled'
+  | 'resultCanceled'
   /** The server ends the open result, because it aborts the transaction or the client has lost its access. */
   | 'resultEnded'
   /** The server cancels a statement on a write runner, because the client has left or may no longer write. */
@@ -59,7 +59,7 @@ const STOPS: Readonly<Record<StopReason, Partial<Record<RequestState, StopAction
     draining: 'drop',
   },
   clientLeft: { waitingForLock: 'failWhenSendable', inLongWrite: 'fail' },
-  readCanceled: { ...END_RESULT, waitingForPages: 'fail' },
+  resultCanceled: { ...END_RESULT, waitingForPages: 'fail' },
   resultEnded: END_RESULT,
   longWriteEnded: { inLongWrite: 'fail' },
   workCanceled: { ...END_RESULT, ...FAIL_WAITS },
@@ -90,7 +90,7 @@ export class RunningRequest {
   }
 
   /** Whether the request can be canceled now. A write in a moved transaction first gets time to finish, and is canceled later. */
-  mayCancelNow(): boolean {
+  requestCancel(): boolean {
     return this.response.state !== 'inLongWrite' || this.wait!.interrupt?.() !== false;
   }
 
@@ -113,8 +113,8 @@ export class RunningRequest {
 
   #isExempt(reason: StopReason): boolean {
     const { client, request, response, position } = this;
-    if (reason === 'interrupted') return !this.mayCancelNow();
-    if (reason === 'readCanceled')
+    if (reason === 'interrupted') return !this.requestCancel();
+    if (reason === 'resultCanceled')
       return response.state === 'waitingForPages' && statementKind(request.sql) === 'change';
     // A moved transaction's statement may finish, since most are short. `Session.cancelResult` stops the long ones.
     const isInteractiveMove = response.state === 'inLongWrite' && client.inTransaction && !position.isAfterBegin;

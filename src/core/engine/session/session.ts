@@ -295,9 +295,9 @@ export class Session implements DatabaseSession, ConnectionHolder {
   /** Cancels the result that is being streamed, or the statement of a moved transaction. */
   cancelResult(): void {
     const { longTransaction: long, isDisconnected } = this.client;
-    if (long !== undefined && (isDisconnected || this.#running?.mayCancelNow() === true))
+    if (long !== undefined && (isDisconnected || this.#running?.requestCancel() === true))
       this.#running?.stop('longWriteEnded', resultCanceled());
-    this.#running?.stop('readCanceled', resultCanceled());
+    this.#running?.stop('resultCanceled', resultCanceled());
     this.#runningPrefetch?.clientLeft();
   }
 

@@ -320,7 +320,7 @@ export class OpenDatabases {
     const replica = this.#replicaOf(database);
     const caughtUp = replica?.freshness.catchUp(this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS);
     // Do not wait for a replica that is stalled or still in its initial transfer. The leader serves reads meanwhile.
-    if (replica?.member !== undefined && !(await replica.freshness.isStalled())) await caughtUp;
+    if (replica?.member !== undefined && !(await replica.freshness.isStalled('catchUp'))) await caughtUp;
   }
 
   /** Requires the writes of the call that began at `startMs`. Resolves with true if it has waited until the replica applied them. */
@@ -334,7 +334,7 @@ export class OpenDatabases {
     const { isBehind, isCatchingUp } = freshness;
     if (effects.needsCatchUp !== true && (!isBehind || (isCatchingUp && !isPrimary))) return false;
     // Do not wait for a stalled replica again. The leader serves reads meanwhile, so waiting would only add delay.
-    if (isPrimary && isBehind && !session.isBlockingWriters && (await freshness.isStalled())) {
+    if (isPrimary && isBehind && !session.isBlockingWriters && (await freshness.isStalled('catchUp'))) {
       freshness.invalidate();
       return false;
     }
@@ -356,7 +356,7 @@ export class OpenDatabases {
     const begun = await session.begin(replica?.member);
     if (begun === undefined || replica === undefined) return undefined;
     const { freshness } = replica;
-    if (freshness.isBehind && !needsReplica && (await freshness.isStalled())) return undefined;
+    if (freshness.isBehind && !needsReplica && (await freshness.isStalled('catchUp'))) return undefined;
     const isReached = await freshness.catchUp(
       Math.max(endMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS),
       begun.index,

@@ -18,12 +18,12 @@ test('a replica is behind until it has applied the index of the latest requireme
   assert.ok(freshness.isBehind);
   assert.deepEqual([await freshness.catchUp(0, 5), freshness.isBehind], [true, false]);
   assert.deepEqual(
-    [await freshness.catchUp(0, 7), freshness.isBehind, await freshness.isStalled()],
+    [await freshness.catchUp(0, 7), freshness.isBehind, await freshness.isStalled('catchUp')],
     [false, true, true],
   );
   assert.equal(await freshness.isStalled('read'), false);
   replica.appliedIndex = 7;
-  assert.deepEqual([freshness.isBehind, await freshness.isStalled()], [false, false]);
+  assert.deepEqual([freshness.isBehind, await freshness.isStalled('catchUp')], [false, false]);
 });
 
 test('the answer to an earlier request does not cover a later requirement', async () => {

@@ -73,7 +73,7 @@ export class Freshness {
   }
 
   /** Whether the replica still has not applied an index for which a wait timed out, so that another wait would only add delay. */
-  async isStalled(waiter: Waiter = 'catchUp'): Promise<boolean> {
+  async isStalled(waiter: Waiter): Promise<boolean> {
     const missed = this.#missedIndexes[waiter];
     if (missed === undefined) return false;
     if (!(await this.#replica.waitForIndex(missed, 0))) return true;

@@ -83,7 +83,8 @@ export class ReadConfirmer {
     const replica = request.replica();
     if (replica?.member === undefined) return 'unavailable';
     const { freshness } = replica;
-    if (!needsReplica && ((await freshness.isStalled('read')) || (await freshness.isStalled()))) return 'lagging';
+    if (!needsReplica && ((await freshness.isStalled('read')) || (await freshness.isStalled('catchUp'))))
+      return 'lagging';
     const index = await this.#readIndex(replica.member, waitMs);
     if (typeof index !== 'number') return index;
     const leftMs = needsReplica ? Math.ceil(endMs - clock.monotonicMs()) : 0;
