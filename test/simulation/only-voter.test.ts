@@ -277,6 +277,44 @@ test('an old copy of the only voter does not start while its restarted standby h
     );
   }));
 
+test('an old copy of the only voter does not start if its standby begins to listen within a second', async () => {
+  for (const delayMs of [0, 300, 700]) {
+    await simulate({}, async ({ world, voter, standby, db }) => {
+      const restore = voter.backUp();
+      voter.end('kill');
+      await voter.start();
+      assert.equal(await rowCountOf(db), 1);
+      await db.exec('INSERT INTO t VALUES (2)');
+      await world.sleep(5000);
+      restore();
+      standby.end('crash');
+      await Promise.all([
+        assert.rejects(voter.start(), /is an old copy.*has an entry of term/, `with a delay of ${delayMs} ms`),
+        world.sleep(delayMs).then(() => standby.start()),
+      ]);
+    });
+  }
+});
+
+test('after a power cut, the only voter waits at most a second for its standby', async () => {
+  let undelayedMs: number | undefined;
+  for (const delayMs of [0, 300, 950, 5000]) {
+    await simulate({}, async pair => {
+      const { world, voter, standby } = pair;
+      for (const member of [voter, standby]) member.end('crash');
+      const startMs = world.scheduler.nowMs;
+      const [waitedMs] = await Promise.all([
+        voter.start().then(() => world.scheduler.nowMs - startMs),
+        world.sleep(delayMs).then(() => standby.start()),
+      ]);
+      const extraMs = waitedMs - (undelayedMs ??= waitedMs);
+      assert.ok(extraMs < Math.min(delayMs + 100, 1000), `a delay of ${delayMs} ms added ${extraMs} ms to the start`);
+      await assertRecovers(pair, 1, `with a delay of ${delayMs} ms`);
+      assert.deepEqual((await voter.node!.status()).warnings, []);
+    });
+  }
+});
+
 test('a restarted standby warns when it removes entries that the only voter has not stored', () =>
   simulate({}, async pair => {
     const { world, voter, standby, db } = pair;
@@ -292,6 +330,12 @@ test('a restarted standby warns when it removes entries that the only voter has 
     await voter.start();
     await assertRecovers(pair, 1, 'after the power cut');
     assert.ok(messages.includes('n2: entries that the only voter does not have are removed'));
+    const { isHealthy, findings } = await voter.node!.status();
+    const removals = findings.filter(({ kind }) => kind === 'entries-removed');
+    assert.deepEqual(
+      [isHealthy, removals.map(({ severity, address }) => [severity, address])],
+      [true, [['warning', standby.address]]],
+    );
   }));
 
 /** Does what `dqlite-node recover` does to make a stopped node the only member. */

@@ -149,6 +149,8 @@ export class Replica implements Replicator, RaftLoop {
   /** Whether an error may have left the databases inconsistent. If so, no snapshot is taken of them. */
   #hasFailed = false;
   #isNew: boolean;
+  /** The first of the entries that this node last removed because the only voter did not have them, and the monotonic time. */
+  lastRemoval: { readonly from: LogIndex; readonly ms: number } | undefined = undefined;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
   firstIndexForArchive: () => LogIndex | undefined = () => undefined;
   pollArchive: (index: LogIndex) => boolean = () => true;
@@ -573,7 +575,7 @@ export class Replica implements Replicator, RaftLoop {
         this.#writer.append(output.entries, output.firstIndex + output.entries.length - 1);
         return;
       case 'truncate':
-        this.#logTruncation(output.firstIndex);
+        this.#reportTruncation(output.firstIndex);
         this.#writer.truncate(output.firstIndex);
         return;
       case 'commit':
@@ -658,9 +660,10 @@ export class Replica implements Replicator, RaftLoop {
   }
 
   /** Without a witness, nothing else shows that an only voter leads on an old copy (design rules, "Old copies of an only voter"). */
-  #logTruncation(from: LogIndex): void {
+  #reportTruncation(from: LogIndex): void {
     if (voters(this.raft.configuration).length > 1 || this.witness.hasWitness)
       return this.logger.info({ from }, 'entries that were never committed are removed');
+    this.lastRemoval = { from, ms: this.clock.monotonicMs() };
     const hint =
       'this is harmless if the voter has crashed during a write. If its directory was restored from a copy, acknowledged ' +
       'writes are lost: see docs/operations/disaster-recovery.md, "A node put back from a copy"';

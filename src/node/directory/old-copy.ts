@@ -1,6 +1,6 @@
 /** Keeps an only voter from leading on an outdated directory (design rules, "Old copies of an only voter"). */
 
-import { isSrvName, type Host } from '../../base/host/index.ts';
+import { isSrvName, sleep, type Host } from '../../base/host/index.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { fetchReport, showsExclusion, type NodeReport } from '../../client/cluster/index.ts';
@@ -9,8 +9,9 @@ import type { IdFile } from '../../core/replica/id-file.ts';
 import { CLUSTER_KEY, markExcluded, markOldCopy, readRecovery, witnessLocationOf } from '../../core/replica/index.ts';
 import type { NodeOptions } from '../options.ts';
 
-/** A member whose machine is off delays the start by this long. */
+/** A standby that is down, or any node whose machine is off, delays the start by this long. */
 export const REPORT_TIMEOUT_MS = 1000;
+const RECONNECT_MS = 100;
 
 interface StoredHistory extends Pick<LoadedState, 'term' | 'log'> {
   readonly self: RaftPeer;
@@ -31,7 +32,12 @@ export async function checkNotOldCopy(options: NodeOptions, host: Host, history:
   // The join list has the members that were added after the copy was made.
   const known = new Set([...configuration.servers.map(({ address }) => address), ...(options.join ?? [])]);
   const others = [...known].filter(address => !isSrvName(address) && !isSameAddress(address, self.address));
-  const replies = await Promise.all(others.map(address => tryFetchReport(host, address)));
+  const standbys = new Set(
+    configuration.servers.filter(({ role }) => role === 'standby').map(({ address }) => address),
+  );
+  const replies = await Promise.all(
+    others.map(address => (standbys.has(address) ? waitForReport(host, address) : tryFetchReport(host, address))),
+  );
   const reports = replies.filter(report => report !== undefined);
   const [cluster, recovery] = [idFile.note(CLUSTER_KEY), readRecovery(idFile)];
   if (reports.some(report => showsExclusion({ ...self, cluster, recovery, hasData: true }, report)))
@@ -56,6 +62,22 @@ export async function tryFetchReport(host: Host, address: string): Promise<NodeR
     if (error instanceof DqliteError) return undefined;
     throw error;
   }
+}
+
+/** Like `tryFetchReport`, but retries a failed connection, because a standby that starts with this node may not listen yet. */
+async function waitForReport(host: Host, address: string): Promise<NodeReport | undefined> {
+  const { clock } = host;
+  const endMs = clock.monotonicMs() + REPORT_TIMEOUT_MS;
+  for (let leftMs = REPORT_TIMEOUT_MS; leftMs > 0; leftMs = Math.floor(endMs - clock.monotonicMs())) {
+    try {
+      return await fetchReport(host, address, leftMs);
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      if (error.code !== 'CONNECTION' || clock.monotonicMs() + RECONNECT_MS >= endMs) break;
+    }
+    await sleep(clock, RECONNECT_MS, true);
+  }
+  return undefined;
 }
 
 /** Ignores the commits that this directory's `recover` has given up, and a cluster in which a new member has taken this node's id. */

@@ -18,6 +18,7 @@ import { redactReport } from './redaction.ts';
 import type { StorageMonitor } from './storage.ts';
 
 const MAX_NAMED_DATABASES = 3;
+const REMOVAL_WARNING_MS = 86_400_000;
 
 interface ReportedNode extends NodeParts {
   readonly followers: FollowerMonitor;
@@ -169,6 +170,7 @@ function findingsOf(node: ReportedNode): Finding[] {
   const findings = [
     ...node.replica.storageFindings,
     ...conflictFindings(node),
+    ...removalFindings(node.replica),
     ...(node.archiver?.findings ?? []),
     ...witnessFindings(node.replica.witness, configuredWitness(node.options)),
     ...node.checks.flatMap(check => check.findings),
@@ -198,6 +200,16 @@ function conflictFindings({ raft: { conflict } }: NodeParts): Finding[] {
     'from an older copy. Each may have the only copy of some commits: stop this node, keep its directory, and see ' +
     'docs/operations/disaster-recovery.md, "All members from volume snapshots"';
   return [{ kind: 'log-conflict', severity: 'unsafe-restart', message }];
+}
+
+/** Only a warning, because a power cut can cause the same removal (design rules, "Old copies of an only voter"). */
+function removalFindings({ lastRemoval, clock }: Replica): Finding[] {
+  if (lastRemoval === undefined || clock.monotonicMs() - lastRemoval.ms >= REMOVAL_WARNING_MS) return [];
+  const message =
+    `it has removed its log from entry ${lastRemoval.from} on, because the only voter did not have those entries. This is harmless ` +
+    "if the voter has crashed during a write. If the voter's directory was restored from a copy, acknowledged writes are lost: " +
+    'see docs/operations/disaster-recovery.md, "A node put back from a copy"';
+  return [{ kind: 'entries-removed', severity: 'warning', message }];
 }
 
 /** Reports background work that is not retried until the next start. */
