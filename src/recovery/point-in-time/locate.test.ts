@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RestoreTarget } from '../archive/index.ts';
+import { sleep } from '../../base/host/index.ts';
 import { Scheduler, SimulatedClock } from '../../base/simulation/index.ts';
 import { whenArchived } from './locate.ts';
 
@@ -40,4 +41,18 @@ test('stops waiting for the archive after 5 s without progress', async () => {
 
 test('the wait for the archive ends after 5 s if a busy cluster has not yet written the requested entry', async () => {
   assert.equal(await secondsWaited(1000, seconds => ({ entry: Math.floor(seconds), lagMs: 700 })), 5);
+});
+
+test('a slow status response does not end the wait before a recent commit is archived', async () => {
+  const scheduler = new Scheduler();
+  const clock = new SimulatedClock(scheduler);
+  // Entry 2 was committed 5 ms before the request, and is archived a second later.
+  const startMs = clock.monotonicMs();
+  const poll = async (): Promise<{ archive: ReturnType<Report> }> => {
+    const elapsedMs = clock.monotonicMs() - startMs;
+    await sleep(clock, 20);
+    return { archive: elapsedMs < 1000 ? { entry: 1, lagMs: elapsedMs + 5 } : { entry: 2, lagMs: 0 } };
+  };
+  const { archive } = await scheduler.run(whenArchived(clock, new Date(clock.wallMs()), poll));
+  assert.equal(archive.entry, 2);
 });

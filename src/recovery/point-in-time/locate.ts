@@ -174,16 +174,18 @@ export async function whenArchived<S extends ArchiveStatus>(
   poll: () => Promise<S>,
   onTimeout?: (entry: number | undefined) => void,
 ): Promise<S> {
-  const isReached = (entry: number, lagMs: number): boolean =>
-    target === undefined || (typeof target === 'number' ? entry >= target : clock.wallMs() - lagMs >= target.getTime());
+  const isReached = (entry: number, untilMs: number): boolean =>
+    target === undefined || (typeof target === 'number' ? entry >= target : untilMs >= target.getTime());
   const startMs = clock.monotonicMs();
   let [progressMs, previous] = [startMs, Infinity];
   for (;;) {
+    // Subtract the lag from the time of the request. Otherwise the response time would count as archived.
+    const askedMs = clock.wallMs();
     const status = await poll();
     if (status.archive === undefined) return status;
     // A new archive has no entry yet.
     const { entry, lagMs } = status.archive;
-    if (entry !== undefined && isReached(entry, lagMs)) return status;
+    if (entry !== undefined && isReached(entry, askedMs - lagMs)) return status;
     const nowMs = clock.monotonicMs();
     if (entry !== undefined && entry > previous) progressMs = nowMs;
     previous = entry ?? previous;
