@@ -7,7 +7,7 @@ import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
 import { entryJson, historyWindows, openEntry, rowJson } from '../recovery/point-in-time/internal.ts';
 import type { EntryRow, HistoryDatabases, HistoryOptions, PastOptions } from '../recovery/point-in-time/internal.ts';
 import { restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
-import { rowCountsText, isoTime, warnOfGap } from './changes.ts';
+import { rowCountsText, isoTime, warnOfGap, withGapHint } from './changes.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
 import { printLine, printNotice } from './print.ts';
@@ -126,6 +126,8 @@ async function* windowsWithProgress(
       if (done === true) return;
       yield value;
     }
+  } catch (error) {
+    throw withGapHint(error, '--until');
   } finally {
     await windows.return(undefined);
   }

@@ -1,6 +1,7 @@
 /** No command shows an error or a limit as an empty result. */
 
 import assert from 'node:assert/strict';
+import { globSync, rmSync } from 'node:fs';
 import { after, test } from 'node:test';
 import { createSecret } from '../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
@@ -112,4 +113,42 @@ test('history, verify and status report a gap, and a filtered commit names its o
   const first = await page({});
   assert.deepEqual([first.entries, first.gap?.first], [[], first.next]);
   assert.deepEqual((await page({ before: first.next })).entries[0]!.otherTables, ['note']);
+});
+
+test('a search that meets a deleted log chunk recommends only restore points that exist', async t => {
+  const archive = temporaryDirectory(t);
+  const address = `127.0.0.1:${await freePort()}`;
+  const options = { address, directory: temporaryDirectory(t), archive, snapshotThreshold: 4, snapshotTrailing: 0 };
+  const chunks = (): string[] => globSync(`${archive}/*/log/*`).toSorted();
+  {
+    await using node = await Node.start(options);
+    const db = await node.connect('shop');
+    for (let entry = 3; entry <= 6; entry++) {
+      await db.exec(entry === 3 ? 'CREATE TABLE t (a)' : 'INSERT INTO t VALUES (1)');
+      await until(async () => (await node.status()).archive?.entry === entry, `entry ${entry} is archived`);
+    }
+    // Compact the log, so that the node cannot rewrite the chunk.
+    const isCompacted = async (): Promise<boolean> => {
+      await db.exec('INSERT INTO t VALUES (1)');
+      return globSync(`${options.directory}/${'0'.repeat(15)}[1-4]-*`).length === 0;
+    };
+    await until(isCompacted, 'the log has dropped entry 4');
+  }
+  rmSync(chunks().find(name => /\/0+4-0+4-[^/]*$/.test(name))!);
+  const run = (command: string, ...args: string[]) =>
+    dqliteNode(command, '-s', address, '--from', archive, 'shop', ...args);
+  const [history, find] = await Promise.all([run('history'), run('undo', '--find')]);
+  assert.deepEqual([history.code, find.code], [1, 1]);
+  assert.match(history.stderr, /entry 4 is missing[^]*use --until 3\. .*base snapshot/);
+  assert.match(find.stderr, /entry 4 is missing[^]*use --to 3\. .*base snapshot/);
+  assert.match((await run('history', '--until', '3')).stdout, /^entry 3, /);
+
+  await using node = await Node.start(options);
+  await (await node.connect('shop')).exec('INSERT INTO t VALUES (2)');
+  await until(() => globSync(`${archive}/*/state/*/*.index`).length > 0, 'a base snapshot follows the gap', 120_000);
+  const { stdout } = await run('undo', '--find');
+  const [, newest] = /newest first:\n {2}entry (\d+)/.exec(stdout)!;
+  assert.ok(stdout.includes(`The state before entry ${newest} is in a gap of the archive: --to 3 is the last`), stdout);
+  assert.doesNotMatch(stdout, /use the previous entry/);
+  assert.match((await run('history', '--entry', newest!)).stderr, /the state before entry \d+ is in a gap[^]*entry 3 /);
 });

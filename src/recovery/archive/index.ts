@@ -8,6 +8,7 @@ export { ARCHIVE_FORMAT } from './format/names.ts';
 export { main as packerMain } from './pack-program.ts';
 export { openArchiveLocation, type ArchiveOptions, type PlaceOptions } from './location.ts';
 export { Archive, type AbandonedHistory, type RestoreTarget, type RestorePoint } from './read/archive.ts';
+export { missingEntriesOf } from './read/archived-log.ts';
 export { commitsBetween, type Change, type ArchivedCommit, type DatabaseSelector } from './read/changes.ts';
 export { clusterListText, listClusterIds, listClusters, shortId, type ArchivedCluster } from './read/clusters.ts';
 export { ArchivePageCache, type PageRange } from './read/page-cache.ts';

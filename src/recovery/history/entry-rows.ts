@@ -34,6 +34,12 @@ export async function openCommit({ archive, database, spool }: HistorySource, en
     const steps = archive.commitsIn(point, entry, database, spool);
     const { done, value: step } = await steps.next();
     if (done !== true) return { step, point, close: async () => void (await steps.return(undefined)) };
+    const gap = await archive.gapBefore(entry);
+    if (gap?.last === entry - 1) {
+      throw new DqliteError('CONFIGURATION', `the state before entry ${entry} is in a gap of the archive`, {
+        hint: `entry ${gap.first - 1} is the last restore point before the gap`,
+      });
+    }
     throw new DqliteError('CONFIGURATION', `the state before entry ${entry} is older than the archive`);
   }
   throw notChangedError(entry, database, 'the archive has no earlier change either: check the name of the database');

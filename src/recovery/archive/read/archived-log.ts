@@ -8,7 +8,7 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import type { PackedObject, ReplayResult } from '../jobs.ts';
 import { buildChain, clipChain, gapsIn, type LogGap, type LogObjectSlice } from './chain.ts';
-import { isDamageError, MissingObjectError, type ArchiveReader } from './reader.ts';
+import { isDamageError, isMissingObjectError, MissingObjectError, type ArchiveReader } from './reader.ts';
 import { readExtent, oldestObjects } from './spans.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
@@ -184,7 +184,13 @@ async function listWithoutGaps(
 
 export function missingEntriesError(location: string, first: LogIndex, last: LogIndex): MissingObjectError {
   const entries = first === last ? `entry ${first} is` : `entries ${first} to ${last} are`;
-  return new MissingObjectError('DAMAGED', `${entries} missing from ${location}`, {
+  const error = new MissingObjectError('DAMAGED', `${entries} missing from ${location}`, {
     hint: `entry ${first - 1} is the last restore point before the gap; restore --list shows all restore points`,
   });
+  return Object.assign(error, { gap: { first, last } });
+}
+
+/** Returns the missing entries if `error` comes from `missingEntriesError`. */
+export function missingEntriesOf(error: unknown): LogGap | undefined {
+  return isMissingObjectError(error) && 'gap' in error ? (error.gap as LogGap) : undefined;
 }
