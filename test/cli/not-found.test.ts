@@ -7,6 +7,7 @@ import { createSecret } from '../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
+import { fullTest } from '../support/gate.ts';
 import { ask } from '../support/http/http.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -115,7 +116,7 @@ test('history, verify and status report a gap, and a filtered commit names its o
   assert.deepEqual((await page({ before: first.next })).entries[0]!.otherTables, ['note']);
 });
 
-test('a search that meets a deleted log chunk recommends only restore points that exist', async t => {
+fullTest('a search that meets a deleted log chunk recommends only restore points that exist', async t => {
   const archive = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const options = { address, directory: temporaryDirectory(t), archive, snapshotThreshold: 4, snapshotTrailing: 0 };
