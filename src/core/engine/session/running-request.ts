@@ -89,7 +89,7 @@ export class RunningRequest {
     this.position = new SqlPosition(request, this.response.meter);
   }
 
-  /** Whether the request can be canceled now. A write in a moved transaction first gets time to finish, and is canceled later. */
+  /** Returns true if the caller may stop the request now. A write in a moved transaction instead gets time to finish, and then cancels itself. */
   requestCancel(): boolean {
     return this.response.state !== 'inLongWrite' || this.wait!.interrupt?.() !== false;
   }
