@@ -35,8 +35,8 @@ test('in development mode, creating a new client makes the previous client relea
 
 test('the client accepts SQL fragments and number wrappers from another copy of the package', async t => {
   const db = await (await TestCluster.start(t, 1)).client('app');
-  const copy = (file: string): Promise<unknown> => import(`../../src/client/values/${file}.js?copy`);
-  const { sql } = (await copy('fragment')) as typeof fragments;
+  const copy = (file: string): Promise<unknown> => import(`../../src/client/${file}.js?copy`);
+  const { sql } = (await copy('parsing/fragment')) as typeof fragments;
   const { real } = (await copy('real')) as typeof reals;
   assert.deepEqual(await db.sql`SELECT ${sql`typeof(${real(1)})`} AS type`, [{ type: 'real' }]);
 });

@@ -39,7 +39,7 @@ test('rejects a truncated file or one with unbalanced transactions', async () =>
     await assert.rejects(db.migrate(directory({ '1.sql': ONE, '2.sql': sql })), { message, committed: false });
   }
   const withNul = db.migrate(directory({ '1.sql': ONE, '2.sql': `${TWO} -- \0` }));
-  await assert.rejects(withNul, { code: 'USAGE', message: /2.sql is not UTF-8 text: .* contains a NUL character/ });
+  await assert.rejects(withNul, { code: 'USAGE', message: /2.sql is not UTF-8 text: line 1 has a NUL character/ });
   assert.deepEqual(await logOf(db), []);
 });
 

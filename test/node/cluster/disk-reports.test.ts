@@ -12,6 +12,8 @@ import { lastReleaseDirectory } from '../../support/builds/last-release.ts';
 const file = path.join(lastReleaseDirectory(), 'dist/src/core/raft/features.js');
 const old = (await import(pathToFileURL(file).href)) as typeof current;
 
+/** 1.0.0-rc.5 always sets these, but does not read them. */
+const UNREAD_BITS = 0xb20dn;
 const SMALL = [0, 1, 4, 12, 100, 1023].map(mib => mib * MIB);
 const LARGE = [1024, 1060, 4000, 200_000].map(mib => mib * MIB);
 
@@ -21,7 +23,7 @@ const wordOf = (version: typeof current, disk: Partial<DiskReport>, timeoutMs = 
 test('both versions encode and decode spare space alike', () => {
   for (const spareBytes of [undefined, ...SMALL, ...LARGE]) {
     const word = wordOf(old, { spareBytes });
-    assert.equal(wordOf(current, { spareBytes }), word);
+    assert.equal(wordOf(current, { spareBytes }), word & ~UNREAD_BITS);
     assert.deepEqual(current.diskReportOf(word), old.diskReportOf(word));
   }
 });
