@@ -66,7 +66,7 @@ test('the driver hook redirects @libsql/client for replicated paths', { skip }, 
     attach.run();
     local.exec('SELECT * FROM prepared.later');
     assert.throws(() => local.exec("VACUUM INTO 'data/app.db'"), { code: 'EROFS' });`;
-  await outputOf(machine.start(source));
+  await outputOf(machine.start(source, { DQLITE_LOCAL: 'local.db,other.db' }));
   assert.ok(fs.existsSync(machine.at('dqlite-data')));
   assert.deepEqual(valuesIn(machine.file, 'SELECT a FROM t ORDER BY rowid'), ['one', 'two', 'three']);
 });
@@ -105,5 +105,5 @@ test('parameter forms and lifetimes match those of libsql and node:sqlite', { sk
     const drivers = [require('libsql'), require('node:sqlite').DatabaseSync];
     for (const [i, Driver] of drivers.entries())
       assert.deepEqual(await play(Driver, 'data/app.db'), await play(Driver, i + '.db'));`;
-  await outputOf(machine.start(source, {}, ['--expose-gc']));
+  await outputOf(machine.start(source, { DQLITE_LOCAL: '0.db,1.db' }, ['--expose-gc']));
 });
