@@ -111,8 +111,9 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     edits: [
       {
         file: 'core/engine/session/moved-transaction',
-        find: 'this.#fail(reply);',
-        replace: '{ if (!client.isClosed) client.rollBack(reply.message); this.#fail(reply); }',
+        find: 'this.#running.response.failOnRunner(reply);',
+        replace:
+          '{ if (!client.isClosed) client.rollBack(reply.message); this.#running.response.failOnRunner(reply); }',
       },
     ],
     seed: 29,

@@ -7,7 +7,7 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { SQLITE_FULL, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_FULL, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled } from '../failure.ts';
 import { defaultEngineOptions, SLICE_MS } from '../options.ts';
@@ -111,7 +111,7 @@ export class MovedTransaction implements CancelableWait {
           else if (!(reply instanceof SqlError)) this.#handleReply(long, job, reply);
           // A ROLLBACK must succeed even if the transaction was aborted while it waited.
           else if (kind === 'rollback') this.#running.resume();
-          else this.#fail(reply);
+          else this.#running.response.failOnRunner(reply);
         });
       },
     );
@@ -176,12 +176,6 @@ export class MovedTransaction implements CancelableWait {
     this.#running.response.guard(work);
   }
 
-  #fail(error: SqlError): void {
-    // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
-    if (error.code === SQLITE_IOERR_NOT_LEADER) this.#running.response.failNow(error);
-    else this.#running.response.fail(error);
-  }
-
   // --- Replies --------------------------------------------------------------------------------------------------
 
   #countWork({ completed, work }: StepResult): void {
@@ -211,7 +205,7 @@ export class MovedTransaction implements CancelableWait {
     if (isOpen && traits?.isQuery === true && mode === 'query' && (result.hasMore === true || error !== undefined)) {
       return response.stream(new RunnerRows(client.engine, this.#remainingRows(long, job, result)), () => {});
     }
-    if (error !== undefined) return this.#fail(error);
+    if (error !== undefined) return response.failOnRunner(error);
     if (traits === undefined) {
       if (mode !== 'script') throw emptyStatement();
       return response.succeed(false);

@@ -1,7 +1,6 @@
 /** Decides when a slow statement restarts on a write runner, and restarts it: alone (`long-write.ts`) or with its transaction. */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import { STMT_DEFINES_SCHEMA, type SqlStatement } from '../../sqlite/index.ts';
 import { clientClosed } from '../failure.ts';
 import { TRANSACTION_MOVE_FACTOR } from '../options.ts';
@@ -89,10 +88,8 @@ function onWriteEnded(running: RunningRequest, outcome: LongWriteOutcome): void 
   if (client.openConnection !== undefined) client.openConnection.flags = outcome.flags;
   if (version > 0) response.published(version, outcome.tail);
   if (computedMs < engine.options.maxFastWriteMs / 2) database.slowWrites.delete(request.key);
-  if (error === undefined) return continueAfterWrite(running, outcome);
-  // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
-  if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);
-  else response.fail(error);
+  if (error === undefined) continueAfterWrite(running, outcome);
+  else response.failOnRunner(error);
 }
 
 function continueAfterWrite(running: RunningRequest, { rows, tail, parameterCount }: LongWriteOutcome): void {

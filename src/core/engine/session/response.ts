@@ -354,6 +354,12 @@ export class PendingResponse implements StreamResponse {
     else this.#send(() => this.#sink.failed(error, this.#hasFailedUnstarted, this.#hasPublished));
   }
 
+  /** Reports a write runner's error. "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect. */
+  failOnRunner(error: SqlError): void {
+    if (error.code === SQLITE_IOERR_NOT_LEADER) this.failNow(error);
+    else this.fail(error);
+  }
+
   failNow(cause: SqlError): void {
     const error = this.#recordFailure(cause);
     this.meter.fail();
