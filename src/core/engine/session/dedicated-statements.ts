@@ -114,9 +114,10 @@ export class DedicatedStatements implements LockContinuation {
     const { request, response, position, resumeGuarded } = running;
     const kind = statementKind(request.sql, position.offset);
     response.onStatementStart();
-    switch (this.#stateOf(kind)) {
+    const isConcurrent = this.#isConcurrent(kind);
+    switch (this.#stateOf(kind, isConcurrent)) {
       case 'ready':
-        return this.#runHere(kind);
+        return this.#runHere(kind, isConcurrent);
       case 'rolledBack':
         return this.#acknowledgeAbort();
       case 'tooLongToCompile':
@@ -141,7 +142,7 @@ export class DedicatedStatements implements LockContinuation {
   }
 
   /** Throws SqlError. */
-  #stateOf(kind: StatementKind): StatementState {
+  #stateOf(kind: StatementKind, isConcurrent: boolean): StatementState {
     const { client, request, position } = this.#running;
     const { mode, sql } = request;
     const { offset } = position;
@@ -157,8 +158,8 @@ export class DedicatedStatements implements LockContinuation {
     const connection = client.connection();
     const followsUncommitted =
       !client.inTransaction && offset !== this.#committedOffset && client.database.hasUncommitted;
-    if (this.#isConcurrent(kind) && followsUncommitted) return 'afterUncommittedStatements';
-    return this.#meetsBarrier(kind) && this.#needsCommittedVersion(connection) ? 'atBarrier' : 'ready';
+    if (isConcurrent && followsUncommitted) return 'afterUncommittedStatements';
+    return this.#meetsBarrier(kind, isConcurrent) && this.#needsCommittedVersion(connection) ? 'atBarrier' : 'ready';
   }
 
   /** A read-only client gets a deferred transaction instead of an optimistic one. */
@@ -168,21 +169,19 @@ export class DedicatedStatements implements LockContinuation {
     return parseBeginConcurrent(request.sql, position.offset) !== undefined;
   }
 
-  #meetsBarrier(kind: StatementKind): boolean {
-    return (
-      this.#running.response.mustWaitForBarrier && !this.#isConcurrent(kind) && kind !== 'commit' && kind !== 'rollback'
-    );
+  #meetsBarrier(kind: StatementKind, isConcurrent: boolean): boolean {
+    return this.#running.response.mustWaitForBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
   }
 
-  #runHere(kind: StatementKind): NextAction {
+  #runHere(kind: StatementKind, isConcurrent: boolean): NextAction {
     const { client, request, response, position } = this.#running;
     const { mode } = request;
     const connection = client.connection();
     const { inTransaction } = client;
-    const isConcurrent = this.#isConcurrent(kind);
     // A script runs entirely on the newest version, because any write in it needs that version.
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
-    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || this.#meetsBarrier(kind);
+    const onNewest =
+      inTransaction || (mode === 'script' && !isConcurrent) || isBegin || this.#meetsBarrier(kind, isConcurrent);
     if (!inTransaction) connection.selectVersion(onNewest ? 'newest' : 'committed');
     // In a deferred transaction, do not pin a version before a write that may have to wait for the lock.
     const mayRead = !inTransaction || (kind === 'other' && !client.isThreadBound) || client.optimistic !== undefined;
