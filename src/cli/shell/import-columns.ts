@@ -98,10 +98,8 @@ export function checkNoHeader(
   record: CsvRecord,
   isSkipped: boolean,
 ): void {
-  const [names, given] = [
-    columns.map(({ name }) => trimmedKey(name)),
-    withoutTrailingEmpty(record.fields).map(trimmedKey),
-  ];
+  const names = columns.map(({ name }) => trimmedKey(name));
+  const given = withoutTrailingEmpty(record.fields).map(trimmedKey);
   if (given.length !== names.length || !names.every(name => given.includes(name))) return;
   const isReordered = given.some((name, i) => name !== names[i]);
   if (isSkipped && !isReordered) return;

@@ -102,6 +102,9 @@ function numberOf(text: string, isInteger: boolean, { decimal }: ValueOptions): 
   throw invalid(text, problem, signs.map(sign => `--decimal ${sign} parses it as ${readWith(sign)}`).join(', and '));
 }
 
+/** `Date` turns 30 February into a day in March, and its `toJSON` returns null for month 13. */
+const isCalendarDate = (isoDate: string): boolean => new Date(isoDate).toJSON()?.slice(0, 10) === isoDate;
+
 function dateOf(text: string, { dateOrder, nullText }: ValueOptions): string | number {
   if (DISGUISED_DATE.test(text) && nullText !== '')
     throw invalid(
@@ -118,9 +121,8 @@ function dateOf(text: string, { dateOrder, nullText }: ValueOptions): string | n
   const pad = (digits: string | number): string => String(digits).padStart(2, '0');
   const [a, b, c] = [first, second!, third!].map(pad);
   const orders = first.length === 4 ? { ymd: `${a}-${b}-${c}` } : { dmy: `${c}-${b}-${a}`, mdy: `${c}-${a}-${b}` };
-  const readings = Object.entries(orders).filter(
-    ([order, date]) => [dateOrder ?? order, 'ymd'].includes(order) && new Date(date).toJSON()?.slice(0, 10) === date,
-  );
+  const isAllowed = (order: string): boolean => dateOrder === undefined || order === dateOrder || order === 'ymd';
+  const readings = Object.entries(orders).filter(([order, date]) => isAllowed(order) && isCalendarDate(date));
   if (readings.length === 0) throw invalid(text, `is not a date${dateOrder ? ` with --date-order ${dateOrder}` : ''}`);
   if (readings.length > 1 && a !== b) {
     const hint = readings.map(([order, date]) => `--date-order ${order} parses it as ${date}`).join(', and ');

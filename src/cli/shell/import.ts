@@ -138,11 +138,17 @@ class CsvImporter {
     if (!header && this.count === 0 && this.#existing.length > 0)
       checkNoHeader(this.#table, this.#existing, record, record.ordinal <= skip);
     if (record.ordinal <= skip) return;
-    if (isEmpty && this.#columns.names.length > 1) {
-      if (!record.isBlank && nullText !== '' && this.#emptyRows.count++ === 0) this.#emptyRows.firstLine = record.line;
-      if (record.isBlank || nullText !== '') return;
-    } else if (record.isBlank && record.fields[0] === '' && nullText !== '') {
-      if (this.count > 0 || header || this.#existing.length === 0) this.#pendingBlankLines.push(record);
+    const keepsEmptyRows = nullText === '';
+    if (this.#columns.names.length > 1) {
+      if (record.isBlank) return;
+      if (isEmpty && !keepsEmptyRows) {
+        this.#emptyRows.count++;
+        this.#emptyRows.firstLine ||= record.line;
+        return;
+      }
+    } else if (record.isBlank && record.fields[0] === '' && !keepsEmptyRows) {
+      const followsHeaderOrRow = header || this.#existing.length === 0 || this.count > 0;
+      if (followsHeaderOrRow) this.#pendingBlankLines.push(record);
       return;
     }
     for (const blank of this.#pendingBlankLines.splice(0)) await this.#addRow(blank);
@@ -155,29 +161,37 @@ class CsvImporter {
       ? columnsForNewTable(record, this.#options.notify)
       : matchHeader(this.#table, this.#existing, record);
     this.#columns = new ImportColumns(this.#table, columns, this.#options);
+    if (!isNew) return;
     const definitions = this.#columns.names.map(name => `${quoteName(name)} TEXT`).join(', ');
-    if (isNew) await this.#session.exec(`CREATE TABLE ${quoteName(this.#table)} (${definitions})`);
+    await this.#session.exec(`CREATE TABLE ${quoteName(this.#table)} (${definitions})`);
   }
 
   async #addRow(record: CsvRecord): Promise<void> {
-    const { postgresql, separator, notify, header } = this.#options;
+    const { postgresql, separator, notify } = this.#options;
     const warning = postgresql ? checkForTextFormat(record, separator) : undefined;
     if (warning !== undefined && !this.#hasWarnedOfTextFormat) notify(`(${warning})\n`);
     this.#hasWarnedOfTextFormat ||= warning !== undefined;
     try {
       this.#bufferedRows.push({ line: record.line, values: this.#columns!.valuesOf(record) });
     } catch (error) {
-      const [isNew, surplus] = [this.#existing.length === 0, record.fields.length - this.#columns!.names.length];
-      const mayBeTitle = isNew ? surplus !== 0 : !header && this.count === 0;
-      if (!(error instanceof DqliteError) || !mayBeTitle) throw error;
-      let advice = `if this line is a title or the header row, use --header or --skip ${record.ordinal}`;
-      if (isNew) advice = 'if the file starts with titles, use --skip';
-      if (isNew && surplus > 0)
-        advice = `if this line is the header row, use --skip ${record.ordinal - 1}; if not, name each column in the header`;
+      const advice = this.#titleAdvice(record);
+      if (!(error instanceof DqliteError) || advice === undefined) throw error;
       throw new DqliteError('USAGE', error.message, { hint: `${advice}; otherwise ${error.hint}` });
     }
     this.count++;
     if ((this.#bufferedRows.length + 1) * this.#columns!.names.length > MAX_PARAMETERS) await this.flush();
+  }
+
+  /** Returns what to do if a record was rejected because of a title or a header, or undefined if that is unlikely. */
+  #titleAdvice({ fields, ordinal }: CsvRecord): string | undefined {
+    if (this.#existing.length > 0) {
+      if (this.#options.header || this.count > 0) return undefined;
+      return `if this line is a title or the header row, use --header or --skip ${ordinal}`;
+    }
+    const { length } = this.#columns!.names;
+    if (fields.length === length) return undefined;
+    if (fields.length < length) return 'if the file starts with titles, use --skip';
+    return `if this line is the header row, use --skip ${ordinal - 1}; if not, name each column in the header`;
   }
 
   async end(): Promise<void> {
