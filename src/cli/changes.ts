@@ -5,16 +5,11 @@ import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { HELPER_TABLES } from '../base/lib/helper-tables.ts';
 import { listChanges, listHistory } from '../recovery/point-in-time/index.ts';
 import type { Change, HistoryEntry, PastOptions } from '../recovery/point-in-time/index.ts';
-import { gapBeforeChanges, missingEntriesOf } from '../recovery/point-in-time/internal.ts';
+import { gapBeforeChanges, missingEntriesOf, type LogGap } from '../recovery/point-in-time/internal.ts';
 import { printLine, printNotice } from './print.ts';
 
 /** The number of changes to list, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;
-
-interface Gap {
-  readonly first: number;
-  readonly last: number;
-}
 
 /** Prints recent changes and returns the newest. `option` is the restore point flag to suggest, such as `--to`. */
 export async function showChanges(
@@ -53,7 +48,7 @@ export async function showChanges(
   return newest;
 }
 
-function restorePointAdvice({ entry, timeMs, isAbandoned }: Change, gap: Gap | undefined, option: string): string {
+function restorePointAdvice({ entry, timeMs, isAbandoned }: Change, gap: LogGap | undefined, option: string): string {
   if (isAbandoned)
     return `These entry numbers belong to an earlier timeline, so specify a time instead: ${option} ${isoTime(timeMs - 1)} is the state before entry ${entry}.`;
   // Entries that follow a missing object are listed, but cannot be restored until the next base snapshot.
@@ -73,7 +68,7 @@ export function withGapHint(error: unknown, option: string): unknown {
 }
 
 /** `option` is the flag that sets where the search begins. */
-export function warnOfGap({ first, last }: Gap, option: string): void {
+export function warnOfGap({ first, last }: LogGap, option: string): void {
   printNotice(
     `the search ended at a gap in the archive, entries ${first} to ${last}: for earlier commits, add ${option} ${first - 1}`,
   );

@@ -1,6 +1,6 @@
 /** Exports for the command line, in addition to those of `dqlite-node/past`. */
 
-export { missingEntriesOf } from '../archive/index.ts';
+export { missingEntriesOf, type LogGap } from '../archive/index.ts';
 export type { EntryRow } from '../index.ts';
 export { entryJson, rowJson } from './history-pages.ts';
 export { historyWindows, openEntry, type HistoryDatabases, type HistoryOptions } from './history.ts';
