@@ -20,7 +20,7 @@ const ACTION_VERBS: Readonly<Record<Exclude<PermissionLevel, 'admin'>, string>> 
   owner: 'change the schema of',
 };
 
-/** The error for a client that lacks a permission. `key` is the database name as a byte string. */
+/** The error for a client that is missing a permission. `key` is the database name as a byte string. */
 export function accessDenied(key: string, right: PermissionLevel): SqlError {
   if (right === 'admin') return new SqlError(SQLITE_PERM, FAILURES.needsAdmin.text);
   const name = decodeUtf8(keyToBytes(key));
