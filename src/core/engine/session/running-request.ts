@@ -1,7 +1,7 @@
 /** The state of a client's request, which all code that runs it shares, and the rules for stopping it. */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import type { SqlError } from '../../sqlite/index.ts';
+import type { SqlError, TimeAndSeed } from '../../sqlite/index.ts';
 import { statementCanceled } from '../failure.ts';
 import type { ResponseSink } from '../response-sink.ts';
 import type { ExecutionRequest } from '../rows/request.ts';
@@ -77,6 +77,8 @@ export class RunningRequest {
   resume!: () => void;
   /** Like `resume`, for the end of a wait: an error becomes the response. */
   resumeGuarded!: () => void;
+  /** The time and the random seed of the latest statement that its transaction has recorded. */
+  timeAndSeed: TimeAndSeed | undefined = undefined;
   /** Whether the current statement is a slow read that has waited for a commit, so that a runner can take it. */
   isSlowRead = false;
   /** Whether the client has sent an INTERRUPT that could not stop the request immediately. */
