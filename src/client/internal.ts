@@ -23,6 +23,7 @@ export { expectKind, WireConnection } from './transport/connection.ts';
 export { EvidenceSampler, type AskForEvidence } from './evidence.ts';
 export { isBusy, withOutcome } from './transport/failure.ts';
 export { fencingOptions, instanceEpochOf, requireFencing, sendEpoch } from './transport/fencing.ts';
+export { nextTag, type AcknowledgedTag } from './transport/receipts.ts';
 export { ROLES } from './transport/leader.ts';
 export { LeaderAccess } from './admin/leader-access.ts';
 export { plainSql, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED_FORMAT, type LeaderSession } from './transport/session.ts';

@@ -20,7 +20,7 @@ after(() => node.close());
 async function tagged(name: string, writer: bigint): Promise<[Connection, () => Promise<number>]> {
   const [client, asker] = [await node.connect(name), await node.connect(name)];
   await client.exec('CREATE TABLE t (v UNIQUE)');
-  const answer = await client.call({ kind: 'tag', writer, sequence: 1 });
+  const answer = await client.call({ kind: 'tag', writer, sequence: 1, scope: undefined });
   assert.ok(answer.kind === 'tagged');
   const stateOf = async (): Promise<number> => {
     const outcome = await asker.call({ kind: 'outcome', writer, sequence: 1, since: answer.index });
@@ -59,7 +59,11 @@ test('a request that changes nothing gets no commit receipt', async () => {
 });
 
 test('a TAG request requires an open database', async () => {
-  await fails((await node.raw()).call({ kind: 'tag', writer: 4n, sequence: 1 }), 12, /no database opened/);
+  await fails(
+    (await node.raw()).call({ kind: 'tag', writer: 4n, sequence: 1, scope: undefined }),
+    12,
+    /no database opened/,
+  );
 });
 
 test('a SESSION request restores last_insert_rowid() and changes() from an earlier connection', async () => {

@@ -3,7 +3,7 @@
 import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { formatToken } from '../../protocol/read-token.ts';
-import { NO_MEMBER } from '../../protocol/wire/index.ts';
+import { NO_MEMBER, outcomeState } from '../../protocol/wire/index.ts';
 import type { LocalReplica } from '../pool/local-replica.ts';
 import type { ClientSettings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
@@ -14,6 +14,8 @@ import { eventChannels } from '../tracing/events.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { notSentError, RetryElsewhere, withOutcome } from '../transport/failure.ts';
+import { expectKind } from '../transport/connection.ts';
+import type { AcknowledgedTag } from '../transport/receipts.ts';
 import { plainSql, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
@@ -187,16 +189,32 @@ export class StatementDispatcher {
   async askLeader<T>(request: (session: PooledSession) => Promise<T>, options: CallOptions): Promise<T> {
     const cancellation = this.#createCancellation(options);
     try {
-      return await this.#deps.retries.run(LEADER_REQUEST, cancellation, async session => {
-        const stop = (error: DqliteError): void => session.connection.close(withOutcome(error, { committed: false }));
-        if (cancellation !== undefined) cancellation.handler = stop;
-        const reply = await request(session);
-        this.#deps.pool.release(session);
-        return reply;
-      });
+      return await this.#askLeader(request, cancellation);
     } finally {
       cancellation?.end();
     }
+  }
+
+  #askLeader<T>(request: (session: PooledSession) => Promise<T>, cancellation: Cancellation | undefined): Promise<T> {
+    return this.#deps.retries.run(LEADER_REQUEST, cancellation, async session => {
+      const stop = (error: DqliteError): void => session.connection.close(withOutcome(error, { committed: false }));
+      if (cancellation !== undefined) cancellation.handler = stop;
+      const reply = await request(session).finally(() => cancellation?.removeHandler(stop));
+      this.#deps.pool.release(session);
+      return reply;
+    });
+  }
+
+  /** Asks the current leader whether a tagged COMMIT took effect (design rules, "Receipts"). Never rejects. */
+  askOutcome(tag: AcknowledgedTag, cancellation: Cancellation | undefined): Promise<boolean | 'unknown'> {
+    const ask = async (session: PooledSession): Promise<boolean | 'unknown'> => {
+      if (!session.isDqliteNode) return 'unknown';
+      const { state } = expectKind('outcome', await session.connection.call({ kind: 'outcome', ...tag }));
+      // The next leader may have committed the transaction only after its connection was released.
+      this.#deps.replica?.recordWrite(session, true);
+      return state === outcomeState.committed || (state === outcomeState.absent ? false : 'unknown');
+    };
+    return this.#askLeader(ask, cancellation).catch(() => 'unknown');
   }
 }
 

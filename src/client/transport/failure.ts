@@ -235,6 +235,12 @@ export function withOutcome(
   });
 }
 
+/** Returns the error for a COMMIT whose outcome was unknown, once the leader has confirmed that it had no effect. */
+export function notCommittedError({ code, message, sqliteCode, cause, sql }: DqliteError): DqliteError {
+  const hint = 'the transaction was not committed: run it again';
+  return errorWithDeepStack(code, message, { hint, committed: false, sql, cause, sqliteCode });
+}
+
 /** Returns the error for a result that JavaScript cannot represent, if its write has taken effect or may have. */
 export function unreadableResultError({ message }: RangeError, committed: true | 'unknown'): RangeError {
   const outcome = committed === true ? 'was committed, so do not repeat it' : 'may have been committed';

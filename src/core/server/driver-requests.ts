@@ -3,7 +3,14 @@
  * SESSION, TAG, OUTCOME and TIME_ZONE (wire spec sections 3.27 to 3.29, and 3.53).
  */
 
-import { FAILURES, outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
+import {
+  FAILURES,
+  outcomeState,
+  sessionOption,
+  TAG_SCOPE_TRANSACTION,
+  uploadOption,
+  type WireRequest,
+} from '../../protocol/wire/index.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR, SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
 import { clientZone } from '../../base/lib/time-zones.ts';
@@ -42,7 +49,10 @@ export function handleDriverRequest(
     client.copyCounters({ ...request, totalChanges: client.totalChanges });
     return respond({ kind: 'empty' });
   }
-  client.tag = { writer: request.writer, sequence: request.sequence };
+  const { writer, sequence, scope } = request;
+  if (scope === undefined) client.lastingTag = { writer, sequence };
+  else if (scope === TAG_SCOPE_TRANSACTION) client.transaction.tag = { writer, sequence };
+  else return respond(new SqlError(SQLITE_MISUSE, `unknown scope of a tag: ${scope}`));
   const { lastInsertId, changes } = client;
   return respond({ kind: 'tagged', index: node.commitIndex(), lastInsertId, changes });
 }

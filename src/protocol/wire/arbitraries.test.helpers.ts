@@ -122,7 +122,7 @@ export const request: fc.Arbitrary<WireRequest> = fc.oneof(
   message('timeZone', { name: text }),
   message('session', { options: word, lastInsertId: int64, changes: word }),
   message('fork', { name: textBytes, source: textBytes }),
-  message('tag', { writer: uint64, sequence: word }),
+  message('tag', { writer: uint64, sequence: word, scope: fc.option(word, { nil: undefined }) }),
   message('outcome', { writer: uint64, sequence: word, since: word }),
   message('watch', { name: textBytes, notBefore: word, json: text }),
   message('retain', { json: text }),

@@ -36,7 +36,7 @@ async function newLife(cluster: TestCluster, writer: Tenant, marker: string): Pr
   const feed = (await cluster.client('shop')).changes();
   const { position } = (await feed.next()).value!;
   await feed.return();
-  const tag = { kind: 'tag', ...tagOf(marker) } as const;
+  const tag = { kind: 'tag', ...tagOf(marker), scope: undefined } as const;
   await writer.wire([...OPEN, tag, requests.querySql(`INSERT INTO ${marker} VALUES ('${marker}') RETURNING a`)]);
   return { marker, position, entry: writer.member.node.metrics().commitIndex };
 }

@@ -8,6 +8,7 @@ import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Client, Reserved } from '../../../client/index.ts';
 import { withOutcome, expectKind, isBusy, CollectingCall, ParsedSql, STORED_FORMAT } from '../../../client/internal.ts';
+import { nextTag, type AcknowledgedTag } from '../../../client/internal.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
@@ -50,12 +51,8 @@ export interface Receipt extends CommitProgress {
   readonly rest: string;
 }
 
-interface WriteTag {
-  /** A random id for the connection. */
-  readonly writer: bigint;
-  readonly sequence: number;
-  /** The commit index (`since`) and the monotonic time (`sinceMs`) at which the tag was set. */
-  readonly since: number;
+interface WriteTag extends AcknowledgedTag {
+  /** The monotonic time at which the tag was set. */
   readonly sinceMs: number;
 }
 
@@ -150,10 +147,12 @@ export class LeaderLink {
   }
 
   async #sendTag(connection: Reserved): Promise<TagResponse> {
-    const { clock, random } = this.#host;
-    const { writer = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32()), sequence = 0 } = this.#tag ?? {};
-    const tag = { writer, sequence: sequence + 1 };
-    const progress = expectKind('tagged', await connection.session.connection.call({ kind: 'tag', ...tag }));
+    const { clock } = this.#host;
+    const tag = nextTag(this.#tag, this.#host);
+    const progress = expectKind(
+      'tagged',
+      await connection.session.connection.call({ kind: 'tag', ...tag, scope: undefined }),
+    );
     return { tag: { ...tag, since: progress.index, sinceMs: clock.monotonicMs() }, progress };
   }
 
