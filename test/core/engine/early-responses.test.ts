@@ -12,6 +12,10 @@ const SCHEMA = `
   CREATE TABLE other (id INTEGER PRIMARY KEY, n);
   CREATE TABLE child (id INTEGER PRIMARY KEY, parent REFERENCES t);
   CREATE TABLE source (n);
+  CREATE TABLE counted (id INTEGER PRIMARY KEY AUTOINCREMENT, n UNIQUE);
+  CREATE TABLE stamped (id INTEGER PRIMARY KEY, at DEFAULT (unixepoch('subsec')), token DEFAULT (random()));
+  CREATE TABLE guarded (id INTEGER PRIMARY KEY, n);
+  CREATE TRIGGER guard BEFORE INSERT ON guarded BEGIN SELECT new.id; END;
   CREATE TRIGGER copy AFTER INSERT ON source BEGIN INSERT INTO other (n) SELECT n FROM t WHERE id = 1; END;
   CREATE VIRTUAL TABLE words USING fts5 (text);
   CREATE VIRTUAL TABLE boxes USING rtree (id, low, high);
@@ -19,6 +23,8 @@ const SCHEMA = `
   INSERT INTO other VALUES (1, 0)`;
 const UPDATE = 'UPDATE t SET n = 11 WHERE id = 1';
 const INSERT = 'INSERT INTO t (n) VALUES (40)';
+const RETURNING = 'INSERT INTO t (n) VALUES (50) RETURNING id';
+const upsert = (n: number): string => `INSERT INTO t (n) VALUES (${n}) ON CONFLICT DO UPDATE SET n = n RETURNING id`;
 const READ = 'SELECT n FROM t WHERE id = 1';
 
 async function start(t: TestContext): Promise<EngineWorld> {
@@ -98,7 +104,70 @@ const CASES: Record<string, { write: string; early: string[]; waits: string; set
     early: [],
     waits: 'INSERT OR IGNORE INTO t (id) VALUES (0), (3)',
   },
-  'a returned rowid': { write: INSERT, early: [], waits: 'INSERT INTO t (n) VALUES (50) RETURNING id' },
+  'a returned rowid and its child rows': {
+    write: INSERT,
+    early: [
+      RETURNING,
+      'INSERT INTO child (parent) VALUES (5) RETURNING *',
+      'SELECT * FROM t JOIN child ON parent = t.id',
+    ],
+    waits: 'SELECT count(*) FROM t',
+  },
+  'the rowids of several rows': {
+    write: INSERT,
+    early: ['INSERT INTO t VALUES (NULL, 50), (NULL, 60) RETURNING id', 'SELECT * FROM t WHERE id > 4'],
+    waits: 'SELECT * FROM t WHERE id > 3',
+  },
+  'a gap of 256 rowids': { write: 'INSERT INTO t VALUES (259, 0)', early: [RETURNING], waits: 'SELECT * FROM t' },
+  'a gap of 257 rowids': { write: 'INSERT INTO t VALUES (260, 0)', early: [], waits: RETURNING },
+  'an AUTOINCREMENT counter': {
+    write: 'INSERT INTO counted (n) VALUES (1)',
+    early: ['INSERT INTO counted (n) VALUES (2) RETURNING id', 'SELECT * FROM counted WHERE id = 2'],
+    waits: 'SELECT * FROM counted',
+  },
+  'a large gap in an AUTOINCREMENT counter': {
+    write: 'INSERT INTO counted VALUES (300, 1)',
+    early: [],
+    waits: 'INSERT INTO counted (n) VALUES (2) RETURNING id',
+  },
+  'a rowid that a BEFORE trigger could see': {
+    write: 'INSERT INTO guarded (n) VALUES (1)',
+    early: ['INSERT INTO guarded (n) VALUES (2)'],
+    waits: 'INSERT INTO guarded (n) VALUES (3) RETURNING id',
+  },
+  'an explicit rowid that is taken': { write: INSERT, early: [], waits: 'INSERT OR IGNORE INTO t VALUES (4, 50)' },
+  'an ignored row': { write: INSERT, early: [], waits: 'INSERT OR IGNORE INTO t (n) VALUES (40), (50)' },
+  'an upsert': {
+    write: INSERT,
+    early: [upsert(50), upsert(10)],
+    waits: upsert(40),
+  },
+  'an upsert after a nearby rowid in another table': {
+    write: INSERT,
+    early: ['INSERT INTO other VALUES (5, 0)'],
+    waits: upsert(40),
+  },
+  'a large gap behind ignored rows': {
+    write: 'INSERT INTO t VALUES (261, 0)',
+    early: [],
+    waits: 'INSERT OR IGNORE INTO t (n) VALUES (10), (20), (50) RETURNING id',
+  },
+  ...Object.fromEntries(
+    ['NOTHING', 'UPDATE SET n = n'].map(action => [
+      `a large gap in an AUTOINCREMENT counter, after DO ${action}`,
+      {
+        setup: 'INSERT INTO counted VALUES (1, 1)',
+        write: 'INSERT INTO counted VALUES (400, 0)',
+        early: ['INSERT INTO other VALUES (250, 0)', `INSERT INTO counted (n) VALUES (1) ON CONFLICT DO ${action}`],
+        waits: 'INSERT INTO counted (n) VALUES (2) RETURNING id',
+      },
+    ]),
+  ),
+  'a count in RETURNING': {
+    write: INSERT,
+    early: [],
+    waits: 'INSERT INTO t (n) VALUES (50) RETURNING id, (SELECT count(*) FROM t)',
+  },
   'a script': { write: UPDATE, early: [], waits: 'DELETE FROM t WHERE n = 11; DELETE FROM source' },
   'a COMMIT without changes': { write: UPDATE, early: ['SELECT * FROM other'], waits: 'COMMIT' },
 };
@@ -119,6 +188,31 @@ for (const [what, { write, early, waits, setup }] of Object.entries(CASES)) {
     holder.take();
   });
 }
+
+test('a transaction is answered early for up to 64 writes', async t => {
+  const world = await start(t);
+  const holder = holderAfter(world, INSERT);
+  for (let id = 5; id < 5 + 64; id++) {
+    holder.query(`INSERT INTO t (n) VALUES (${-id}) RETURNING id`);
+    assert.deepEqual(holder.take(), { kind: 'rows', columns: ['id'], rows: [[id]] });
+  }
+  holder.query(RETURNING);
+  world.turn();
+  assert.deepEqual(holder.answers, []);
+});
+
+test('a write with the time and a random value is answered early, also when it is compared later', async t => {
+  const world = await start(t);
+  const holder = holderAfter(world, UPDATE);
+  // This passes the page test, so the shadow connection repeats it only for the read.
+  holder.query('INSERT INTO stamped (id) VALUES (NULL) RETURNING at, token');
+  const inserted = holder.take();
+  world.clock.pass(5);
+  holder.query('SELECT at, token FROM stamped, t WHERE t.id = 2');
+  assert.deepEqual(holder.take(), inserted);
+  holder.query('INSERT INTO t (n) VALUES (random()) RETURNING n');
+  assert.equal(holder.take().kind, 'rows');
+});
 
 test('a page cached by an earlier transaction is not mistaken for a committed page', async t => {
   const world = await start(t);
