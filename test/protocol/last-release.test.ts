@@ -46,16 +46,16 @@ test('a client requests the session feature before it opens a database', async t
   const db = await connect({ servers: [fake.address], database: 'app.db', optimistic: false });
   t.after(() => db.close());
   await db.exec('DELETE FROM t');
-  assert.deepEqual(requested, { kind: 'client', id: EXTENSION_ID, features: 0x0040_0013 });
+  assert.deepEqual(requested, { kind: 'client', id: EXTENSION_ID, features: 0x8040_0013 });
 });
 
 test('a server echoes each feature bit that a client requests, except unassigned ones and "disk full"', async () => {
   const connection = await server.raw();
-  for (let position = 0; position < 31; position++) {
+  for (let position = 0; position < 32; position++) {
     const bit = 2 ** position;
     const welcome = await connection.call(requests.client(EXTENSION_ID, bit));
     assert.ok(welcome.kind === 'welcome');
-    assert.equal(welcome.features, bit & 0x45c8_013f, `bit ${position}`);
+    assert.equal(welcome.features, (bit & 0xc5c8_013f) >>> 0, `bit ${position}`);
   }
 });
 

@@ -173,6 +173,7 @@ test('unknown request types and schemas are rejected, and the connection stays o
     requestType.querySql,
     requestType.upload,
     requestType.changes,
+    requestType.tag,
     requestType.live,
   ];
   for (const type of Object.values(requestType)) {

@@ -376,7 +376,7 @@ test('a client can request values as they are stored, without conversion by decl
   await usual.exec('CREATE TABLE s (b BOOLEAN, d DATETIME, n); INSERT INTO s VALUES (NULL, NULL, NULL), (7, 5, 1)');
   const asking = await server.raw();
   // Bits that the server does not know are not granted.
-  const welcome = await asking.call(requests.client(EXTENSION_ID, feature.storedValues + 2 ** 31));
+  const welcome = await asking.call(requests.client(EXTENSION_ID, feature.storedValues + 2 ** 32));
   const agreed = { features: feature.storedValues, cluster: undefined };
   assert.deepEqual(welcome, { kind: 'welcome', heartbeatTimeoutMs: 15_000, ...agreed });
   await asking.open(name);

@@ -229,7 +229,7 @@ export class FakeServer {
           features:
             this.clusterId === undefined && this.features === 0
               ? undefined
-              : this.features | (this.clusterId === undefined ? 0 : feature.clusterId),
+              : (this.features | (this.clusterId === undefined ? 0 : feature.clusterId)) >>> 0,
           cluster: this.clusterId,
         };
       case 'open':
