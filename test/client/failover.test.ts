@@ -12,9 +12,9 @@ import {
   type Transaction,
 } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
-import { FAILURES, feature } from '../../src/protocol/wire/index.ts';
+import { FAILURES, feature, outcomeState } from '../../src/protocol/wire/index.ts';
 import { rejects } from '../support/client/suite.ts';
-import { busy, FakeServer, leadershipLost, notLeader } from '../support/client/fake-server.ts';
+import { busy, FakeServer, leadershipLost, notLeader, type Reaction } from '../support/client/fake-server.ts';
 import { freePort } from '../support/ports.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -301,6 +301,42 @@ test('a BEGIN whose response is lost is retried, and never has an unknown outcom
     { code: 'CONNECTION', committed: false },
   );
   await rejects(db.exec('BEGIN; DELETE FROM t; COMMIT'), { code: 'CONNECTION', committed: 'unknown' });
+});
+
+test('a lost COMMIT is resolved only if its tag was acknowledged, and the leader can look it up', async t => {
+  const outcomes = events(t, 'transaction');
+  const tagged: Reaction = { kind: 'tagged', index: 1, lastInsertId: 0n, changes: 0 };
+  const state = (name: keyof typeof outcomeState): Reaction => {
+    return { kind: 'outcome', state: outcomeState[name], index: 1, tail: 0, response: new Uint8Array() };
+  };
+  const current = feature.session + feature.transactions;
+  const usual = { before: current, after: current, tag: tagged as Reaction, outcome: state('absent') };
+  const cases: [string, Partial<typeof usual>, string, string[]][] = [
+    ['a receipt', { outcome: state('committed') }, 'committed', ['tag', 'outcome']],
+    ['no receipt', {}, 'rolled back', ['tag', 'outcome']],
+    ['a forgotten receipt', { outcome: state('forgotten') }, 'unknown', ['tag', 'outcome']],
+    ['a rejected lookup', { outcome: { kind: 'failure', code: 13, message: 'full' } }, 'unknown', ['tag', 'outcome']],
+    ['a rejected tag', { tag: { kind: 'failure', code: 21, message: 'misuse' } }, 'unknown', ['tag']],
+    ['1.0.0-rc.5 before', { before: feature.session }, 'unknown', []],
+    ['1.0.0-rc.5 afterwards', { after: feature.session }, 'rolled back', ['tag', 'outcome']],
+    ['C dqlite afterwards', { after: 0 }, 'unknown', ['tag']],
+  ];
+  for (const [what, differences, expected, sent] of cases) {
+    const { before, after, tag, outcome } = { ...usual, ...differences };
+    const [a] = (await servers(t, 1)) as [FakeServer];
+    a.features = before;
+    a.react = ({ kind }, sql) => {
+      if (sql !== 'COMMIT') return kind === 'tag' ? tag : kind === 'outcome' ? outcome : 'default';
+      a.features = after;
+      return 'hang up';
+    };
+    const db = await client(t, [a], { maxConnections: 1 });
+    const ended = db.transaction(tx => tx.exec('INSERT INTO t VALUES (1)'));
+    if (expected === 'committed') await ended;
+    else await rejects(ended, { code: 'CONNECTION', committed: expected === 'unknown' && 'unknown' });
+    const kinds = a.requests.map(({ kind }) => kind).filter(kind => kind === 'tag' || kind === 'outcome');
+    assert.deepEqual([outcomes.splice(0).map(event => event.outcome), kinds], [[expected], sent], what);
+  }
 });
 
 test('a failed transaction reports whether it committed, and is retried only when that is safe', async t => {

@@ -1,8 +1,14 @@
-/** SESSION, TAG and OUTCOME on one node. `test/simulation/lost-responses.test.ts` covers leader changes. */
+/** SESSION, TAG and OUTCOME on one node. `lost-responses.test.ts` and `lost-commits.test.ts` in `test/simulation` cover leader changes. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { EXTENSION_ID, feature, outcomeState, sessionOption } from '../../src/protocol/wire/index.ts';
+import {
+  EXTENSION_ID,
+  feature,
+  outcomeState,
+  sessionOption,
+  TAG_SCOPE_TRANSACTION,
+} from '../../src/protocol/wire/index.ts';
 import { fails, requests, type Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';
@@ -17,10 +23,10 @@ before(async () => {
 after(() => node.close());
 
 /** Opens a database with one table, and tags the connection. Returns a function that asks for the outcome on another one. */
-async function tagged(name: string, writer: bigint): Promise<[Connection, () => Promise<number>]> {
+async function tagged(name: string, writer: bigint, scope?: number): Promise<[Connection, () => Promise<number>]> {
   const [client, asker] = [await node.connect(name), await node.connect(name)];
   await client.exec('CREATE TABLE t (v UNIQUE)');
-  const answer = await client.call({ kind: 'tag', writer, sequence: 1, scope: undefined });
+  const answer = await client.call({ kind: 'tag', writer, sequence: 1, scope });
   assert.ok(answer.kind === 'tagged');
   const stateOf = async (): Promise<number> => {
     const outcome = await asker.call({ kind: 'outcome', writer, sequence: 1, since: answer.index });
@@ -56,6 +62,36 @@ test('a request that changes nothing gets no commit receipt', async () => {
   const [client, stateOf] = await tagged('unchanged', 3n);
   await client.exec('DELETE FROM t WHERE v = 1');
   assert.equal(await stateOf(), outcomeState.absent);
+});
+
+test("a transaction's tag gives its COMMIT a receipt", async () => {
+  const [client, stateOf] = await tagged('scoped', 5n, TAG_SCOPE_TRANSACTION);
+  for (const sql of ['BEGIN IMMEDIATE', 'INSERT INTO t VALUES (1)', 'COMMIT']) await client.exec(sql);
+  assert.equal(await stateOf(), outcomeState.committed);
+  // The tag has ended, so the lookup has left the connection open.
+  await client.exec('INSERT INTO t VALUES (2)');
+});
+
+test("a transaction's tag does not apply to writes before or after that transaction", async () => {
+  const [client, stateOf] = await tagged('ended', 6n, TAG_SCOPE_TRANSACTION);
+  await client.exec('INSERT INTO t VALUES (1)');
+  await client.exec('BEGIN IMMEDIATE; ROLLBACK');
+  await client.exec('INSERT INTO t VALUES (2)');
+  await client.exec('BEGIN IMMEDIATE; INSERT INTO t VALUES (3); COMMIT');
+  assert.equal(await stateOf(), outcomeState.absent);
+});
+
+test('a transaction that a receipt lookup reports as absent cannot commit afterwards', async () => {
+  const [client, stateOf] = await tagged('open', 7n, TAG_SCOPE_TRANSACTION);
+  await client.call({ kind: 'session', options: sessionOption.keepsIdleLock, lastInsertId: 0n, changes: 0 });
+  await client.exec('BEGIN IMMEDIATE; INSERT INTO t VALUES (1)');
+  assert.equal(await stateOf(), outcomeState.absent);
+  await fails(client.exec('COMMIT'), 12, /no database opened/);
+});
+
+test('a TAG request with an unknown scope is rejected', async () => {
+  const client = await node.connect('scopes');
+  await fails(client.call({ kind: 'tag', writer: 8n, sequence: 1, scope: 2 }), 21, /unknown scope of a tag: 2/);
 });
 
 test('a TAG request requires an open database', async () => {

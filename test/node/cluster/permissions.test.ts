@@ -5,8 +5,12 @@ import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { administer, DqliteError, type Client } from '../../../src/client/index.ts';
+import { Databases } from '../../../src/client/databases/databases.ts';
 import { formatClientFile, createSecret, issueClientFile, parseSecretFile } from '../../../src/base/host/index.ts';
+import { createClientHost, nodejsHost } from '../../../src/base/host/index.ts';
+import type { Net } from '../../../src/base/host/types.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
+import { Tenant, tenantCluster } from '../../support/cluster/tenants.ts';
 import { CommandLine } from '../../support/cli/command-line.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
@@ -226,4 +230,38 @@ test('enforcing permissions requires encryption that distinguishes members from 
   );
   await plain.admin.grant({ client: 'everybody', right: 'read' });
   await (await plain.client('x.db')).exec('CREATE TABLE t (a)');
+});
+
+test('a client that has only the write permission learns the outcome of a lost COMMIT', async t => {
+  const cluster = await tenantCluster(t, { archive: undefined });
+  const admin = await cluster.client('app');
+  await admin.exec('CREATE TABLE t (v)');
+  const { secret } = await new Tenant(cluster, 'next').grant('write', 'app');
+  const host = createClientHost(nodejsHost(), { secret });
+  let losesResponse = false;
+  const connect: Net['connect'] = async (...target) => {
+    const attach = await host.net.connect(...target);
+    return handlers => {
+      const connection = attach({
+        received: bytes => {
+          if (!losesResponse) return handlers.received(bytes);
+          losesResponse = false;
+          connection.destroy();
+        },
+        drained: () => handlers.drained(),
+        ended: () => handlers.ended(),
+        closed: error => handlers.closed(error),
+      });
+      return connection;
+    };
+  };
+  const net: Net = Object.assign(Object.create(host.net) as Net, { connect, flush: () => host.net.flush() });
+  await using tenants = new Databases({ servers: cluster.servers, create: false }, { ...host, net }, true);
+  const result = await tenants.get('app').transaction(async tx => {
+    await tx.exec('INSERT INTO t VALUES (1)');
+    losesResponse = true;
+    return 'the result';
+  });
+  assert.deepEqual([result, losesResponse], ['the result', false]);
+  assert.deepEqual(await admin.query('SELECT v FROM t'), [{ v: 1 }]);
 });
