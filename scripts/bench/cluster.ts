@@ -90,8 +90,8 @@ export async function untilVoters(address: string, count: number): Promise<void>
   while ((await admin.servers()).filter(({ role }) => role === 'voter').length < count) await setTimeout(POLL_MS);
 }
 
-/** Returns a port of 127.0.0.1 that forwards to `port`. */
-export type Route = (port: number) => Promise<number>;
+/** Returns a port of 127.0.0.1 that forwards to `port`. `isFar` means that `port` is not on the leader's machine. */
+export type Route = (port: number, isFar?: boolean) => Promise<number>;
 
 /** Starts up to three nodes, which become voters. `root` selects the build. Members reach each other through `route`. */
 export async function startCluster(

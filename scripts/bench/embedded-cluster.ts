@@ -32,7 +32,7 @@ export async function startEmbeddedCluster<Instance>(
   const servers: string[] = [];
   for (let position = 0; position < INSTANCES; position++) {
     const [id, port] = [position + 1, await freePort()];
-    const address = `127.0.0.1:${await route(port)}`;
+    const address = `127.0.0.1:${await route(port, position > 0)}`;
     const location = { address, bind: `127.0.0.1:${port}`, directory: newFolder(directory, String(id)) };
     instances.push(start(position, { id, ...location, join: servers.slice(0, 1) }));
     servers.push(address);

@@ -27,14 +27,19 @@ typedef struct Chunk {
   char bytes[];
 } Chunk;
 
-/* By file descriptor. A listener has a target port. A connection has a peer, and a queue of chunks to send. */
+/*
+ * By file descriptor. A listener has a target port. A connection has a peer, and a queue of chunks to send. `is_far` is 1
+ * if the target or the other end is not on the leader's machine.
+ */
 static struct {
-  int target, peer;
+  int target, peer, is_far;
   Chunk *head, *tail;
 } sockets[MAX_SOCKETS];
 
 static int epoll_fd, highest_fd;
 static long delay_us;
+/* The network interface of the leader's machine: its speed, and until when each direction is busy. */
+static double us_per_byte, busy_until_us[2];
 
 static long now_us(void) {
   struct timespec time;
@@ -53,11 +58,12 @@ static void watch(int fd) {
   if (fd > highest_fd) highest_fd = fd;
 }
 
-static void forward(int from, int to) {
+static void forward(int from, int to, int is_far) {
   int enabled = 1;
   setsockopt(from, IPPROTO_TCP, TCP_NODELAY, &enabled, sizeof enabled);
   watch(from);
   sockets[from].peer = to;
+  sockets[from].is_far = is_far;
 }
 
 static void dequeue(int fd) {
@@ -72,7 +78,7 @@ static void disconnect(int fd) {
 }
 
 /* Returns the new port. */
-static int open_route(int target) {
+static int open_route(int target, int is_far) {
   struct sockaddr_in address = loopback(0);
   socklen_t size = sizeof address;
   int fd = socket(AF_INET, SOCK_STREAM, 0);
@@ -80,17 +86,23 @@ static int open_route(int target) {
   getsockname(fd, (struct sockaddr *)&address, &size);
   watch(fd);
   sockets[fd].target = target;
+  sockets[fd].is_far = is_far;
   return ntohs(address.sin_port);
 }
 
 static void answer_request(void) {
   char line[128];
   int target, port = 0;
-  double round_trip_ms;
+  double round_trip_ms, gigabits = 0;
   if (fgets(line, sizeof line, stdin) == NULL) exit(0);
-  if (sscanf(line, "{\"target\":%d", &target) == 1) port = open_route(target);
-  else if (sscanf(line, "{\"roundTripMs\":%lf", &round_trip_ms) == 1) delay_us = round_trip_ms * 1000 / 2;
-  else errx(1, "invalid request: %s", line);
+  if (sscanf(line, "{\"target\":%d", &target) == 1) {
+    port = open_route(target, strstr(line, "\"isFar\":true") != NULL);
+  } else if (sscanf(line, "{\"roundTripMs\":%lf,\"gigabits\":%lf", &round_trip_ms, &gigabits) >= 1) {
+    delay_us = round_trip_ms * 1000 / 2;
+    us_per_byte = gigabits > 0 ? 8 / (1000 * gigabits) : 0;
+  } else {
+    errx(1, "invalid request: %s", line);
+  }
   printf("%d\n", port);
   fflush(stdout);
 }
@@ -104,8 +116,15 @@ static void accept_connection(int listener) {
     close(server);
     return;
   }
-  forward(client, server);
-  forward(server, client);
+  forward(client, server, !sockets[listener].is_far);
+  forward(server, client, sockets[listener].is_far);
+}
+
+/* Returns the time at which the last byte has passed the interface. All connections share each of its directions. */
+static long transmit(int size, int direction) {
+  long time_us = now_us();
+  if (busy_until_us[direction] < time_us) busy_until_us[direction] = time_us;
+  return busy_until_us[direction] += size * us_per_byte;
 }
 
 static void receive(int fd) {
@@ -118,7 +137,7 @@ static void receive(int fd) {
   }
   Chunk *chunk = malloc(sizeof *chunk + size);
   if (chunk == NULL) err(1, "malloc");
-  *chunk = (Chunk){.due_us = now_us() + delay_us, .size = size};
+  *chunk = (Chunk){.due_us = transmit(size, sockets[fd].is_far) + delay_us, .size = size};
   memcpy(chunk->bytes, buffer, size);
   int to = sockets[fd].peer;
   if (sockets[to].head == NULL) sockets[to].head = chunk;

@@ -8,8 +8,15 @@ import path from 'node:path';
 import { ROOT } from '../../test/support/paths.ts';
 import { LoadProcess } from './load-process.ts';
 
-/** Opens and returns a port that forwards to `target`, or sets the delay of all connections, which starts at 0. */
-type RelayRequest = { readonly target: number } | { readonly roundTripMs: number };
+/** Sets the delay of all connections, which starts at 0. The relay parses the fields in this order. */
+export interface Network {
+  readonly roundTripMs: number;
+  /** Limits all traffic to the leader's machine, and all traffic from it, to this many Gbit/s each. */
+  readonly gigabits?: number;
+}
+
+/** Opens and returns a port that forwards to `target`. See `Route` for `isFar`. */
+type RelayRequest = { readonly target: number; readonly isFar?: boolean | undefined } | Network;
 
 export const ROUND_TRIP_MS = 1;
 

@@ -4,12 +4,15 @@
  */
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import net from 'node:net';
 import path from 'node:path';
 import { before, test } from 'node:test';
 import { LoadProcess } from '../../scripts/bench/load-process.ts';
 import { output } from '../../scripts/bench/processes.ts';
 import { VOLUME, Volumes } from '../../scripts/bench/production/volume.ts';
+import { startRelay } from '../../scripts/bench/relay.ts';
 import { buildGo } from '../support/builds/go.ts';
 import { run } from '../support/child.ts';
 import { dataFolder, needPrograms } from '../support/cluster/peers.ts';
@@ -102,4 +105,19 @@ test('the modeled volume charges for uncached reads and for syncs, and merges ad
   await elapsedMs('fs.writeSync(file, page, 0, 4096, i * 4096)');
   assert.deepEqual(volumes.operations(directory), { reads: 128, writes: 2 });
   assert.ok((await elapsedMs('fs.fdatasyncSync(file)')) >= 128 * VOLUME.latencyMs);
+});
+
+test("the relay's connections share the bandwidth of the leader's machine", async t => {
+  const relay = startRelay(temporaryDirectory(t));
+  t.after(() => relay.end());
+  const megabyte = Buffer.alloc(1_000_000);
+  const server = net.createServer(socket => socket.end(megabyte)).listen(0, '127.0.0.1');
+  t.after(() => void server.close());
+  await once(server, 'listening');
+  const port = await relay.ask({ target: (server.address() as net.AddressInfo).port });
+  await relay.ask({ roundTripMs: 0, gigabits: 0.08 });
+  const download = async (): Promise<Buffer> => Buffer.concat(await net.connect(port, '127.0.0.1').toArray());
+  const startMs = performance.now();
+  assert.deepEqual(await Promise.all([download(), download()]), [megabyte, megabyte]);
+  assert.ok(performance.now() - startMs >= 200);
 });
