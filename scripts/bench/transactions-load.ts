@@ -1,5 +1,5 @@
 /**
- * One instance of the application that `transactions.ts` measures. Its argument is an `InstanceSetup` in JSON. It embeds
+ * One instance of the application that `instances.ts` starts. Its argument is an `InstanceSetup` in JSON. It embeds
  * a node or connects to PostgreSQL, and then answers each `InstanceRequest`. A failed call ends the process.
  */
 
@@ -25,19 +25,20 @@ export interface InstanceSetup {
   readonly server: NodeOfBuild | { readonly postgresPort: number };
   readonly database: string;
   readonly size: number;
-  readonly callers: number;
+  readonly maxCallers: number;
   readonly firstCaller: number;
 }
 
 export interface InstanceRequest {
   readonly mix: MixName;
   readonly mode: Mode;
+  readonly callers: number;
   readonly seconds: number;
 }
 
 type Databases = Partial<Record<Mode, Database>>;
 
-const { server, database, size, callers, firstCaller } = JSON.parse(process.argv[2]!) as InstanceSetup;
+const { server, database, size, maxCallers, firstCaller } = JSON.parse(process.argv[2]!) as InstanceSetup;
 
 async function onEmbeddedNode({ root, id, join, ...location }: NodeOfBuild): Promise<Databases> {
   const entry = pathToFileURL(path.join(root, 'dist/src/node/index.js')).href;
@@ -54,7 +55,7 @@ async function onEmbeddedNode({ root, id, join, ...location }: NodeOfBuild): Pro
 }
 
 function onPostgres(port: number): Databases {
-  const pool = postgresPool(port, process.env['PGPASSWORD']!, callers);
+  const pool = postgresPool(port, process.env['PGPASSWORD']!, maxCallers);
   return { 'read-committed': postgresDatabase(pool), serializable: postgresDatabase(pool, 'SERIALIZABLE') };
 }
 
@@ -62,7 +63,7 @@ const databases = 'postgresPort' in server ? onPostgres(server.postgresPort) : a
 const mixes = mixesOf(size);
 const runners: Record<string, MixRunner> = {};
 
-await answerRequests(({ mix, mode, seconds }: InstanceRequest): Promise<MixTurn> => {
+await answerRequests(({ mix, mode, callers, seconds }: InstanceRequest): Promise<MixTurn> => {
   const runner = (runners[`${mix} ${mode}`] ??= new MixRunner(mixes[mix], databases[mode]!));
   return runner.run(callers, firstCaller, seconds);
 });

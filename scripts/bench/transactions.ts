@@ -1,25 +1,16 @@
-/**
- * Interactive transactions of three application instances over a delayed network. Each instance embeds a node, or
- * connects to PostgreSQL with two standbys. The first is on the machine of the leader or primary.
- */
+/** Interactive transactions of three application instances over a delayed network, in each transaction mode. */
 
-import { setTimeout as sleep } from 'node:timers/promises';
-import { connect } from '../../src/client/index.ts';
 import { ROOT } from '../../test/support/paths.ts';
-import { HEAP_GROWTH, type Route } from './cluster.ts';
-import { dqliteDatabase, firstRow, postgresDatabase, type Database } from './database.ts';
-import { startEmbeddedCluster } from './embedded-cluster.ts';
-import { LoadProcess } from './load-process.ts';
-import { mixesOf, type MixName } from './mixes/catalog.ts';
-import { addTotals, checkInvariants, type Totals } from './mixes/mix.ts';
-import type { MixTurn } from './mixes/runner.ts';
+import type { Route } from './cluster.ts';
+import { firstRow } from './database.ts';
+import { CALLERS, runScripts, runTurn, startOurs, startTheirs, sum, type System, type Turn } from './instances.ts';
+import { mixesOf } from './mixes/catalog.ts';
+import { checkInvariants, type Totals } from './mixes/mix.ts';
 import { describeRounds, interleave, type Benchmark, type Plan } from './plan.ts';
-import { postgresPool, postgresPrograms, startPostgres } from './postgres.ts';
-import { scriptPath, startCpuClocks } from './processes.ts';
+import { postgresPrograms } from './postgres.ts';
 import { ROUND_TRIP_MS, startRelay } from './relay.ts';
-import { newFolder, portOf } from './servers.ts';
+import { newFolder } from './servers.ts';
 import { medianCell, number, percentileCells, ratioCell, ratioDigits, type Tables } from './tables.ts';
-import type { InstanceRequest, InstanceSetup } from './transactions-load.ts';
 
 const SIDE_NAMES = {
   'read-committed': 'PostgreSQL READ COMMITTED',
@@ -31,114 +22,30 @@ const SIDE_NAMES = {
 };
 type Side = keyof typeof SIDE_NAMES;
 const SIDES = Object.keys(SIDE_NAMES) as Side[];
-const MIX_NAMES: Record<MixName, string> = {
+const MIX_NAMES = {
   shop: 'shop',
   tpcc: 'TPC-C-like',
   ledger: 'ledger',
   'shop-fts': 'shop with FTS5',
 };
+type MixName = keyof typeof MIX_NAMES;
 const WORKLOADS = Object.keys(MIX_NAMES);
-/** The callers of each instance. */
-const CALLERS = [6, 5, 5];
-const DATABASE = 'bench.db';
 /** Long enough to open the connections and prepare the statements. */
 const SHORT_WARM_UP_SECONDS = 1;
 /** After the shop, little of the code is cold. */
 const LATE_WARM_UP_SECONDS = 10;
-/** Lets the servers finish the background work of a turn. */
-const SETTLE_MS = 50;
 
-type Instance = LoadProcess<InstanceRequest, MixTurn>;
-
-interface System {
+interface Contender extends System {
   readonly name: 'ours' | 'baseline' | 'PostgreSQL';
-  /** For loading and checking. */
-  readonly db: Database;
   readonly sides: readonly Side[];
-  readonly instances: readonly Instance[];
-  /** Returns the processes on the leader's machine. Throws if that is no longer the first instance's. */
-  leaderPids(): Promise<number[]>;
 }
 
-/** The calls of all instances. */
-type Turn = Omit<MixTurn, 'added'> & { readonly leaderCpuUs: number };
 type TurnsBySide = ReadonlyMap<Side, readonly Turn[]>;
 
-const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
-
-async function runScripts(db: Database, scripts: readonly string[]): Promise<void> {
-  for (const sql of scripts) await db.script(sql);
-}
-
-function startInstance(position: number, server: InstanceSetup['server'], size: number, password = ''): Instance {
-  const firstCaller = sum(CALLERS.slice(0, position));
-  const setup: InstanceSetup = { server, database: DATABASE, size, callers: CALLERS[position]!, firstCaller };
-  const args = [HEAP_GROWTH, scriptPath('transactions-load'), JSON.stringify(setup)];
-  return new LoadProcess(`instance ${position + 1}`, args, { env: { ...process.env, PGPASSWORD: password } });
-}
-
-async function startOurs(
-  directory: string,
-  route: Route,
-  load: readonly string[],
-  size: number,
-  root: string,
-): Promise<System> {
-  const { instances, servers, checkLeader } = await startEmbeddedCluster(directory, route, (position, node) =>
-    startInstance(position, { root, ...node }, size),
-  );
-  const db = dqliteDatabase(await connect({ servers, database: DATABASE }));
-  await runScripts(db, [...load, 'ANALYZE']);
-  const leaderPids = async (): Promise<number[]> => {
-    await checkLeader();
-    return [instances[0]!.child.pid!];
-  };
-  return { name: 'ours', db, sides: ['default', 'retries', 'optimistic'], instances, leaderPids };
-}
-
-async function startTheirs(
-  programs: string,
-  directory: string,
-  route: Route,
-  load: readonly string[],
-  size: number,
-): Promise<System> {
-  const server = await startPostgres(programs, directory, {
-    route,
-    settings: ['shared_buffers=256MB'],
-    load: pool => runScripts(postgresDatabase(pool), [...load, 'VACUUM ANALYZE']),
-  });
-  const [localPort, delayedPort] = [portOf(server), await route(portOf(server))];
-  const instances = CALLERS.map((_, position) =>
-    startInstance(position, { postgresPort: position === 0 ? localPort : delayedPort }, size, server.secret),
-  );
-  return {
-    name: 'PostgreSQL',
-    db: postgresDatabase(postgresPool(localPort, server.secret, 1)),
-    sides: ['read-committed', 'serializable'],
-    instances,
-    leaderPids: async () => [server.children[0]!.pid!, instances[0]!.child.pid!],
-  };
-}
-
-/** Runs the callers of all instances at once, and adds what they have written to `acknowledged`. */
-async function runTurn(system: System, request: InstanceRequest, acknowledged: Totals): Promise<Turn> {
-  const cpuUs = startCpuClocks(await system.leaderPids());
-  const turns = await Promise.all(system.instances.map(instance => instance.ask(request)));
-  await sleep(SETTLE_MS);
-  for (const { added } of turns) addTotals(acknowledged, added);
-  return {
-    rate: sum(turns.map(({ rate }) => rate)),
-    latenciesMs: turns.flatMap(({ latenciesMs }) => latenciesMs),
-    retries: sum(turns.map(({ retries }) => retries)),
-    leaderCpuUs: sum(cpuUs()),
-  };
-}
-
 /** Throws if a call fails or the data is inconsistent afterwards. */
-async function measureMix(mixName: MixName, systems: readonly System[], plan: Plan): Promise<TurnsBySide> {
+async function measureMix(mixName: MixName, systems: readonly Contender[], plan: Plan): Promise<TurnsBySide> {
   const mix = mixesOf(plan.size)[mixName];
-  const acknowledged = new Map<System, Totals>();
+  const acknowledged = new Map<Contender, Totals>();
   for (const system of systems) acknowledged.set(system, { ...(await firstRow<Totals>(system.db, mix.totals)) });
   const sides = SIDES.flatMap(side => {
     const system = systems.find(candidate => candidate.sides.includes(side));
@@ -157,7 +64,7 @@ async function measureMix(mixName: MixName, systems: readonly System[], plan: Pl
   }
   const turns = await interleave(sides, plan.rounds, ({ run }) => run(plan.seconds));
   for (const [system, totals] of acknowledged) {
-    await system.leaderPids();
+    await system.checkLeader?.();
     await checkInvariants(system.name, system.db, mix, totals);
   }
   return new Map(sides.map(({ side }, position) => [side, turns[position]!]));
@@ -212,19 +119,20 @@ async function measureTransactions(directory: string, plan: Plan): Promise<Table
   const route: Route = target => relay.ask({ target });
   console.error('loading the data');
   const ours = await startOurs(newFolder(directory, 'ours'), route, load, plan.size, ROOT);
-  const systems = [ours];
+  const systems: Contender[] = [{ ...ours, name: 'ours', sides: ['default', 'retries', 'optimistic'] }];
   if (plan.sides.includes('baseline')) {
     const baseline = await startOurs(newFolder(directory, 'baseline'), route, load, plan.size, plan.baseline);
     systems.push({ ...baseline, name: 'baseline', sides: ['baseline'] });
   }
   const programs = plan.sides.some(isPostgres) && (has('shop') || has('tpcc')) ? postgresPrograms() : undefined;
-  const theirs =
-    programs === undefined
-      ? []
-      : [await startTheirs(programs, newFolder(directory, 'postgres'), route, load, plan.size)];
+  const theirs: Contender[] = [];
+  if (programs !== undefined) {
+    const postgres = await startTheirs(programs, newFolder(directory, 'postgres'), route, load, plan.size);
+    theirs.push({ ...postgres, name: 'PostgreSQL', sides: ['read-committed', 'serializable'] });
+  }
   await relay.ask({ roundTripMs: ROUND_TRIP_MS });
 
-  const measure = async (name: MixName, on: readonly System[], changes: Partial<Plan> = {}): Promise<string[][]> => {
+  const measure = async (name: MixName, on: readonly Contender[], changes: Partial<Plan> = {}): Promise<string[][]> => {
     if (!has(name)) return [];
     console.error(`measuring: ${MIX_NAMES[name]}`);
     return rowsOf(MIX_NAMES[name], await measureMix(name, on, { ...plan, ...changes }));
@@ -238,7 +146,7 @@ async function measureTransactions(directory: string, plan: Plan): Promise<Table
   const ledgerRows = await measure('ledger', systems, afterShop);
   // This mix must run last, because its triggers stay on the shop's table.
   if (has('shop-fts')) await runScripts(ours.db, mixes['shop-fts'].load);
-  const indexedRows = await measure('shop-fts', [ours], afterShop);
+  const indexedRows = await measure('shop-fts', systems.slice(0, 1), afterShop);
   const [near, ...far] = CALLERS;
   const caption =
     `Three instances, with ${near} callers on the leader's machine and ${far.join(' and ')} on the others. ` +

@@ -22,13 +22,13 @@ import { ADDED_SQL, CONDITIONS, ORM_NAMES, PROGRAMS, sumsOf, type OrmName } from
 import { createProject } from './project.ts';
 
 const DATABASE = 'bench.db';
-const ORMS = Object.keys(ORM_NAMES) as OrmName[];
+export const ORMS: readonly OrmName[] = Object.keys(ORM_NAMES) as OrmName[];
 const WORKLOADS = Object.keys(PROGRAMS);
 
-type SideName = 'ours' | 'postgres' | 'baseline';
+export type SideName = 'ours' | 'postgres' | 'baseline';
 type Instance = LoadProcess<InstanceRequest, InstanceTurn>;
 
-interface Side {
+export interface Side {
   readonly name: SideName;
   /** For checking. */
   readonly db: Database;
@@ -41,7 +41,7 @@ interface Side {
 /** The mean time of a call, by ORM and instance. */
 type Turn = readonly (readonly number[])[];
 
-const mean = (values: readonly number[]): number => values.reduce((sum, value) => sum + value) / values.length;
+export const mean = (values: readonly number[]): number => values.reduce((sum, value) => sum + value) / values.length;
 
 function startInstance(position: number, server: InstanceSetup['server'], project: string, password = ''): Instance {
   const setup: InstanceSetup = { server, project, database: DATABASE };
@@ -91,7 +91,11 @@ async function runTurn({ instances, acknowledged }: Side, program: string, secon
 }
 
 /** Throws if a call fails, a result is wrong, or the stored rows differ from the acknowledged ones. */
-async function measureProgram(program: string, sides: readonly Side[], plan: Plan): Promise<Map<SideName, Turn[]>> {
+export async function measureProgram(
+  program: string,
+  sides: readonly Side[],
+  plan: Plan,
+): Promise<Map<SideName, Turn[]>> {
   // The callers mostly wait for the network, so all sides can warm up at once.
   await Promise.all(sides.map(side => runTurn(side, program, plan['warm-up-seconds'])));
   const turns = await interleave(sides, plan.rounds, side => runTurn(side, program, plan.seconds));
@@ -120,16 +124,27 @@ function tableOf(results: ReadonlyMap<string, Map<SideName, Turn[]>>, timeOf: (m
   return [HEADINGS, ...rows];
 }
 
+/** `builds` has the directories of the builds to run. PostgreSQL runs if `programs` is set. */
+export async function startSides(
+  directory: string,
+  route: Route,
+  builds: readonly (readonly [name: SideName, root: string])[],
+  programs: string | undefined,
+): Promise<Side[]> {
+  const sides: Side[] = [];
+  for (const [name, root] of builds) sides.push(await startOurs(name, newFolder(directory, name), route, root));
+  if (programs !== undefined) sides.push(await startTheirs(programs, newFolder(directory, 'postgres'), route));
+  return sides;
+}
+
 async function measureOrms(directory: string, plan: Plan): Promise<Tables> {
   const relay = startRelay(directory);
   const route: Route = target => relay.ask({ target });
   console.error('loading the data');
-  const sides = [await startOurs('ours', newFolder(directory, 'ours'), route, ROOT)];
+  const builds: [SideName, string][] = [['ours', ROOT]];
+  if (plan.sides.includes('baseline')) builds.push(['baseline', plan.baseline]);
   const programs = plan.sides.includes('postgres') ? postgresPrograms() : undefined;
-  if (programs !== undefined) sides.push(await startTheirs(programs, newFolder(directory, 'postgres'), route));
-  if (plan.sides.includes('baseline')) {
-    sides.push(await startOurs('baseline', newFolder(directory, 'baseline'), route, plan.baseline));
-  }
+  const sides = await startSides(directory, route, builds, programs);
   await relay.ask({ roundTripMs: ROUND_TRIP_MS });
 
   const results = new Map<string, Map<SideName, Turn[]>>();

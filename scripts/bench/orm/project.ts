@@ -25,7 +25,9 @@ export async function createProject(directory: string, dialect: Dialect, root: s
   mkdirSync(modules);
   for (const [name, target] of Object.entries(PACKAGES)) symlinkSync(target, path.join(modules, name));
   const installed = path.join(modules, 'dqlite-node');
-  for (const part of RUNTIME_PARTS) cpSync(path.join(root, part), path.join(installed, part), { recursive: true });
+  // An earlier release may not have every part.
+  const parts = RUNTIME_PARTS.filter(part => existsSync(path.join(root, part)));
+  for (const part of parts) cpSync(path.join(root, part), path.join(installed, part), { recursive: true });
   const { dependencies } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as {
     dependencies: object;
   };
