@@ -43,7 +43,7 @@ Runs benchmarks on this machine, prints their results and saves them in bench-re
   --node PROGRAM        a second Node.js, for peers-node
   --dqbench FILE.c      a load generator to compile with gcc, for single and cluster
   --pgvector DIR        the bin directory of a PostgreSQL that has pgvector, for vectors
-  --baseline DIR        a built checkout to compare with, for release, start-up and the benchmarks that have the side baseline
+  --baseline DIR        a built checkout to compare with, for release, default-transactions, start-up and the benchmarks that have the side baseline
   --litestream PROGRAM  also run the workload of backup under Litestream, with the program sqlite3
 
 These options change the defaults listed below, and cannot be combined with --update:
@@ -51,7 +51,7 @@ These options change the defaults listed below, and cannot be combined with --up
   --rounds N            rounds, of which the median counts
   --seconds N           the length of one side's turn in a round, such as 2 or 0.5
   --warm-up N           calls before the first round
-  --warm-up-seconds N   the length of the warm-up, for transactions, sustained and orm
+  --warm-up-seconds N   the length of the warm-up, for the benchmarks that list it
   --callers N,...       concurrent callers, up to ${MAX_CALLERS}
   --sides NAME,...      what to compare with; twin is this build again, and shows the noise
   --workloads NAME,...  the parts of a benchmark to run

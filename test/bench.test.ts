@@ -5,9 +5,11 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { verify } from '../scripts/bench/applications.ts';
+import type { Database } from '../scripts/bench/database.ts';
 import { imageNodeMajor, publish, sectionsOf } from '../scripts/bench/document.ts';
 import { busyWarning, interferenceBetween, sampleMachine, type MachineSample } from '../scripts/bench/interference.ts';
 import { checkInvariants } from '../scripts/bench/mixes/mix.ts';
+import { MixRunner } from '../scripts/bench/mixes/runner.ts';
 import { issueOf, ISSUES, range } from '../scripts/bench/orm/data.ts';
 import { PROGRAMS, type Repository } from '../scripts/bench/orm/programs.ts';
 import { peerTables, type PeerCase, type PeerTurn } from '../scripts/bench/peers.ts';
@@ -185,6 +187,19 @@ test('a transaction mix fails on a wrong total or a violated condition', async (
   await check(5, 0);
   await assert.rejects(check(4, 0), /"orders" is 4, but 5 was acknowledged/);
   await assert.rejects(check(5, 2), /2 rows violate "no gaps"/);
+});
+
+test('a paced mix keeps to its schedule, and records the latency of only its timed call', async () => {
+  const timedCall = async () => ({ timed: 1 });
+  const calls = [
+    [1, timedCall],
+    [1, async () => ({ other: 1 })],
+  ] as const;
+  const mix = { load: [], totals: '', conditions: {}, calls, intervalMs: 10, timedCall };
+  const { added, latenciesMs } = await new MixRunner(mix, {} as Database).run(4, 0, 0.2);
+  assert.equal(latenciesMs.length, added['timed']);
+  // The schedule has about 40 of each.
+  assert.ok(added['other']! > 0 && added['other']! < 100, `${added['other']} calls`);
 });
 
 test('the ORM benchmark accepts the right rows, and fails on a missing row or a wrong value', async () => {

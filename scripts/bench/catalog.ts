@@ -5,6 +5,7 @@ import { archiveMonths } from './archive-months.ts';
 import { backup } from './backup.ts';
 import { busyMachine } from './busy-machine.ts';
 import { changes } from './changes.ts';
+import { defaultTransactions } from './default-transactions.ts';
 import { embedded } from './embedded.ts';
 import { erasure } from './erasure.ts';
 import { failover } from './failover.ts';
@@ -39,6 +40,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   production,
   transactions,
   sustained,
+  'default-transactions': defaultTransactions,
   'instance-reads': instanceReads,
   'hot-reader': hotReader,
   peers,

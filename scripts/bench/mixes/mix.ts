@@ -30,6 +30,10 @@ export interface Mix extends Invariants {
   /** Scripts that create and fill the tables. */
   readonly load: readonly string[];
   readonly calls: readonly (readonly [weight: number, call: Call])[];
+  /** The mean time between the starts of a caller's calls. Without it, each call starts when the last has finished. */
+  readonly intervalMs?: number;
+  /** If set, the other calls are background load, and their latencies are not recorded. */
+  readonly timedCall?: Call;
 }
 
 /** Throws if the stored totals differ from the acknowledged ones, or if a condition is violated. */

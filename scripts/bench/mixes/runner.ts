@@ -1,5 +1,6 @@
 /** Runs the turns of one side of a mix in one application instance. */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Database } from '../database.ts';
 import { between } from '../generators.ts';
 import { repeat } from '../plan.ts';
@@ -45,15 +46,23 @@ export class MixRunner {
     let finishedInTime = 0;
     const db = observingRetries(this.#db, () => retries++);
     const endMs = performance.now() + 1000 * seconds;
+    const { intervalMs, timedCall } = this.#mix;
+    const dueMs = Array<number>(callers).fill(performance.now());
     await repeat(callers, { seconds }, async index => {
+      if (intervalMs !== undefined) {
+        // The schedule ignores how long the calls take, so that a faster side gets no more load.
+        dueMs[index]! += 2 * intervalMs * Math.random();
+        await sleep(Math.max(0, dueMs[index]! - performance.now()));
+      }
+      const call = this.#nextCall();
       const startMs = performance.now();
       try {
-        addTotals(added, (await this.#nextCall()({ db, index: firstCaller + index })) ?? {});
+        addTotals(added, (await call({ db, index: firstCaller + index })) ?? {});
       } catch (error) {
         if (!(error instanceof Rollback)) throw error;
       }
       const doneMs = performance.now();
-      latenciesMs.push(doneMs - startMs);
+      if (timedCall === undefined || call === timedCall) latenciesMs.push(doneMs - startMs);
       if (doneMs <= endMs) finishedInTime++;
     });
     return { rate: finishedInTime / seconds, latenciesMs, retries, added };

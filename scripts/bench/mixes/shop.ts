@@ -2,7 +2,7 @@
 
 import { firstRow } from '../database.ts';
 import { between, distinct } from '../generators.ts';
-import { Rollback, type Caller, type Mix, type Totals } from './mix.ts';
+import { Rollback, type Call, type Caller, type Mix, type Totals } from './mix.ts';
 import { shopData, type ShopSize } from './shop-data.ts';
 
 const INSERT_EVENT = 'INSERT INTO "events" ("user_id", "kind", "created") VALUES (?, ?, ?) RETURNING "id"';
@@ -121,8 +121,10 @@ async function logEvent({ db }: Caller, size: ShopSize): Promise<Totals> {
   return { events: 1 };
 }
 
+const sizeOf = (percent: number): ShopSize => ({ users: 500 * percent, products: 200 * percent });
+
 export function shopMix(percent: number): Mix {
-  const size = { users: 500 * percent, products: 200 * percent };
+  const size = sizeOf(percent);
   return {
     ...shopData(size),
     calls: [
@@ -134,4 +136,14 @@ export function shopMix(percent: number): Mix {
       [5, caller => logEvent(caller, size)],
     ],
   };
+}
+
+/** Times single reads. With 16 callers, it makes about 150 of them and 75 of the shop's calls per second. */
+export function pacedReadsMix(percent: number): Mix {
+  const shop = shopMix(percent);
+  const size = sizeOf(percent);
+  const timedCall: Call = async ({ db }) => {
+    await firstRow(db, 'SELECT * FROM "products" WHERE "id" = ?', popularProduct(size));
+  };
+  return { ...shop, calls: [...shop.calls, [200, timedCall]], intervalMs: 71, timedCall };
 }
