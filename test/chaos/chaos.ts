@@ -2,9 +2,9 @@
  * `npm run chaos`: five real nodes, each in its own network namespace, under concurrent faults (`faults.ts`). Nothing
  * is repaired by hand. The leader manages the roles, and each node always starts with the same command.
  *
- * The clients are those of the simulation (`History`, `Worker`, `SyncWorker`), and the product's own client with its
- * retries. The last two machines run an application with the synchronous driver instead of `serve`. Every second
- * machine has its databases in the page file (`paging.ts`). With `--mixed`, one node runs the last release. With
+ * The clients are those of the simulation (`History`, `Worker`, `SyncWorker`, `TransactionWorker`), and the product's
+ * own client with its retries. The last two machines run an application with the synchronous driver instead of `serve`.
+ * Every second machine has its databases in the page file (`paging.ts`). With `--mixed`, one node runs the last release. With
  * `--c-member`, an additional machine runs C dqlite (`c-machine.ts`).
  *
  * The faults pause after each round of 25 s. Then:
@@ -163,6 +163,7 @@ export class Chaos extends CheckedCluster {
         ...{ history, count: CLIENTS, seed: seed + 100 * this.histories.length },
         addresses: () => this.servers,
         applications: hasCMember ? new Map() : this.#applications,
+        hasTransactionWorker: !hasCMember && !losesWrites,
         trace: line => this.note(line),
         counted: what => this.count(what),
       });

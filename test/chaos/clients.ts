@@ -1,13 +1,14 @@
 /** The simulation's clients on a real network, where a connection can be silent for as long as a machine is unreachable. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { DqliteError, type Cluster } from '../../src/client/index.ts';
+import { createClient, DqliteError, type Cluster } from '../../src/client/index.ts';
 import { nodejsHost } from '../../src/base/host/node.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { SUMMARY, type History } from '../simulation/history.ts';
 import { SharedSockets } from '../simulation/shared-sockets.ts';
 import { SimulatedClient } from '../simulation/simulated-client.ts';
 import { SyncWorker, type SyncApplication } from '../simulation/sync-worker.ts';
+import { TransactionWorker } from '../simulation/transaction-worker.ts';
 import { Worker } from '../simulation/worker.ts';
 import { CuttableNet } from '../support/cluster/cluster.ts';
 import { within } from '../support/wait.ts';
@@ -29,6 +30,8 @@ export interface ClientsOptions {
   readonly addresses: () => readonly string[];
   /** Threads with the synchronous driver, by name. */
   readonly applications: ReadonlyMap<string, SyncApplication>;
+  /** Whether one more client runs transactions through the product's client, which looks up the outcome of a lost COMMIT. */
+  readonly hasTransactionWorker?: boolean;
   /** Whether disks may be full or fail. */
   readonly hasDiskFaults?: boolean;
   readonly trace: (line: string) => void;
@@ -37,7 +40,7 @@ export interface ClientsOptions {
 
 export class Clients {
   readonly #workers: readonly Worker[];
-  readonly #syncWorkers: readonly SyncWorker[];
+  readonly #otherWorkers: readonly (SyncWorker | TransactionWorker)[];
   readonly #ended: Promise<unknown>;
 
   constructor(options: ClientsOptions) {
@@ -69,10 +72,12 @@ export class Clients {
       };
       return new Worker(`client ${number}`, history, surroundings, new SeededRandom(seed + number));
     });
-    this.#syncWorkers = [...applications].map(([name, application], number) =>
+    const syncWorkers = [...applications].map(([name, application], number) =>
       syncWorker(name, application, new SeededRandom(seed + count + number), options),
     );
-    this.#ended = Promise.all([...this.#workers, ...this.#syncWorkers].map(worker => worker.run()));
+    this.#otherWorkers =
+      options.hasTransactionWorker === true ? [...syncWorkers, transactionWorker(options)] : syncWorkers;
+    this.#ended = Promise.all([...this.#workers, ...this.#otherWorkers].map(worker => worker.run()));
   }
 
   /** Rejects if a client receives an incorrect response. */
@@ -82,7 +87,7 @@ export class Clients {
 
   stop(): Promise<unknown> {
     for (const worker of this.#workers) worker.stop();
-    for (const worker of this.#syncWorkers) worker.isOver = true;
+    for (const worker of this.#otherWorkers) worker.isOver = true;
     return this.#ended;
   }
 }
@@ -102,6 +107,12 @@ export async function withLeader(
       if (!(error instanceof DqliteError) || performance.now() > endMs) throw error;
     }
   }
+}
+
+function transactionWorker({ addresses, history, seed, count, applications }: ClientsOptions): TransactionWorker {
+  const db = createClient({ servers: addresses(), database: history.name, timeoutMs: ANSWER_MS });
+  const random = new SeededRandom(seed + count + applications.size);
+  return new TransactionWorker('lazy', db, history, random, ms => sleep(ms * PACE));
 }
 
 function syncWorker(
