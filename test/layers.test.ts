@@ -15,10 +15,10 @@ const LAYERS = ['base', 'protocol', 'core', 'client', 'recovery', 'node', 'drive
 const ORDERS: Readonly<Record<string, string>> = {
   core: 'raft disk-format pages row-diff sqlite log peers in-process engine feed server replica',
   'core/engine':
-    'failure options replicator response-sink text statistics memory rows runners database settings session ' +
+    'failure options replicator response-sink text statistics memory rows runners database settings session granted ' +
     'dedicated-connections maintenance live online-index engine admin warm-up local index',
   client:
-    'real types options evidence host values tracing parsing transport pool coordination changes query transactions ' +
+    'real types options evidence grants host values tracing parsing transport pool coordination changes query transactions ' +
     'live migrations admin client databases held-lock index internal cluster',
   drivers: 'scopes once live retried-transaction sync drizzle kysely prisma socket.io',
 };

@@ -3,6 +3,7 @@
 import { waitAtMost } from '../base/host/index.ts';
 import type { Host } from '../base/host/types.ts';
 import type { EvidenceSampler } from './evidence.ts';
+import type { GrantReceiver } from './grants.ts';
 
 export { isLoopbackMember, isSrvName, sleep, waitAtMost } from '../base/host/index.ts';
 
@@ -30,6 +31,8 @@ export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & 
   readonly embeddedAddress?: string | undefined;
   /** Set if a node runs in this process or, for the drop-in drivers, on this machine. */
   readonly evidenceSampler?: EvidenceSampler | undefined;
+  /** Set if a node runs in this process, and the client's transactions may run in this thread. */
+  readonly grantReceiver?: GrantReceiver | undefined;
   /** The address of a node in this thread. Connections to it need no system calls, so they are not multiplexed. */
   readonly sameThreadAddress?: string | undefined;
   /** Called for each client that uses this host, including the internal clients for locks and migrations. */

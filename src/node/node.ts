@@ -37,11 +37,15 @@ export let clientNetOf: (node: Node) => Net;
 /** Returns the source of read evidence for a node's clients. For internal use only. */
 export let evidenceSamplerOf: (node: Node) => NodeClients['evidenceSampler'];
 
+/** Returns what runs the transactions of a node's clients in this thread. For internal use only. */
+export let grantReceiverOf: (node: Node) => NodeClients['grantReceiver'];
+
 export class Node {
   static {
     runningNodeOf = node => node.#node;
     clientNetOf = node => node.#clients.net;
     evidenceSamplerOf = node => node.#clients.evidenceSampler;
+    grantReceiverOf = node => node.#clients.grantReceiver;
   }
 
   readonly id: ServerId;

@@ -118,7 +118,7 @@ export async function createServices(
     {
       ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica, disk: replica.disk },
       ...httpMembership(parts, membership),
-      metrics: process => metricsText(reporter, durations, process),
+      metrics: process => metricsText(reporter, durations, engine.placements, process),
       status: () => reporter.statusViews(),
       survey: () => reporter.survey(),
       isJoining: () => joiner?.isDone === false,
@@ -177,11 +177,12 @@ function recordDurations({ options, logger, engine }: NodeParts): DurationRecord
 async function metricsText(
   reporter: Reporter,
   durations: DurationRecorder,
-  process: Parameters<typeof formatMetrics>[3],
+  placements: Parameters<typeof formatMetrics>[3],
+  process: Parameters<typeof formatMetrics>[4],
 ): Promise<string> {
   const report = reporter.report();
   const isHealthy = report.state === 'leader' ? (await reporter.status()).isHealthy : undefined;
-  return formatMetrics(report, isHealthy, durations, process);
+  return formatMetrics(report, isHealthy, durations, placements, process);
 }
 
 export function createAppliedWaiters(replica: Replica): AppliedIndexWaiters {

@@ -31,4 +31,6 @@ export interface ReplicaPosition {
   /** Undefined if the node does not know its cluster yet. */
   readonly clusterId: string | undefined;
   readonly index: number;
+  /** The term of the entry at `index`, if it is known. */
+  readonly term?: number | undefined;
 }

@@ -47,7 +47,7 @@ export { isMainThread } from 'node:worker_threads';
 export { NodejsThreads } from './threads.ts';
 export { C_LOCK_NAME, LOCK_NAME, removeExitedThreadLock } from './nodejs-lock.ts';
 export { flushCompileCache } from './compile-cache.ts';
-export { checkNodeVersion, checkRuntime, checkSyncAllowed } from './runtime.ts';
+export { checkNodeVersion, checkRuntime, checkSyncAllowed, SQL_RUNTIME } from './runtime.ts';
 export { CLIENT_CERTIFICATE_OPTIONS } from './tls/client-certificates.ts';
 export { checkServerCertificate } from './tls/server-certificate.ts';
 export { credentialsOf, createClientHost, createLazyClientHost, secretFileOf, withNet } from './tls/protection.ts';

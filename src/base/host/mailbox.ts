@@ -1,21 +1,9 @@
 /** Message channels between threads that one side can poll synchronously, without a turn of its event loop. */
 
 import { MessageChannel, receiveMessageOnPort } from 'node:worker_threads';
-import type { ThreadPort } from './types.ts';
+import type { Mailbox, MessagePort, ThreadPort } from './types.ts';
 
-/** Mirrors the type in `node:worker_threads`, because applications may not have Node's type definitions. */
-export interface MessagePort {
-  postMessage(message: unknown): void;
-  on(event: 'message' | 'close', listener: (message: unknown) => void): unknown;
-  close(): void;
-}
-
-export interface Mailbox {
-  /** Returns the next pending message, or undefined if there is none. */
-  take(): unknown;
-  reply(message: unknown): void;
-  close(): void;
-}
+export type { Mailbox, MessagePort };
 
 /**
  * Creates a channel and passes one end to `send`, which must transfer it to another thread. Messages that `take` has not

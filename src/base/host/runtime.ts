@@ -2,7 +2,11 @@
 
 import { fsyncSync } from 'node:fs';
 import { DqliteError } from '../lib/errors.ts';
+import { VERSION } from '../lib/version.ts';
 import { errorCodeOf } from './system-text.ts';
+
+/** Names what the result of an SQL statement depends on, apart from the time zone. Each version has one build of SQLite. */
+export const SQL_RUNTIME: string = `${VERSION} ${process.versions['icu']} ${process.versions['unicode']}`;
 
 const UNSUPPORTED_RUNTIMES = { bun: 'Bun', deno: 'Deno' };
 

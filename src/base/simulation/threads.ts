@@ -6,7 +6,16 @@
 import { assert } from '../lib/assert.ts';
 import { copyBytes } from '../host/index.ts';
 import type { OpenBlockingFile } from '../lib/blocking-file.ts';
-import type { Clock, SameBytes, Thread, ThreadHandlers, ThreadProgram, Threads, Random } from '../host/types.ts';
+import type {
+  Clock,
+  OpenMailbox,
+  SameBytes,
+  Thread,
+  ThreadHandlers,
+  ThreadProgram,
+  Threads,
+  Random,
+} from '../host/types.ts';
 import { simulatedTemporaryFile, type NextFault } from './temporary-file.ts';
 
 const STARTUP_DELAY_MS = 150;
@@ -35,6 +44,26 @@ export class SimulatedThreads implements Threads {
     this.#random = random;
     this.#sameBytes = sameBytes;
   }
+
+  /** Messages arrive in the next turn, unless they are taken earlier. They are not copied. */
+  readonly openMailbox: OpenMailbox = (send, received, closed) => {
+    const messages: unknown[] = [];
+    const closeListeners = [closed];
+    const close = (): void => {
+      for (const listener of closeListeners.splice(0)) this.#clock.defer(listener);
+    };
+    const postMessage = (message: unknown): void => {
+      if (closeListeners.length === 0) return;
+      messages.push(message);
+      this.#clock.defer(() => messages.length > 0 && received(messages.shift()));
+    };
+    send({
+      postMessage,
+      close,
+      on: (event, listener) => event === 'close' && closeListeners.push(() => listener(undefined)),
+    });
+    return { take: () => messages.shift(), reply: () => assert(false, 'only partial mirrors reply'), close };
+  };
 
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread {
     const clock = new ThreadClock(this.#clock, STARTUP_DELAY_MS, () => this.clockReadMs());

@@ -4,13 +4,13 @@
  */
 
 import type { Clock } from '../../base/host/types.ts';
-import { ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
-import { FrameParser, ParameterTuple } from '../../protocol/wire/index.ts';
-import { CollectingCall } from '../transport/call.ts';
-import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
+import type { ParameterTuple } from '../../protocol/wire/index.ts';
+import type { CollectingCall } from '../transport/call.ts';
 import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { ClientSettings } from '../options.ts';
+import { callFromMessages, parameterTupleOf, TurnBudget } from './in-thread.ts';
 
 /** Runs SQLite on the node's pages (`core/engine/runners/in-process-reader.ts`). */
 export interface LocalReader {
@@ -19,53 +19,24 @@ export interface LocalReader {
   close(): void;
 }
 
-/** The total time that reads may take in one turn of the event loop. */
-const MAX_READ_MS_PER_TURN = 10;
-
 export class DirectReads {
+  readonly turn: TurnBudget;
   readonly #reader: LocalReader;
-  readonly #clock: Clock;
   readonly #settings: ClientSettings;
   readonly #writer = new ByteWriter();
-  /** When the first read of this turn of the event loop began; undefined if there was none. */
-  #turnStartMs: number | undefined = undefined;
-  #nextTurn: Promise<void> = Promise.resolve();
 
   constructor(reads: LocalReader, clock: Clock, settings: ClientSettings) {
+    this.turn = new TurnBudget(clock);
     this.#reader = reads;
-    this.#clock = clock;
     this.#settings = settings;
-  }
-
-  /** Returns undefined if a read may run now, or else a promise for the next event loop turn, so that local reads cannot starve the loop. */
-  yieldIfDue(): Promise<void> | undefined {
-    const nowMs = this.#clock.monotonicMs();
-    if (this.#turnStartMs === undefined) {
-      this.#turnStartMs = nowMs;
-      this.#nextTurn = new Promise(resolve => {
-        this.#clock.defer(() => {
-          this.#turnStartMs = undefined;
-          resolve();
-        });
-      });
-    }
-    return nowMs - this.#turnStartMs < MAX_READ_MS_PER_TURN ? undefined : this.#nextTurn;
   }
 
   /** Runs a read in this thread. Returns undefined if it must be sent to a node instead. */
   collect({ plan, parameters }: BoundSql, format: RowFormat): CollectingCall | undefined {
-    const writer = this.#writer;
-    writer.clear();
-    const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
-    writeParameters(writer, parameters, schema, this.#settings.dateParameters);
-    const tuple = ParameterTuple.decode(new ByteReader(writer.bytes, 0, writer.offset), schema);
+    this.#writer.clear();
+    const tuple = parameterTupleOf(parameters, this.#settings.dateParameters, this.#writer);
     const rows = this.#reader.query(plan.bytes, !this.#settings.doubleQuotedStrings, tuple);
-    if (rows === undefined) return undefined;
-    const call = new CollectingCall(plan, format);
-    const parser = new FrameParser(Infinity);
-    parser.push(rows);
-    for (let frame = parser.next(); frame !== undefined; frame = parser.next()) call.message(frame);
-    return call;
+    return rows && callFromMessages(plan, format, rows);
   }
 
   close(): void {

@@ -151,6 +151,12 @@ export const MAX_RECORD_MEMORY_BYTES: number = 64 * MIB;
  * the move replays all earlier statements and slows down all later ones.
  */
 export const TRANSACTION_MOVE_FACTOR = 5;
+
+/** Returns how long a statement of an interactive transaction may run on the main thread. */
+export function interactiveMs({ maxFastWriteMs, maxStepMs }: EngineOptions): number {
+  return Math.min(TRANSACTION_MOVE_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
+}
+
 /** A query or script yields to other clients after this time. */
 export const SLICE_MS = 10;
 /** A read younger than this is never canceled to free old page versions. */

@@ -2,7 +2,7 @@
 
 import { uint32At } from '../../base/lib/bytes.ts';
 import { LOCK_BYTE_PAGE } from './header.ts';
-import { PAGE_SIZE } from './slabs.ts';
+import { PAGE_SIZE, type PageSlabs } from './slabs.ts';
 import type { WriteSet } from './write-set.ts';
 
 export interface PackedPages {
@@ -24,6 +24,12 @@ export function packPages(numbers: readonly number[], content: (page: number) =>
     bytes.set(content(page), i * RECORD_SIZE + PAGE_NUMBER_SIZE);
   }
   return bytes;
+}
+
+/** Encodes a write set that has not spilled. */
+export function packWriteSet({ size, images }: WriteSet, slabs: PageSlabs): PackedPages {
+  const numbers = [...images.keys()].filter(page => page !== LOCK_BYTE_PAGE);
+  return { size, pages: packPages(numbers, page => slabs.view(images.get(page)!)) };
 }
 
 /** Yields each page in the result of `packPages`. Each `content` is a view into `bytes`, not a copy. */

@@ -16,6 +16,7 @@ import { SQLITE_CANTOPEN, SQLITE_ERROR, SQLITE_MISUSE } from '../../base/lib/sql
 import { clientZone } from '../../base/lib/time-zones.ts';
 import {
   bytesToKey,
+  checkCounters,
   historyLimitOf,
   isHistoryOpen,
   nameError,
@@ -30,7 +31,7 @@ const MAX_ZONE_NAME_LENGTH = 64;
 
 type DriverRequest = Extract<WireRequest, { kind: 'session' | 'timeZone' | 'tag' | 'outcome' }>;
 
-/** Handles SESSION, TIME_ZONE, TAG and OUTCOME. The node must be the leader. Calls `respond` once, possibly later. */
+/** Handles SESSION, TIME_ZONE, TAG and OUTCOME. The node must be the leader. Calls `respond` once, possibly later, or throws SqlError. */
 export function handleDriverRequest(
   request: DriverRequest,
   session: Session,
@@ -45,16 +46,26 @@ export function handleDriverRequest(
     return respond(isKnown ? { kind: 'empty' } : new SqlError(SQLITE_ERROR, FAILURES.unknownTimeZone.text));
   }
   if (request.kind === 'session') {
+    checkCounters(request);
     client.keepsIdleLock = (request.options & sessionOption.keepsIdleLock) !== 0;
     client.copyCounters({ ...request, totalChanges: client.totalChanges });
     return respond({ kind: 'empty' });
   }
-  const { writer, sequence, scope } = request;
-  if (scope === undefined) client.lastingTag = { writer, sequence };
-  else if (scope === TAG_SCOPE_TRANSACTION) client.transaction.tag = { writer, sequence };
+  const { scope } = request;
+  if (scope === undefined) client.lastingTag = checkedTag(request);
+  else if (scope === TAG_SCOPE_TRANSACTION) client.transaction.tag = checkedTag(request);
   else return respond(new SqlError(SQLITE_MISUSE, `unknown scope of a tag: ${scope}`));
   const { lastInsertId, changes } = client;
   return respond({ kind: 'tagged', index: node.commitIndex(), lastInsertId, changes });
+}
+
+/** Throws SqlError if a receipt cannot hold the tag. */
+export function checkedTag<Tag extends { readonly writer: bigint; readonly sequence: number }>({
+  writer,
+  sequence,
+}: Tag): Pick<Tag, 'writer' | 'sequence'> {
+  if (!Number.isSafeInteger(sequence)) throw new SqlError(SQLITE_MISUSE, 'the sequence number of a tag is too large');
+  return { writer, sequence };
 }
 
 /** Handles OUTCOME. A "not committed" response must be final, so it first ensures that no part of the request can still commit. */

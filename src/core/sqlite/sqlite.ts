@@ -8,6 +8,7 @@
  */
 
 import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
+import { SEED_BYTES } from '../../protocol/wire/fields.ts';
 import { watchAllocations } from './internals/allocations.ts';
 import { enlargeStack } from './internals/stack.ts';
 import { BoundedFunctions } from './bounded-functions.ts';
@@ -97,8 +98,6 @@ const GRACE_DIVISOR = 4;
 /** The number of virtual machine instructions between calls of the progress handler. At this rate, its cost is negligible. */
 export const PROGRESS_OPCODES = 1000;
 
-/** The seed size of SQLite's random number generator. */
-const SEED_BYTES = 44;
 /** Random bytes are fetched in bulk, because one call takes longer than a short statement. */
 const SEED_POOL_BYTES = 100 * SEED_BYTES;
 

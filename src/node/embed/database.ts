@@ -9,7 +9,7 @@ import { Client } from '../../client/client.ts';
 import type { CallGate } from '../../client/host.ts';
 import { instanceEpochOf, type ClientHost } from '../../client/internal.ts';
 import type { MigrationStatusOptions } from '../../client/migrations/migrate.ts';
-import { clientNetOf, evidenceSamplerOf, runningNodeOf, type Node } from '../node.ts';
+import { clientNetOf, evidenceSamplerOf, grantReceiverOf, runningNodeOf, type Node } from '../node.ts';
 import { MEMBER_WAIT_MS, waitForCluster, waitUntilJoined, type StartupWait } from '../startup/wait.ts';
 import { developmentNet, notRunningError } from './development.ts';
 import type { ManagedNode } from './managed-node.ts';
@@ -56,6 +56,7 @@ export class DatabaseStartup implements CallGate {
       {
         embeddedAddress: { get: () => managed.node?.address },
         evidenceSampler: { get: () => managed.node && evidenceSamplerOf(managed.node) },
+        grantReceiver: { get: () => managed.node && grantReceiverOf(managed.node) },
       },
     );
     const { database } = options;

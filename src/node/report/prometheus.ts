@@ -1,5 +1,6 @@
 /** Formats a node's metrics in the Prometheus text format 0.0.4, following its conventions for names and units. */
 
+import type { TransactionPlacement } from '../../protocol/wire/index.ts';
 import type { MemberReport, NodeReport } from '../../client/cluster/index.ts';
 import type { ProcessMetrics } from '../http/index.ts';
 import { BUCKET_BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
@@ -58,6 +59,7 @@ export function formatMetrics(
   report: NodeReport,
   isHealthy: boolean | undefined,
   observed: DurationRecorder,
+  placements: ReadonlyMap<TransactionPlacement, number>,
   process: ProcessMetrics,
 ): string {
   const to = new MetricsWriter();
@@ -93,6 +95,7 @@ export function formatMetrics(
   writeDeltas(to, report);
   writeArchive(to, report.archive);
   writeWitness(to, report.witness);
+  writePlacements(to, placements);
   const { statements, lockWaits, commits, logWrites } = observed;
   to.histogram(
     'dqlite_statement_duration_seconds',
@@ -108,6 +111,15 @@ export function formatMetrics(
   to.histogram('dqlite_log_write_duration_seconds', 'Time to write log entries durably to disk.', logWrites);
   writeProcess(to, process);
   return to.text;
+}
+
+function writePlacements(to: MetricsWriter, placements: ReadonlyMap<TransactionPlacement, number>): void {
+  const samples = Array.from(placements, ([text, count]): [number, Labels] => {
+    const [placement, reason = 'none'] = text.split(' ');
+    return [count, { placement: placement!, reason }];
+  });
+  const help = 'Default transactions of embedded clients, by where they ran. The leader counts them.';
+  to.metric('dqlite_embedded_transactions_total', 'counter', help, samples);
 }
 
 function writeProcess(to: MetricsWriter, process: ProcessMetrics): void {

@@ -57,6 +57,8 @@ export interface FieldTypes {
   serversV0: readonly ServerAddress[];
   files: readonly DumpedFile[];
   evidence: ReadEvidence;
+  /** The seed of SQLite's random number generator, padded to whole words. */
+  seed: Uint8Array;
   /** The rest of the body as bytes. */
   rest: Uint8Array;
   /** Zero padding on the wire, which is omitted from the decoded message. */
@@ -84,6 +86,8 @@ function encodeWord(writer: ByteWriter, value: number): void {
 }
 
 const CLUSTER_ID_SIZE = 16;
+export const SEED_BYTES = 44;
+const SEED_PADDING = 4;
 export const EVIDENCE_SIZE: number = CLUSTER_ID_SIZE + 32;
 
 function encodeText(writer: ByteWriter, value: string): void {
@@ -210,6 +214,14 @@ export const fieldCodecs: { readonly [Name in keyof FieldTypes]: FieldCodec<Fiel
       writer.uint64(leader);
       encodeWord(writer, term);
       encodeWord(writer, configurationIndex);
+    },
+  },
+  seed: {
+    decode: (reader, name) => reader.slice(SEED_BYTES + SEED_PADDING, name).subarray(0, SEED_BYTES),
+    encode: (writer, seed) => {
+      assert(seed.length === SEED_BYTES, 'a seed has a fixed size');
+      writer.raw(seed);
+      writer.zeros(SEED_PADDING);
     },
   },
   rest: {

@@ -22,6 +22,8 @@ import type { DoneCallback } from '../replicator.ts';
 /** The members of `Engine` that all of its modules use. */
 export interface EngineBase {
   readonly clock: Clock;
+  /** The log entry after which the databases had their committed versions. Undefined while a snapshot replaces them. */
+  readonly committedIndex: number | undefined;
   readonly options: EngineOptions;
   readonly observer: DurationObserver | undefined;
   readonly pause: LongStepPause;

@@ -1,16 +1,10 @@
-/** Detects a slow disk, and reads slots of the page file into the cache in the background (design rules, "Prefetching"). */
+/** Reads slots of the page file into the cache in the background while the disk is slow (design rules, "Prefetching"). */
 
 import type { Clock, Logger, ReadPermits } from '../../../base/host/types.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { checksumOf, PAGE_SIZE, type PageFile, type SlotLocation, type StoredVersion } from '../../pages/index.ts';
+import { SlowDiskDetector } from './slow-disk.ts';
 
-/** A faster read blocks the thread for less time than a trial run and a fetch would take. */
-const SLOW_READ_MS = 0.3;
-/** A read counts for at most this long in the mean duration, which one preempted read would otherwise dominate. */
-const MAX_COUNTED_READ_MS = 1;
-const RECENT_READS = 64;
-/** After this time, a blocking read must show that the disk is still slow. The duration of a fetch includes other work. */
-const SLOW_PERIOD_MS = 2000;
 /** Bounds the memory of canceled requests while the disk hangs. */
 const MAX_WAITERS = 10_000;
 /** Writers have a backlog if this many queue for the lock while a statement of their database waits for the disk. */
@@ -44,12 +38,8 @@ export class PageFetcher {
   readonly #buffers: Uint8Array[] = [];
   #waiterCount = 0;
   #hasLogged = false;
-  #readStartMs = 0;
-  #meanReadMs = 0;
-  #slowUntilMs: number | undefined = undefined;
+  readonly #disk: SlowDiskDetector;
   #backlogUntilMs = 0;
-  /** The number of slow reads that have blocked this thread. */
-  slowReads = 0;
   /** Whether a statement has waited for a page since the flusher last cleared this. */
   hasDelayedStatement = false;
 
@@ -58,30 +48,18 @@ export class PageFetcher {
     this.#clock = clock;
     this.#reader = reader;
     this.#logger = logger;
-    file.readObserver = this;
+    file.readObserver = this.#disk = new SlowDiskDetector(clock);
   }
 
-  readBegan(): void {
-    this.#readStartMs = this.#clock.monotonicMs();
-  }
-
-  readEnded(): void {
-    const nowMs = this.#clock.monotonicMs();
-    const readMs = Math.min(nowMs - this.#readStartMs, MAX_COUNTED_READ_MS);
-    this.#meanReadMs += (readMs - this.#meanReadMs) / RECENT_READS;
-    if (readMs <= SLOW_READ_MS) return;
-    this.slowReads++;
-    if (this.#meanReadMs > SLOW_READ_MS) this.#slowUntilMs = nowMs + SLOW_PERIOD_MS;
+  /** The number of slow reads that have blocked this thread. */
+  get slowReads(): number {
+    return this.#disk.slowReads;
   }
 
   isDiskSlow(): boolean {
     // While fetches are pending, only a completed one ends the period, so that no statement tests a disk that hangs.
-    if (this.#fetches.size === 0) this.#endPeriodIfDue();
-    return this.#slowUntilMs !== undefined;
-  }
-
-  #endPeriodIfDue(): void {
-    if (this.#slowUntilMs !== undefined && this.#clock.monotonicMs() > this.#slowUntilMs) this.#slowUntilMs = undefined;
+    if (this.#fetches.size === 0) this.#disk.endPeriodIfDue();
+    return this.#disk.isSlow;
   }
 
   /** Must be called when a statement waits for a fetch, with the length of the queue for its database's lock. */
@@ -142,7 +120,7 @@ export class PageFetcher {
     this.#fetches.delete(location.slot);
     this.#waiterCount -= waiters.length;
     this.#startNext();
-    this.#endPeriodIfDue();
+    this.#disk.endPeriodIfDue();
     if (!this.#hasLogged) this.#logger.info({}, 'disk reads are slow: prefetching pages in the background');
     this.#hasLogged = true;
     // Empty the list (design rules, "Short-lived requests").

@@ -16,9 +16,11 @@ export interface ExecutionRequest extends SqlSource {
   readonly timeZone: string | undefined;
   /** The client's read evidence. It applies to this request alone. */
   readonly evidence: ReadEvidence | undefined;
+  /** Whether this is the BEGIN IMMEDIATE of a GRANT, whose response needs a proof of leadership. */
+  readonly isGrant: boolean;
 }
 
-type RequestOptions = Partial<Pick<ExecutionRequest, 'mayHaveTail' | 'form' | 'timeZone' | 'evidence'>>;
+type RequestOptions = Partial<Pick<ExecutionRequest, 'mayHaveTail' | 'form' | 'timeZone' | 'evidence' | 'isGrant'>>;
 
 /**
  * Creates a request. All requests use this one object literal, because V8 is several times slower with objects that are
@@ -28,9 +30,9 @@ export function executionRequest(
   { sql, key, strictNames }: SqlSource,
   mode: ExecutionMode,
   parameters: ParameterTuple | undefined,
-  { mayHaveTail = false, form, timeZone, evidence }: RequestOptions = {},
+  { mayHaveTail = false, form, timeZone, evidence, isGrant = false }: RequestOptions = {},
 ): ExecutionRequest {
-  return { sql, key, strictNames, mode, form, parameters, mayHaveTail, timeZone, evidence };
+  return { sql, key, strictNames, mode, form, parameters, mayHaveTail, timeZone, evidence, isGrant };
 }
 
 /** Returns whether the client expects ROWS even from a statement without columns. */

@@ -10,17 +10,18 @@ import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_FULL, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled } from '../failure.ts';
-import { defaultEngineOptions, SLICE_MS } from '../options.ts';
+import { defaultEngineOptions, interactiveMs, SLICE_MS } from '../options.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { errorOf, type ReadJob } from '../runners/read-messages.ts';
 import { RunnerRead } from '../runners/runner-read.ts';
-import { replayExactly } from '../runners/replay.ts';
+import { replayExactly, type ReplayLimits } from '../runners/replay.ts';
 import type { StepResult } from '../runners/write-messages.ts';
 import { foreignKeyGuardOf, recordPragma } from './foreign-key-guard.ts';
 import { statementKind } from '../text/sql-text.ts';
 import { unreadLimitError } from './runner-pages.ts';
 import { LongTransaction, type RunnerStep } from './long-transaction.ts';
 import { RunnerRows } from './moving-rows.ts';
+import { slowPathOf, UNCOMPILED_WRITE } from './slow-path.ts';
 import { TransactionRecord } from './transaction-record.ts';
 import type { Timer } from '../../../base/host/types.ts';
 import type { CancelableWait, RunningRequest } from './running-request.ts';
@@ -46,6 +47,13 @@ export class MovedTransaction implements CancelableWait {
 
   /** Moves the transaction to a runner, and runs the current statement there. Throws SqlError. */
   begin(kind: StatementKind, flags: number, isRead: boolean): void {
+    const long = this.#moveToRunner(kind, flags);
+    this.run(kind);
+    this.#isKnownWrite = !isRead;
+    long.begin();
+  }
+
+  #moveToRunner(kind: StatementKind, flags: number): LongTransaction {
     const { client } = this.#running;
     const connection = client.connection();
     const record = client.record ?? new TransactionRecord(client, true);
@@ -54,9 +62,7 @@ export class MovedTransaction implements CancelableWait {
     client.transaction.mayHaveWritten = true;
     const long = new LongTransaction(client, record);
     client.moveToRunner(long, record);
-    this.run(kind);
-    this.#isKnownWrite = !isRead;
-    long.begin();
+    return long;
   }
 
   /** Replaces the transaction on the client's connection with an empty transaction. Throws SqlError. */
@@ -272,38 +278,70 @@ export class MovedTransaction implements CancelableWait {
     return read;
   }
 
-  // --- Moving back to the main thread ---------------------------------------------------------------------------
+  // --- Replays on the main thread -------------------------------------------------------------------------------
 
   /** Replays the transaction on the client's connection, and then runs the current statement there. */
   #moveBack(long: LongTransaction, kind: StatementKind, mayMoveAgain: boolean): void {
     const { client } = this.#running;
-    const { engine, holder, record } = client;
+    const record = client.record!;
     const connection = client.connection();
     const { flags } = connection;
-    const statements = record!.statements();
-    client.continueLocally(record!);
+    client.continueLocally(record);
     long.close();
-    this.#resetTransaction(connection, kind, record!.needsBegin, true);
+    this.#resetTransaction(connection, kind, record.needsBegin, true);
     connection.statistics.invalidate();
-    const limits = { ...engine.options, spoolLimits: engine.spoolLimits };
+    this.#replay(undefined, () => {
+      if (!mayMoveAgain) record.drop();
+      connection.flags = flags;
+      client.statementEnded(kind, undefined, true);
+    });
+  }
+
+  /** Replays the writes that have run in the client's thread, and then runs the current statement. Throws SqlError. */
+  replayGranted(kind: StatementKind): void {
+    const { client } = this.#running;
+    const { flags } = client.connection();
+    client.transaction.needsReplay = false;
+    const mayMove = slowPathOf(client, UNCOMPILED_WRITE, 'change') === 'movedTransaction';
+    this.#replay(mayMove ? interactiveMs(client.engine.options) : undefined, isComplete => {
+      if (!isComplete) this.#moveToRunner(kind, flags).begin();
+    });
+  }
+
+  /**
+   * Replays the record in slices, calls `ended`, and continues the request. The replay is not complete if a statement has taken
+   * longer than `grantedMs`. Any other failure aborts the transaction.
+   */
+  #replay(grantedMs: number | undefined, ended: (isComplete: boolean) => void): void {
+    const { client } = this.#running;
+    const { engine, holder, record } = client;
+    const connection = client.connection();
+    const statements = record!.statements();
+    const limits: ReplayLimits = { ...engine.options, spoolLimits: engine.spoolLimits };
+    const hurried =
+      grantedMs === undefined ? limits : ({ ...limits, grantedMs, timeoutScope: 'pages', countsWaits: true } as const);
     const replaySlice = (): void => {
       if (client.record !== record) throw client.abortedError(client.abortCause ?? 'it has ended');
       const startMs = engine.clock.monotonicMs();
+      let isComplete = grantedMs !== 0;
       try {
         if (!record!.isComplete) throw new SqlError(SQLITE_FULL, NO_RECORD_MESSAGE);
-        for (let next = statements.next(); next.done !== true; next = statements.next()) {
-          replayExactly(connection, next.value, limits);
+        for (let next = statements.next(); isComplete && next.done !== true; next = statements.next()) {
+          replayExactly(connection, next.value, hurried);
           if (engine.clock.monotonicMs() - startMs >= SLICE_MS) return this.#yieldToClients(startMs, replaySlice);
         }
         // Start a read, so that the transaction keeps this version even if it has not written and the lock is released.
         connection.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
       } catch (error) {
-        if (error instanceof SqlError) holder.abort(error);
-        throw error;
+        if (!(error instanceof SqlError)) throw error;
+        isComplete = false;
+        if (grantedMs === undefined || error.reason !== 'stepTimeout') {
+          holder.abort(error);
+          throw error;
+        }
+        engine.pause.recordStep(startMs);
       }
-      if (!mayMoveAgain) record!.drop();
-      connection.flags = flags;
-      client.statementEnded(kind, undefined, true);
+      ended(isComplete);
       this.#running.resume();
     };
     replaySlice();

@@ -3,7 +3,7 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { STMT_DEFINES_SCHEMA, type SqlStatement } from '../../sqlite/index.ts';
 import { clientClosed } from '../failure.ts';
-import { TRANSACTION_MOVE_FACTOR } from '../options.ts';
+import { interactiveMs } from '../options.ts';
 import type { ExecutionRequest } from '../rows/request.ts';
 import { isLongDml, statementName } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
@@ -38,7 +38,7 @@ export function mainThreadMs(running: RunningRequest, statement: SqlStatement): 
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
   if (!client.inTransaction || position.isAfterBegin) return isKnownToBeSlow(running, statement) ? 0 : maxFastWriteMs;
   const isLarge = (request.parameters?.bytes.length ?? 0) > LARGE_PARAMETER_BYTES;
-  return Math.min(isLarge ? Infinity : TRANSACTION_MOVE_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
+  return isLarge ? maxStepMs || Infinity : interactiveMs(client.engine.options);
 }
 
 function isKnownToBeSlow(

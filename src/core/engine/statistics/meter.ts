@@ -236,11 +236,6 @@ export class StatementMeter {
     entry.rowsChanged += Math.max(0, totalChanges - this.#changesBefore);
     if (this.#hasFailed) entry.errors++;
     const work = this.#cost;
-    if (work === undefined) return;
-    if (!this.#hasFailed) entry.rowsReturned += work.rows;
-    entry.fullScanSteps += work.fullScanSteps;
-    entry.sorts += work.sorts;
-    entry.autoIndexRows += work.autoIndexRows;
-    entry.instructions += work.instructions;
+    if (work !== undefined) entry.addWork(this.#hasFailed ? { ...work, rows: 0 } : work);
   }
 }

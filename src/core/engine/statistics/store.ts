@@ -2,6 +2,7 @@
 
 import type { Clock } from '../../../base/host/types.ts';
 import type { StatementTotals } from '../../../base/lib/statement-statistics.ts';
+import type { StatementCost } from '../../sqlite/index.ts';
 import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
 
 export const MAX_ENTRIES = 20_000;
@@ -78,6 +79,14 @@ export class StatisticsEntry extends Totals {
     if (ms > this.maxMs) this.maxMs = ms;
     const bucket = Math.ceil(Math.log2(Math.max(ms, HISTOGRAM_MIN_MS)) * BUCKETS_PER_DOUBLING) | 0;
     this.#addToBucket(bucket, 1);
+  }
+
+  addWork(work: Omit<StatementCost, 'computedMs'>): void {
+    this.rowsReturned += work.rows;
+    this.fullScanSteps += work.fullScanSteps;
+    this.sorts += work.sorts;
+    this.autoIndexRows += work.autoIndexRows;
+    this.instructions += work.instructions;
   }
 
   merge(other: StatisticsEntry): void {

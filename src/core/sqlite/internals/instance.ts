@@ -93,16 +93,19 @@ export class WasmInstance {
   readonly outPointer: Pointer;
   /** The zone of the running statement's 'localtime' and 'utc'. `clientZone` must accept it. Undefined means that of this process. */
   timeZone: string | undefined = undefined;
+  /** How often statements have used the time zone. */
+  localTimeReads: number = 0;
 
   /** Throws DqliteError if SQLite's file is missing or is another build. Only the tests of the patches pass a module. */
   constructor(module: object = (patchedModule ??= compileSqliteModule())) {
     const memory = new wasm.Memory({ initial: INITIAL_WASM_PAGES, maximum: MAX_PAGES });
     this.memory = memory;
     this.heap = new Heap(memory);
-    this.exports = new wasm.Instance(
-      module,
-      systemCalls(module, memory, this.heap, () => this.timeZone),
-    ).exports as Exports;
+    const readTimeZone = (): string | undefined => {
+      this.localTimeReads++;
+      return this.timeZone;
+    };
+    this.exports = new wasm.Instance(module, systemCalls(module, memory, this.heap, readTimeZone)).exports as Exports;
     this.exports.__wasm_call_ctors();
     this.exports.sqlite3_initialize();
     this.outPointer = this.exports.malloc(16);

@@ -6,7 +6,7 @@ import type { HeldVersion } from '../../../core/in-process/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import type { RunCounters, RowSet, RawValue } from '../connection.ts';
 import type { SharedExpiry } from '../lock-signal.ts';
-import type { ShippedPages } from '../thread/shipped-transactions.ts';
+import type { ShippedPages } from '../../../protocol/wire/index.ts';
 import type { WatchOptions } from '../types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 

@@ -26,7 +26,7 @@ import {
 } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import { hasReason, sessionOption } from '../../../protocol/wire/index.ts';
+import { hasReason, sessionOption, type ShippedPages } from '../../../protocol/wire/index.ts';
 import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
 import { createsTempObject, TemporaryNames } from '../replicated/placement.ts';
 import { toScriptPart, type ScriptPart } from '../replicated/script.ts';
@@ -36,7 +36,7 @@ import { setExpiry, type SharedExpiry } from '../lock-signal.ts';
 import { isConnectionLoss, LeaderLink, type ConnectionCounters, type LinkHost, type Receipt } from './leader-link.ts';
 import { isOwnLockError } from './own-locks.ts';
 import { beginShipped, commitShipped, recommitShipped, endWithoutPages } from './shipped-transactions.ts';
-import type { ShippedTransactionStart, ShippedPages } from './shipped-transactions.ts';
+import type { ShippedTransactionStart } from './shipped-transactions.ts';
 
 /**
  * `lost`: the cluster has rolled the transaction back, but the application has not ended it yet. Further statements

@@ -3,7 +3,6 @@
  * Requests are pipelined, because other writers are waiting for the lock.
  */
 
-import { concatParts } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import {
@@ -17,7 +16,7 @@ import {
 } from '../../../client/internal.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import { changesOption } from '../../../protocol/wire/index.ts';
+import { changesRequest, type ShippedPages } from '../../../protocol/wire/index.ts';
 
 /** The state from which a local transaction starts. */
 export interface ShippedTransactionStart {
@@ -25,16 +24,6 @@ export interface ShippedTransactionStart {
   readonly counters: ClientCounters;
   /** The commit index at the start of the transaction. */
   readonly index: number;
-}
-
-/** The changes of a local transaction. Here, `totalChanges` counts only the rows that this transaction changed. */
-export interface ShippedPages extends ClientCounters {
-  /** The database size in pages. */
-  readonly size: number;
-  /** Each page's 64-bit number, followed by its content. */
-  readonly pages: Uint8Array;
-  /** Whether the transaction may use the headroom above a quota. */
-  readonly onlyDeletes?: boolean;
 }
 
 /** About 1 MiB, so that the server can serve other clients between requests. */
@@ -53,11 +42,8 @@ export async function requestReadIndex(session: LeaderSession, member: bigint): 
   }
 }
 
-const ONLY_DELETES_WORD = Uint8Array.of(changesOption.onlyDeletes, 0, 0, 0, 0, 0, 0, 0);
-
 function sendPages(session: LeaderSession, shipped: ShippedPages, base: number | undefined): Promise<unknown> {
-  const pages = shipped.onlyDeletes === true ? concatParts([shipped.pages, ONLY_DELETES_WORD]) : shipped.pages;
-  return session.connection.call({ kind: 'changes', database: 0, ...shipped, pages, base });
+  return session.connection.call(changesRequest(shipped, base));
 }
 
 /** Waits for all calls to settle, then returns their results or throws the first error. */
