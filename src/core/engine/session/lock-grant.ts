@@ -69,8 +69,9 @@ export function grantLock(client: ClientState, isOnLeader: boolean): GrantedStat
   if (reason !== undefined) return reason;
   const { database, engine } = client;
   const { store } = database;
-  // The response has waited for the commit of any other version.
-  const numbers = database.grantablePages()!;
+  // The response has waited for a commit unless the pages were grantable at BEGIN. They may have become a backlog since then.
+  const numbers = store.uncommittedPages();
+  if (numbers === undefined) return 'lagging';
   const recent = isOnLeader ? undefined : database.recentCommits.extend(numbers);
   const base = recent ?? { index: database.changedIndex, lastIndex: engine.committedIndex! };
   const isEarly = store.newest !== store.committed;
