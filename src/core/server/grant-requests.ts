@@ -27,7 +27,8 @@ export function handleGrantRequest(
         evidence,
       });
     case 'hold':
-      return session.hold(request.waitsForCommit !== 0, error => respond(error ?? { kind: 'empty' }));
+      if (request.waitsForCommit > 1) throw new SqlError(SQLITE_MISUSE, 'HOLD has an invalid field');
+      return session.hold(request.waitsForCommit === 1, error => respond(error ?? { kind: 'empty' }));
     case 'replay':
       session.recordGrantedWrite(request);
       break;
