@@ -175,6 +175,7 @@ test('unknown request types and schemas are rejected, and the connection stays o
     requestType.changes,
     requestType.tag,
     requestType.live,
+    requestType.replay,
   ];
   for (const type of Object.values(requestType)) {
     if (type === requestType.heartbeat) continue;

@@ -197,6 +197,11 @@ export const response: fc.Arbitrary<WireResponse> = fc.oneof(
     parameterCount: word,
     tailOffset: fc.option(word, { nil: undefined }),
   }),
+  message('grant', {
+    ...{ declined: text, cluster: text, term: word, commitIndex: word, wallMs: word, waiting: word },
+    ...{ lastInsertId: int64, changes: word, totalChanges: word },
+    ...{ isCommitted: word, index: word, lastIndex: word, size: word, pages: wholeWords },
+  }),
   message('result', { lastInsertId: int64, rowsAffected: word }),
   message('rows', { body: rowsPart.map(encodeRows) }),
   message('empty', {}),

@@ -73,8 +73,8 @@ test('errors for unknown request types and schemas carry the FAILURE response fo
   const unknownType = { code: 1005, message: 'unrecognized request type' };
   for (const type of [requestType.heartbeat, 20, 255]) assert.deepEqual(failureOf(type, 0), unknownType);
 
-  const { upload, changes, live, tag } = requestType;
-  const bothSchemas: number[] = [4, 5, 6, 8, 9, upload, changes, live, tag];
+  const { upload, changes, live, tag, replay } = requestType;
+  const bothSchemas: number[] = [4, 5, 6, 8, 9, upload, changes, live, tag, replay];
   for (const type of Object.values(requestType).filter(type => type !== requestType.heartbeat)) {
     const hasBoth = bothSchemas.includes(type);
     assert.equal(failureOf(type, 0), undefined);
