@@ -49,9 +49,15 @@ function responseTo(
   if (runtime !== node.sqlRuntime) declined = 'version';
   else if (cluster === undefined || term === undefined || !node.receivesLog(member)) declined = 'no-replica';
   const granted = declined ?? grantLock(client, member === node.id);
+  const { isCommitted, index, lastIndex, size, pages } = typeof granted === 'string' ? NOTHING_GRANTED : granted;
   return {
     kind: 'grant',
-    ...(typeof granted === 'string' ? { ...NOTHING_GRANTED, declined: granted } : { ...granted, declined: '' }),
+    declined: typeof granted === 'string' ? granted : '',
+    isCommitted,
+    index,
+    lastIndex,
+    size,
+    pages,
     cluster: cluster ?? '',
     term: term ?? 0,
     commitIndex: node.commitIndex(),

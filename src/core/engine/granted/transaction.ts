@@ -151,8 +151,7 @@ export class InProcessTransaction implements LockHoldingClient {
     timeAndSeed: TimeAndSeed,
   ): Execution | MoveReason {
     const { connection } = statement;
-    // A failure ends the transaction here, so no savepoint is needed. But FTS5 writes its pending rows at one, as in a replay.
-    const rules = { ...TIME_LIMITS, kind, inTransaction: connection.hasFullTextTables, spoolLimits: SPOOL_LIMITS };
+    const rules = { kind, inTransaction: true, isDisposable: true, spoolLimits: SPOOL_LIMITS, ...TIME_LIMITS };
     connection.limitValueSize(maxValueBytesOf(statement));
     const { outcome, check } = runChecked(statement, kind, timeAndSeed, new ChangesDigest(statement), () =>
       runRequest(statement, request, undefined, this, rules),

@@ -33,7 +33,8 @@ const MAX_DIGEST_LENGTH = 64;
 export type GrantedState = Pick<GrantResponse, 'isCommitted' | 'index' | 'lastIndex' | 'size' | 'pages'>;
 
 /** Whether a transaction could exceed one of this node's limits in the application's thread, and not notice it. */
-function hasLowerLimits({ sqlite, ...options }: EngineOptions): boolean {
+function hasLowerLimits(options: EngineOptions): boolean {
+  const { sqlite } = options;
   const isShorter = (ms: number, minMs: number): boolean => ms !== 0 && ms < minMs;
   return (
     isShorter(options.transactionIdleTimeoutMs, MIN_IDLE_TIMEOUT_MS) ||
