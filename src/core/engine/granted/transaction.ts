@@ -9,7 +9,13 @@ import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { changesRequest, GRANT_LIMITS, replayBytesOf, writeResult } from '../../../protocol/wire/index.ts';
 import type { ChangesRequest, GrantResponse, MoveReason } from '../../../protocol/wire/index.ts';
 import type { ParameterTuple, ReplayRequest, ShippedPages } from '../../../protocol/wire/index.ts';
-import { ChangesDigest, SqlError, type SqlStatement, type TimeAndSeed } from '../../sqlite/index.ts';
+import {
+  ChangesDigest,
+  SqlError,
+  type SqlStatement,
+  type StatementCost,
+  type TimeAndSeed,
+} from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
 import { executionRequest, type ExecutionRequest } from '../rows/request.ts';
 import { isRead, runRequest } from '../rows/run-statement.ts';
@@ -32,6 +38,7 @@ export interface InProcessResponse {
 interface Execution {
   readonly rows: ByteWriter | undefined;
   readonly write?: ReplayRequest;
+  readonly cost: StatementCost;
 }
 
 export class InProcessTransaction implements LockHoldingClient {
@@ -95,8 +102,8 @@ export class InProcessTransaction implements LockHoldingClient {
     const execution = this.#attempt(() => this.#execute(text, statement, request, timeAndSeed));
     text.recordAttempt(execution === 'slow' || execution === 'size');
     if (typeof execution === 'string') return execution;
-    const { rows, write } = execution;
-    this.#count(text, statement, write);
+    const { rows } = execution;
+    this.#count(text, execution);
     // A slow statement has used the time that a comparison would take from the event loop.
     const mayCompare = this.#nowMs - startMs < GRANT_LIMITS.statementMs;
     const isEarly = this.#early === undefined || (mayCompare && this.#isEarly(text, request, rows, timeAndSeed));
@@ -135,7 +142,9 @@ export class InProcessTransaction implements LockHoldingClient {
       const read = (): ByteWriter | undefined =>
         readForComparison(statement, request, this, { maxMs: GRANT_LIMITS.statementMs });
       const rows = connection.sqlite.withTimeAndSeed(timeAndSeed, read);
-      return rows === undefined || rows.offset > GRANT_LIMITS.resultBytes ? 'size' : { rows };
+      return rows === undefined || rows.offset > GRANT_LIMITS.resultBytes
+        ? 'size'
+        : { rows, cost: statement.takeCost() };
     } finally {
       if (connection.sqlite.broken === undefined) {
         statement.finish(true);
@@ -173,12 +182,12 @@ export class InProcessTransaction implements LockHoldingClient {
       changes,
       totalChanges,
     } as const;
-    return { rows: outcome.result, write };
+    return { rows: outcome.result, write, cost: statement.takeCost() };
   }
 
-  #count({ kind, normalized }: GrantedStatement, statement: SqlStatement, write: ReplayRequest | undefined): void {
+  #count({ kind, normalized }: GrantedStatement, { write, cost }: Execution): void {
     const rowsChanged = Math.max(0, (write ?? this).totalChanges - this.totalChanges);
-    this.#recordWait = this.#local.samples.add(normalized, rowsChanged, statement.takeCost());
+    this.#recordWait = this.#local.samples.add(normalized, rowsChanged, cost);
     if (write === undefined) return;
     this.writes.push(write);
     this.#recordBytes += replayBytesOf(write.sql, write.parameters);
