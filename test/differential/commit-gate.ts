@@ -15,8 +15,12 @@ export class CommitGate {
     const attach = (engine: Engine): void => this.#attach(engine);
     Engine.prototype.start = function (replicator) {
       Engine.prototype.start = start;
-      start.call(this, replicator);
-      attach(this);
+      // The engine starts once for its warm-up, and again with its real replicator.
+      this.start = next => {
+        start.call(this, next);
+        attach(this);
+      };
+      this.start(replicator);
     };
   }
 
