@@ -71,6 +71,9 @@ for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
       const outcome = await runRoute(t, { route, firstSeed: FIRST_SEED + round * seeds, seeds, coverage });
       if ('difference' in outcome) assert.fail(outcome.difference);
       t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);
+      const { local, moved } = outcome.counts;
+      if (route.startsWith('granted'))
+        assert.ok(local > 0 && moved > 0, `${local} local and ${moved} moved transactions`);
       const threads = coverage === undefined ? [] : callsByThread(coverage);
       for (const [name, one] of missing) t.diagnostic(`${name}: ${timesTaken(one, threads)} times`);
       missing = missing.filter(([, one]) => timesTaken(one, threads) === 0);

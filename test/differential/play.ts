@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
-import { inspect } from 'node:util';
+import { inspect, isDeepStrictEqual } from 'node:util';
 import type { CommitGate } from './commit-gate.ts';
 import { NativeReference } from './plans/reference.ts';
 import { PlanWorkload } from './plans/workload.ts';
@@ -18,12 +18,14 @@ export interface Stage {
   readonly subject: Subject;
   /** Another client, which does not wait for the write lock. */
   readonly other: Subject;
-  readonly transactions: 'locked' | 'lazy' | 'one text' | 'optimistic';
+  readonly transactions: 'locked' | 'lazy' | 'one text' | 'optimistic' | 'granted';
   readonly hasFunctions: boolean;
   /** No statement counts as slow here, so an optimistic transaction of plain statements must not take the lock. */
   readonly hasTime: boolean;
   /** If set, each transaction gets the lock while another client's write is not committed. `reader` is a third client. */
   readonly uncommitted?: { readonly gate: CommitGate; readonly reader: Subject };
+  /** Where the `granted` transactions have run. */
+  readonly placements?: readonly string[];
   download(): Promise<Uint8Array>;
   upload(content: Uint8Array): Promise<void>;
 }
@@ -36,6 +38,9 @@ export interface Counts {
   conflicts: number;
   /** Responses that arrived while an earlier write was uncommitted. */
   early: number;
+  /** Transactions that ended in the client's thread, and those that began there and moved to the leader. */
+  local: number;
+  moved: number;
 }
 
 /** `general` is the workload of the differential test, and `plans` that of the tests of the planner and of cached statements. */
@@ -50,6 +55,8 @@ export async function play(
   directory: string,
 ): Promise<void> {
   const history: string[] = [];
+  const { hasFunctions, transactions, placements = [] } = stage;
+  const start = placements.length;
   try {
     if (workload === 'plans') {
       const file = path.join(directory, 'reference.db');
@@ -60,7 +67,9 @@ export async function play(
     } else {
       const mine = new Reference();
       const other = new Reference(mine.file);
-      await new Player(stage, counts, history, mine, other).playGeneral(new Workload(seed, stage.hasFunctions));
+      await new Player(stage, counts, history, mine, other).playGeneral(
+        new Workload(seed, hasFunctions, transactions === 'granted'),
+      );
       const [ours, theirs] = [new Reference(await stage.download()), new Reference(mine.file)];
       assert.deepEqual(ours.dump(), theirs.dump());
       ours.close(true);
@@ -68,6 +77,12 @@ export async function play(
       other.close();
       mine.close(true);
     }
+    // The first local transaction only shows that the client is ready.
+    counts.local += placements
+      .slice(start)
+      .filter(placement => placement === 'local')
+      .slice(1).length;
+    counts.moved += placements.slice(start).filter(placement => placement.startsWith('moved')).length;
   } catch (error) {
     throw new Error(`${history.join('\n')}\n\nSEED=${seed}: ${(error as Error).message}`, { cause: error });
   }
@@ -76,6 +91,12 @@ export async function play(
 const hasFailed = (answer: Answer, code?: string): boolean =>
   'error' in answer && (code === undefined || answer.code === code);
 const CONFLICT = 'SQLITE_BUSY_SNAPSHOT';
+const TOTAL_CHANGES = plain('SELECT total_changes()');
+
+function valueOf(answer: Answer): bigint {
+  assert.ok('rows' in answer, inspect(answer));
+  return BigInt(answer.rows[0]![0] as bigint);
+}
 
 /** HTTP and the drop-in drivers append the name of the limit to this message of SQLite. */
 const withoutLimitHint = (answer: Answer): Answer =>
@@ -90,6 +111,8 @@ class Player {
   readonly #mine: Oracle;
   readonly #other: Oracle;
   #hasTemporary = false;
+  /** The part of the reference's `total_changes()` that comes from `#tryOut`. */
+  #triedChanges = 0n;
 
   constructor(stage: Stage, counts: Counts, history: string[], mine: Oracle, other: Oracle) {
     this.history = history;
@@ -104,7 +127,10 @@ class Player {
     this.#other.exec(SCHEMA);
     const created = await this.#stage.other.script!(SCHEMA, []);
     assert.ok(!hasFailed(created), `cannot create the schema: ${inspect(created)}`);
-    for (let i = 0; i < UNITS; i++) await this.#unit(withFlushes(workload.next()));
+    for (let i = 0; i < UNITS; i++) {
+      await this.#unit(withFlushes(workload.next()));
+      if (this.#stage.transactions === 'granted') await this.#unit(withFlushes(workload.rowTransaction()));
+    }
     for (const unit of workload.schemaEdits()) await this.#unit(withFlushes(unit));
     for (const unit of workload.searches()) await this.#unit(unit);
     for (const unit of workload.tunings()) await this.#unit(withFlushes(unit));
@@ -147,6 +173,7 @@ class Player {
     else if (unit.kind === 'other')
       this.#compare(await this.#ask(stage.other.run, unit.step, 'other'), this.#other.run(unit.step));
     else if (unit.kind === 'upload') await this.#upload();
+    else if (stage.transactions === 'granted') await this.#granted(unit);
     else if (stage.uncommitted !== undefined) await this.#afterUncommitted(unit, stage.uncommitted);
     else if (stage.transactions === 'locked') await this.#locked(unit);
     else if (stage.transactions === 'lazy') await this.#lazy(unit);
@@ -225,6 +252,21 @@ class Player {
     if (this.#mine.inTransaction) await this.#step(plain('ROLLBACK'));
   }
 
+  /** The connection's counters must also be right afterwards, although the leader may have run none of the statements. */
+  async #granted(given: TransactionUnit): Promise<void> {
+    const { subject, uncommitted } = this.#stage;
+    const unit = given.begin === 'BEGIN' ? given : { ...given, begin: 'BEGIN IMMEDIATE' as const };
+    const surplus = async (): Promise<bigint> =>
+      valueOf(await subject.run(TOTAL_CHANGES)) - valueOf(this.#mine.run(TOTAL_CHANGES)) + this.#triedChanges;
+    const before = await surplus();
+    if (uncommitted !== undefined && unit.blocked % 2 === 0) await this.#afterUncommitted(unit, uncommitted);
+    else await this.#locked(unit);
+    // The total includes the rows that FTS5 flushes at each savepoint, and those of the reference's schema edits.
+    if (unit.steps.some(({ sql }) => /\b(?:note|doc|sqlite_schema)\b/.test(sql))) return;
+    await this.#step(plain('SELECT last_insert_rowid()'));
+    assert.equal(await surplus(), before, 'total_changes()');
+  }
+
   /** Another client can write until the first statement, and cannot afterwards. */
   async #lazy({ steps, commits, rival }: TransactionUnit): Promise<void> {
     const { subject, other } = this.#stage;
@@ -248,7 +290,7 @@ class Player {
 
   /**
    * All results must match SQLite's after the rival's write. Those that arrive while its commit is held back must also match
-   * SQLite's without it. A third client's read must see the write.
+   * SQLite's without it, except that an INSERT may skip rowids. A third client's read must see the write.
    */
   async #afterUncommitted(unit: TransactionUnit, { gate, reader }: NonNullable<Stage['uncommitted']>): Promise<void> {
     const { steps, commits } = unit;
@@ -258,6 +300,9 @@ class Player {
     const { subject, other } = this.#stage;
     const mine = this.#mine;
     const without = this.#tryOut(steps);
+    const committed =
+      mine instanceof Reference ? { content: mine.content, lastInsertId: mine.lastInsertId } : undefined;
+    const withRowids: Step[] = [];
     const { written } = await gate.holdBack(() => this.#ask(other.run, rival, 'other, uncommitted'));
     const rivalAnswer = this.#other.run(rival);
     // A client that prepares this statement waits for the commit.
@@ -267,8 +312,14 @@ class Player {
     for (const [i, step] of steps.entries()) {
       if (!mine.inTransaction) break;
       const { answer, isEarly } = await gate.openUnlessAnswered(this.#ask(subject.run, step));
+      const { lastInsertId } = mine;
       this.#compare(answer, mine.run(step));
-      if (isEarly) this.#compareEarly(step, answer, without[i]);
+      const hasInserted =
+        !hasFailed(answer) && (!step.sql.includes('ON CONFLICT') || mine.lastInsertId !== lastInsertId);
+      withRowids.push(hasInserted ? skippingTo(mine.lastInsertId, step) : step);
+      if (!isEarly) continue;
+      const mayHaveSkipped = committed !== undefined && !isDeepStrictEqual({ ...answer }, { ...without[i] });
+      this.#compareEarly(step, answer, mayHaveSkipped ? lastAnswerOf(committed, withRowids) : without[i]);
     }
     gate.open();
     this.#compare(await written, rivalAnswer);
@@ -282,13 +333,15 @@ class Player {
     const mine = this.#mine;
     const { lastInsertId } = mine;
     const answers: Answer[] = [];
+    this.#triedChanges -= valueOf(mine.run(TOTAL_CHANGES));
     mine.exec('BEGIN IMMEDIATE');
     for (const step of steps) {
-      if (!mine.inTransaction || step.sql.startsWith('PRAGMA') || step.sql.startsWith(EDIT)) break;
+      if (!mine.inTransaction || /^PRAGMA .*=/.test(step.sql) || step.sql.startsWith(EDIT)) break;
       answers.push(mine.run(step));
     }
     if (mine.inTransaction) mine.exec('ROLLBACK');
     mine.lastInsertId = lastInsertId;
+    this.#triedChanges += valueOf(mine.run(TOTAL_CHANGES));
     return answers;
   }
 
@@ -385,6 +438,28 @@ function withFlushes(unit: Unit): Unit {
     i > first && /^(?:UPDATE|DELETE FROM) note\b/.test(step.sql) ? [{ ...step, ...FLUSH }, step] : [step],
   );
   return { ...unit, steps };
+}
+
+/** Makes an INSERT of one row use this rowid, if that only leaves a gap. */
+function skippingTo(rowid: bigint, step: Step): Step {
+  const sql = step.sql.replace(
+    /^INSERT INTO (?!note|doc)(\w+) \((?!id\b)([^)]*)\) VALUES \(/,
+    `INSERT INTO $1 (rowid, $2) VALUES (iif(${rowid} > (SELECT coalesce(max(rowid), 0) FROM $1), ${rowid}, NULL), `,
+  );
+  return { ...step, sql };
+}
+
+/** Runs the steps in a transaction on a copy of a database. */
+function lastAnswerOf(
+  start: { readonly content: Uint8Array; readonly lastInsertId: bigint },
+  steps: readonly Step[],
+): Answer {
+  const copy = new Reference(start.content);
+  copy.lastInsertId = start.lastInsertId;
+  copy.exec('BEGIN');
+  const answer = { ...steps.map(step => copy.run(step)).at(-1) };
+  copy.close(true);
+  return answer;
 }
 
 const FLUSH = { sql: 'SAVEPOINT flush', parameters: [] };

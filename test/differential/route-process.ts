@@ -11,7 +11,7 @@ const scope = { after: (work: () => unknown) => void cleanups.unshift(work) };
 const untilExit = { after: (work: () => unknown) => process.once('exit', () => void work()) };
 const [directory, references] = [temporaryDirectory(untilExit), temporaryDirectory(untilExit)];
 const open = await PLAN_ROUTES[route]!.start(scope, directory);
-const counts: Counts = { statements: 0, errors: 0, replays: 0, conflicts: 0, early: 0 };
+const counts: Counts = { statements: 0, errors: 0, replays: 0, conflicts: 0, early: 0, local: 0, moved: 0 };
 try {
   for (let seed = Number(first); seed < Number(first) + Number(seeds); seed++) {
     const stage = await open(`random-${seed}.db`);

@@ -17,6 +17,8 @@
  * - The `early-responses` routes hold back another client's commit while a transaction gets the lock. A response that
  *   arrives meanwhile must be SQLite's response both with and without that write, and a third client must read the
  *   write.
+ * - The `granted` routes call `transaction()` of an embedded client, so each transaction begins in the client's thread.
+ *   In `granted` itself, half of them get the lock as in `early-responses`. `granted-runners` replays on a runner.
  * - `sync-partial-mirror` runs in a secondary process whose mirror caches 3 pages.
  */
 
@@ -37,6 +39,7 @@ import type { ReadMode } from '../../src/drivers/sync/replicated/options.ts';
 import { exportDatabase } from '../../src/recovery/index.ts';
 import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
+import { Placements } from '../support/cluster/placements.ts';
 import { serve } from '../support/cluster/serve.ts';
 import type { Scope } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
@@ -44,7 +47,15 @@ import { until } from '../support/wait.ts';
 import { CommitGate } from './commit-gate.ts';
 import type { Stage } from './play.ts';
 import { startSibling } from './sibling.ts';
-import { clientSubject, httpSubject, liveSubject, sqlite3Subject, syncSubject, type Subject } from './subjects.ts';
+import {
+  callbackSubject,
+  clientSubject,
+  httpSubject,
+  liveSubject,
+  sqlite3Subject,
+  syncSubject,
+  type Subject,
+} from './subjects.ts';
 
 type Engine = NonNullable<NodeOptions['engine']>;
 
@@ -175,6 +186,9 @@ function serverRoute(
       if (api === 'live') return liveSubject(await node.connect(database, ONE_CONNECTION));
       if (api === 'sequences')
         return clientSubject(await node.connect(database, { ...ONE_CONNECTION, optimistic: true }));
+      // An embedded client would run its lazy transactions in this thread.
+      if (transactions === 'lazy')
+        return clientSubject(await connect({ servers: [address], database, ...ONE_CONNECTION }));
       const reads = api === 'client' ? 'leader' : 'local';
       return clientSubject(await node.connect(database, { ...ONE_CONNECTION, reads }));
     };
@@ -210,8 +224,42 @@ function earlyRoute(engine: Engine): Route {
   return { start };
 }
 
+/** The leader declines grants if its SQLite cache is small. */
+const EVICTING: Engine = { ...PAGED, sqlite: {} };
+
+/** After a stall of a busy machine, the next transaction asks for a grant again. */
+const NO_PAUSE: Patch = { file: 'node/grant-receiver', find: 'PAUSE_MS = 1000', replace: 'PAUSE_MS = 0' };
+
+async function grantedStage(node: Node, placements: Placements, leader: string, database: string): Promise<Stage> {
+  const db = await node.connect(database, ONE_CONNECTION);
+  const subject = callbackSubject(db, () => placements.warmUp(db));
+  const stage = await stageOf(leader, database, subject, {
+    transactions: 'granted',
+    hasFunctions: false,
+    hasTime: false,
+  });
+  return { ...stage, placements: placements.all };
+}
+
+function grantedRoute(engine: Engine, holdsCommits: boolean): Route {
+  const start: Route['start'] = async (scope, directory) => {
+    const address = await freeAddress();
+    const gate = holdsCommits ? new CommitGate() : undefined;
+    const node = await Node.start({ address, directory, engine, ...snapshotsOf(engine), thread: !holdsCommits });
+    scope.after(() => node.close());
+    const placements = new Placements(node);
+    return async database => {
+      const stage = await grantedStage(node, placements, address, database);
+      if (gate === undefined) return stage;
+      const reader = clientSubject(await connect({ servers: [address], database, ...ONE_CONNECTION }));
+      return { ...stage, uncommitted: { gate, reader } };
+    };
+  };
+  return { start, patches: [NO_PAUSE] };
+}
+
 /** Three nodes, and clients that use channels. The final contents come from a follower, which has received page deltas. */
-const clusterRoute = (client: 'separate' | 'on a follower', patches: readonly Patch[]): Route => ({
+const clusterRoute = (client: 'separate' | 'on a follower' | 'granted', patches: readonly Patch[]): Route => ({
   patches: [{ file: 'client/pool/pool', find: ' && settings.maxConnections > 1', replace: '' }, ...patches],
   async start(scope, directory) {
     const addresses: string[] = [];
@@ -229,20 +277,27 @@ const clusterRoute = (client: 'separate' | 'on a follower', patches: readonly Pa
     const [leader, follower] = addresses as [string, string];
     const admin = administer({ servers: [leader] });
     await until(async () => (await admin.servers()).every(({ role }) => role === 'voter'), 'all nodes are voters');
-    return async database => {
+    const placements = new Placements(lastNode!);
+    const open = async (database: string): Promise<Stage> => {
+      if (client === 'granted') return grantedStage(lastNode, placements, leader, database);
       const db =
         client === 'separate'
           ? await connect({ servers: [leader], database, ...ONE_CONNECTION })
           : await lastNode.connect(database, ONE_CONNECTION);
-      const subject = clientSubject(db);
-      const options = { transactions: 'locked', hasFunctions: false, hasTime: true } as const;
+      return stageOf(leader, database, clientSubject(db), {
+        transactions: 'locked',
+        hasFunctions: false,
+        hasTime: true,
+      });
+    };
+    return async database => {
       const download = async (): Promise<Uint8Array> => {
         const content = await localContent(leader, database);
         const isSame = async (): Promise<boolean> => content.equals(await localContent(follower, database));
         await until(isSame, "the follower has the leader's pages");
         return new Uint8Array(content);
       };
-      return { ...(await stageOf(leader, database, subject, options)), download };
+      return { ...(await open(database)), download };
     };
   },
 });
@@ -376,6 +431,9 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'early-responses': earlyRoute(INLINE),
   'separate-entries': { ...earlyRoute({ ...INLINE, ...PAGED }), patches: [FEW_ROWS] },
   'paged-early-responses': earlyRoute({ ...INLINE, ...PAGED }),
+  granted: grantedRoute({ ...INLINE, ...EVICTING }, true),
+  'granted-runners': grantedRoute({ ...RUNNERS, ...EVICTING }, false),
+  'granted-follower': clusterRoute('granted', [NO_PAUSE]),
   optimistic: serverRoute(INLINE, 'optimistic'),
   'optimistic-read-handover': serverRoute(READ_HANDOVER, 'optimistic'),
   'optimistic-handover': serverRoute(HANDOVER, 'optimistic'),

@@ -100,6 +100,58 @@ export function clientSubject(db: Client): Subject {
   };
 }
 
+/**
+ * Like `clientSubject`, but runs each transaction as a call of `db.transaction`: a lazy one for BEGIN, and a default one for
+ * BEGIN IMMEDIATE. Calls `prepare` before the first one.
+ */
+export function callbackSubject(db: Client, prepare: () => Promise<void>): Subject {
+  const outside = clientSubject(db);
+  let prepared: Promise<void> | undefined;
+  let open: { readonly tx: Transaction; end(commits: boolean): Promise<Answer> } | undefined;
+  /** SQLite keeps a transaction open after a failed COMMIT, but the client rolls it back. */
+  let awaitsRollback = false;
+  const plans = new Map<string, ParsedSql>();
+
+  const begin = async (mode: 'lazy' | 'immediate'): Promise<Answer> => {
+    await (prepared ??= prepare());
+    const [begun, decided] = [Promise.withResolvers<Answer>(), Promise.withResolvers<boolean>()];
+    const work = async (tx: Transaction): Promise<void> => {
+      open = { tx, end: commits => ((open = undefined), decided.resolve(commits), ended) };
+      begun.resolve({});
+      if (!(await decided.promise)) throw ROLLED_BACK;
+    };
+    const ended: Promise<Answer> = db.transaction(work, { mode }).then(
+      () => ({}),
+      error => (error === ROLLED_BACK ? {} : failure(error)),
+    );
+    return Promise.race([begun.promise, ended]);
+  };
+
+  const run = async (step: Step): Promise<Answer> => {
+    const { sql, parameters } = step;
+    if (sql === 'BEGIN' || sql === 'BEGIN IMMEDIATE') return begin(sql === 'BEGIN' ? 'lazy' : 'immediate');
+    if (awaitsRollback && sql === 'ROLLBACK') return ((awaitsRollback = false), {});
+    if (open === undefined) return outside.run(step);
+    if (sql === 'COMMIT' || sql === 'ROLLBACK') {
+      const answer = await open.end(sql === 'COMMIT');
+      awaitsRollback = 'error' in answer;
+      return answer;
+    }
+    const plan = plans.getOrInsertComputed(sql, () => new ParsedSql(sql));
+    const answer = await collect(open.tx, plan, parameters);
+    if ('error' in answer && (await open.tx.transactionStatus()) !== 'open') await open.end(false);
+    return answer;
+  };
+
+  return {
+    run,
+    get inTransaction() {
+      return open !== undefined || awaitsRollback;
+    },
+    close: () => db.close(),
+  };
+}
+
 export function liveSubject(db: Client): Subject {
   const live = async ({ sql, parameters }: Step): Promise<Answer | undefined> => {
     const results = db.query(sql, parameters, { rows: 'array', integers: 'bigint' }).live();

@@ -103,10 +103,13 @@ export class Workload {
   readonly #state: State;
   readonly #hasFunctions: boolean;
 
-  /** `hasFunctions`: the route can define `twice()`. Other routes get an expression in its place. */
-  constructor(seed: number, hasFunctions: boolean) {
+  /**
+   * `hasFunctions`: the route can define `twice()`. Other routes get an expression in its place. `isStateless`: the client
+   * changes no setting, and creates no temporary object.
+   */
+  constructor(seed: number, hasFunctions: boolean, isStateless = false) {
     this.#random = new SeededRandom(seed);
-    this.#state = (['none', 'settings', 'none', 'temporary'] as const)[seed % 4]!;
+    this.#state = isStateless ? 'none' : (['none', 'settings', 'none', 'temporary'] as const)[seed % 4]!;
     this.#hasFunctions = hasFunctions;
   }
 
@@ -125,6 +128,14 @@ export class Workload {
       return { kind: 'statement', step: special(`PRAGMA foreign_keys = ${this.#random.below(2)}`) };
     }
     return { kind: 'statement', step: this.#step() };
+  }
+
+  /** Returns a transaction that often needs no leader, or one whose last steps need it after several writes. */
+  rowTransaction(): TransactionUnit {
+    const step = (): Step => this.#pick(this.#write, this.#write, this.#read, this.#virtual, () => this.#savepoint())();
+    const steps = Array.from({ length: 1 + this.#random.below(5) }, step);
+    if (this.#random.chance(0.3)) steps.push(this.#pick(this.#define, this.#odd)(), this.#read());
+    return { ...this.#transaction(), steps };
   }
 
   /** Returns units with the pragmas that the server caps or ignores. */
