@@ -8,5 +8,6 @@ const SECONDS = Number(process.env['FUZZ_SECONDS'] ?? 180);
 
 test('a node survives a long run of fuzzed clients', { timeout: (SECONDS + 120) * 1000 }, async t => {
   t.diagnostic(`SEED=${FIRST_SEED} and following`);
-  t.diagnostic(describeRun(await fuzz([], FIRST_SEED, SECONDS)));
+  t.diagnostic(describeRun(await fuzz([], FIRST_SEED, (2 * SECONDS) / 3)));
+  t.diagnostic(`lock grants: ${describeRun(await fuzz([], FIRST_SEED, SECONDS / 3, true))}`);
 });

@@ -29,6 +29,13 @@ const MAX_ATTEMPTS = 20;
 /** Longer than a member may take to catch up. A well-behaved client that waits this long for a response counts as blocked. */
 const DEADLINE_MS = 60_000;
 
+/** A leader with lower limits declines every grant. */
+const GRANTING_LIMITS = {
+  ...smallLimits,
+  maxStepMs: 2 * MAX_STEP_MS,
+  sqlite: { ...smallLimits.sqlite, heapBytes: 64 * MIB, cacheKib: 1024 },
+};
+
 export interface FuzzReport {
   readonly rounds: number;
   readonly clients: number;
@@ -161,12 +168,17 @@ async function clean(node: TestNode): Promise<void> {
   }
 }
 
-async function round(node: TestNode, seed: number, counts: { sent: number; received: number }): Promise<void> {
+async function round(
+  node: TestNode,
+  seed: number,
+  counts: { sent: number; received: number },
+  hasGrants: boolean,
+): Promise<void> {
   const random = new SeededRandom(seed);
   const seeds = Array.from({ length: CLIENTS_PER_ROUND }, () => random.uint32());
   const worker = async (): Promise<void> => {
     for (let next = seeds.pop(); next !== undefined; next = seeds.pop()) {
-      const { sent, received } = await attack(node.address, new SeededRandom(next));
+      const { sent, received } = await attack(node.address, new SeededRandom(next), hasGrants);
       counts.sent += sent;
       counts.received += received;
     }
@@ -177,10 +189,16 @@ async function round(node: TestNode, seed: number, counts: { sent: number; recei
 
 /**
  * Runs a round for each seed, then for further seeds from `next` until time runs out. An error names the seed, or all seeds if
- * there is a leak after the last round.
+ * there is a leak after the last round. With `hasGrants`, the hostile clients mostly send the requests of lock grants.
  */
-export async function fuzz(seeds: readonly number[], next: number | undefined, seconds: number): Promise<FuzzReport> {
-  const node = await TestNode.start({ engine: { ...smallLimits, busyTimeoutMs: 200, maxStepMs: MAX_STEP_MS } });
+export async function fuzz(
+  seeds: readonly number[],
+  next: number | undefined,
+  seconds: number,
+  hasGrants = false,
+): Promise<FuzzReport> {
+  const limits = hasGrants ? GRANTING_LIMITS : { ...smallLimits, maxStepMs: MAX_STEP_MS };
+  const node = await TestNode.start({ engine: { ...limits, busyTimeoutMs: 200 } });
   const endMs = performance.now() + seconds * 1000;
   const done: number[] = [];
   let what = 'before the first round';
@@ -197,7 +215,7 @@ export async function fuzz(seeds: readonly number[], next: number | undefined, s
       if (seed === undefined && fresh !== undefined && performance.now() < endMs) seed = fresh++;
       if (seed === undefined) break;
       what = `SEED=${seed} (round ${done.length})`;
-      await Promise.race([round(node, seed, counts), controlled]);
+      await Promise.race([round(node, seed, counts, hasGrants), controlled]);
       done.push(seed);
       if (done.length === WARM_UP_ROUNDS) baseline = memoryBytes();
     }
@@ -210,7 +228,7 @@ export async function fuzz(seeds: readonly number[], next: number | undefined, s
     // A snapshot that is being written keeps deleted databases until it is done.
     await until(() => node.node.metrics().databases === 1, 'an end of the databases of hostile clients', DEADLINE_MS);
     assert.ok(growthBytes < MAX_GROWTH, `${growthBytes} bytes more than after ${WARM_UP_ROUNDS} rounds`);
-    assert.ok(sqliteHeapBytes <= smallLimits.sqlite.heapBytes + 32 * MIB, `${sqliteHeapBytes} bytes of SQLite's heap`);
+    assert.ok(sqliteHeapBytes <= limits.sqlite.heapBytes + 32 * MIB, `${sqliteHeapBytes} bytes of SQLite's heap`);
     await node.close();
     return {
       rounds: done.length,

@@ -4,6 +4,7 @@
  */
 
 import net from 'node:net';
+import { SQL_RUNTIME } from '../../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { encodeSnapshotHeader, framesSize, writeFrames } from '../../../src/core/disk-format/index.ts';
@@ -11,6 +12,8 @@ import { encodeInstallSnapshot, encodeMessage } from '../../../src/core/peers/pr
 import { encodeConfiguration, type RaftEntry, type RaftServer } from '../../../src/core/raft/index.ts';
 import {
   decodeResponse,
+  EXTENSION_ID,
+  feature,
   FrameParser,
   MessageTooLargeError,
   protocolVersion,
@@ -19,6 +22,7 @@ import {
   RowsReader,
 } from '../../../src/protocol/wire/index.ts';
 import { encoded, message, parameters, requests, words, type Bound } from '../client/connection.ts';
+import { NODE_ID } from '../cluster/node.ts';
 import { turns } from '../wait.ts';
 
 /** The databases that sessions use before mutation. */
@@ -144,6 +148,41 @@ function request(random: SeededRandom): Buffer {
   }
 }
 
+/** A request of a transaction in the client's thread. Its fields are often valid, but its digests and pages are made up. */
+function grantRequest(random: SeededRandom): Buffer {
+  const word = (usual: number): number => (random.chance(0.9) ? usual : Number(random.pick(EDGES) % 2n ** 53n));
+  const counters = { lastInsertId: BigInt(word(1)), changes: word(1), totalChanges: word(1) };
+  const sql = random.pick(random.chance(0.7) ? SQL.filter(text => /^(?:INSERT|UPDATE|DELETE|SAVE)/.test(text)) : SQL);
+  switch (random.below(8)) {
+    case 0:
+    case 1: {
+      const grant = { member: NODE_ID, writer: BigInt(random.below(3)), sequence: word(1), runtime: SQL_RUNTIME };
+      return encoded(requests.execSql(random.pick(['COMMIT', 'ROLLBACK'])), { kind: 'grant', ...grant });
+    }
+    case 2:
+      return encoded({ kind: 'hold', waitsForCommit: word(random.below(2)) });
+    case 3: {
+      const pages = Buffer.concat(Array.from({ length: random.below(3) }, () => [words(word(2)), PAGE]).flat());
+      const size = word(pages.length === 0 ? 0 : 3);
+      return encoded({ kind: 'changes', database: word(0), size, base: word(0), pages, ...counters });
+    }
+    case 4: {
+      const samples = Array.from({ length: 9 * random.below(3) }, () => word(0));
+      const json = JSON.stringify({ placements: { local: word(1) }, texts: [sql], samples });
+      return encoded({ kind: 'grantReport', json });
+    }
+    default: {
+      const values = Array.from({ length: sql.split('?').length - 1 }, () => random.pick(VALUES));
+      return encoded({
+        ...{ kind: 'replay', isQuery: word(random.below(2)), wallMs: word(0), seed: new Uint8Array(44), ...counters },
+        ...{ resultDigest: String(word(1)), changesDigest: '', sql: encodeUtf8(sql), parameters: parameters(values) },
+      });
+    }
+  }
+}
+
+const PAGE = new Uint8Array(4096);
+
 /** Commands that no leader writes: arbitrary pages, a wrong size, and unknown names and formats. */
 function command(random: SeededRandom): Uint8Array {
   const name = random.pick([encodeUtf8(random.pick(FUZZED)), new Uint8Array(600).fill(110), new Uint8Array(0)]);
@@ -197,14 +236,15 @@ function peers(message: Parameters<typeof encodeMessage>[0]): Buffer {
   return Buffer.concat(encodeMessage(message));
 }
 
-function session(random: SeededRandom): Buffer[] {
+function session(random: SeededRandom, isMember: boolean): Buffer[] {
   const database = random.pick(FUZZED);
   const count = random.chance(0.05) ? 500 : 1 + random.below(20);
   const messages = [
     words(random.chance(0.1) ? protocolVersion.legacy : protocolVersion.current),
+    ...(isMember ? [encoded(requests.client(EXTENSION_ID, feature.transactions + feature.readEvidence))] : []),
     encoded(requests.open(database)),
     encoded(requests.execSql(SQL[0])),
-    ...Array.from({ length: count }, () => request(random)),
+    ...Array.from({ length: count }, () => (isMember && random.chance(0.8) ? grantRequest(random) : request(random))),
   ];
   if (random.chance(0.1)) {
     messages.push(encoded(requests.connect({ id: STRANGER, address: 'x:1' })));
@@ -251,13 +291,13 @@ const BENDS: readonly Bend[] = [
 ];
 
 /** All that one client sends. */
-function stream(random: SeededRandom): Buffer {
+function stream(random: SeededRandom, isMember: boolean): Buffer {
   if (random.chance(0.05)) {
     const noise = Buffer.alloc(random.below(5000));
     random.fill(noise);
     return random.chance(0.5) ? noise : Buffer.concat([words(1), noise]);
   }
-  const messages = session(random);
+  const messages = session(random, isMember);
   for (let moves = random.chance(0.5) ? random.below(5) : 0; moves > 0; moves--) {
     const from = random.below(messages.length);
     const moved = random.chance(0.5) ? messages[from]! : messages.splice(from, 1)[0]!;
@@ -339,9 +379,9 @@ export interface Attack {
   readonly received: number;
 }
 
-/** Runs one hostile client from connect to disconnect. Throws if a response is invalid. */
-export async function attack(address: string, random: SeededRandom): Promise<Attack> {
-  const bytes = stream(random);
+/** Runs one hostile client from connect to disconnect. A member also asks for lock grants. Throws if a response is invalid. */
+export async function attack(address: string, random: SeededRandom, isMember = false): Promise<Attack> {
+  const bytes = stream(random, isMember);
   const legacy = bytes.length >= 8 && bytes.readBigUInt64LE() === protocolVersion.legacy;
   const [host, port] = address.split(':');
   const pieces = random.chance(0.5) ? 1 : 1 + random.below(30);
