@@ -6,11 +6,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/index.ts';
-import { IdFile } from '../../src/core/replica/id-file.ts';
-import { clearExcluded, nextRecovery, writeRecovery } from '../../src/core/replica/index.ts';
-import { forceConfiguration, inspectRecoverable } from '../../src/recovery/index.ts';
 import { ClusterWorld, type ClusterWorldOptions, type Member } from './cluster-world.ts';
-import { DIRECTORY } from './node-world.ts';
+import { recover } from './recover.ts';
 
 /** Less than any timeout of a handover. */
 const PROMPT_STOP_MS = 500;
@@ -340,16 +337,6 @@ test('a restarted standby warns when it removes entries that the only voter has 
       [true, [['warning', standby.address]]],
     );
   }));
-
-/** Does what `dqlite-node recover` does to make a stopped node the only member. */
-async function recover({ host, id, address }: Member, { isCopy = false } = {}): Promise<void> {
-  const { configuration: from } = await inspectRecoverable(host, DIRECTORY);
-  const to = { servers: [{ id, address, role: 'voter' as const }] };
-  const index = await forceConfiguration(host, DIRECTORY, to);
-  const file = await IdFile.open(host.files, DIRECTORY);
-  if (isCopy) await clearExcluded(file, { id, address });
-  else await writeRecovery(file, { id, address }, nextRecovery(file, { from, to, index }, host.clock.wallMs()));
-}
 
 test('an only voter that a recovery has excluded does not start, until its own directory is recovered', () =>
   simulate({}, async ({ voter, standby }) => {
