@@ -27,6 +27,7 @@ import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { Applications } from './applications.ts';
 import { intactSlots } from './bit-rot.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
+import { cancelHolders, EmbeddedClients } from './embedded-clients.ts';
 import { Forker } from './forker.ts';
 import { History, Violation } from './history.ts';
 import { LeaderFaults } from './leader-faults.ts';
@@ -36,12 +37,13 @@ import { DELTA_MISMATCH, watchPageDeltas } from './page-deltas.ts';
 import { countLockEvents } from './lock-events.ts';
 import { countPageEvents } from './page-events.ts';
 import { Paging } from './paging.ts';
+import { watchPlacements } from './placements.ts';
 import { OnceCounter } from '../support/client/once-counter.ts';
 import type { SimulationOptions, SimulationReport } from './simulation.ts';
 import { SharedSockets } from './shared-sockets.ts';
 import { SimulatedClient } from './simulated-client.ts';
 import { Worker, type Surroundings } from './worker.ts';
-import { verifyHistory } from './world.ts';
+import { SHORT_TIMEOUTS, verifyHistory } from './world.ts';
 
 export const DEFAULT_HAPPENINGS = 25;
 const NODES = [3, 3, 3, 5];
@@ -81,6 +83,10 @@ const COUNTED = [
 /** Shorter than some outages. */
 const REPLACE_AFTER_MS = 2000;
 const REMOVE_AFTER_MS = 5000;
+/** Beside embedded clients, this share of the faults follows the suspension of a leader. */
+const SUSPENSION_RATE = 0.15;
+/** A leader with a shorter idle timeout grants no lock. */
+const GRANTING_TIMEOUTS = { ...SHORT_TIMEOUTS, transactionIdleTimeoutMs: 1000 };
 
 export async function simulateCluster(options: SimulationOptions): Promise<SimulationReport> {
   // Nodes load this module lazily. That takes real time, during which simulated time would advance.
@@ -123,6 +129,7 @@ class ClusterSimulation {
   #visitors = 0;
   readonly #forks: Promise<void>[] = [];
   #applications: Applications | undefined = undefined;
+  #embedded: EmbeddedClients | undefined = undefined;
 
   constructor(options: SimulationOptions) {
     this.#options = options;
@@ -144,6 +151,7 @@ class ClusterSimulation {
         runnerHangs: this.#hasRunners ? runnerHangs : undefined,
         seed,
         sabotage,
+        lockTimeouts: options.embedsClients === true ? GRANTING_TIMEOUTS : undefined,
         nodes: random.pick(this.#managesRoles ? NODES_WITH_ROLES : NODES),
         snapshotThreshold: random.pick([0, 10, 50, 200]),
         snapshotTrailing: random.pick([0, 5, 100]),
@@ -166,7 +174,9 @@ class ClusterSimulation {
     const world = this.#world;
     this.#sockets = new SharedSockets(world.clientHost.net, world.clientHost.clock, () => this.#count('channels'));
     this.#forker = new Forker(world, DATABASES[0]!);
-    this.#workers = Array.from({ length: 2 + random.below(5) }, (_, number) =>
+    // Workers hold the lock for long, which would leave embedded clients few turns.
+    const workerCount = options.embedsClients === true ? 1 : 2 + random.below(5);
+    this.#workers = Array.from({ length: workerCount }, (_, number) =>
       this.#worker(`client ${number}`, this.#histories[random.chance(0.7) ? 0 : 1]!, () => world.addresses),
     );
   }
@@ -194,6 +204,7 @@ class ClusterSimulation {
 
   /** Sends new clients to one node, until the returned function is called. */
   #crowd({ address }: Member, onlyQueues = false): () => void {
+    if (this.#embedded !== undefined) return this.#embedded.crowd();
     const crowd = this.#histories.flatMap(history =>
       Array.from({ length: CROWD }, () => this.#worker(`visitor ${++this.#visitors}`, history, () => [address])),
     );
@@ -213,11 +224,13 @@ class ClusterSimulation {
     const { scheduler, violation } = this.#world;
     const stopCounting = countPageEvents(what => this.#count(what));
     const stopCountingHolders = countLockEvents(what => this.#count(what));
+    const stopCountingPlacements = watchPlacements(placement => this.#count(`transactions ${placement}`));
     const { seed, damagesBases = seed % 7 === 2 } = this.#options;
     const stopWatching = watchPageDeltas(
       what => this.#count(what),
       damagesBases ? randomStreamFor(seed, 'bases') : undefined,
     );
+    const stopCanceling = cancelHolders(randomStreamFor(seed, 'cancellations'), what => this.#count(what));
     const movesLate = this.#hasRunners && seed % 3 === 0;
     const stopMoving = watchMovedTransactions(
       what => this.#count(what),
@@ -228,7 +241,9 @@ class ClusterSimulation {
     } finally {
       stopCounting();
       stopCountingHolders();
+      stopCountingPlacements();
       stopWatching();
+      stopCanceling();
       stopMoving();
       this.#applications?.close();
       for (const { acknowledged, refused, found, reads } of this.#histories) {
@@ -257,7 +272,10 @@ class ClusterSimulation {
       what => this.#count(what),
       (leader, onlyQueues) => this.#crowd(leader, onlyQueues),
     );
-    const applications = (this.#applications = this.#startApplications(faults));
+    const { embedsClients = false } = this.#options;
+    if (!embedsClients || seed % 4 === 0) this.#applications = this.#startApplications(faults);
+    if (embedsClients)
+      this.#embedded = new EmbeddedClients(world, seed, this.#histories[0]!, faults, what => this.#count(what));
     const broken = working.then(() => new Promise<never>(() => {}));
     const happenings = [this.#end, this.#end, this.#end, this.#isolate, this.#isolate, this.#isolate, this.#split];
     happenings.push(this.#halve, this.#transfer, this.#transfer, this.#reset, this.#leave, this.#slow, this.#fill);
@@ -278,6 +296,7 @@ class ClusterSimulation {
       if (this.#paging?.isFaultDue() === true) this.#pageFault(this.#paging);
       if (this.#paging?.isForkDue() === true) this.#fork();
       if (this.#paging?.isInterruptionDue() === true) await Promise.race([this.#interruptVacuum(), broken]);
+      if (embedsClients && this.#random.chance(SUSPENSION_RATE)) await Promise.race([faults.suspendLeader(), broken]);
       const isAroundLeader = this.#random.chance(bias);
       const happening = isAroundLeader
         ? this.#random.pick(aroundLeader).call(faults)
@@ -292,9 +311,11 @@ class ClusterSimulation {
     this.#runnersHang = false;
     await Promise.race([this.#settle(), broken]);
     for (const worker of this.#workers) worker.stop();
-    applications.stop();
+    this.#applications?.stop();
+    if (this.#embedded !== undefined) await world.answered(this.#embedded.stop(), 'the end of the embedded clients');
     await world.answered(Promise.all([working, ...this.#visits]), 'the end of the clients');
-    await world.answered(applications.running, 'the end of the applications');
+    if (this.#applications !== undefined)
+      await world.answered(this.#applications.running, 'the end of the applications');
     for (const reader of readers) reader.isOver = true;
     await world.answered(reading, 'the end of the local readers');
     if (counter !== undefined) {

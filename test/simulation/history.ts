@@ -162,6 +162,13 @@ export class History {
     return place;
   }
 
+  /** The number of transactions, read when `floor` was the newest. */
+  sawCount(place: number, floor: number): number {
+    this.reads++;
+    this.#sawAll(place, floor);
+    return place;
+  }
+
   /** The rows of `AT_PLACE`, sent when `floor` was the newest. Returns whether the position is taken. */
   sawPlace(place: number, rows: readonly Value[][], floor: number): boolean {
     this.reads++;

@@ -5,6 +5,7 @@ import { ClusterWorld } from './cluster-world.ts';
 import { DEFAULT_FAULTS, simulateCoordination, simulateLive, simulateOptimistic } from './coordination/simulation.ts';
 import { DEFAULT_DISK_WORKLOADS, simulateDisks } from './disks/simulation.ts';
 import { DEFAULT_EVIDENCE_FAULTS, simulateEvidence } from './evidence/simulation.ts';
+import { DEFAULT_GRANT_FAULTS, simulateGrants } from './grants/simulation.ts';
 import { DEFAULT_ACCIDENTS, simulateHealth } from './health/simulation.ts';
 import { DEFAULT_LIVENESS_ROUNDS, simulateLiveness } from './liveness/simulation.ts';
 import { simulatePrefetching } from './prefetching.ts';
@@ -34,6 +35,7 @@ export const SIMULATIONS: Readonly<Record<string, SimulationKind>> = {
   coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS, description: 'faults amid once() and locks' },
   disks: { run: simulateDisks, steps: DEFAULT_DISK_WORKLOADS, description: 'workloads that fill unequal disks' },
   evidence: { run: simulateEvidence, steps: DEFAULT_EVIDENCE_FAULTS, description: 'faults amid reads with evidence' },
+  grants: { run: simulateGrants, steps: DEFAULT_GRANT_FAULTS, description: 'faults amid embedded clients' },
   health: { run: simulateHealth, steps: DEFAULT_ACCIDENTS, description: "operators' accidents" },
   live: { run: simulateLive, steps: DEFAULT_FAULTS, description: 'faults amid notifications and live queries' },
   liveness: { run: simulateLiveness, steps: DEFAULT_LIVENESS_ROUNDS, description: 'rounds of lasting faults' },

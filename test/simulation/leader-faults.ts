@@ -16,6 +16,8 @@ const TRANSFER_MS = 500;
 /** Calls in flight usually finish within this time. */
 const IDLE_MS = 50;
 const POLL_MS = 5;
+/** Long enough for an election, and for clients to find the new leader. */
+const SUSPENDED_MS = 2000;
 
 type Crowd = (member: Member, onlyQueues?: boolean) => () => void;
 
@@ -66,6 +68,23 @@ export class LeaderFaults {
   async deposeLeader(): Promise<void> {
     const [leader, successor] = await this.#leaderAndSuccessor();
     if (leader !== undefined && successor !== undefined) await this.#depose(leader, successor);
+  }
+
+  /** The leader's machine is cut off and suspended. When it resumes, its successor has written, and it still believes that it leads. */
+  async suspendLeader(): Promise<void> {
+    const world = this.#world;
+    const [leader] = await this.#leaderAndSuccessor();
+    if (leader === undefined) return;
+    world.trace(`${leader.machine} is cut off and suspended`);
+    const others = world.members.filter(member => member !== leader).map(({ machine }) => machine);
+    world.network.partition([leader.machine], [...others, 'clients']);
+    // Otherwise a remote client would keep the lock until the leader has stepped down.
+    for (const { host } of world.members) host.net.resetConnections();
+    leader.host.processor.suspend(SUSPENDED_MS);
+    await world.sleep(SUSPENDED_MS);
+    if (this.#hasTwoLeaders) this.#count('deposed without knowing it');
+    await world.sleep(this.#random.below(400));
+    world.network.heal();
   }
 
   /** The leader loses its quorum. Until it steps down, it accepts requests that it cannot commit. */

@@ -18,6 +18,7 @@ import { PAGE_FILE } from '../../src/core/log/index.ts';
 import type { NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import { randomStreamFor, type SimulatedFiles } from '../../src/base/simulation/index.ts';
+import { GRANT_LIMITS } from '../../src/protocol/wire/index.ts';
 import { rot } from './bit-rot.ts';
 import { Violation } from './history.ts';
 
@@ -49,17 +50,20 @@ export class Paging {
   #hasFlippedBits = false;
 
   /** Returns undefined unless the run is paged. By default every third seed is. */
-  static of({ seed, paged = seed % 3 === 2 }: { seed: number; paged?: boolean }): Paging | undefined {
-    return paged ? new Paging(randomStreamFor(seed, 'paging')) : undefined;
+  static of(options: { seed: number; paged?: boolean; embedsClients?: boolean }): Paging | undefined {
+    const { seed, paged = seed % 3 === 2, embedsClients = false } = options;
+    // A leader with a small cache grants no lock.
+    const cacheSizes = embedsClients ? SQLITE_CACHE_KIB.filter(kib => kib > GRANT_LIMITS.cacheKib) : SQLITE_CACHE_KIB;
+    return paged ? new Paging(randomStreamFor(seed, 'paging'), cacheSizes) : undefined;
   }
 
-  private constructor(random: SeededRandom) {
+  private constructor(random: SeededRandom, cacheSizesKib: readonly number[]) {
     this.#random = random;
     const thresholds = {
       flushBytes: random.pick(FLUSH_PAGES) * PAGE_SIZE,
       spillBytes: random.pick(SPILL_PAGES) * PAGE_SIZE,
       cacheBytes: random.pick(CACHE_PAGES) * PAGE_SIZE,
-      sqlite: { cacheKib: random.pick(SQLITE_CACHE_KIB) },
+      sqlite: { cacheKib: random.pick(cacheSizesKib) },
     };
     this.options = { thresholds, snapshotThreshold: random.pick(SNAPSHOT_THRESHOLDS) };
     this.#faultRate = random.pick(FAULT_RATES);

@@ -36,6 +36,8 @@ export interface SimulationOptions {
   readonly damagesBases?: boolean;
   /** Cluster only: every fault cuts the leader off while transactions queue for the lock. */
   readonly cutsOffHolders?: boolean | undefined;
+  /** Cluster only: each process has a client of `node.connect` (`grants/simulation.ts`). */
+  readonly embedsClients?: boolean;
   /** Receives every line of the trace. */
   readonly onTrace?: (line: string) => void;
 }
