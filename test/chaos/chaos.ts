@@ -2,9 +2,10 @@
  * `npm run chaos`: five real nodes, each in its own network namespace, under concurrent faults (`faults.ts`). Nothing
  * is repaired by hand. The leader manages the roles, and each node always starts with the same command.
  *
- * The clients are those of the simulation (`History`, `Worker`, `SyncWorker`, `TransactionWorker`), and the product's
- * own client with its retries. The last two machines run an application with the synchronous driver instead of `serve`.
- * Every second machine has its databases in the page file (`paging.ts`). With `--mixed`, one node runs the last release. With
+ * The clients are those of the simulation (`History`, `Worker`, `SyncWorker`, `TransactionWorker`, `EmbeddedWorker`), and the
+ * product's own client with its retries. The last two machines run an application with the synchronous driver instead of
+ * `serve`. Every second machine has its databases in the page file (`paging.ts`). Those of them that run `serve` also run
+ * transactions in their own process (`embedded-machine.ts`). With `--mixed`, one node runs the last release. With
  * `--c-member`, an additional machine runs C dqlite (`c-machine.ts`).
  *
  * The faults pause after each round of 25 s. Then:
@@ -42,6 +43,7 @@ import { ApplicationMachine } from './application-machine.ts';
 import { CMachine } from './c-machine.ts';
 import { CheckedCluster } from './checked-cluster.ts';
 import { Clients, type ClientsOptions } from './clients.ts';
+import { ACCEPTS_CALLS, EmbeddedMachine } from './embedded-machine.ts';
 import { Faults } from './faults.ts';
 import { Lan } from './lan.ts';
 import { loseCluster } from './lost-cluster.ts';
@@ -120,7 +122,7 @@ export class Chaos extends CheckedCluster {
     const names = Array.from({ length: nodes }, (_, number) => `n${number + 1}`);
     const lan = await Lan.create(hasCMember ? [...names, C_NAME] : names);
     mkdirSync(this.#archive, { recursive: true });
-    const paged = pagedMain();
+    const paged = pagedMain([ACCEPTS_CALLS]);
     for (const [i, name] of names.entries()) {
       const unpaged = isMixed && i === 1 ? mainOf(lastReleaseDirectory()) : MAIN;
       const isPaged = i % 2 === 0;
@@ -164,6 +166,7 @@ export class Chaos extends CheckedCluster {
         addresses: () => this.servers,
         applications: hasCMember ? new Map() : this.#applications,
         hasTransactionWorker: !hasCMember && !losesWrites,
+        embedded: hasCMember || losesWrites ? new Map() : this.#embeddedClients(history.name),
         trace: line => this.note(line),
         counted: what => this.count(what),
       });
@@ -211,14 +214,12 @@ export class Chaos extends CheckedCluster {
     const snapshotThreshold = isPaged ? PAGED_SNAPSHOT_THRESHOLD : SNAPSHOT_THRESHOLD;
     const args = [...ARGUMENTS, '--snapshot-threshold', String(snapshotThreshold), '--archive', this.#archive];
     const options = this.#machineOptions(lan, name, main, args);
-    return runsApplication
-      ? new ApplicationMachine(options, {
-          ...NODE_OPTIONS,
-          snapshotThreshold,
-          archive: this.#archive,
-          ...(isPaged && { engine: PAGED_ENGINE }),
-        })
-      : new Machine(options);
+    if (runsApplication) {
+      const engine = isPaged && { engine: PAGED_ENGINE };
+      return new ApplicationMachine(options, { ...NODE_OPTIONS, snapshotThreshold, archive: this.#archive, ...engine });
+    }
+    if (!isPaged) return new Machine(options);
+    return new EmbeddedMachine(options, placement => this.count(`transactions ${placement}`));
   }
 
   #machineOptions(lan: Lan, name: string, main: string, args: readonly string[]): MachineOptions {
@@ -233,6 +234,15 @@ export class Chaos extends CheckedCluster {
     const machines = this.#machines.filter(machine => machine instanceof ApplicationMachine);
     return new Map(
       machines.flatMap(({ name, threads }) => threads.map((thread, i) => [`thread ${i} of ${name}`, thread])),
+    );
+  }
+
+  #embeddedClients(database: string): NonNullable<ClientsOptions['embedded']> {
+    const machines = this.#machines.filter(machine => machine instanceof EmbeddedMachine);
+    return new Map(
+      machines.flatMap(machine =>
+        [1, 2].map(i => [`embedded client ${i} of ${machine.name}`, machine.client(database)]),
+      ),
     );
   }
 

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { createClient, DqliteError, type Cluster } from '../../src/client/index.ts';
 import { nodejsHost } from '../../src/base/host/node.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
+import { EmbeddedWorker, type EmbeddedClient } from '../simulation/embedded-worker.ts';
 import { SUMMARY, type History } from '../simulation/history.ts';
 import { SharedSockets } from '../simulation/shared-sockets.ts';
 import { SimulatedClient } from '../simulation/simulated-client.ts';
@@ -32,6 +33,8 @@ export interface ClientsOptions {
   readonly applications: ReadonlyMap<string, SyncApplication>;
   /** Whether one more client runs transactions through the product's client, which looks up the outcome of a lost COMMIT. */
   readonly hasTransactionWorker?: boolean;
+  /** Clients of `node.connect`, by name. */
+  readonly embedded?: ReadonlyMap<string, EmbeddedClient>;
   /** Whether disks may be full or fail. */
   readonly hasDiskFaults?: boolean;
   readonly trace: (line: string) => void;
@@ -40,11 +43,20 @@ export interface ClientsOptions {
 
 export class Clients {
   readonly #workers: readonly Worker[];
-  readonly #otherWorkers: readonly (SyncWorker | TransactionWorker)[];
+  readonly #otherWorkers: readonly (SyncWorker | TransactionWorker | EmbeddedWorker)[];
   readonly #ended: Promise<unknown>;
 
   constructor(options: ClientsOptions) {
-    const { count, seed, history, addresses, applications, trace, counted } = options;
+    const {
+      count,
+      seed,
+      history,
+      addresses,
+      applications,
+      embedded = new Map<string, never>(),
+      trace,
+      counted,
+    } = options;
     // Nodes stop and leaders change, but no read is slow.
     const causes = ['failover', 'closing', ...(options.hasDiskFaults === true ? ['full', 'error'] : [])];
     const sharedNet = new CuttableNet(nodejsHost().net);
@@ -75,8 +87,12 @@ export class Clients {
     const syncWorkers = [...applications].map(([name, application], number) =>
       syncWorker(name, application, new SeededRandom(seed + count + number), options),
     );
-    this.#otherWorkers =
-      options.hasTransactionWorker === true ? [...syncWorkers, transactionWorker(options)] : syncWorkers;
+    const embeddedWorkers = [...embedded].map(([name, db], number) => {
+      const random = new SeededRandom(seed + count + applications.size + 1 + number);
+      return new EmbeddedWorker(name, db, history, { sleep, count: counted, trace }, random);
+    });
+    const transactionWorkers = options.hasTransactionWorker === true ? [transactionWorker(options)] : [];
+    this.#otherWorkers = [...syncWorkers, ...transactionWorkers, ...embeddedWorkers];
     this.#ended = Promise.all([...this.#workers, ...this.#otherWorkers].map(worker => worker.run()));
   }
 

@@ -38,6 +38,8 @@ export class Machine {
   isBusy = false;
   /** Changes the command line for subsequent starts. */
   editCommand: (command: string[]) => string[] = command => command;
+  /** Whether the process gets an IPC channel. */
+  protected readonly hasChannel: boolean = false;
 
   constructor(options: MachineOptions) {
     const { name, folder } = options;
@@ -75,7 +77,8 @@ export class Machine {
     const { lan, name } = this.#options;
     const log = openSync(this.logFile, 'a');
     const child = spawn('ip', [...lan.place(name), ...this.editCommand(this.command())], {
-      stdio: ['pipe', 'pipe', log],
+      stdio: ['pipe', 'pipe', log, ...(this.hasChannel ? (['ipc'] as const) : [])],
+      serialization: 'advanced',
     });
     closeSync(log);
     this.#child = child;
@@ -90,7 +93,10 @@ export class Machine {
     });
     const ready = new Promise(resolve => child.stdout!.once('data', resolve));
     await within(Promise.race([ready, this.#ended]), `${name} is ready`, START_MS);
+    this.started(child);
   }
+
+  protected started(_child: ChildProcess): void {}
 
   /** Stops the node as a service manager does. Rejects unless it exits with code 0. */
   async stop(): Promise<void> {

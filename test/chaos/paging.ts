@@ -9,7 +9,7 @@ import path from 'node:path';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import { Violation } from '../simulation/history.ts';
 import type { PageThresholds } from '../simulation/paging.ts';
-import { patchedBuild } from '../support/builds/patched-build.ts';
+import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
 
 /** With `maxFastMs: 0`, all reads run on runners. `cacheBytes` also makes the mirrors of secondary processes partial. */
@@ -24,11 +24,14 @@ const CONVERTED = 'the databases are now in the page file';
 const NEVER = /^.*(?:has a wrong checksum|the page file is damaged|the page file failed).*$/m;
 
 /** Returns the command line of a build that has `PAGED_ENGINE` as its defaults, because `serve` has no flags for them. */
-export function pagedMain(): string {
+export function pagedMain(patches: readonly Patch[] = []): string {
   const find = 'const { sqlite = {}, ...limits } = given;';
   const replace = `const { sqlite = {}, ...limits } = { ...given, ...${JSON.stringify(PAGED_ENGINE)} };`;
   const scope = { after: (work: () => unknown) => void process.once('exit', () => void work()) };
-  return path.join(patchedBuild(scope, [{ file: 'node/options', find, replace }]), path.relative(ROOT, MAIN));
+  return path.join(
+    patchedBuild(scope, [{ file: 'node/options', find, replace }, ...patches]),
+    path.relative(ROOT, MAIN),
+  );
 }
 
 /** Returns how often a node has moved its databases to the page file. Throws `Violation` if that file had errors. */

@@ -36,6 +36,7 @@ test(
     t.diagnostic(stdout);
     assert.equal(code, 0, `${stdout}${stderr}`);
     assert.match(stdout, /^ *\d+ channels$/m);
+    assert.match(stdout, /^ *\d+ transactions local$/m);
   },
 );
 
