@@ -101,8 +101,8 @@ const FEW_ROWS: Patch = {
 const MOVES: readonly Patch[] = [
   {
     file: 'core/engine/session/moved-write',
-    find: 'return Math.min(isLarge',
-    replace: 'if ((mainThreadMs.calls = (mainThreadMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(isLarge',
+    find: 'return isLarge ?',
+    replace: 'if ((mainThreadMs.calls = (mainThreadMs.calls ?? 0) + 1) % 3 === 0) return 0; return isLarge ?',
   },
   {
     file: 'core/engine/runners/hosted-transaction',
@@ -124,7 +124,7 @@ const SEQUENCES: readonly Patch[] = [
 
 /** The disk counts as slow, every statement gets trial runs, and every seventh fetch fails. */
 const PREFETCH: readonly Patch[] = [
-  { file: 'core/engine/database/page-fetcher', find: 'return this.#slowUntilMs !== undefined', replace: 'return true' },
+  { file: 'core/engine/database/page-fetcher', find: 'return this.#disk.isSlow', replace: 'return true' },
   { file: 'core/engine/session/prefetch', find: 'this.#history.beginExecution()', replace: 'true' },
   {
     file: 'core/engine/database/page-fetcher',

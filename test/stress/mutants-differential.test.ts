@@ -88,7 +88,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
   },
   'a lazy transaction takes no lock for a read': {
     route: 'lazy',
-    file: 'core/server/dispatcher',
+    file: 'core/engine/session/session',
     find: "encodeUtf8('BEGIN IMMEDIATE')",
     replace: "encodeUtf8('BEGIN')",
   },

@@ -33,7 +33,11 @@ const MUTANTS: Readonly<Record<string, readonly Patch[]>> = {
     },
   ],
   'the move back is limited by elapsed time': [
-    { file: 'core/engine/runners/replay', find: 'countsCpuTime = true', replace: 'countsCpuTime = false' },
+    {
+      file: 'core/engine/runners/replay',
+      find: 'countsCpuTime = limits.countsWaits !== true',
+      replace: 'countsCpuTime = false',
+    },
   ],
 };
 

@@ -14,8 +14,8 @@ const MUTANTS: readonly (Patch & { readonly what: string; readonly scenario: str
   {
     what: 'leadership is never confirmed under the lock',
     file: CONFIRMATION,
-    find: '#hasPassedReadBarrier = false;',
-    replace: '#hasPassedReadBarrier = true;',
+    find: '#hasProof = hasEvidence;',
+    replace: '#hasProof = true;',
     scenario: 'does not return rows',
   },
   {

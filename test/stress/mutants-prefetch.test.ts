@@ -48,7 +48,7 @@ const MUTANTS = {
   'one preempted read makes the disk slow': {
     tests: ENGINE_TESTS,
     name: 'a fast disk',
-    file: FETCHER,
+    file: 'core/engine/database/slow-disk',
     find: 'this.#meanReadMs > SLOW_READ_MS',
     replace: 'true',
   },

@@ -31,8 +31,8 @@ const TRUSTS_OWN_NODE = [
 
 const ACCEPTS_ANY_BASE = {
   file: 'core/engine/session/shipped-pages',
-  find: 'base >= database.changedIndex && ',
-  replace: '',
+  find: 'Infinity : database.changedIndex',
+  replace: 'Infinity : 0',
 };
 
 /** Otherwise that path would expose a missing check too. */
