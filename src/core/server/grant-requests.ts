@@ -63,6 +63,7 @@ function responseTo(
     commitIndex: node.commitIndex(),
     wallMs: Math.floor(node.clock.wallMs()),
     waiting: client.database.lock.waiting,
+    maxValueBytes: node.engine.options.sqlite.maxValueBytes,
     lastInsertId: client.lastInsertId,
     changes: client.changes,
     totalChanges: client.totalChanges,

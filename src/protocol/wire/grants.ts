@@ -20,6 +20,7 @@ export const GRANT_LIMITS: {
   /** The total size of the writes that the leader would have to replay, by `replayBytesOf`. */
   recordBytes: MIB,
   resultBytes: MIB,
+  /** Statements have the leader's limit for values, which must be at least this. */
   valueBytes: MIB,
   tempBytes: 4 * MIB,
   /** The changed pages must fit in this cache. It is smaller than the leader's, which checks its size limits when its cache overflows. */

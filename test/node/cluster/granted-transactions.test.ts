@@ -300,6 +300,26 @@ test('a rolled-back option of an FTS5 table does not affect later transactions',
   await onBothPaths('local', work, schema);
 });
 
+test('a rebuild of a full-text index includes the rows from a large value on', async () => {
+  const schema = `${SCHEMA}; CREATE TABLE doc (body); CREATE VIRTUAL TABLE f USING fts5 (body, content = doc);
+    INSERT INTO doc VALUES ('word'), ('word ' || printf('%.*c', 100000, ' ')), ('word')`;
+  const work = async (db: Client) => {
+    await db.transaction(tx => tx.exec("INSERT INTO f (f) VALUES ('rebuild')"));
+    assert.deepEqual(await db.query("SELECT count(*) AS n FROM f WHERE f MATCH 'word'"), [{ n: 3 }]);
+  };
+  await onBothPaths('local', work, schema);
+});
+
+test("a write has the leader's limit for values", async t => {
+  const maxValueBytes = 2 * GRANT_LIMITS.valueBytes;
+  const { server, placements } = await startScene(t, { engine: { sqlite: { maxValueBytes } } });
+  await using db = await server.node.connect('app.db');
+  await db.exec(SCHEMA);
+  const write = (size: number) => db.transaction(tx => tx.exec('UPDATE t SET v = length(zeroblob(?))', [size]));
+  await placements.expect('local', () => write(maxValueBytes));
+  await placements.expect('moved size', () => assert.rejects(write(maxValueBytes + 1), /too big/));
+});
+
 // --- Limits and interventions -------------------------------------------------------------------------------------
 
 const LOWER_LIMITS: readonly NonNullable<StartOptions['engine']>[] = [

@@ -19,7 +19,6 @@ import {
 import { readForComparison } from '../database/shadow.ts';
 import { executionRequest, type ExecutionRequest } from '../rows/request.ts';
 import { isRead, runRequest } from '../rows/run-statement.ts';
-import { maxValueBytesOf } from '../runners/fast-read.ts';
 import { runChecked } from '../runners/replay.ts';
 import { EarlyResponses, type LockHoldingClient } from '../session/early-responses.ts';
 import { TIME_LIMITS, type GrantedConnection, type GrantedStatement } from './connection.ts';
@@ -146,10 +145,7 @@ export class InProcessTransaction implements LockHoldingClient {
         ? 'size'
         : { rows, cost: statement.takeCost() };
     } finally {
-      if (connection.sqlite.broken === undefined) {
-        statement.finish(true);
-        connection.limitValueSize();
-      }
+      if (connection.sqlite.broken === undefined) statement.finish(true);
     }
   }
 
@@ -161,7 +157,6 @@ export class InProcessTransaction implements LockHoldingClient {
   ): Execution | MoveReason {
     const { connection } = statement;
     const rules = { kind, inTransaction: true, isDisposable: true, spoolLimits: SPOOL_LIMITS, ...TIME_LIMITS };
-    connection.limitValueSize(maxValueBytesOf(statement));
     const { outcome, check } = runChecked(statement, kind, timeAndSeed, new ChangesDigest(statement), () =>
       runRequest(statement, request, undefined, this, rules),
     );
