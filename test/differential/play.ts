@@ -95,7 +95,7 @@ const TOTAL_CHANGES = plain('SELECT total_changes()');
 
 function valueOf(answer: Answer): bigint {
   assert.ok('rows' in answer, inspect(answer));
-  return BigInt(answer.rows[0]![0] as bigint);
+  return BigInt(answer.rows[0]![0] as bigint | number);
 }
 
 /** HTTP and the drop-in drivers append the name of the limit to this message of SQLite. */

@@ -85,10 +85,10 @@ export class GrantWorld extends ClusterWorld {
    * reaches the leader when the node does not.
    */
   lasting(member: Member): Client {
-    const host = Object.defineProperty({ ...this.clientHost }, 'grantReceiver', {
+    const host = Object.defineProperty(Object.assign({}, this.clientHost), 'grantReceiver', {
       get: () => member.node && grantReceiverOf(member.node),
     });
-    return Client.create({ servers: this.servers, database: DATABASE }, host as ClusterWorld['clientHost']);
+    return Client.create({ servers: this.servers, database: DATABASE }, host);
   }
 
   /** Runs transactions that read no table, until they run in the client's thread. */
