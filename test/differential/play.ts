@@ -263,7 +263,8 @@ class Player {
     else await this.#locked(unit);
     // The total includes the rows that FTS5 flushes at each savepoint, and those of the reference's schema edits.
     if (unit.steps.some(({ sql }) => /\b(?:note|doc|sqlite_schema)\b/.test(sql))) return;
-    await this.#step(plain('SELECT last_insert_rowid()'));
+    // In the workload `plans`, the query plan decides which row an INSERT writes last.
+    if (this.#mine instanceof Reference) await this.#step(plain('SELECT last_insert_rowid()'));
     assert.equal(await surplus(), before, 'total_changes()');
   }
 

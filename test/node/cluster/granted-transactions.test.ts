@@ -286,16 +286,13 @@ test('a rolled-back option of an FTS5 table does not affect later transactions',
   const schema = `${SCHEMA}; CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES ('one two')`;
   const work = async (db: Client): Promise<unknown> => {
     const undone = db.transaction(async tx => {
-      await tx.exec("INSERT INTO f (f, rank) VALUES ('pgsz', 32)");
+      await tx.exec("INSERT INTO f (f, rank) VALUES ('secure-delete', 1)");
       throw new Error('undo');
     });
     await assert.rejects(undone, /undo/);
-    // Another connection gives the configuration the version number of the one that was rolled back.
-    await db.exec("INSERT INTO f (f, rank) VALUES ('automerge', 8)");
-    await db.transaction(tx =>
-      tx.exec('INSERT INTO f VALUES (?)', [Array.from({ length: 50 }, (_, i) => `w${i}`).join(' ')]),
-    );
-    return db.query('SELECT count(*) FROM f_data');
+    await db.transaction(tx => tx.exec('DELETE FROM f'));
+    // A secure deletion would change the version in the configuration.
+    return [await db.query('SELECT * FROM f_config'), await db.query('SELECT count(*) FROM f_data')];
   };
   await onBothPaths('local', work, schema);
 });
