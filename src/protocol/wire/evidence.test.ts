@@ -22,7 +22,7 @@ test('detaching evidence restores the request, and only reads can carry it', asy
       const frame = frameOf(writer);
       assert.equal(detachEvidence(frame), undefined);
       attachEvidence(writer, 0, evidence);
-      const isRead = ['query', 'querySql', 'readIndex'].includes(request.kind);
+      const isRead = ['query', 'querySql', 'readIndex', 'grant'].includes(request.kind);
       assert.deepEqual(detachEvidence(frameOf(writer)), isRead ? { frame, evidence: { ...evidence } } : undefined);
     }),
     { numRuns: 500 },

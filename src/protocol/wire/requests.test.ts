@@ -62,7 +62,7 @@ test('ignores trailing bytes after the known fields and tolerates a missing role
 
 function failureOf(type: number, schema: number): unknown {
   try {
-    decodeRequest(type, schema, new Uint8Array(64));
+    decodeRequest(type, schema, new Uint8Array(128));
   } catch (error) {
     return error instanceof UnsupportedRequestError ? error.failure : error;
   }
