@@ -282,17 +282,20 @@ test('count(*) of a large table stops between two pages, and moves', async t => 
   assert.ok(reads < 200, `${reads} pages`);
 });
 
-test('a rolled-back option of an FTS5 table does not affect later transactions', async () => {
-  const schema = `${SCHEMA}; CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES ('one two')`;
+test('an FTS5 option whose COMMIT has failed does not affect later transactions', async () => {
+  const schema = `${SCHEMA}; CREATE VIRTUAL TABLE f USING fts5(a)`;
   const work = async (db: Client): Promise<unknown> => {
-    const undone = db.transaction(async tx => {
-      await tx.exec("INSERT INTO f (f, rank) VALUES ('secure-delete', 1)");
-      throw new Error('undo');
+    const rejected = db.transaction(async tx => {
+      await tx.exec("INSERT INTO f (f, rank) VALUES ('pgsz', 64)");
+      await db.cluster.freeze(nameOf(db));
     });
-    await assert.rejects(undone, /undo/);
-    await db.transaction(tx => tx.exec('DELETE FROM f'));
-    // A secure deletion would change the version in the configuration.
-    return [await db.query('SELECT * FROM f_config'), await db.query('SELECT count(*) FROM f_data')];
+    await assert.rejects(rejected, { sqliteName: 'SQLITE_READONLY_FROZEN' });
+    await db.cluster.unfreeze(nameOf(db));
+    // FTS5 reloads its options only if their version differs, and this gives them the version of the failed change.
+    await db.exec("INSERT INTO f (f, rank) VALUES ('automerge', 8)");
+    const words = Array.from({ length: 50 }, (_, i) => `w${i}`).join(' ');
+    await db.transaction(tx => tx.exec('INSERT INTO f VALUES (?)', [words]));
+    return db.query('SELECT count(*) FROM f_data');
   };
   await onBothPaths('local', work, schema);
 });
