@@ -20,6 +20,8 @@ const LOAD_DELAY_MS = 50;
 const MAX_REPLICA_WAIT_MS = 20;
 /** How long transactions do not ask for a grant after one was of no use, or do not wait for a replica that has lagged. */
 const PAUSE_MS = 1000;
+/** These say nothing about the next transaction, which may use another connection. */
+const REASONS_WITHOUT_PAUSE: ReadonlySet<DeclineReason> = new Set(['lagging', 'aborted', 'connection-state']);
 /** After this time without a transaction, the leader need not announce its commits any more. */
 const IDLE_MS = 10_000;
 /** After this time without a transaction, a database is closed. SQLite's memory never shrinks, so it goes with the last one. */
@@ -149,7 +151,7 @@ export class NodeGrantReceiver implements GrantReceiver {
       }
     }
     if (typeof begun !== 'string') return begun;
-    if (begun !== 'lagging' && begun !== 'aborted') state.pause = { reason: begun, untilMs: this.#nowMs + PAUSE_MS };
+    if (!REASONS_WITHOUT_PAUSE.has(begun)) state.pause = { reason: begun, untilMs: this.#nowMs + PAUSE_MS };
     return void this.count(database, `declined ${begun}`);
   }
 

@@ -23,7 +23,7 @@ const COUNTERS = { lastInsertId: 1n, changes: 1, totalChanges: 1 };
 const REJECTED: WireResponse = { kind: 'failure', code: 21, message: 'rejected' };
 const GRANTED: WireResponse = {
   ...{ kind: 'grant', declined: '', cluster: '', term: 1, commitIndex: 1, wallMs: 0, waiting: 0, ...COUNTERS },
-  ...{ maxValueBytes: 0, isCommitted: 0, index: 1, lastIndex: 1, size: 1, pages: new Uint8Array() },
+  ...{ isCommitted: 0, index: 1, lastIndex: 1, size: 1, pages: new Uint8Array() },
 };
 const WRITE: ReplayRequest = {
   ...{ kind: 'replay', isQuery: 0, wallMs: 0, seed: new Uint8Array(44), ...COUNTERS },

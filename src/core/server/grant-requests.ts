@@ -1,6 +1,7 @@
 /** Handles the requests of a transaction that runs in the application's thread: GRANT, HOLD, REPLAY and GRANT_REPORT (wire spec section 3.55). */
 
 import { SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
+import { GRANT_LIMITS } from '../../protocol/wire/index.ts';
 import type { DeclineReason, GrantResponse, ReadEvidence, WireRequest } from '../../protocol/wire/index.ts';
 import { countReported, grantLock, parseGrantReport, SqlError, type Session } from '../engine/index.ts';
 import { checkedTag } from './driver-requests.ts';
@@ -47,6 +48,7 @@ function responseTo(
   const term = node.termAt?.(node.commitIndex());
   let declined: DeclineReason | undefined;
   if (runtime !== node.sqlRuntime) declined = 'version';
+  else if ((node.maxRequestBytes ?? 0) < GRANT_LIMITS.requestBytes) declined = 'limits';
   else if (cluster === undefined || term === undefined || !node.receivesLog(member)) declined = 'no-replica';
   const granted = declined ?? grantLock(client, member === node.id);
   const { isCommitted, index, lastIndex, size, pages } = typeof granted === 'string' ? NOTHING_GRANTED : granted;
@@ -63,7 +65,6 @@ function responseTo(
     commitIndex: node.commitIndex(),
     wallMs: Math.floor(node.clock.wallMs()),
     waiting: client.database.lock.waiting,
-    maxValueBytes: node.engine.options.sqlite.maxValueBytes,
     lastInsertId: client.lastInsertId,
     changes: client.changes,
     totalChanges: client.totalChanges,

@@ -1,5 +1,6 @@
 /** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
 
+import { isKeyword, parseWordTrees } from '../../base/sql/word-tree.ts';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { addsData } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
@@ -322,9 +323,10 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return heap.string(exports.sqlite3_sql(this.pointer))!;
   }
 
-  /** Whether the SQL has a WHERE clause. Unlike the authorizer's findings, this is the same on every connection. */
+  /** Whether the statement itself has a WHERE clause. Unlike the authorizer's findings, this is the same on every connection. */
   get hasWhere(): boolean {
-    return (this.#hasWhere ??= this.#hasKeyword(/where/i));
+    return (this.#hasWhere ??=
+      /where/i.test(this.sql) && parseWordTrees(this.sql).some(term => isKeyword(term, 'WHERE')));
   }
 
   /** Whether a write may run a query. The authorizer alone would count VALUES as a SELECT, and miss an IN that uses an index. */

@@ -200,7 +200,7 @@ export const response: fc.Arbitrary<WireResponse> = fc.oneof(
   message('grant', {
     ...{ declined: text, cluster: text, term: word, commitIndex: word, wallMs: word, waiting: word },
     ...{ lastInsertId: int64, changes: word, totalChanges: word },
-    ...{ maxValueBytes: word, isCommitted: word, index: word, lastIndex: word, size: word, pages: wholeWords },
+    ...{ isCommitted: word, index: word, lastIndex: word, size: word, pages: wholeWords },
   }),
   message('result', { lastInsertId: int64, rowsAffected: word }),
   message('rows', { body: rowsPart.map(encodeRows) }),

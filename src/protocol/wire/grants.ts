@@ -9,6 +9,7 @@ export const LONG_LOCK_QUEUE = 6;
 export const GRANT_LIMITS: {
   readonly sqlBytes: number;
   readonly recordBytes: number;
+  readonly requestBytes: number;
   readonly resultBytes: number;
   readonly valueBytes: number;
   readonly tempBytes: number;
@@ -19,8 +20,9 @@ export const GRANT_LIMITS: {
   sqlBytes: 4096,
   /** The total size of the writes that the leader would have to replay, by `replayBytesOf`. */
   recordBytes: MIB,
+  /** An upper bound on the size of CHANGES and REPLAY. */
+  requestBytes: 2 * MIB,
   resultBytes: MIB,
-  /** Statements have the leader's limit for values, which must be at least this. */
   valueBytes: MIB,
   tempBytes: 4 * MIB,
   /** The changed pages must fit in this cache. It is smaller than the leader's, which checks its size limits when its cache overflows. */

@@ -300,27 +300,67 @@ test('an FTS5 option whose COMMIT has failed does not affect later transactions'
   await onBothPaths('local', work, schema);
 });
 
-test('a rebuild of a full-text index includes the rows from a large value on', async () => {
-  const schema = `${SCHEMA}; CREATE TABLE doc (body); CREATE VIRTUAL TABLE f USING fts5 (body, content = doc);
-    INSERT INTO doc VALUES ('word'), ('word ' || printf('%.*c', 100000, ' ')), ('word')`;
-  const work = async (db: Client) => {
-    await db.transaction(tx => tx.exec("INSERT INTO f (f) VALUES ('rebuild')"));
-    assert.deepEqual(await db.query("SELECT count(*) AS n FROM f WHERE f MATCH 'word'"), [{ n: 3 }]);
+test('a local COMMIT counts the rows that FTS5 writes', async () => {
+  const schema = `${SCHEMA}; CREATE VIRTUAL TABLE f USING fts5(a, content = '', contentless_delete = 1);
+    INSERT INTO f (rowid, a) VALUES (1, 'one')`;
+  const totalOf = async (tx: Transaction) => (await tx.query<{ n: number }>('SELECT total_changes() AS n'))[0]!.n;
+  const work = async (db: Client): Promise<number> => {
+    const before = await db.transaction(async tx => {
+      const total = await totalOf(tx);
+      await tx.exec("INSERT OR REPLACE INTO f (rowid, a) VALUES (1, 'two')");
+      return total;
+    });
+    return (await db.transaction(totalOf)) - before;
   };
   await onBothPaths('local', work, schema);
 });
 
-test("a write has the leader's limit for values", async t => {
-  const maxValueBytes = 2 * GRANT_LIMITS.valueBytes;
-  const { server, placements } = await startScene(t, { engine: { sqlite: { maxValueBytes } } });
-  await using db = await server.node.connect('app.db');
-  await db.exec(SCHEMA);
-  const write = (size: number) => db.transaction(tx => tx.exec('UPDATE t SET v = length(zeroblob(?))', [size]));
-  await placements.expect('local', () => write(maxValueBytes));
-  await placements.expect('moved size', () => assert.rejects(write(maxValueBytes + 1), /too big/));
+test('a move replays a write with the same query plan after ALTER TABLE', async () => {
+  const schema = `${SCHEMA}; CREATE TABLE item (id INTEGER PRIMARY KEY, a, b, c); CREATE INDEX item_ab ON item (a, b);
+    ${numbers(200)} INSERT INTO item SELECT i, 1, -i, 0 FROM n; ANALYZE`;
+  const work = async (db: Client): Promise<unknown> => {
+    await db.exec('ALTER TABLE item RENAME c TO c');
+    return db.transaction(async tx => {
+      const updated = await tx.query(
+        'UPDATE item SET c = 1 WHERE id = (SELECT id + c FROM item WHERE a = 1) RETURNING id',
+      );
+      await tx.query('PRAGMA user_version');
+      return updated;
+    });
+  };
+  await onBothPaths('moved statement', work, schema);
+});
+
+test('a move replays a recompiled DELETE whose only WHERE is in a CTE', async () => {
+  const remove = 'WITH x AS (SELECT 1 WHERE 1) DELETE FROM item';
+  await using db = await scene.embedded(WITH_ITEMS);
+  await assert.rejects(
+    db.transaction(tx => tx.exec(remove).then(() => Promise.reject(new Error('undo')))),
+    /undo/,
+  );
+  await db.exec('ANALYZE');
+  await db.transaction(tx => tx.exec(remove));
+  await db.exec('INSERT INTO item VALUES (1, 1); ANALYZE');
+  const moving = () => db.transaction(tx => tx.exec(remove).then(() => tx.query('PRAGMA user_version')));
+  await scene.placements.expect('moved statement', moving);
+});
+
+test('settings that equal the defaults do not keep transactions on the leader', async () => {
+  await using db = await scene.embedded();
+  await db.exec('PRAGMA foreign_keys = ON');
+  await db.transaction(tx => tx.exec('PRAGMA defer_foreign_keys = ON'));
+  await scene.placements.expect('local', () => db.transaction(tx => tx.exec('DELETE FROM t')));
 });
 
 // --- Limits and interventions -------------------------------------------------------------------------------------
+
+test('a leader whose requests are too small for the pages declines grants', async t => {
+  const { server, placements } = await startScene(t, { maxRequestBytes: 65_536 });
+  await using db = await server.node.connect('app.db');
+  await db.exec(SCHEMA);
+  const write = () => db.transaction(tx => tx.exec('UPDATE t SET v = randomblob(100000)'));
+  await placements.expect('declined limits', write);
+});
 
 const LOWER_LIMITS: readonly NonNullable<StartOptions['engine']>[] = [
   { transactionIdleTimeoutMs: 999 },

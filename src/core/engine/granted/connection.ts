@@ -3,8 +3,8 @@
 import { MIB } from '../../../base/lib/bytes.ts';
 import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { GRANT_LIMITS, type GrantResponse } from '../../../protocol/wire/index.ts';
-import { GrantedPages, type IndexedReplica } from '../../pages/index.ts';
+import { GRANT_LIMITS } from '../../../protocol/wire/index.ts';
+import { GrantedPages, type GrantedVersion, type IndexedReplica } from '../../pages/index.ts';
 import { SqlConnection, SqlError, SqliteCrashError, STMT_DEDICATED } from '../../sqlite/index.ts';
 import { STMT_FOREIGN_KEY_ACTION, STMT_RANDOM } from '../../sqlite/index.ts';
 import type { Sqlite, SqliteLimits, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
@@ -17,8 +17,7 @@ import { hasStatement, statementKind, statementName, toSqlSource, type SqlSource
 import { StatementCache } from '../text/statement-cache.ts';
 
 export const GRANTED_SQLITE_LIMITS: SqliteLimits = {
-  // This is SQLite's maximum. Each grant sets the actual limit.
-  maxValueBytes: 1_000_000_000,
+  maxValueBytes: GRANT_LIMITS.valueBytes,
   maxTransactionBytes: 2 * GRANT_LIMITS.cacheKib * 1024,
   heapBytes: 128 * MIB,
   tempBytesPerConnection: GRANT_LIMITS.tempBytes,
@@ -115,7 +114,7 @@ export class GrantedConnection {
    * Ends the previous transaction, and begins one on the granted version. The node is known to have applied the entry
    * `appliedIndex`. Returns a log index that the replica has reached, or why the transaction cannot run here.
    */
-  begin(grant: GrantResponse, appliedIndex: number): number | 'lagging' | 'schema' {
+  begin(grant: GrantedVersion & { readonly term: number }, appliedIndex: number): number | 'lagging' | 'schema' {
     this.end();
     // FTS5 may have cached the options of a version that the previous leader has lost.
     if (grant.term !== this.#term) this.close();
@@ -124,8 +123,6 @@ export class GrantedConnection {
     if (reached === undefined) return 'lagging';
     const outcome = this.attempt(() => {
       const connection = (this.#connection ??= this.#open());
-      connection.maxValueBytes = grant.maxValueBytes;
-      connection.limitValueSize();
       connection.readSchema();
       connection.refreshStatistics();
       this.step('BEGIN IMMEDIATE');

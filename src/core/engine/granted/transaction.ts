@@ -19,6 +19,7 @@ import {
 import { readForComparison } from '../database/shadow.ts';
 import { executionRequest, type ExecutionRequest } from '../rows/request.ts';
 import { isRead, runRequest } from '../rows/run-statement.ts';
+import { maxValueBytesOf } from '../runners/fast-read.ts';
 import { runChecked } from '../runners/replay.ts';
 import { EarlyResponses, type LockHoldingClient } from '../session/early-responses.ts';
 import { TIME_LIMITS, type GrantedConnection, type GrantedStatement } from './connection.ts';
@@ -145,7 +146,10 @@ export class InProcessTransaction implements LockHoldingClient {
         ? 'size'
         : { rows, cost: statement.takeCost() };
     } finally {
-      if (connection.sqlite.broken === undefined) statement.finish(true);
+      if (connection.sqlite.broken === undefined) {
+        statement.finish(true);
+        connection.limitValueSize();
+      }
     }
   }
 
@@ -157,6 +161,8 @@ export class InProcessTransaction implements LockHoldingClient {
   ): Execution | MoveReason {
     const { connection } = statement;
     const rules = { kind, inTransaction: true, isDisposable: true, spoolLimits: SPOOL_LIMITS, ...TIME_LIMITS };
+    // FTS5 does not notice if one of its own pages exceeds the limit.
+    if (!connection.hasFullTextTables) connection.limitValueSize(maxValueBytesOf(statement));
     const { outcome, check } = runChecked(statement, kind, timeAndSeed, new ChangesDigest(statement), () =>
       runRequest(statement, request, undefined, this, rules),
     );
@@ -218,10 +224,14 @@ export class InProcessTransaction implements LockHoldingClient {
   commit(): ChangesRequest | MoveReason | undefined {
     if (this.writes.length === 0) return undefined;
     const local = this.#local;
-    const failure = this.#attempt(() => local.step('COMMIT'));
-    return (
-      failure ?? this.#changesOf({ ...(local.pages.written ?? NO_PAGES), onlyDeletes: local.current.file.onlyDeletes })
-    );
+    const failure = this.#attempt(() => {
+      local.current.loadCounters(this);
+      local.step('COMMIT');
+    });
+    if (failure !== undefined) return failure;
+    // FTS5 writes its pending rows during COMMIT.
+    this.totalChanges = local.current.totalChanges;
+    return this.#changesOf({ ...(local.pages.written ?? NO_PAGES), onlyDeletes: local.current.file.onlyDeletes });
   }
 
   /** Returns the request that ships only the counters, which a ROLLBACK does not reset. */

@@ -53,7 +53,7 @@ function declineReasonOf(client: ClientState): DeclineReason | undefined {
   const { engine, database } = client;
   if (!client.inTransaction) return 'aborted';
   if (client.level < PERMISSION_LEVEL.owner) return 'permission';
-  if (client.hasConnectionState || client.timeZone !== undefined) return 'connection-state';
+  if (client.dependsOnConnection || client.timeZone !== undefined) return 'connection-state';
   // Shipped pages count as a write of every row, with which optimistic transactions would conflict.
   if (client.prefersOptimistic || database.recentWrites.isRecording) return 'optimistic';
   if (database.committedBytes === 0) return 'empty';
