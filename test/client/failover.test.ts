@@ -303,6 +303,23 @@ test('a BEGIN whose response is lost is retried, and never has an unknown outcom
   await rejects(db.exec('BEGIN; DELETE FROM t; COMMIT'), { code: 'CONNECTION', committed: 'unknown' });
 });
 
+test('an optimistic transaction does not inherit the tag of a transaction that never began', async t => {
+  const [a] = (await servers(t, 1)) as [FakeServer];
+  a.features = feature.session + feature.transactions;
+  a.react = ({ kind }, sql) => {
+    if (kind === 'tag') return { kind: 'tagged', index: 1, lastInsertId: 0n, changes: 0 };
+    if (kind === 'outcome') return { kind, state: outcomeState.absent, index: 1, tail: 0, response: new Uint8Array() };
+    return sql === 'COMMIT' ? 'hang up' : 'default';
+  };
+  const db = await client(t, [a], { maxConnections: 1 });
+  const abandoned = db.transaction(tx => tx.query('SELECT 1', [], { signal: AbortSignal.abort() }), { mode: 'lazy' });
+  const optimistic = db.transaction(tx => tx.exec('INSERT INTO t VALUES (1)'), { mode: 'concurrent' });
+  await Promise.all([
+    rejects(abandoned, { code: 'ABORTED' }),
+    rejects(optimistic, { code: 'CONNECTION', committed: 'unknown' }),
+  ]);
+});
+
 test('a lost COMMIT is resolved only if its tag was acknowledged, and the leader can look it up', async t => {
   const outcomes = events(t, 'transaction');
   const tagged: Reaction = { kind: 'tagged', index: 1, lastInsertId: 0n, changes: 0 };
