@@ -27,6 +27,8 @@ const IDLE_MS = 10_000;
 /** After this time without a transaction, a database is closed. SQLite's memory never shrinks, so it goes with the last one. */
 const CLOSE_AFTER_MS = 60_000;
 const MAX_OPEN_DATABASES = 16;
+/** Faster reads cost less than the round trips to the leader. They also fill the cache, which on a follower nothing else does. */
+const SLOW_READ_MS = 3;
 
 interface Loaded {
   readonly modules: typeof Granted;
@@ -116,7 +118,7 @@ export class NodeGrantReceiver implements GrantReceiver {
     if (modules === undefined || timer !== this.#loadTimer) return;
     const sqlite = new modules.LocalSqlite(this.#host, modules.GRANTED_SQLITE_LIMITS);
     if (sqlite.sqlite !== undefined)
-      this.#loaded = { modules, sqlite, disk: new modules.SlowDiskDetector(this.#host.clock) };
+      this.#loaded = { modules, sqlite, disk: new modules.SlowDiskDetector(this.#host.clock, SLOW_READ_MS) };
   }
 
   #open(database: string, state: DatabaseState, { modules, sqlite, disk }: Loaded): DeclineReason {

@@ -57,7 +57,6 @@ function declineReasonOf(client: ClientState): DeclineReason | undefined {
   // Shipped pages count as a write of every row, with which optimistic transactions would conflict.
   if (client.prefersOptimistic || database.recentWrites.isRecording) return 'optimistic';
   if (database.committedBytes === 0) return 'empty';
-  if (engine.fetcher?.isDiskSlow() === true) return 'slow-disk';
   return hasLowerLimits(engine.options) ? 'limits' : undefined;
 }
 
