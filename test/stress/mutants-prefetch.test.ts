@@ -49,7 +49,7 @@ const MUTANTS = {
     tests: ENGINE_TESTS,
     name: 'a fast disk',
     file: 'core/engine/database/slow-disk',
-    find: 'this.#meanReadMs > SLOW_READ_MS',
+    find: 'this.#meanReadMs > this.#slowReadMs',
     replace: 'true',
   },
   'the client pipelines cold reads': {

@@ -11,7 +11,7 @@ import { runInNewContext } from 'node:vm';
 import { sql as drizzleSql } from 'drizzle-orm';
 import { Kysely, sql as kyselySql } from 'kysely';
 import { connect, DqliteError, type Client, type Trace, type Transaction } from '../../../src/client/index.ts';
-import { GrantedConnection } from '../../../src/core/engine/granted/index.ts';
+import { GrantedConnection, SlowDiskDetector } from '../../../src/core/engine/granted/index.ts';
 import { ActivityMonitor, SEPARATE_ENTRY_ROWS } from '../../../src/core/engine/index.ts';
 import { GrantedPages } from '../../../src/core/pages/index.ts';
 import { drizzle } from '../../../src/drivers/drizzle/index.ts';
@@ -360,6 +360,23 @@ test('a leader whose requests are too small for the pages declines grants', asyn
   await db.exec(SCHEMA);
   const write = () => db.transaction(tx => tx.exec('UPDATE t SET v = randomblob(100000)'));
   await placements.expect('declined limits', write);
+});
+
+test('a transaction reads from an ordinary disk itself, and leaves a slow one to the leader', async t => {
+  const slowScene = await startScene(t);
+  const { server, placements } = slowScene;
+  await using db = await slowScene.embedded();
+  let readMs = 1;
+  t.mock.method(SlowDiskDetector.prototype, 'endPeriodIfDue', function (this: SlowDiskDetector) {
+    for (let i = 0; i < 100; i++) {
+      this.readBegan();
+      server.host.clock.leap(readMs);
+      this.readEnded();
+    }
+  });
+  await placements.warmUp(db);
+  readMs = 10;
+  await placements.expect('declined slow-disk', () => db.transaction(tx => tx.query('SELECT 1')));
 });
 
 const LOWER_LIMITS: readonly NonNullable<StartOptions['engine']>[] = [
