@@ -315,21 +315,28 @@ test('a local COMMIT counts the rows that FTS5 writes', async () => {
   await onBothPaths('local', work, schema);
 });
 
-test('a move replays a write with the same query plan after ALTER TABLE', async () => {
-  const schema = `${SCHEMA}; CREATE TABLE item (id INTEGER PRIMARY KEY, a, b, c); CREATE INDEX item_ab ON item (a, b);
+for (const [name, change] of Object.entries({
+  'ALTER TABLE': 'ALTER TABLE item RENAME c TO c',
+  'a table rebuild': `CREATE TABLE copy AS SELECT * FROM item; ALTER TABLE item RENAME TO old;
+    CREATE TABLE item (id INTEGER PRIMARY KEY, a, b, c); INSERT INTO item SELECT * FROM copy; DROP TABLE old;
+    CREATE INDEX item_ab ON item (a, b)`,
+})) {
+  test(`a move replays a write with the same query plan after ${name}`, async () => {
+    const schema = `${SCHEMA}; CREATE TABLE item (id INTEGER PRIMARY KEY, a, b, c); CREATE INDEX item_ab ON item (a, b);
     ${numbers(200)} INSERT INTO item SELECT i, 1, -i, 0 FROM n; ANALYZE`;
-  const work = async (db: Client): Promise<unknown> => {
-    await db.exec('ALTER TABLE item RENAME c TO c');
-    return db.transaction(async tx => {
-      const updated = await tx.query(
-        'UPDATE item SET c = 1 WHERE id = (SELECT id + c FROM item WHERE a = 1) RETURNING id',
-      );
-      await tx.query('PRAGMA user_version');
-      return updated;
-    });
-  };
-  await onBothPaths('moved statement', work, schema);
-});
+    const work = async (db: Client): Promise<unknown> => {
+      await db.exec(change);
+      return db.transaction(async tx => {
+        const updated = await tx.query(
+          'UPDATE item SET c = 1 WHERE id = (SELECT id + c FROM item WHERE a = 1) RETURNING id',
+        );
+        await tx.query('PRAGMA user_version');
+        return updated;
+      });
+    };
+    await onBothPaths('moved statement', work, schema);
+  });
+}
 
 test('a move replays a recompiled DELETE whose only WHERE is in a CTE', async () => {
   const remove = 'WITH x AS (SELECT 1 WHERE 1) DELETE FROM item';
@@ -343,6 +350,14 @@ test('a move replays a recompiled DELETE whose only WHERE is in a CTE', async ()
   await db.exec('INSERT INTO item VALUES (1, 1); ANALYZE');
   const moving = () => db.transaction(tx => tx.exec(remove).then(() => tx.query('PRAGMA user_version')));
   await scene.placements.expect('moved statement', moving);
+});
+
+test('a PRAGMA that takes effect despite a syntax error keeps transactions on the leader', async () => {
+  await using db = await scene.embedded();
+  await using connection = await scene.server.node.connect(nameOf(db), { maxConnections: 1 });
+  await assert.rejects(connection.exec('PRAGMA foreign_keys = 0 SELECT 1'), /syntax error/);
+  const write = () => connection.transaction(tx => tx.exec('INSERT INTO child VALUES (99)'));
+  await scene.placements.expect('declined connection-state', write);
 });
 
 test('settings that equal the defaults do not keep transactions on the leader', async () => {

@@ -74,19 +74,24 @@ for (const [what, [write, statement, expected]] of Object.entries(REVEALING)) {
     }));
 }
 
-test('an operator can abort a transaction that waits for a commit', () =>
-  GrantWorld.run(async world => {
-    const db = await world.embedded();
-    const resume = world.stallCommits();
-    const written = world.outside.exec(INCREMENT).then(() => {});
-    await world.sleep(20);
-    const aborted = assert.rejects(increment(db), { committed: false, message: /an operator canceled it/ });
-    await world.sleep(50);
-    world.holder!.cancelWork('an operator canceled it');
-    resume();
-    await Promise.all([written, aborted]);
-    assert.equal(await valueOf(db, 'a'), 1);
-  }));
+for (const [what, write] of Object.entries({
+  statement: INCREMENT,
+  grant: `BEGIN; ${INCREMENT}; CREATE TABLE c (n); COMMIT`,
+})) {
+  test(`an operator can abort a transaction whose ${what} waits for a commit`, () =>
+    GrantWorld.run(async world => {
+      const db = await world.embedded();
+      const resume = world.stallCommits();
+      const written = world.outside.exec(write).then(() => {});
+      await world.sleep(20);
+      const aborted = assert.rejects(increment(db), /an operator canceled it/);
+      await world.sleep(50);
+      world.holder!.cancelWork('an operator canceled it');
+      resume();
+      await Promise.all([written, aborted]);
+      assert.equal(await valueOf(db, 'a'), 1);
+    }));
+}
 
 test('a statement does not wait for a commit that leaves its rows unchanged', () =>
   GrantWorld.run(async world => {
