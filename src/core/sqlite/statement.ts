@@ -326,7 +326,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   /** Whether the statement itself has a WHERE clause. Unlike the authorizer's findings, this is the same on every connection. */
   get hasWhere(): boolean {
     return (this.#hasWhere ??=
-      /where/i.test(this.sql) && parseWordTrees(this.sql).some(term => isKeyword(term, 'WHERE')));
+      /where/i.test(this.sql) && parseWordTrees(this.sql).some(term => isKeyword(term, 'where')));
   }
 
   /** Whether a write may run a query. The authorizer alone would count VALUES as a SELECT, and miss an IN that uses an index. */
