@@ -77,12 +77,14 @@ const WRITER_DATABASE = 'client.db';
 const CLIENTS = 4;
 const VOTERS = 3;
 const APPLICATION_MACHINES = 2;
+const LAST_RELEASE_MACHINE = 1;
 /** The deadline for a write while a machine is down. */
 const WRITTEN_MS = 5000;
 const VERIFIED_MS = 30_000;
 const POLL_MS = 100;
 const SNAPSHOT_THRESHOLD = 1000;
 const C_NAME = 'c';
+const RAN_LOCALLY = 'transactions local';
 const WITH_DELTAS = 'members seen with page deltas';
 /** Short timeouts, so that roles change within a round, and a short log, so that new members need snapshots. */
 const ARGUMENTS = [
@@ -124,7 +126,7 @@ export class Chaos extends CheckedCluster {
     mkdirSync(this.#archive, { recursive: true });
     const paged = pagedMain([ACCEPTS_CALLS]);
     for (const [i, name] of names.entries()) {
-      const unpaged = isMixed && i === 1 ? mainOf(lastReleaseDirectory()) : MAIN;
+      const unpaged = isMixed && i === LAST_RELEASE_MACHINE ? mainOf(lastReleaseDirectory()) : MAIN;
       const isPaged = i % 2 === 0;
       const runsApplication = i >= nodes - APPLICATION_MACHINES;
       this.#machines.push(this.#machine(lan, name, runsApplication, isPaged ? paged : unpaged, isPaged));
@@ -158,6 +160,7 @@ export class Chaos extends CheckedCluster {
       count: what => this.count(what),
       written: () => writer.more(2, WRITTEN_MS),
     });
+    const hasEmbedded = !hasCMember && !losesWrites;
     const endMs = performance.now() + seconds * 1000;
     for (let isLast = false; !isLast;) {
       const history = await this.newHistory();
@@ -165,12 +168,13 @@ export class Chaos extends CheckedCluster {
         ...{ history, count: CLIENTS, seed: seed + 100 * this.histories.length },
         addresses: () => this.servers,
         applications: hasCMember ? new Map() : this.#applications,
-        hasTransactionWorker: !hasCMember && !losesWrites,
-        embedded: hasCMember || losesWrites ? new Map() : this.#embeddedClients(history.name),
+        hasTransactionWorker: hasEmbedded,
+        embedded: hasEmbedded ? this.#embeddedClients(history.name) : new Map(),
         trace: line => this.note(line),
         counted: what => this.count(what),
       });
       clients.ended.catch(this.violated);
+      if (hasEmbedded && !(RAN_LOCALLY in this.counts)) await this.#runLocally();
       const leftMs = endMs - performance.now();
       isLast = leftMs < ROUND_MS;
       if (losesWrites) await this.#loseWrites(history);
@@ -190,6 +194,16 @@ export class Chaos extends CheckedCluster {
     await this.#loseAll();
     await this.#each(machine => machine.stop());
     this.#checkLogs();
+  }
+
+  /** Lets the faults begin among granted transactions. They need a leader of this release, and a replica that has loaded SQLite. */
+  async #runLocally(): Promise<void> {
+    const hasRun = async (): Promise<boolean> => {
+      const leader = await this.admin.leader();
+      if (this.#options.isMixed && leader.address === this.servers[LAST_RELEASE_MACHINE]) await this.admin.transfer(0n);
+      return RAN_LOCALLY in this.counts;
+    };
+    await until(hasRun, "a transaction runs in the application's thread", WHOLE_MS);
   }
 
   /** Counts the members that have received page deltas since they started. */
