@@ -13,15 +13,15 @@ export interface PackedPages {
 }
 
 const PAGE_NUMBER_SIZE = 8;
-const RECORD_SIZE = PAGE_NUMBER_SIZE + PAGE_SIZE;
+export const PAGE_RECORD_SIZE: number = PAGE_NUMBER_SIZE + PAGE_SIZE;
 
 /** Encodes these pages in the record format of `PackedPages.pages`. */
 export function packPages(numbers: readonly number[], content: (page: number) => Uint8Array): Uint8Array {
-  const bytes = new Uint8Array(numbers.length * RECORD_SIZE);
+  const bytes = new Uint8Array(numbers.length * PAGE_RECORD_SIZE);
   const view = new DataView(bytes.buffer);
   for (const [i, page] of numbers.entries()) {
-    view.setUint32(i * RECORD_SIZE, page, true);
-    bytes.set(content(page), i * RECORD_SIZE + PAGE_NUMBER_SIZE);
+    view.setUint32(i * PAGE_RECORD_SIZE, page, true);
+    bytes.set(content(page), i * PAGE_RECORD_SIZE + PAGE_NUMBER_SIZE);
   }
   return bytes;
 }
@@ -34,14 +34,14 @@ export function packWriteSet({ size, images }: WriteSet, slabs: PageSlabs): Pack
 
 /** Yields each page in the result of `packPages`. Each `content` is a view into `bytes`, not a copy. */
 export function* iteratePackedPages(bytes: Uint8Array): Generator<[page: number, content: Uint8Array]> {
-  for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
-    yield [uint32At(bytes, start), bytes.subarray(start + PAGE_NUMBER_SIZE, start + RECORD_SIZE)];
+  for (let start = 0; start < bytes.length; start += PAGE_RECORD_SIZE) {
+    yield [uint32At(bytes, start), bytes.subarray(start + PAGE_NUMBER_SIZE, start + PAGE_RECORD_SIZE)];
   }
 }
 
 /** Writes the pages that `packPages` encoded into a write set. */
 export function unpackPages(bytes: Uint8Array, set: WriteSet): void {
-  for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
+  for (let start = 0; start < bytes.length; start += PAGE_RECORD_SIZE) {
     const page = uint32At(bytes, start);
     if (page !== LOCK_BYTE_PAGE) set.write(page, bytes, start + PAGE_NUMBER_SIZE);
   }

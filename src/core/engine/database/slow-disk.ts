@@ -5,7 +5,7 @@ import type { Clock } from '../../../base/host/types.ts';
 /** A faster read blocks the thread for less time than a trial run and a fetch would take. */
 const SLOW_READ_MS = 0.3;
 /** A read counts for at most this multiple of the threshold in the mean duration, which one preempted read would otherwise dominate. */
-const MAX_COUNTED_RATIO = 1 / SLOW_READ_MS;
+const MAX_COUNTED_RATIO = 10 / 3;
 const RECENT_READS = 64;
 /** After this time, a blocking read must show that the disk is still slow. The duration of a fetch includes other work. */
 const SLOW_PERIOD_MS = 2000;

@@ -13,7 +13,14 @@ import { defaultEngineOptions, type EngineOptions } from '../options.ts';
 import { normalize } from '../statistics/normalize.ts';
 import { SampleRecorder } from '../statistics/reported.ts';
 import { compile } from '../text/compile.ts';
-import { hasStatement, statementKind, statementName, toSqlSource, type SqlSource } from '../text/sql-text.ts';
+import {
+  hasStatement,
+  REPLAYED_KINDS,
+  statementKind,
+  statementName,
+  toSqlSource,
+  type SqlSource,
+} from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
 export const GRANTED_SQLITE_LIMITS: SqliteLimits = {
@@ -40,7 +47,6 @@ const OPTIONS: EngineOptions = {
 
 /** The leader runs a statement with any other flag. */
 const LOCAL_FLAGS = STMT_RANDOM | STMT_FOREIGN_KEY_ACTION | STMT_DEDICATED;
-const LOCAL_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'savepoint', 'release', 'rollbackTo']);
 const QUERY_VERBS: ReadonlySet<string> = new Set(['SELECT', 'VALUES']);
 /** A statement that keeps moving its transaction is tried only once in this many executions. */
 const MAX_SKIPPED_EXECUTIONS = 64;
@@ -172,7 +178,7 @@ export class GrantedConnection {
   #sourceOf(sql: Uint8Array, strictNames: boolean): SqlSource | undefined {
     const sources = this.#sources[Number(strictNames)]!;
     if (sources.has(sql)) return sources.get(sql);
-    const isPlain = LOCAL_KINDS.has(statementKind(sql)) || QUERY_VERBS.has(statementName(sql, 0));
+    const isPlain = REPLAYED_KINDS.has(statementKind(sql)) || QUERY_VERBS.has(statementName(sql, 0));
     const source = isPlain && sql.length <= GRANT_LIMITS.sqlBytes ? toSqlSource(sql, strictNames) : undefined;
     sources.set(sql, source);
     return source;

@@ -5,7 +5,6 @@
 
 import { SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
 import { MIB } from '../../../base/lib/bytes.ts';
-import type { StatementKind } from '../../../base/sql/statements.ts';
 import { GRANT_LIMITS, replayBytesOf } from '../../../protocol/wire/index.ts';
 import type { DeclineReason, GrantResponse, ReplayRequest } from '../../../protocol/wire/index.ts';
 import { packPages } from '../../pages/index.ts';
@@ -14,7 +13,7 @@ import type { EngineOptions } from '../options.ts';
 import { executionRequest } from '../rows/request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { PERMISSION_LEVEL } from '../text/permission-levels.ts';
-import { statementKind, type SqlSource } from '../text/sql-text.ts';
+import { REPLAYED_KINDS, statementKind, type SqlSource } from '../text/sql-text.ts';
 import type { ClientState, HeldGrant } from './client-state.ts';
 import { checkCounters } from './shipped-pages.ts';
 import { TransactionRecord } from './transaction-record.ts';
@@ -24,7 +23,6 @@ const MIN_IDLE_TIMEOUT_MS = 1000;
 /** A statement that has met its time limit in the application's thread must meet this node's too. */
 const MIN_STATEMENT_MS = 10 * GRANT_LIMITS.statementMs;
 const MIN_HEAP_BYTES = 64 * MIB;
-const REPLAYED_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'savepoint', 'release', 'rollbackTo']);
 /** The digest of a statement that has succeeded (`checkOf`). */
 const RESULT_DIGEST = /^\d[\d ]{0,63}$/;
 const MAX_DIGEST_LENGTH = 64;

@@ -70,6 +70,9 @@ export function hasStatement(sql: Uint8Array, offset: number): boolean {
   return skipBlank(sql, offset, true) < sql.length;
 }
 
+/** The kinds of writes that may run in the application's thread, because the leader can replay them (design rules, "Lock grants"). */
+export const REPLAYED_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'savepoint', 'release', 'rollbackTo']);
+
 /**
  * Returns the kind of the statement at `offset`. A statement that begins with WITH counts as `change`; whether it
  * writes is known once it is compiled.
