@@ -20,7 +20,7 @@ const ORDERS: Readonly<Record<string, string>> = {
   client:
     'real types options evidence grants host values tracing parsing transport pool coordination changes query transactions ' +
     'live migrations admin client databases held-lock index internal cluster',
-  drivers: 'scopes once live retried-transaction sync drizzle kysely prisma socket.io',
+  drivers: 'scopes once live retried-transaction sync drizzle kysely prisma socket.io jobs',
 };
 
 const moduleName = (entry: string): string => entry.replace(/\.ts$/, '');

@@ -1,14 +1,15 @@
 /**
  * A theatre sells seats. The service runs as three instances behind a load balancer, and each embeds a database node.
  * The DQLITE_* variables of docs/guides/embedding.md configure the node, or `--dev` runs a single one. PORT is for users.
- * docs/guides/multiple-instances.md explains `once` and `lock`.
+ * docs/guides/multiple-instances.md explains `once`, and docs/guides/jobs.md the queues.
  */
 
 import http from 'node:http';
 import { setTimeout } from 'node:timers/promises';
 import { embed } from 'dqlite-node';
+import { defineQueue } from 'dqlite-node/jobs';
 
-const { PORT: port = '8080', DRAIN_MS = '5000' } = process.env;
+const { PORT: port = '8080', DRAIN_MS = '5000', REPORT_CRON = '5 0 * * *' } = process.env;
 
 const database = embed({
   database: 'theatre.db',
@@ -18,6 +19,7 @@ const database = embed({
 await database.start();
 const { client: db, node } = database;
 const replica = await node.connect('theatre.db', { reads: 'local' });
+const receipts = defineQueue('receipt');
 
 // --- What users do ---------------------------------------------------------------------------------------------------
 
@@ -31,36 +33,34 @@ const bookSeat = (key, { guest }) =>
   });
 
 const pay = (key, { seat, cents }) =>
-  db.once(`payment ${key}`, tx =>
-    tx.sql`INSERT INTO payment (seat, cents) VALUES (${seat}, ${cents}) RETURNING id`.first(),
-  );
+  db.once(`payment ${key}`, async tx => {
+    const { id } = await tx.sql`INSERT INTO payment (seat, cents) VALUES (${seat}, ${cents}) RETURNING id`.first();
+    await receipts.add(tx, { payment: id });
+    return { id };
+  });
 
 /** `after`: the token of the user's last write, which may have gone to another instance. */
 const seatsOf = (guest, after) =>
   replica.sql`SELECT number FROM seat WHERE guest = ${guest} ORDER BY number`.with({ after });
 
-// --- The job of each night -------------------------------------------------------------------------------------------
+// --- Background jobs -------------------------------------------------------------------------------------------------
 
-async function report() {
-  const day = new Date(Date.now() - 86_400_000).toISOString().slice(0, 10);
-  // The lock makes the other instances wait, and `once` keeps them from repeating the report.
-  await db.lock('report', () =>
-    db.once(`report ${day}`, async tx => {
-      await tx.sql`INSERT INTO report SELECT ${day}, count(*), coalesce(sum(cents), 0) FROM payment`;
-    }),
-  );
+async function sendReceipt({ payment }, job) {
+  // An email would be sent here. That can happen twice after a crash, so give its provider `job.id` as an idempotency key.
+  await db.transaction(async tx => {
+    await job.complete(tx);
+    await tx.sql`INSERT INTO receipt (payment) VALUES (${payment})`;
+  });
 }
 
-const stopping = new AbortController();
+const report = (_, job) =>
+  db.transaction(async tx => {
+    await job.complete(tx);
+    await tx.sql`INSERT INTO report SELECT date('now', '-1 day'), count(*), coalesce(sum(cents), 0) FROM payment`;
+  });
 
-/** Checks every hour that the previous day has its report. */
-async function everyNight() {
-  while (!stopping.signal.aborted) {
-    await report().catch(error => stopping.signal.aborted || console.error('no report yet', error));
-    await setTimeout(3_600_000, undefined, { signal: stopping.signal }).catch(() => {});
-  }
-}
-const nights = everyNight();
+const workers = [receipts.work(db, sendReceipt), defineQueue('report').work(db, report, { cron: REPORT_CRON })];
+let isStopping = false;
 
 // --- HTTP ------------------------------------------------------------------------------------------------------------
 
@@ -69,7 +69,7 @@ async function answer(request) {
   const { pathname, searchParams } = new URL(url, 'http://localhost');
   switch (`${method} ${pathname}`) {
     case 'GET /health':
-      return { status: stopping.signal.aborted ? 503 : 200 };
+      return { status: isStopping ? 503 : 200 };
     case 'GET /cluster': // in a rolling restart, continue when `isHealthy` is true
       return { body: await node.status() };
     case 'GET /seats': {
@@ -101,10 +101,10 @@ const server = http.createServer(async (request, response) => {
 server.listen(Number(port));
 
 process.once('SIGTERM', async () => {
-  stopping.abort();
+  isStopping = true;
   await setTimeout(Number(DRAIN_MS)); // until the load balancer has noticed
   server.close();
   server.closeIdleConnections();
-  await nights;
+  await Promise.all(workers.map(worker => worker.stop()));
   await database.stop(); // waits for running calls, and hands over leadership
 });

@@ -87,6 +87,11 @@ export const ENTRY_POINTS: readonly EntryPoint[] = [
     index: 'drivers/prisma/index.d.ts',
   },
   {
+    name: 'dqlite-node/jobs',
+    summary: '[Background jobs](../../guides/jobs.md).',
+    index: 'drivers/jobs/index.d.ts',
+  },
+  {
     name: 'dqlite-node/socket.io',
     summary: 'The [Socket.IO adapter](../../guides/live-queries.md#socketio).',
     index: 'drivers/socket.io/index.d.ts',

@@ -12,6 +12,7 @@ import { failover } from './failover.ts';
 import { history } from './history.ts';
 import { idle } from './idle.ts';
 import { instanceReads } from './instance-reads.ts';
+import { jobs } from './jobs.ts';
 import { kubernetes } from './kubernetes.ts';
 import { cold, forks, large, maintenance, many } from './large.ts';
 import { long } from './long-statements.ts';
@@ -45,6 +46,7 @@ export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   'hot-reader': hotReader,
   peers,
   orm,
+  jobs,
   single,
   cluster,
   'busy-machine': busyMachine,

@@ -38,7 +38,7 @@ dqlite-node history -s <host:port,...> <database> --entry <n> [--table <name>]
 
 Lists the commits of a database, newest first, with the numbers of inserted, updated and deleted rows in each table. With
 --entry, it shows the rows of one commit. It requires an archive (serve --archive). To revert a commit, use "undo --entry".
-The helper tables dqlite_lock, dqlite_message and dqlite_once are shown only with --table or --json.
+The helper tables dqlite_job, dqlite_lock, dqlite_message and dqlite_once are shown only with --table or --json.
 
 ${optionsHelp(OPTIONS)}`;
 

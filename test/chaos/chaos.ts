@@ -3,7 +3,7 @@
  * is repaired by hand. The leader manages the roles, and each node always starts with the same command.
  *
  * The clients are those of the simulation (`History`, `Worker`, `SyncWorker`, `TransactionWorker`, `EmbeddedWorker`), and the
- * product's own client with its retries. The last two machines run an application with the synchronous driver instead of
+ * product's own client with its retries, which also runs a job queue (`jobs.ts`). The last two machines run an application with the synchronous driver instead of
  * `serve`. Every second machine has its databases in the page file (`paging.ts`). Those of them that run `serve` also run
  * transactions in their own process (`embedded-machine.ts`). With `--mixed`, one node runs the last release. With
  * `--c-member`, an additional machine runs C dqlite (`c-machine.ts`).
@@ -45,6 +45,7 @@ import { CheckedCluster } from './checked-cluster.ts';
 import { Clients, type ClientsOptions } from './clients.ts';
 import { ACCEPTS_CALLS, EmbeddedMachine } from './embedded-machine.ts';
 import { Faults } from './faults.ts';
+import { JobWorkload } from './jobs.ts';
 import { Lan } from './lan.ts';
 import { loseCluster } from './lost-cluster.ts';
 import { Machine, type MachineOptions } from './machine.ts';
@@ -74,6 +75,7 @@ const WHOLE_MS = 60_000;
 const ROUND_MS = 25_000;
 const LONG_RUN_SECONDS = 60;
 const WRITER_DATABASE = 'client.db';
+const JOBS_DATABASE = 'jobs.db';
 const CLIENTS = 4;
 const VOTERS = 3;
 const APPLICATION_MACHINES = 2;
@@ -161,6 +163,8 @@ export class Chaos extends CheckedCluster {
       written: () => writer.more(2, WRITTEN_MS),
     });
     const hasEmbedded = !hasCMember && !losesWrites;
+    const connect = (): Promise<Client> => this.client(JOBS_DATABASE);
+    const jobs = hasEmbedded ? await JobWorkload.start(connect, new SeededRandom(seed), this.violated) : undefined;
     const endMs = performance.now() + seconds * 1000;
     for (let isLast = false; !isLast;) {
       const history = await this.newHistory();
@@ -186,6 +190,7 @@ export class Chaos extends CheckedCluster {
       await this.verify(history);
       this.#report(history);
     }
+    for (const [what, count] of Object.entries((await jobs?.finish()) ?? {})) this.count(what, count);
     if (!losesWrites && !hasCMember) await this.#haveAccidents(writer);
     this.note('everything is read once more');
     for (const history of this.histories) await this.verify(history);

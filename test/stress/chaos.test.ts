@@ -37,6 +37,7 @@ test(
     assert.equal(code, 0, `${stdout}${stderr}`);
     assert.match(stdout, /^ *\d+ channels$/m);
     assert.match(stdout, /^ *\d+ transactions local$/m);
+    assert.match(stdout, /^ *[1-9]\d* jobs acknowledged$/m);
   },
 );
 

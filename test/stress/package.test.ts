@@ -53,6 +53,7 @@ async function install(scope: Scope, project: string, tarball: string): Promise<
     '@sqlite.org',
     '@types',
     'undici-types',
+    'croner',
     'kysely',
     '@prisma',
     'drizzle-orm',
@@ -67,6 +68,7 @@ async function install(scope: Scope, project: string, tarball: string): Promise<
 const PROGRAM = `
 import { Node, BOOTSTRAP_IDS, type NodeOptions } from 'dqlite-node';
 import { connect, administer, sql, DqliteError, type Client } from 'dqlite-node/client';
+import { defineQueue } from 'dqlite-node/jobs';
 import { DqliteDialect } from 'dqlite-node/kysely';
 import { openPast } from 'dqlite-node/past';
 import { PrismaDqlite } from 'dqlite-node/prisma';
@@ -86,6 +88,12 @@ export async function main(options: NodeOptions): Promise<Client> {
   const text: string | undefined = user?.name;
   const kysely = new Kysely<{ user: { name: string } }>({ dialect: new DqliteDialect(db) });
   const named: { name: string } | undefined = await kysely.selectFrom('user').selectAll().executeTakeFirst();
+  const queue = defineQueue<{ at: Date }>('mail');
+  await kysely.transaction().execute(tx => queue.add(tx, { at: new Date() }));
+  await queue.work(db, ({ at }, job) => db.transaction(job.complete).then(() => at satisfies string)).stop();
+  await defineQueue('digest').add(db);
+  // @ts-expect-error
+  await queue.add(db, { at: 1 });
   await new PrismaDqlite(() => connect({ servers, database: 'app.db' }), { timestampFormat: 'iso8601' }).connect();
   if (text === undefined || named === undefined) throw new DqliteError('USAGE', String(await administer({ servers }).servers()));
   return db;
@@ -96,6 +104,7 @@ export async function main(options: NodeOptions): Promise<Client> {
 const DRIZZLE_PROGRAM = `
 import type { Client } from 'dqlite-node/client';
 import { drizzle, type DqliteDatabase } from 'dqlite-node/drizzle';
+import { defineQueue } from 'dqlite-node/jobs';
 import { createAdapter } from 'dqlite-node/socket.io';
 import { integer, sqliteTable } from 'drizzle-orm/sqlite-core';
 const seat = sqliteTable('seat', { number: integer().primaryKey() });
@@ -104,6 +113,7 @@ export async function main(client: Client): Promise<number | undefined> {
   createAdapter(client, { heartbeatInterval: 1000 });
   const db: DqliteDatabase<{ seat: typeof seat }> = drizzle(client, { schema: { seat } });
   const { rowsAffected }: { rowsAffected: number } = await db.insert(seat).values({ number: 1 });
+  await db.transaction(tx => defineQueue<number>('seat').add(tx, 1));
   return db.transaction(async tx => (await tx.query.seat.findFirst())?.number, { retries: rowsAffected });
 }
 `;

@@ -1,8 +1,9 @@
-/** The tables that locks, notifications and `once` create in an application's database. */
+/** The tables that locks, notifications, jobs and `once` create in an application's database. */
 
+export const JOB_TABLE = 'dqlite_job';
 export const LOCK_TABLE = 'dqlite_lock';
 export const MESSAGE_TABLE = 'dqlite_message';
 export const ONCE_TABLE = 'dqlite_once';
 
 /** The tables that hold no application data. `dqlite_migration` is not one: its row may be a migration's only change. */
-export const HELPER_TABLES: ReadonlySet<string> = new Set([LOCK_TABLE, MESSAGE_TABLE, ONCE_TABLE]);
+export const HELPER_TABLES: ReadonlySet<string> = new Set([JOB_TABLE, LOCK_TABLE, MESSAGE_TABLE, ONCE_TABLE]);

@@ -25,7 +25,7 @@ const MAX_CHANNEL_LENGTH = 255;
 const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
 
 /** SQL for the current Unix time in milliseconds. It avoids `subsec`, which C dqlite's SQLite may not support. */
-const NOW_MS_SQL = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
+export const NOW_MS_SQL = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
 
 const byteLengthSql = (text: string): string => `length(CAST(${text} AS BLOB))`;
 const IS_LARGE_SQL = `${byteLengthSql('message')} > ${LARGE_MESSAGE_BYTES}`;

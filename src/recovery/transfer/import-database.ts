@@ -20,6 +20,7 @@ import { fts5CopyProblem } from './fts5-rows.ts';
 import { hasAutoVacuum, layoutNotes, planImport, findRejectedDefinition } from './import-plan.ts';
 import type { ImportPlan, RowCopyPlan, ImportedObject } from './import-plan.ts';
 import { buildInserts } from './insert.ts';
+import { revivedJobNotes } from './revived-jobs.ts';
 import { connectToLeader, type DatabaseAddress, type TransferConnection } from './server-connection.ts';
 import type { SourceDatabase } from './source-database.ts';
 import { acceptsUploads, isUploadable, upload, convertPages } from './upload.ts';
@@ -84,6 +85,7 @@ export async function importDatabase(options: DatabaseImportOptions): Promise<Im
       hint: 'run that SQL on the file with sqlite3 and try again, or restore a backup as it is with "dqlite-node import --replace"',
     });
   }
+  const jobs = await revivedJobNotes(options.source, 'the file');
   const server = await connectToLeader(options.target);
   const run = new ImportRun(options, plan, server);
   try {
@@ -92,7 +94,7 @@ export async function importDatabase(options: DatabaseImportOptions): Promise<Im
       name =>
         `the table ${name} is read-only, because it is named like a shadow table. To write to it, rename it in the file`,
     );
-    return { ...result, notes: [...result.notes, ...problems, ...readOnly] };
+    return { ...result, notes: [...result.notes, ...problems, ...readOnly, ...jobs] };
   } finally {
     run.server.close();
   }

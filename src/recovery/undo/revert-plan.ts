@@ -3,7 +3,7 @@
 import type { VersionPair } from '../archive/index.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { HELPER_TABLES, LOCK_TABLE, MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
+import { HELPER_TABLES, JOB_TABLE, LOCK_TABLE, MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import { SEPARATE_ENTRY_ROWS } from '../../core/engine/index.ts';
 import { tableFilter } from '../history/history.ts';
@@ -29,7 +29,7 @@ import { planSearchIndexes } from './virtual-tables.ts';
 import type { UndoWording } from './wording.ts';
 
 export interface RevertOptions {
-  /** Revert only the rows of these tables. Default: all tables that the entry changed, except `dqlite_message` and `dqlite_lock`. */
+  /** Revert only the rows of these tables. Default: all tables that the entry changed, except `dqlite_job`, `dqlite_lock` and `dqlite_message`. */
   readonly tables?: readonly string[] | undefined;
   /** Also revert an updated row if later writes changed only other columns of it. Those columns keep their values. */
   readonly merge?: boolean | undefined;
@@ -69,8 +69,8 @@ export interface RevertedEntry {
   readonly tables: ReadonlyMap<string, ChangedKeys>;
 }
 
-/** Tables that are not reverted by default: a delivered message cannot be recalled, and a lock's holder would not notice losing it. */
-const UNREVERTED_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
+/** Tables that are not reverted by default: a message cannot be recalled, a lock's holder would not notice, and a finished job would run again. */
+const UNREVERTED_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE, JOB_TABLE]);
 
 const onlyRowsBlocker = (message: string, { wording }: Advice): Blocker => ({
   message,

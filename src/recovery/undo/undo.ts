@@ -2,10 +2,11 @@
 
 import type { CommitVersions } from '../archive/index.ts';
 import { DqliteError, messageOf, isError } from '../../base/lib/errors.ts';
-import { HELPER_TABLES } from '../../base/lib/helper-tables.ts';
+import { HELPER_TABLES, JOB_TABLE } from '../../base/lib/helper-tables.ts';
 import { hasReason } from '../../protocol/wire/index.ts';
 import { tableFilter } from '../history/history.ts';
 import { openVersion } from '../restore/restored-source.ts';
+import { revivedJobNotes } from '../transfer/revived-jobs.ts';
 import { connectToLeader, type DatabaseAddress, type TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isUploadable, upload } from '../transfer/upload.ts';
@@ -64,31 +65,33 @@ export async function previewUndo(
     options.onStillMissing?.(await countStillMissing(planner, plan));
     return previewOf(plan, options);
   });
-  // No warnings apply to a whole database: it is replaced page by page, which restores even the indexes that SQL cannot.
-  const isWhole = options.tables === undefined;
-  return withTenantFindings(
-    operation,
-    isWhole ? { ...found, notes: [], refusal: undefined, helpfulOptions: [] } : found,
-  );
+  // The plan's warnings do not apply to a whole database: it is replaced page by page, which restores even the indexes that SQL cannot.
+  const preview =
+    options.tables === undefined ? { ...found, notes: [], refusal: undefined, helpfulOptions: [] } : found;
+  return withTenantFindings(operation, { ...preview, notes: [...preview.notes, ...(await jobNotes(operation))] });
+}
+
+async function jobNotes({ source, options: { tables } }: Operation): Promise<string[]> {
+  return tables === undefined || tableFilter(tables)(JOB_TABLE) ? revivedJobNotes(source, 'the restore point') : [];
 }
 
 /** Resolves with notes once the undo is committed. Rejects with DqliteError, whose `committed` is false or `'unknown'`. */
 export async function undo(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Promise<string[]> {
   const operation = undoOperation(source, target, options);
-  const forced = await checkTenants(operation);
-  if (options.tables !== undefined) return [...(await undoWithSql(operation)), ...forced];
+  const warnings = [...(await checkTenants(operation)), ...(await jobNotes(operation))];
+  if (options.tables !== undefined) return [...(await undoWithSql(operation)), ...warnings];
   const check = (): Promise<void> =>
     withPlanner(operation, async planner => checkConfirmed(await planner.plan(), options));
   const obstacle = await replaceByUpload(source, target, options.confirmed && check);
-  if (obstacle === undefined) return forced;
-  if (options.confirmed === undefined) return [...(await undoWithSql(operation)), ...forced];
+  if (obstacle === undefined) return warnings;
+  if (options.confirmed === undefined) return [...(await undoWithSql(operation)), ...warnings];
   // SQL checks the confirmation again, under the write lock. The hints of its blockers would recommend this very restore.
   const hint = `only an upload can restore it, but ${obstacle}. Resolve that and confirm again, or restore without a confirmation, which discards any later writes`;
   const makePlan: MakePlan = async comparison => {
     const plan = await operation.makePlan(comparison);
     return { ...plan, blockers: plan.blockers.map(({ message }) => ({ message, hint })) };
   };
-  return [...(await undoWithSql({ ...operation, makePlan })), ...forced];
+  return [...(await undoWithSql({ ...operation, makePlan })), ...warnings];
 }
 
 /** Like `previewUndo`, for one entry. `target.laterLog` must begin with that entry. */

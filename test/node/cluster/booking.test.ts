@@ -34,7 +34,7 @@ class Instance {
   constructor(scope: Scope, program: string, [address, port]: readonly [string, number], cluster: string) {
     const cwd = temporaryDirectory(scope);
     const node = { DQLITE_ADDRESS: address, DQLITE_JOIN: cluster, DQLITE_DIRECTORY: cwd, DQLITE_SECRET: SECRET };
-    const env = { ...process.env, ...node, PORT: String(port), DRAIN_MS: '0' };
+    const env = { ...process.env, ...node, PORT: String(port), DRAIN_MS: '0', REPORT_CRON: '*/2 * * * * *' };
     this.address = address;
     this.url = `http://127.0.0.1:${port}`;
     this.#start = () => new Child(scope, process.execPath, [program], { cwd, env });
@@ -138,7 +138,12 @@ test('three instances accept each order exactly once, and restart without user-v
 
   const db = await connect({ servers: places.map(([address]) => address), database: 'theatre.db', secret: SECRET });
   t.after(() => db.close({ timeoutMs: 100 }));
+  const isDone = async (): Promise<boolean> =>
+    (
+      await db.sql`SELECT 1 FROM report WHERE NOT EXISTS (SELECT 1 FROM dqlite_job WHERE name = 'receipt' AND state <> 'origin')`
+    ).length > 0;
+  await until(isDone, 'a report, and all receipts', DEADLINE_MS);
   const facts = await db.sql`SELECT (SELECT count(*) FROM seat WHERE guest IS NOT NULL) AS seats,
-    (SELECT sum(cents) FROM payment) AS cents, (SELECT count(*) FROM report) AS reports`.first();
-  assert.deepEqual(facts, { seats: booked, cents: booked * CENTS, reports: 1 });
+    (SELECT sum(cents) FROM payment) AS cents, count(*) AS receipts, count(DISTINCT payment) AS paid FROM receipt`.first();
+  assert.deepEqual(facts, { seats: booked, cents: booked * CENTS, receipts: booked, paid: booked });
 });

@@ -1,0 +1,1 @@
+CREATE TABLE receipt (payment INTEGER NOT NULL REFERENCES payment);

@@ -1,0 +1,127 @@
+/** One run of a job's handler, and what its outcome means for the job. */
+
+import { inspect } from 'node:util';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
+import { DqliteError, isError, messageOf } from '../../base/lib/errors.ts';
+import { checkValue, DELAY, type FailedAttempt, type WorkSettings } from './options.ts';
+import { APPLICATION_SQL, RETRY_BACKOFF } from './table.ts';
+import { executorOf, unlessMissing, usageError, type Target } from './target.ts';
+
+const MAX_ERROR_LENGTH = 4096;
+
+/** The second argument of a handler. */
+export interface Job {
+  /** The same in every attempt, so it can serve as an idempotency key for other services. */
+  readonly id: string;
+  /** Counts from 1. */
+  readonly attempt: number;
+  /** Aborted when the attempt times out, the worker stops without waiting for it, or another worker may have the job. */
+  readonly signal: AbortSignal;
+  /**
+   * Finishes the job as a part of `transaction`, whose writes then commit at most once for this job. Rejects with DqliteError
+   * ABORTED if this attempt has lost the job. Let that error roll back the transaction.
+   */
+  readonly complete: (transaction: Target) => Promise<void>;
+}
+
+export interface ClaimedRow {
+  readonly id: string;
+  readonly attempts: number;
+  readonly payload: string;
+}
+
+/** What becomes of a job that has not succeeded. A null `delayMs` releases it without counting the attempt. */
+export interface Rescheduling {
+  readonly state: 'waiting' | 'failed';
+  readonly delayMs: number | null;
+  readonly error: string | null;
+}
+
+export const RELEASED: Rescheduling = { state: 'waiting', delayMs: null, error: null };
+
+export class Attempt {
+  readonly row: ClaimedRow;
+  /** The token of the claim, which fences every later write to the job. */
+  readonly lease: string;
+  readonly controller: AbortController = new AbortController();
+  /** Whether the handler may have deleted the job itself. */
+  hasCalledComplete = false;
+  readonly #settings: WorkSettings;
+
+  constructor(settings: WorkSettings, row: ClaimedRow, lease: string) {
+    this.#settings = settings;
+    this.row = row;
+    this.lease = lease;
+  }
+
+  async run(handler: (payload: never, job: Job) => unknown): Promise<void> {
+    const { row, controller } = this;
+    await handler(JSON.parse(row.payload) as never, {
+      id: row.id,
+      attempt: row.attempts,
+      // Creating a signal takes longer than the rest of an attempt.
+      get signal() {
+        return controller.signal;
+      },
+      complete: transaction => this.#complete(transaction),
+    });
+  }
+
+  async #complete(transaction: Target): Promise<void> {
+    const { execute, isTransaction } = executorOf('complete()', transaction);
+    // The job would be deleted at once, and so be lost if the handler's writes failed.
+    if (!isTransaction)
+      throw usageError('complete() must get a transaction', 'pass the argument of your transaction function');
+    this.hasCalledComplete = true;
+    const deleted = await unlessMissing(
+      execute(APPLICATION_SQL.complete, [this.#settings.name, this.row.id, this.lease]),
+      0,
+    );
+    if (deleted === 0)
+      throw this.lostError(
+        'let the transaction roll back. It must be in the database of the queue, and call complete() once',
+      );
+  }
+
+  lostError(hint?: string): DqliteError {
+    const message = `job ${this.row.id} does not belong to attempt ${this.row.attempts} any more`;
+    return new DqliteError('ABORTED', message, { hint, committed: false });
+  }
+
+  /** Decides when the job runs again after `error`. */
+  reschedulingAfter(error: unknown): Rescheduling {
+    const delayMs = this.row.attempts >= this.#settings.attempts ? null : this.#retryDelayMs(error);
+    // The properties of an error are left out, because those of an HTTP client include its credentials.
+    const text = isError(error) ? String(error.stack ?? error.message) : inspect(error, { depth: 0 });
+    return {
+      state: delayMs === null ? 'failed' : 'waiting',
+      delayMs: Math.max(0, Math.ceil(delayMs ?? 0)),
+      error: text.slice(0, MAX_ERROR_LENGTH).toWellFormed().replaceAll('\0', ' '),
+    };
+  }
+
+  #retryDelayMs(error: unknown): number | null {
+    const { attempts } = this.row;
+    try {
+      const delayMs = this.#settings.retryDelayMs?.(error, attempts);
+      if (delayMs !== null && delayMs !== undefined) checkValue('the result of retryDelayMs', delayMs, DELAY);
+      if (delayMs !== undefined) return delayMs;
+    } catch (failure) {
+      report(this.#settings, failure);
+    }
+    return backoffDelayMs(RETRY_BACKOFF, attempts - 1) * (1 + Math.random() / 4);
+  }
+}
+
+/** Passes an error to the application. Never throws. */
+export function report({ name, onError }: WorkSettings, error: unknown, job?: FailedAttempt): void {
+  const warn = (cause: unknown): void => {
+    const what =
+      job === undefined ? '' : `attempt ${job.attempt} of job ${job.id} failed${job.willRetry ? '' : ' for good'}: `;
+    const detail = cause instanceof DqliteError ? cause.hint : isError(cause) ? cause.stack : undefined;
+    const message = isError(cause) ? messageOf(cause) : inspect(cause, { depth: 0 });
+    process.emitWarning(`queue "${name}": ${what}${message}`, { type: 'DqliteJobWarning', ...(detail && { detail }) });
+  };
+  if (onError === undefined) warn(error);
+  else Promise.try(onError, error, job).catch(warn);
+}
