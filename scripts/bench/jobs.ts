@@ -18,6 +18,8 @@ const QUEUES: readonly QueueName[] = ['ours', 'graphile-worker', 'pg-boss'];
 /** The time that workers get to reach their rate. */
 const RAMP_MS = 500;
 const TRICKLED_JOBS = 30;
+/** By default, pg-boss fetches jobs at this interval, so its turns last a multiple of it. */
+const POLL_SECONDS = 2;
 
 type Instance = LoadProcess<InstanceRequest, number[]>;
 type Request = InstanceRequest extends infer Each ? (Each extends unknown ? Omit<Each, 'queue'> : never) : never;
@@ -44,13 +46,15 @@ class Side {
 
   /** Runs `measure` while all workers are busy. A turn whose queue runs empty is repeated with more jobs. */
   async whileBusy(tuning: Tuning, seconds: number, backlog: number, measure?: () => Promise<number>): Promise<number> {
+    const isPolling = this.queue === 'pg-boss' && tuning === 'default';
     for (;;) {
       const jobs = backlog + Math.ceil(1.5 * (this.#rates.get(tuning) ?? 2000) * (seconds + RAMP_MS / 1000)) + 3000;
       await this.ask(0, { kind: 'fill', jobs });
       await this.askAll({ kind: 'start', tuning });
       await sleep(RAMP_MS);
       const before = await this.askAll({ kind: 'count' });
-      const result = await (measure?.() ?? sleep(1000 * seconds));
+      const result = await (measure?.() ??
+        sleep(1000 * (isPolling ? POLL_SECONDS * Math.ceil(seconds / POLL_SECONDS) : seconds)));
       const after = await this.askAll({ kind: 'count' });
       await this.askAll({ kind: 'stop' });
       const rate = sum(after.map(([count, atMs], i) => (1000 * (count! - before[i]![0]!)) / (atMs! - before[i]![1]!)));

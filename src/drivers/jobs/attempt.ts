@@ -92,7 +92,7 @@ export class Attempt {
   reschedulingAfter(error: unknown): Rescheduling {
     const delayMs = this.row.attempts >= this.#settings.attempts ? null : this.#retryDelayMs(error);
     // The properties of an error are left out, because those of an HTTP client include its credentials.
-    const text = isError(error) ? String(error.stack ?? error.message) : inspect(error, { depth: 0 });
+    const text = isError(error) && typeof error.stack === 'string' ? error.stack : inspect(error, { depth: 0 });
     return {
       state: delayMs === null ? 'failed' : 'waiting',
       delayMs: Math.max(0, Math.ceil(delayMs ?? 0)),

@@ -31,11 +31,8 @@ const UNLESS_DUPLICATE = 'ON CONFLICT (name, key) WHERE key IS NOT NULL DO NOTHI
 const INSERT = `INSERT INTO ${TABLE} (name, id, priority, run_at, key, payload)`;
 const START = `UPDATE ${BY_ID} SET state = 'running', lease = :lease, run_at = ${NOW} + :leaseMs, attempts = attempts + 1, key = NULL`;
 
-const earliest = (...states: string[]): string => {
-  const pairs = states.flatMap(state => [1, 2, 3, 4, 5].map(priority => `('${state}', ${priority})`));
-  return `(SELECT min((SELECT min(run_at) FROM ${BY_STATE} WHERE name = :name AND state = column1 AND priority = column2))
-  FROM (VALUES ${pairs.join(', ')}))`;
-};
+const earliest = (condition: string): string =>
+  `(SELECT min(run_at) FROM ${BY_STATE} WHERE name = :name AND ${condition} AND ${ANY_PRIORITY})`;
 
 /** What a worker must know about its queue. The times are those of the leader's clock. */
 export interface QueueState {
@@ -48,8 +45,8 @@ export interface QueueState {
   readonly tick: number | null;
 }
 
-const STATE = `SELECT CASE WHEN :limit IS NULL OR ${RUNNING_COUNT} < :limit THEN ${earliest('waiting')} END AS due,
-  ${earliest('running', 'overdue')} AS expiry, ${ORIGIN} AS origin,
+const STATE = `SELECT CASE WHEN :limit IS NULL OR ${RUNNING_COUNT} < :limit THEN ${earliest("state = 'waiting'")} END AS due,
+  ${earliest(IS_LEASED)} AS expiry, ${ORIGIN} AS origin,
   (SELECT payload FROM ${BY_ID} WHERE ${IS_SCHEDULE}) AS schedule, (SELECT run_at FROM ${BY_ID} WHERE ${IS_SCHEDULE}) AS tick`;
 
 /** The statements of an application. ORMs may run them, so their parameters are positional, and begin with the queue's name. */

@@ -29,7 +29,7 @@ export const usageError = (message: string, hint?: string): DqliteError =>
 /** Recognizes its argument by shape, because an application can load two copies of a package. Throws DqliteError USAGE. */
 export function executorOf(call: string, on: Target): { readonly execute: Execute; readonly isTransaction: boolean } {
   if (hasMethod(on, '$executeRawUnsafe')) {
-    const prisma = on as { $executeRawUnsafe(sql: string, ...values: unknown[]): Promise<number> };
+    const prisma: { $executeRawUnsafe(sql: string, ...values: unknown[]): Promise<number> } = on;
     const execute: Execute = (sql, parameters = []) => prisma.$executeRawUnsafe(sql, ...parameters);
     return { execute, isTransaction: !hasMethod(on, '$connect') };
   }

@@ -78,7 +78,7 @@ test("inherited: 'run' applies to its own queue only, and keeps keys and missed 
   const db = await createTestDatabase(t, { template });
   const { runs } = observe(t, queue, db, () => {}, { ...YEARLY, inherited: 'run', leaseMs: 500 });
   await untilCounts(queue, db, { waiting: 1 });
-  assert.deepEqual(runs.map(({ payload }) => String(payload)).sort(), ['null', 'running', 'waiting']);
+  assert.deepEqual(new Set(runs.map(({ payload }) => payload)), new Set([null, 'running', 'waiting']));
   observe(t, other, db);
   await untilCounts(other, db, { held: 1 });
 });

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { CamelCasePlugin, Kysely } from 'kysely';
-import { connect } from '../../../src/client/index.ts';
+import { connect, type NamedParameters } from '../../../src/client/index.ts';
 import { drizzle } from '../../../src/drivers/drizzle/index.ts';
 import { defineQueue, type Target } from '../../../src/drivers/jobs/index.ts';
 import { APPLICATION_SQL, SCHEMA, WORKER_SQL } from '../../../src/drivers/jobs/table.ts';
@@ -178,6 +178,27 @@ test('no statement scans the table or sorts a backlog, even with the statistics 
     if (name === 'claim') assert.match(details, /\(name=\? AND state=\? AND priority=\? AND run_at<\?\)/);
     if (name === 'claim' || name === 'list') assert.doesNotMatch(details, /ORDER BY/, name);
   }
+});
+
+test('inspecting a queue and claiming take far less time than a scan of its delayed jobs', async t => {
+  const db = await createTestDatabase(t);
+  await queue.add(db, 'now', { priority: 5 });
+  await db.exec(`WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200000)
+    INSERT INTO dqlite_job (id, name, priority, run_at, payload) SELECT i, 'mail', 1 + i / 100000, ${Date.now() + DAY_MS} + i, '0' FROM n`);
+  await db.query(WORKER_SQL.addOrigin, { name: 'mail', origin: 'o' });
+  const fastestMs = async (sql: string, parameters: NamedParameters): Promise<number> => {
+    let ms = Infinity;
+    for (const _ of range(10)) {
+      const startMs = performance.now();
+      await db.query(sql, { name: 'mail', ...parameters });
+      ms = Math.min(ms, performance.now() - startMs);
+    }
+    return ms;
+  };
+  const scanMs = await fastestMs('SELECT min(+run_at) FROM dqlite_job WHERE name = :name', {});
+  const claim = { lease: 'l', leaseMs: 1, origin: 'o', count: 10, limit: 5, payloadBytes: 9 };
+  for (const ms of [await fastestMs(WORKER_SQL.inspect, { limit: 5 }), await fastestMs(WORKER_SQL.claim, claim)])
+    assert.ok(ms < scanMs / 4, `${ms} ms, and ${scanMs} ms for a scan`);
 });
 
 test('a worker runs at most `concurrency` jobs, and claims no others', async t => {
