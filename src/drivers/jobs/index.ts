@@ -3,7 +3,7 @@
 import '../../base/host/missing-globals.ts';
 import type { Client, OnceResult } from '../../client/index.ts';
 import type { Job } from './attempt.ts';
-import { Leases } from './leases.ts';
+import { ClaimedJobs } from './claimed-jobs.ts';
 import {
   checkOptions,
   checkValue,
@@ -69,7 +69,7 @@ const RUN_DUE_LEASE_MS = 900_000;
 const stateOf = (stored: string): JobState => (stored === 'overdue' ? 'running' : (stored as JobState));
 
 /** A queue whose jobs have payloads of type `T`. Invalid arguments cause DqliteError USAGE, before anything is stored. */
-export class Queue<T = void> {
+export class JobQueue<T = void> {
   readonly name: string;
 
   /** @internal */
@@ -131,19 +131,19 @@ export class Queue<T = void> {
         `the queue "${name}" has had a worker in another database, of which this is a copy`,
         "pass inherited: 'run'",
       );
-    const leases = new Leases(client, workSettingsOf(name, { ...others, leaseMs: RUN_DUE_LEASE_MS }));
+    const claimed = new ClaimedJobs(client, workSettingsOf(name, { ...others, leaseMs: RUN_DUE_LEASE_MS }));
     let count = 0;
     for (const { id } of await client.query<{ id: string }>(WORKER_SQL.due, { name, aheadMs })) {
-      const attempt = await leases.claimById(id);
+      const attempt = await claimed.claimById(id);
       if (attempt === undefined) continue;
       try {
         await attempt.run(handler);
-        leases.settle(attempt);
+        claimed.settle(attempt);
       } catch (error) {
-        leases.settle(attempt, attempt.reschedulingAfter(error));
+        claimed.settle(attempt, attempt.reschedulingAfter(error));
         throw error;
       } finally {
-        await leases.store();
+        await claimed.store();
       }
       count++;
     }
@@ -214,6 +214,6 @@ export class Queue<T = void> {
  *
  *     export const welcome = defineQueue<{ userId: number }>('welcome');
  */
-export function defineQueue<T = void>(name: string): Queue<T> {
-  return new Queue<T>(name);
+export function defineQueue<T = void>(name: string): JobQueue<T> {
+  return new JobQueue<T>(name);
 }

@@ -8,7 +8,7 @@ import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Client } from '../../client/index.ts';
 import { RELEASED, report, type Attempt, type Job, type Rescheduling } from './attempt.ts';
-import { Leases } from './leases.ts';
+import { ClaimedJobs } from './claimed-jobs.ts';
 import { checkOptions, TIMEOUT, type WorkSettings } from './options.ts';
 import { WORKER_SQL, type QueueState } from './table.ts';
 import { WorkerClient } from './target.ts';
@@ -42,7 +42,7 @@ export class QueueWorker implements Worker {
   readonly #db: Client;
   readonly #settings: WorkSettings;
   readonly #handler: (payload: never, job: Job) => unknown;
-  readonly #leases: Leases;
+  readonly #claimed: ClaimedJobs;
   readonly #upkeep: Upkeep;
   /** Aborted when the worker ends, which cancels its calls. */
   readonly #ended = new AbortController();
@@ -72,7 +72,7 @@ export class QueueWorker implements Worker {
     this.#db = db;
     this.#handler = handler;
     this.#settings = settings;
-    this.#leases = new Leases(client, settings);
+    this.#claimed = new ClaimedJobs(client, settings);
     this.#upkeep = new Upkeep(client, settings);
     this.#timers.push(repeatEvery(realClock, this.#renewalMs, () => void this.#renew()));
     this.done = this.#loop();
@@ -92,7 +92,7 @@ export class QueueWorker implements Worker {
       this.#wakeUp = Promise.withResolvers();
       const results = await Promise.allSettled([this.#store(), this.#claim()]);
       const failure = results.find(result => result.status === 'rejected');
-      if (this.#isStopping && this.#leases.isEmpty) this.#end();
+      if (this.#isStopping && this.#claimed.isEmpty) this.#end();
       const sleepMs = failure === undefined ? this.#prepareSleep() : this.#handleFailure(failure.reason);
       if (sleepMs <= 0 || this.#ended.signal.aborted) continue;
       const timer = sleepMs === Infinity ? undefined : realClock.setTimer(sleepMs, this.#wakeUp.resolve);
@@ -103,13 +103,13 @@ export class QueueWorker implements Worker {
   }
 
   async #store(): Promise<void> {
-    const hasStored = await this.#leases.store();
+    const hasStored = await this.#claimed.store();
     // The concurrent claim may have counted these jobs as running.
     if (hasStored && this.#settings.globalConcurrency !== undefined) this.#mustInspect = true;
   }
 
   async #claim(): Promise<void> {
-    await this.#leases.releaseOpenClaim();
+    await this.#claimed.releaseOpenClaim();
     if (this.#isStopping) return;
     this.#considerResult();
     if (this.#mustInspect || this.#untilInspectionMs() <= 0) {
@@ -119,7 +119,7 @@ export class QueueWorker implements Worker {
     }
     const count = this.#freeSlots;
     if (this.#untilClaimMs() > 0) return;
-    const attempts = await this.#leases.claim(count, this.#state.origin!);
+    const attempts = await this.#claimed.claim(count, this.#state.origin!);
     if (attempts.length < count) this.#mustInspect = true;
     for (const attempt of attempts) this.#start(attempt);
   }
@@ -149,14 +149,14 @@ export class QueueWorker implements Worker {
   #settle(attempt: Attempt, rescheduling?: Rescheduling): void {
     this.#running.get(attempt)?.cancel();
     this.#running.delete(attempt);
-    this.#leases.settle(attempt, rescheduling);
+    this.#claimed.settle(attempt, rescheduling);
     this.#wakeUp.resolve();
   }
 
   async #renew(): Promise<void> {
     if (this.#isRenewing) return;
     this.#isRenewing = true;
-    await this.#leases.renew().catch((error: unknown) => this.#handleError(error));
+    await this.#claimed.renew().catch((error: unknown) => this.#handleError(error));
     this.#isRenewing = false;
   }
 
@@ -237,7 +237,7 @@ export class QueueWorker implements Worker {
     checkOptions('stop()', options, { timeoutMs: TIMEOUT });
     this.#isStopping = true;
     this.#wakeUp.resolve();
-    if (this.#leases.isEmpty) this.#end();
+    if (this.#claimed.isEmpty) this.#end();
     const giveUp = (): void => {
       this.#releaseRunning();
       this.#timers.push(realClock.setTimer(RELEASE_MS, () => this.#end()));

@@ -2,7 +2,7 @@
 
 import type { TestContext } from 'node:test';
 import { DqliteError, type Client } from '../../../src/client/index.ts';
-import type { FailedAttempt, Handler, Job, Queue, Worker, WorkOptions } from '../../../src/drivers/jobs/index.ts';
+import type { FailedAttempt, Handler, Job, JobQueue, Worker, WorkOptions } from '../../../src/drivers/jobs/index.ts';
 import { until } from '../../support/wait.ts';
 
 export const LEASE_MS = 1000;
@@ -17,7 +17,7 @@ export interface Observed<T> {
 
 export function observe<T>(
   t: TestContext,
-  queue: Queue<T>,
+  queue: JobQueue<T>,
   db: Client,
   handler: Handler<T> = () => {},
   options: WorkOptions = {},
@@ -32,14 +32,14 @@ export function observe<T>(
   return { worker, runs, errors, started: count => until(() => runs.length >= count, `${count} starts`) };
 }
 
-export function untilCounts<T>(queue: Queue<T>, db: Client, expected: Record<string, number> = {}): Promise<void> {
+export function untilCounts<T>(queue: JobQueue<T>, db: Client, expected: Record<string, number> = {}): Promise<void> {
   const isReached = async (): Promise<boolean> =>
     Object.entries(await queue.counts(db)).every(([state, count]) => count === (expected[state] ?? 0));
   return until(isReached, `the counts ${JSON.stringify(expected)}`);
 }
 
 /** Waits until a worker has stored the origin of its queue. */
-export function untilWorking<T>(queue: Queue<T>, db: Client): Promise<void> {
+export function untilWorking<T>(queue: JobQueue<T>, db: Client): Promise<void> {
   const hasOrigin = async (): Promise<boolean> =>
     (await db.sql`SELECT 1 FROM dqlite_job WHERE state = 'origin' AND name = ${queue.name}`.catch(() => [])).length > 0;
   return until(hasOrigin, 'the worker has started');

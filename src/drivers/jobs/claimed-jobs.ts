@@ -14,7 +14,7 @@ const MAX_CLAIMED_BYTES = 4 * MIB;
 const fencesOf = (attempts: readonly Attempt[]): string =>
   JSON.stringify(attempts.map(({ row, lease }) => [row.id, lease]));
 
-export class Leases {
+export class ClaimedJobs {
   readonly #client: WorkerClient;
   readonly #settings: WorkSettings;
   readonly #held = new Set<Attempt>();
