@@ -39,6 +39,10 @@ class Caller {
     return this.#session.client.longTransaction !== undefined;
   }
 
+  cancelAsOperator(): void {
+    this.#session.cancelWork('an operator canceled it');
+  }
+
   #waitFor(count: number): void {
     for (let round = 0; this.client.answers.length < count; round++) {
       assert.ok(round < 10_000, 'the request is answered');
@@ -155,6 +159,27 @@ test('a slow read before the first write runs on a read runner, even after a pra
   db.rows('SELECT * FROM t');
   db.sendSlowly(SLOW_READ, 'query');
   assert.deepEqual(rowsOf(db.answer()), [[20_000]]);
+  db.run('COMMIT');
+  db.close();
+});
+
+test("an operator's cancellation rolls back a script that has yielded between its statements", async () => {
+  const db = await Caller.create({ maxFastWriteMs: 1000 });
+  db.sendSlowly(`BEGIN; ${'INSERT INTO log VALUES (1);'.repeat(20)} COMMIT`);
+  assert.deepEqual([db.client.answers, db.isMoved], [[], false]);
+  db.cancelAsOperator();
+  assert.equal(db.answer().kind, 'failure');
+  db.run('ROLLBACK');
+  assert.deepEqual(db.rows('SELECT n FROM log'), []);
+  db.close();
+});
+
+test('a PRAGMA with a syntax error leaves no setting behind a runner', async () => {
+  const db = await Caller.create();
+  db.run('BEGIN');
+  db.move();
+  assert.equal(db.exec('PRAGMA recursive_triggers = 1 SELECT 1').kind, 'failure');
+  assert.deepEqual([db.isMoved, db.rows('PRAGMA recursive_triggers')], [true, [[0]]]);
   db.run('COMMIT');
   db.close();
 });

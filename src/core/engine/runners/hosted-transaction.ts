@@ -11,6 +11,7 @@ import {
   STMT_DELETE_DATABASE,
   STMT_JOURNAL_MODE,
   ChangesDigest,
+  catchSqlError,
   SqlError,
   type SqlConnection,
   type Sqlite,
@@ -199,7 +200,12 @@ export class HostedTransaction {
     reportStatementOffset(this.#progressCounters, offset);
     connection.flags = action.flags;
     connection.loadCounters(action.counters);
-    const compiled = compile(connection, job, offset, false);
+    const compiled = catchSqlError(() => compile(connection, job, offset, false));
+    if (compiled instanceof SqlError) {
+      // SQLite applies a PRAGMA before it notices a syntax error behind it, and the client's connection would not know of that setting.
+      connection.flags = action.flags;
+      throw compiled;
+    }
     let { statement } = compiled;
     if (statement === undefined) return;
     try {
