@@ -1,18 +1,20 @@
 /** One run of a job's handler, and what its outcome means for the job. */
 
-import { inspect } from 'node:util';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
-import { DqliteError, isError, messageOf } from '../../base/lib/errors.ts';
-import { checkValue, DELAY, type FailedAttempt, type WorkSettings } from './options.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { checkValue, DELAY, timeOfJobId, type FailedAttempt, type WorkSettings } from './options.ts';
 import { APPLICATION_SQL, RETRY_BACKOFF } from './table.ts';
 import { executorOf, unlessMissing, usageError, type Target } from './target.ts';
 
 const MAX_ERROR_LENGTH = 4096;
+const MAX_CAUSES = 3;
 
 /** The second argument of a handler. */
 export interface Job {
   /** The same in every attempt, so it can serve as an idempotency key for other services. */
   readonly id: string;
+  /** When the job was added, by the clock of that process. For the job of a schedule, this is the time of its tick. */
+  readonly createdAt: Date;
   /** Counts from 1. */
   readonly attempt: number;
   /** Aborted when the attempt times out, the worker stops without waiting for it, or another worker may have the job. */
@@ -26,6 +28,7 @@ export interface Job {
 
 export interface ClaimedRow {
   readonly id: string;
+  readonly priority: number;
   readonly attempts: number;
   readonly payload: string;
 }
@@ -58,6 +61,7 @@ export class Attempt {
     const { row, controller } = this;
     await handler(JSON.parse(row.payload) as never, {
       id: row.id,
+      createdAt: timeOfJobId(row.id),
       attempt: row.attempts,
       // Creating a signal takes longer than the rest of an attempt.
       get signal() {
@@ -91,12 +95,10 @@ export class Attempt {
   /** Decides when the job runs again after `error`. */
   reschedulingAfter(error: unknown): Rescheduling {
     const delayMs = this.row.attempts >= this.#settings.attempts ? null : this.#retryDelayMs(error);
-    // The properties of an error are left out, because those of an HTTP client include its credentials.
-    const text = isError(error) && typeof error.stack === 'string' ? error.stack : inspect(error, { depth: 0 });
     return {
       state: delayMs === null ? 'failed' : 'waiting',
       delayMs: Math.max(0, Math.ceil(delayMs ?? 0)),
-      error: text.slice(0, MAX_ERROR_LENGTH).toWellFormed().replaceAll('\0', ' '),
+      error: describe(error).slice(0, MAX_ERROR_LENGTH).toWellFormed().replaceAll('\0', ' '),
     };
   }
 
@@ -113,15 +115,26 @@ export class Attempt {
   }
 }
 
+/** Returns the stack traces of an error and its causes. Other properties are left out, because those of an HTTP client include its credentials. */
+function describe(error: unknown, depth = 0): string {
+  try {
+    if (Object(error) !== error) return String(error);
+    const { stack, message, cause } = error as Record<string, unknown>;
+    const text = [stack, message].find(part => typeof part === 'string') ?? 'an object without a message';
+    return cause === undefined || depth === MAX_CAUSES ? text : `${text}\nCaused by: ${describe(cause, depth + 1)}`;
+  } catch {
+    return 'an unreadable object';
+  }
+}
+
 /** Passes an error to the application. Never throws. */
 export function report({ name, onError }: WorkSettings, error: unknown, job?: FailedAttempt): void {
-  const warn = (cause: unknown): void => {
-    const what =
-      job === undefined ? '' : `attempt ${job.attempt} of job ${job.id} failed${job.willRetry ? '' : ' for good'}: `;
-    const detail = cause instanceof DqliteError ? cause.hint : isError(cause) ? cause.stack : undefined;
-    const message = isError(cause) ? messageOf(cause) : inspect(cause, { depth: 0 });
-    process.emitWarning(`queue "${name}": ${what}${message}`, { type: 'DqliteJobWarning', ...(detail && { detail }) });
-  };
-  if (onError === undefined) warn(error);
-  else Promise.try(onError, error, job).catch(warn);
+  const warn = (text: string): void => process.emitWarning(`queue "${name}": ${text}`, 'DqliteJobWarning');
+  if (onError !== undefined)
+    Promise.try(onError, error, job).catch((failure: unknown) => warn(`onError failed: ${describe(failure)}`));
+  else if (job !== undefined)
+    warn(`attempt ${job.attempt} of job ${job.id} failed${job.willRetry ? '' : ' permanently'}: ${describe(error)}`);
+  else if (!(error instanceof DqliteError)) warn(describe(error));
+  else
+    warn(`${error.message} (${(error.committed === 'unknown' ? undefined : error.hint) ?? 'the worker will retry'})`);
 }

@@ -44,7 +44,7 @@ export class ClaimedJobs {
     if (rows.some(({ payload }) => payload === null))
       rows = await this.#client.query(WORKER_SQL.payloads, { jobs: JSON.stringify(rows.map(({ id }) => [id, lease])) });
     this.#openClaim = undefined;
-    return rows.map(row => this.#hold(row, lease));
+    return rows.sort((a, b) => a.priority - b.priority).map(row => this.#hold(row, lease));
   }
 
   /** Claims one job, if it still waits. */
@@ -100,7 +100,13 @@ export class ClaimedJobs {
     // A full database accepts only deletions, so they are not in the batch.
     if (succeeded.length > 0) await this.#client.query(WORKER_SQL.finish, { jobs: fencesOf(succeeded) });
     this.#forget(succeeded);
-    if (updates.length > 0) await this.#client.batch([...updates, [WORKER_SQL.purge, { name, keepMs }]]);
+    if (updates.length > 0) {
+      await this.#client.batch([...updates, [WORKER_SQL.purge, { name, keepMs }]]).catch((failure: unknown) => {
+        if (!(failure instanceof DqliteError) || failure.sqliteName?.startsWith('SQLITE_FULL') !== true) throw failure;
+        // The text of an error can need a new page.
+        return this.#client.batch(updates.map(([sql, parameters]) => [sql, { ...parameters, error: null }]));
+      });
+    }
     this.#forget(outcomes.map(([attempt]) => attempt));
     return outcomes.length > 0;
   }

@@ -17,7 +17,7 @@ import {
   workSettingsOf,
 } from './options.ts';
 import type { AddOptions, Rule, WorkOptions } from './options.ts';
-import { APPLICATION_SQL, WORKER_SQL, type QueueState } from './table.ts';
+import { APPLICATION_SQL, LEASED_STATES, WORKER_SQL, type QueueState } from './table.ts';
 import { checkClient, executorOf, unlessMissing, usageError, withTable, WorkerClient, type Target } from './target.ts';
 import { isCopy } from './upkeep.ts';
 import { QueueWorker, type Worker } from './worker.ts';
@@ -38,7 +38,7 @@ export interface StoredJob<T> {
   readonly state: JobState;
   readonly payload: OnceResult<T>;
   readonly priority: number;
-  /** When the job is due, its lease ends, or it failed. A job that was put back at the front of the queue has the year 1970. */
+  /** When the job is due, its lease ends, or it failed. A job that `stop` or a crash has returned has the time 0, which puts it first. */
   readonly runAt: Date;
   /** How often the job has started. */
   readonly attempts: number;
@@ -65,8 +65,7 @@ const AS_NUMBERS = { integers: 'number' } as const;
 /** `runDue` renews no lease. */
 const RUN_DUE_LEASE_MS = 900_000;
 
-/** A job whose lease has expired still belongs to its worker for a while. */
-const stateOf = (stored: string): JobState => (stored === 'overdue' ? 'running' : (stored as JobState));
+const stateOf = (stored: string): JobState => (LEASED_STATES.includes(stored) ? 'running' : (stored as JobState));
 
 /** A queue whose jobs have payloads of type `T`. Invalid arguments cause DqliteError USAGE, before anything is stored. */
 export class JobQueue<T = void> {
@@ -157,7 +156,7 @@ export class JobQueue<T = void> {
   ): Promise<StoredJob<T>[]> {
     checkClient('list()', db);
     checkOptions('list()', options, { state: oneOf(...STATES), limit: integer(1) });
-    const states = [...STATES, 'overdue'].filter(state => stateOf(state) === (options.state ?? stateOf(state)));
+    const states = [...STATES, ...LEASED_STATES].filter(state => stateOf(state) === (options.state ?? stateOf(state)));
     const query = db.query<ListedRow>(
       APPLICATION_SQL.list,
       [this.name, JSON.stringify(states), options.limit ?? 100],

@@ -8,6 +8,7 @@ import { unknownOptionError } from '../../client/internal.ts';
 import { MAX_TIMER_MS } from '../../client/options.ts';
 import { usageError } from './target.ts';
 
+/** The options of `add`, and of each job of `addMany`. */
 export interface AddOptions {
   /** How long the job waits before it is due, by the leader's clock. Default 0. */
   readonly delayMs?: number | undefined;
@@ -24,10 +25,11 @@ export interface FailedAttempt {
   readonly id: string;
   /** Counts from 1. */
   readonly attempt: number;
-  /** False if the job is now `failed`. */
+  /** False if the job is now `failed`. A job whose `complete` has committed is not retried in either case. */
   readonly willRetry: boolean;
 }
 
+/** The options of `work`. */
 export interface WorkOptions {
   /** How many jobs this worker runs at a time. Default 10, and at most 10,000. */
   readonly concurrency?: number | undefined;
@@ -104,10 +106,18 @@ const WORK_RULES: Record<keyof WorkOptions, Rule> = {
   leaseMs: integer(500, MAX_TIMER_MS),
   keepFailedMs: integer(0),
   cron: NAME,
-  timeZone: NAME,
+  timeZone: ["a time zone such as 'Europe/Berlin'", isTimeZone],
   inherited: INHERITED,
   onError: FUNCTION,
 };
+
+function isTimeZone(timeZone: unknown): boolean {
+  try {
+    return typeof timeZone === 'string' && Intl.DateTimeFormat('en', { timeZone }) !== undefined;
+  } catch {
+    return false;
+  }
+}
 
 export function checkValue(what: string, value: unknown, [expected, isValid]: Rule): void {
   if (!isValid(value))
@@ -142,12 +152,17 @@ export function workSettingsOf(name: string, options: WorkOptions): WorkSettings
 let lastId = '';
 
 /** Returns a UUIDv7. Those of one millisecond ascend too, so that jobs with the same time start in the order in which they were added. */
-export function newJobId(): string {
+function newJobId(): string {
   const id = randomUUIDv7();
   if (id > lastId) return (lastId = id);
   const count = (Number.parseInt(lastId.slice(-12), 16) + 1) % 2 ** 48;
   return (lastId = lastId.slice(0, -12) + count.toString(16).padStart(12, '0'));
 }
+
+/** A UUIDv7 begins with its time, as 12 hexadecimal digits with a hyphen after the eighth. */
+export const jobIdAt = (timeMs: number): string =>
+  timeMs.toString(16).padStart(12, '0').replace(/^.{8}/, '$&-') + randomUUIDv7().slice(13);
+export const timeOfJobId = (id: string): Date => new Date(Number.parseInt(id.slice(0, 13).replace('-', ''), 16));
 
 type NewJob = [
   id: string,

@@ -16,13 +16,16 @@ export const SCHEMA: readonly string[] = [
   `CREATE UNIQUE INDEX IF NOT EXISTS ${TABLE}_key ON ${TABLE} (name, key) WHERE key IS NOT NULL`,
 ];
 
+/** A job whose lease has expired still belongs to its worker for one or two grace periods. */
+export const LEASED_STATES: readonly string[] = ['running', 'overdue', 'overdue-again'];
+
 export const RETRY_BACKOFF = { firstMs: 1000, maxMs: 3_600_000 } as const;
 
 const BY_ID = `${TABLE} INDEXED BY sqlite_autoindex_${TABLE}_1`;
 const BY_STATE = `${TABLE} INDEXED BY ${TABLE}_next`;
 /** Listing the priorities lets the index skip the jobs that are not due. */
 const ANY_PRIORITY = 'priority IN (1, 2, 3, 4, 5)';
-const IS_LEASED = "state IN ('running', 'overdue')";
+const IS_LEASED = `state IN (${LEASED_STATES.map(state => `'${state}'`).join(', ')})`;
 const IS_HELD_BY_WORKER = '(id, lease) IN (SELECT value ->> 0, value ->> 1 FROM json_each(:jobs))';
 const ORIGIN = `(SELECT payload FROM ${BY_ID} WHERE id = 'origin:' || :name)`;
 const IS_SCHEDULE = "id = 'schedule:' || :name";
@@ -98,8 +101,8 @@ export const WORKER_SQL: Readonly<Record<WorkerStatement, string>> = {
   claim: `${START} WHERE id IN (SELECT id FROM ${BY_STATE}
   WHERE name = :name AND state = 'waiting' AND ${ANY_PRIORITY} AND run_at <= ${NOW} AND ${ORIGIN} = :origin ORDER BY priority, run_at
   LIMIT CASE WHEN :limit IS NULL THEN :count ELSE max(0, min(:count, :limit - ${RUNNING_COUNT})) END)
-  RETURNING id, attempts, iif(length(CAST(payload AS BLOB)) <= :payloadBytes, payload, NULL) AS payload`,
-  payloads: `SELECT id, attempts, payload FROM ${BY_ID} WHERE ${IS_HELD_BY_WORKER}`,
+  RETURNING id, priority, attempts, iif(length(CAST(payload AS BLOB)) <= :payloadBytes, payload, NULL) AS payload`,
+  payloads: `SELECT id, priority, attempts, payload FROM ${BY_ID} WHERE ${IS_HELD_BY_WORKER}`,
   unclaim: `UPDATE ${BY_STATE} SET state = 'waiting', lease = NULL, run_at = 0, attempts = attempts - 1
   WHERE name = :name AND ${IS_LEASED} AND lease = :lease`,
   renew: `UPDATE ${BY_ID} SET state = 'running', run_at = ${NOW} + :leaseMs WHERE ${IS_HELD_BY_WORKER} RETURNING id, lease`,
@@ -109,9 +112,10 @@ export const WORKER_SQL: Readonly<Record<WorkerStatement, string>> = {
   run_at = coalesce(${NOW} + :delayMs, 0), attempts = attempts - (:delayMs IS NULL) WHERE id = :id AND lease = :lease`,
   purge: `DELETE FROM ${BY_ID} WHERE id IN (SELECT id FROM ${BY_STATE}
   WHERE name = :name AND state = 'failed' AND ${ANY_PRIORITY} AND run_at < ${NOW} - :keepMs LIMIT 100)`,
-  // An expired lease first gets a grace period. It gets another if this statement is late, because the renewal may have been blocked too.
+  // An expired lease first gets a grace period. It gets a second if this statement is late, because the renewal may have been blocked too.
   rescue: `UPDATE ${BY_STATE} SET (state, lease, error, run_at) = (
-  SELECT 'overdue', lease, error, ${NOW} + :graceMs WHERE state = 'running' OR run_at < ${NOW} - :lateMs
+  SELECT iif(state = 'running', 'overdue', 'overdue-again'), lease, error, ${NOW} + :graceMs
+  WHERE state = 'running' OR state = 'overdue' AND run_at < ${NOW} - :lateMs
   UNION ALL SELECT 'failed', NULL, :error, ${NOW} WHERE attempts >= :attempts
   UNION ALL SELECT 'waiting', NULL, :error,
   iif(attempts = 1, 0, ${NOW} + min(${RETRY_BACKOFF.firstMs} << min(attempts - 1, 22), ${RETRY_BACKOFF.maxMs})))
@@ -119,7 +123,7 @@ export const WORKER_SQL: Readonly<Record<WorkerStatement, string>> = {
   addOrigin: `INSERT INTO ${TABLE} (id, name, state, run_at, payload) VALUES ('origin:' || :name, :name, 'origin', 0, :origin)
   ON CONFLICT (id) DO NOTHING`,
   hold: `UPDATE ${BY_STATE} SET state = 'held', key = NULL, lease = NULL, run_at = iif(state = 'waiting', run_at, ${NOW})
-  WHERE name = :name AND state IN ('waiting', 'running', 'overdue') AND ${ORIGIN} = :stored`,
+  WHERE name = :name AND (state = 'waiting' OR ${IS_LEASED}) AND ${ORIGIN} = :stored`,
   dropSchedule: `DELETE FROM ${BY_ID} WHERE ${IS_SCHEDULE} AND ${ORIGIN} = :stored`,
   replaceOrigin: `UPDATE ${BY_ID} SET payload = :origin WHERE id = 'origin:' || :name AND payload = :stored`,
   countHeld: `SELECT count(*) AS count FROM ${BY_STATE} WHERE name = :name AND state = 'held'`,
@@ -131,5 +135,5 @@ export const WORKER_SQL: Readonly<Record<WorkerStatement, string>> = {
   addTick: `${INSERT} SELECT :name, :id, 3, :tick, 'dqlite:cron', 'null' WHERE changes() = 1 ${UNLESS_DUPLICATE}`,
   due: `SELECT id FROM ${BY_STATE} WHERE name = :name AND state = 'waiting' AND ${ANY_PRIORITY} AND run_at <= ${NOW} + :aheadMs
   ORDER BY priority, run_at, id`,
-  start: `${START} WHERE id = :id AND state = 'waiting' RETURNING id, attempts, payload`,
+  start: `${START} WHERE id = :id AND state = 'waiting' RETURNING id, priority, attempts, payload`,
 };

@@ -52,7 +52,7 @@ export function executorOf(call: string, on: Target): { readonly execute: Execut
       `the first argument of ${call} must be a client, Drizzle, Kysely or Prisma, or a transaction of one of them`,
     );
   const execute: Execute = async (sql, parameters) => (await db.exec(sql, parameters)).rowsAffected;
-  return { execute, isTransaction: !hasMethod(db, 'listen') };
+  return { execute, isTransaction: !hasMethod(db, 'listen') && !hasMethod(db, 'release') };
 }
 
 /** Throws DqliteError USAGE. */
@@ -100,6 +100,7 @@ export function unlessMissing<T>(work: Promise<T>, empty: T): Promise<T> {
 /** The client of a worker. Its calls create the table if necessary, and end with `signal`. */
 export class WorkerClient {
   readonly db: Client;
+  #hasSeenTable = false;
   readonly #options: { readonly signal: AbortSignal | undefined };
   readonly #plans = new Map<string, ParsedSql>();
 
@@ -120,7 +121,26 @@ export class WorkerClient {
     await this.#withTable(() => this.db.batch(all, this.#options));
   }
 
-  #withTable<T>(work: () => Promise<T>): Promise<T> {
-    return withTable(sql => this.db.exec(sql, [], this.#options), work);
+  async #withTable<T>(work: () => Promise<T>): Promise<T> {
+    const result = await withTable(sql => this.#create(sql), work);
+    this.#hasSeenTable = true;
+    return result;
+  }
+
+  /** A write would bring back a database that was deleted or erased. */
+  async #create(sql: string): Promise<unknown> {
+    const isEmpty = async (): Promise<boolean> =>
+      (
+        await this.db.transaction(tx => tx.query('SELECT 1 FROM sqlite_schema LIMIT 1'), {
+          ...this.#options,
+          mode: 'deferred',
+        })
+      ).length === 0;
+    if (!this.#hasSeenTable || !(await isEmpty())) return this.db.exec(sql, [], this.#options);
+    const hint = 'stop the worker. It continues if the database is created again';
+    throw new DqliteError('CONFIGURATION', `the database ${this.db.databaseName} was deleted`, {
+      hint,
+      committed: false,
+    });
   }
 }

@@ -5,8 +5,8 @@ import { realClock } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import type { Client } from '../../client/index.ts';
 import { report } from './attempt.ts';
-import { newJobId, type WorkSettings } from './options.ts';
-import { WORKER_SQL, type QueueState } from './table.ts';
+import { jobIdAt, type WorkSettings } from './options.ts';
+import { LEASED_STATES, WORKER_SQL, type QueueState } from './table.ts';
 import { usageError, type WorkerClient } from './target.ts';
 
 const LOST_LEASE = 'the worker stopped renewing its lease';
@@ -38,12 +38,8 @@ function scheduleOf(pattern: string, timeZone = 'UTC'): string {
     if (nextTick(schedule, realClock.wallMs()) !== NEVER) return schedule;
     throw new Error('it never fires');
   } catch (error) {
-    const hint =
-      "pass a pattern such as '30 2 * * *' (minute, hour, day, month, weekday), and a zone such as 'Europe/Berlin'";
-    throw usageError(
-      `the cron pattern "${pattern}" in the time zone "${timeZone}" is invalid: ${messageOf(error)}`,
-      hint,
-    );
+    const hint = "pass a pattern such as '30 2 * * *' (minute, hour, day, month, weekday)";
+    throw usageError(`the cron pattern "${pattern}" is invalid: ${messageOf(error)}`, hint);
   }
 }
 
@@ -54,6 +50,7 @@ export class Upkeep {
   readonly #schedule: string | undefined;
   /** Once it has stored its pattern, a worker follows the stored one, so that two versions in a rollout do not alternate. */
   #hasStoredSchedule = false;
+  #reportedSchedule: string | undefined = undefined;
   #hasReportedHeld = false;
   #clockOffsetMs = 0;
 
@@ -125,11 +122,24 @@ export class Upkeep {
       const storing = this.#client.query(WORKER_SQL.setSchedule, { name, schedule: own, next: nextTick(own, now) });
       return storing.then(() => (this.#hasStoredSchedule = true));
     }
+    if (schedule !== own && schedule !== this.#reportedSchedule) this.#reportSchedule(schedule);
     if (tick! > now) return undefined;
     return this.#client.batch([
       [WORKER_SQL.advance, { name, tick, schedule, origin, next: nextTick(schedule, now) }],
-      [WORKER_SQL.addTick, { name, tick, id: newJobId() }],
+      [WORKER_SQL.addTick, { name, tick, id: jobIdAt(tick!) }],
     ]);
+  }
+
+  /** The other worker may be gone, as after a canceled rollout. */
+  #reportSchedule(schedule: string): void {
+    this.#reportedSchedule = schedule;
+    const message = `another worker has changed the schedule from ${this.#schedule} to ${schedule}, which now applies`;
+    report(
+      this.#settings,
+      new DqliteError('CONFIGURATION', message, {
+        hint: 'unless this is a deployment, restart a worker that has the right pattern',
+      }),
+    );
   }
 
   #rescue({ expiry }: QueueState, now: number): Promise<void> | undefined {
@@ -140,7 +150,7 @@ export class Upkeep {
       .query<{ id: string; state: string; attempts: number }>(WORKER_SQL.rescue, parameters)
       .then(rows => {
         for (const { id, state, attempts: attempt } of rows) {
-          if (state === 'overdue') continue;
+          if (LEASED_STATES.includes(state)) continue;
           report(this.#settings, new DqliteError('TIMEOUT', LOST_LEASE), {
             id,
             attempt,

@@ -211,7 +211,8 @@ export class QueueWorker implements Worker {
     this.#refreshedMs = realClock.monotonicMs();
     // A job in the future can also mean that the leader's clock has jumped.
     const isDelayed = state.due !== known.due && (state.due ?? 0) > this.#upkeep.leaderNowMs;
-    this.#mustInspect ||= isDelayed || state.origin !== known.origin || state.tick !== known.tick;
+    this.#mustInspect ||=
+      isDelayed || (['origin', 'schedule', 'tick'] as const).some(field => state[field] !== known[field]);
     this.#state = { ...known, due: earlier(known.due, state.due), expiry: earlier(known.expiry, state.expiry) };
   }
 

@@ -5,7 +5,7 @@ import { JOB_TABLE } from '../../base/lib/helper-tables.ts';
 import type { SourceDatabase } from './source-database.ts';
 
 const HAS_TABLE = `SELECT count(*) FROM pragma_table_info('${JOB_TABLE}') WHERE name = 'state'`;
-const UNFINISHED = `SELECT count(*) FROM ${JOB_TABLE} WHERE state IN ('waiting', 'running', 'overdue')`;
+const UNFINISHED = `SELECT count(*) FROM ${JOB_TABLE} WHERE state NOT IN ('failed', 'held', 'schedule', 'origin')`;
 
 /** Returns a note if `source`, which the note calls `subject`, has unfinished jobs. */
 export async function revivedJobNotes(source: SourceDatabase, subject: string): Promise<string[]> {

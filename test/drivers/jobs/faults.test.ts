@@ -211,6 +211,42 @@ test('two long migrations in a row take no job, even if the rescue gets the lock
   assert.deepEqual([owner.runs.length, other.runs.length, owner.errors, other.errors], [1, 0, [], []]);
 });
 
+test("a crashed worker's job returns even if every rescue waits long for the lock", async t => {
+  const db = await createTestDatabase(t);
+  await queue.add(db, 1);
+  await db.exec("UPDATE dqlite_job SET state = 'running', lease = 'crashed', attempts = 1");
+  let rescues = 0;
+  intercept(t, db, (sql, send) => (sql === WORKER_SQL.rescue ? (rescues++, sleep(LEASE_MS / 2).then(send)) : send()));
+  await observe(t, queue, db, () => {}, SHORT_LEASE).started(1);
+  assert.equal(rescues, 3);
+});
+
+test('a worker does not bring back a deleted database', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const db = await cluster.client('tenant');
+  const { errors, started } = observe(t, queue, db, () => {}, { cron: '0 0 1 1 *' });
+  await untilWorking(queue, db);
+  await db.transaction(tx => tx.exec('PRAGMA delete_database'));
+  await until(() => errors.some(({ error }) => /tenant was deleted/.test(error.message)), 'the report');
+  assert.deepEqual(await db.sql`SELECT name FROM sqlite_schema`, []);
+  await queue.add(db, 1);
+  await started(1);
+});
+
+test('a failure is stored without its text if that exceeds the quota', async t => {
+  const db = await createTestDatabase(t);
+  await queue.add(db, 1);
+  const gate = Promise.withResolvers<void>();
+  await observe(t, queue, db, () => gate.promise, { attempts: 1 }).started(1);
+  const { bytes } = (await db.sql<{
+    bytes: number;
+  }>`SELECT page_count * 4096 AS bytes FROM pragma_page_count`.first())!;
+  await db.cluster.setQuota(db.database, bytes);
+  gate.reject(new Error('x'.repeat(4000)));
+  await untilCounts(queue, db, { failed: 1 });
+  assert.equal((await queue.list(db))[0]!.error, undefined);
+});
+
 test("a leader's clock that jumps an hour either way takes no job, and new jobs start at once", async t => {
   let aheadMs = 0;
   const host = nodejsHost();
@@ -283,7 +319,8 @@ test('a worker continues after a dropped table and a freeze', async t => {
   const gate = Promise.withResolvers<void>();
   const { runs, errors, started } = observe(t, queue, db, () => gate.promise);
   await untilWorking(queue, db);
-  await db.exec('DROP TABLE dqlite_job');
+  await db.batch(['CREATE TABLE t (a)', 'DROP TABLE dqlite_job']);
+  await untilWorking(queue, db);
   await queue.add(db, 1);
   await started(1);
   await db.cluster.freeze(db.database);

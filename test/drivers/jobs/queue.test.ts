@@ -86,7 +86,7 @@ test('bad arguments are rejected before anything is stored', async t => {
     [work({ concurrency: '5' }), /"concurrency" of work\(\) must be an integer from 1 to 10000, not '5'/],
     [work({ cron: '61 * * * *' }), /cron pattern "61 \* \* \* \*"/],
     [work({ cron: '0 0 30 2 *' }), /never fires/],
-    [work({ cron: '0 0 * * *', timeZone: 'Berlin' }), /time zone "Berlin"/],
+    [work({ cron: '0 0 * * *', timeZone: 'Berlin' }), /"timeZone" of work\(\) must be a time zone such as/],
     [work({ timeZone: 'UTC' }), /needs "cron"/],
   ];
   for (const [call, message] of cases) await assert.rejects(call, { code: 'USAGE', message });
@@ -304,7 +304,56 @@ test('a failed attempt is reported and retried with backoff, whatever the handle
     '2 false',
   ]);
   const texts = (await queue.list(db)).map(({ error }) => error!).sort();
-  assert.deepEqual([texts[0]!.length, texts[1], texts[2]], [4096, '[Object: null prototype] {}', 'undefined']);
+  assert.deepEqual([texts[0]!.length, texts[1], texts[2]], [4096, 'an object without a message', 'undefined']);
+});
+
+test("a stored error has its causes, and none of an object's other properties", async t => {
+  const db = await createTestDatabase(t);
+  const { proxy, revoke } = Proxy.revocable({}, {});
+  revoke();
+  const thrown = [{ message: 'denied', authorization: 'secret', cause: { message: 'refused', cause: 7 } }, proxy];
+  await queue.addMany(db, jobsOf([0, 1]));
+  observe(
+    t,
+    queue,
+    db,
+    n => {
+      throw thrown[n as number];
+    },
+    { attempts: 1 },
+  );
+  await untilCounts(queue, db, { failed: 2 });
+  assert.deepEqual((await queue.list(db)).map(({ error }) => error).sort(), [
+    'an unreadable object',
+    'denied\nCaused by: refused\nCaused by: 7',
+  ]);
+});
+
+test('the jobs of one claim start by priority, and know when they were added', async t => {
+  const db = await createTestDatabase(t);
+  const startMs = Date.now();
+  await queue.addMany(
+    db,
+    [5, 4, 3, 2, 1].map(priority => ({ payload: priority, priority })),
+  );
+  const { runs, started } = observe(t, queue, db);
+  await started(5);
+  assert.deepEqual(
+    runs.map(({ payload }) => payload),
+    [1, 2, 3, 4, 5],
+  );
+  assert.ok(runs.every(({ job }) => job.createdAt.getTime() >= startMs && job.createdAt.getTime() <= Date.now()));
+});
+
+test('complete rejects a reserved connection, on which it would commit by itself', async t => {
+  const db = await createTestDatabase(t);
+  await queue.add(db, 1);
+  await using connection = await db.reserve();
+  await assert.rejects(
+    queue.runDue(db, (_, job) => job.complete(connection)),
+    { code: 'USAGE' },
+  );
+  await untilCounts(queue, db, { waiting: 1 });
 });
 
 test('retryDelayMs can fail a job at once, and a broken one falls back to the default', async t => {
@@ -359,7 +408,10 @@ test('errors become process warnings without onError, and if it throws', async t
     await using _ = queue.work(db, () => assert.fail('bounced'), { attempts: 1, onError });
     await until(() => mock.callCount() > count, 'a warning');
   }
-  assert.match(String(mock.calls[0]!.arguments[0]), /^queue "mail": attempt 1 of job \S+ failed for good: bounced$/);
+  assert.match(
+    String(mock.calls[0]!.arguments[0]),
+    /^queue "mail": attempt 1 of job \S+ failed permanently: AssertionError.*: bounced\n/,
+  );
   assert.match(String(mock.calls[1]!.arguments[0]), /broken logger/);
 });
 

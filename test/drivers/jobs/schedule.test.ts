@@ -76,6 +76,11 @@ test('in a rollout, the old worker follows the new pattern, and only workers wit
   await current.worker.stop();
   await missTick(db);
   await old.started(1);
+  assert.deepEqual(
+    old.errors.map(({ error }) => /changed the schedule from .*"0 0 1 1 \*"/.test(error.message)),
+    [true],
+  );
+  assert.equal(Math.round((Date.now() - old.runs[0]!.job.createdAt.getTime()) / 3_600_000), 24);
   await untilSchedule(db, MONTHLY);
   await db.exec("DELETE FROM dqlite_job WHERE state = 'schedule'");
   await untilSchedule(db, YEARLY);
