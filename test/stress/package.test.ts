@@ -113,7 +113,7 @@ export async function main(client: Client): Promise<number | undefined> {
   createAdapter(client, { heartbeatInterval: 1000 });
   const db: DqliteDatabase<{ seat: typeof seat }> = drizzle(client, { schema: { seat } });
   const { rowsAffected }: { rowsAffected: number } = await db.insert(seat).values({ number: 1 });
-  await db.transaction(tx => defineQueue<number>('seat').add(tx, 1));
+  await db.transaction(tx => tx.transaction(nested => defineQueue<number>('seat').add(nested, 1)));
   return db.transaction(async tx => (await tx.query.seat.findFirst())?.number, { retries: rowsAffected });
 }
 `;

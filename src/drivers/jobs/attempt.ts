@@ -119,8 +119,17 @@ export class Attempt {
 function describe(error: unknown, depth = 0): string {
   try {
     if (Object(error) !== error) return String(error);
-    const { stack, message, cause } = error as Record<string, unknown>;
-    const text = [stack, message].find(part => typeof part === 'string') ?? 'an object without a message';
+    const {
+      stack,
+      message,
+      status,
+      code,
+      errors,
+      cause = Array.isArray(errors) ? errors[0] : undefined,
+    } = error as Record<string, unknown>;
+    const text =
+      [stack, message].find(part => typeof part === 'string') ??
+      `an object with the status ${String(status ?? code)} and the properties [${Object.keys(error as object).join(', ')}]`;
     return cause === undefined || depth === MAX_CAUSES ? text : `${text}\nCaused by: ${describe(cause, depth + 1)}`;
   } catch {
     return 'an unreadable object';

@@ -13,6 +13,8 @@ export type Target =
   | Client
   | Transaction
   | { readonly $client: Client | Transaction }
+  // The type of a nested Drizzle transaction has no `$client`.
+  | { rollback(): never }
   | { executeQuery(query: never): Promise<{ readonly numAffectedRows?: bigint }> }
   | { $executeRawUnsafe(sql: string, ...values: never[]): Promise<number> };
 
@@ -60,7 +62,7 @@ export function checkClient(call: string, db: Client): void {
   if (!hasMethod(db, 'listen') || !hasMethod(db, 'notify'))
     throw usageError(
       `the first argument of ${call} must be a client`,
-      'pass the client that you gave to your ORM, and not a transaction',
+      "pass the client that you gave to your ORM, such as Drizzle's $client, and not a transaction",
     );
 }
 

@@ -24,11 +24,12 @@ export function isCopy(db: Client, stored: string): boolean {
 /** Returns the first tick of a stored schedule after a time. */
 export function nextTick(schedule: string, afterMs: number): number {
   const [pattern, timezone] = JSON.parse(schedule) as [string, string];
-  const cron = new Cron(pattern, { timezone });
-  let next = cron.nextRun(new Date(afterMs));
-  // In the hour that the end of daylight saving time repeats, croner can return the first occurrence of a time.
-  while (next !== null && next.getTime() <= afterMs) next = cron.nextRun(next);
-  return next?.getTime() ?? NEVER;
+  return new Cron(pattern, { timezone }).nextRun(new Date(afterMs))?.getTime() ?? NEVER;
+}
+
+function describeSchedule(schedule: string): string {
+  const [pattern, timeZone] = JSON.parse(schedule) as [string, string];
+  return `"${pattern}" (${timeZone})`;
 }
 
 /** Returns the schedule as it is stored. Throws DqliteError USAGE. */
@@ -133,7 +134,7 @@ export class Upkeep {
   /** The other worker may be gone, as after a canceled rollout. */
   #reportSchedule(schedule: string): void {
     this.#reportedSchedule = schedule;
-    const message = `another worker has changed the schedule from ${this.#schedule} to ${schedule}, which now applies`;
+    const message = `another worker has changed the schedule from ${describeSchedule(this.#schedule!)} to ${describeSchedule(schedule)}, which now applies`;
     report(
       this.#settings,
       new DqliteError('CONFIGURATION', message, {

@@ -156,8 +156,15 @@ export class QueueWorker implements Worker {
   async #renew(): Promise<void> {
     if (this.#isRenewing) return;
     this.#isRenewing = true;
-    await this.#claimed.renew().catch((error: unknown) => this.#handleError(error));
+    const startMs = realClock.monotonicMs();
+    const isRenewed = await this.#claimed.renew().then(
+      () => true,
+      (error: unknown) => (this.#handleError(error), false),
+    );
     this.#isRenewing = false;
+    // After a long wait, queue for the lock again at once, so that a rescue cannot overtake the renewal between two migrations.
+    const hasWaited = realClock.monotonicMs() - startMs > ERROR_BACKOFF.firstMs;
+    if (!isRenewed && hasWaited && !this.#ended.signal.aborted) void this.#renew();
   }
 
   #untilClaimMs(): number {

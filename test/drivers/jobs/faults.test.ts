@@ -5,7 +5,7 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { nodejsHost } from '../../../src/base/host/index.ts';
-import { connect, type Client } from '../../../src/client/index.ts';
+import { connect, DqliteError, type Client } from '../../../src/client/index.ts';
 import { defineQueue, type Job } from '../../../src/drivers/jobs/index.ts';
 import { APPLICATION_SQL, WORKER_SQL } from '../../../src/drivers/jobs/table.ts';
 import { Node } from '../../../src/node/index.ts';
@@ -209,6 +209,22 @@ test('two long migrations in a row take no job, even if the rescue gets the lock
   gate.resolve();
   await untilCounts(queue, db);
   assert.deepEqual([owner.runs.length, other.runs.length, owner.errors, other.errors], [1, 0, [], []]);
+});
+
+test('a renewal that has timed out waiting for the lock is repeated before its next interval', async t => {
+  const db = await createTestDatabase(t);
+  await queue.add(db, 1);
+  const repeated = Promise.withResolvers<boolean>();
+  let [renewals, hasYielded] = [0, false];
+  intercept(t, db, async (sql, send) => {
+    if (sql !== WORKER_SQL.renew) return send();
+    if (++renewals > 1) return (repeated.resolve(hasYielded), send());
+    await sleep(150);
+    setImmediate(() => (hasYielded = true));
+    throw new DqliteError('SQLITE', 'database is locked', { sqliteCode: 5, committed: false });
+  });
+  observe(t, queue, db, never, { leaseMs: 4 * LEASE_MS });
+  assert.equal(await within(repeated.promise, 'the next renewal'), false);
 });
 
 test("a crashed worker's job returns even if every rescue waits long for the lock", async t => {

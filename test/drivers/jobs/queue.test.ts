@@ -304,14 +304,17 @@ test('a failed attempt is reported and retried with backoff, whatever the handle
     '2 false',
   ]);
   const texts = (await queue.list(db)).map(({ error }) => error!).sort();
-  assert.deepEqual([texts[0]!.length, texts[1], texts[2]], [4096, 'an object without a message', 'undefined']);
+  assert.deepEqual(
+    [texts[0]!.length, texts[1], texts[2]],
+    [4096, 'an object with the status undefined and the properties []', 'undefined'],
+  );
 });
 
 test("a stored error has its causes, and none of an object's other properties", async t => {
   const db = await createTestDatabase(t);
   const { proxy, revoke } = Proxy.revocable({}, {});
   revoke();
-  const thrown = [{ message: 'denied', authorization: 'secret', cause: { message: 'refused', cause: 7 } }, proxy];
+  const thrown = [{ message: 'denied', authorization: 'secret', cause: { message: 'refused', errors: [7] } }, proxy];
   await queue.addMany(db, jobsOf([0, 1]));
   observe(
     t,

@@ -7,8 +7,8 @@ import { defineQueue } from '../../../src/drivers/jobs/index.ts';
 import { WORKER_SQL } from '../../../src/drivers/jobs/table.ts';
 import { nextTick } from '../../../src/drivers/jobs/upkeep.ts';
 import { createTestCluster, createTestDatabase } from '../../../src/node/testing/index.ts';
-import { until } from '../../support/wait.ts';
-import { loseResponse, observe, untilCounts, untilWorking } from './support.ts';
+import { until, within } from '../../support/wait.ts';
+import { intercept, loseResponse, observe, untilCounts, untilWorking } from './support.ts';
 
 const queue = defineQueue('digest');
 const [YEARLY, MONTHLY] = ['0 0 1 1 *', '0 0 1 * *'];
@@ -49,6 +49,22 @@ test('three workers add one job for each tick, across a killed leader and a lost
   );
   const ids = workers.flatMap(({ runs }) => runs.map(({ job }) => job.id));
   assert.equal(new Set(ids).size + (await queue.counts(db)).waiting, times.length + 1);
+});
+
+test('a worker that fires a tick after its job has run adds no second job', async t => {
+  const db = await createTestDatabase(t);
+  const handled = Promise.withResolvers<number>();
+  intercept(t, db, async (sql, send) => {
+    if (sql !== WORKER_SQL.advance) return send();
+    await send();
+    await queue.runDue(db, () => {});
+    await send();
+    return handled.resolve(await queue.runDue(db, () => {}));
+  });
+  observe(t, queue, db, () => {}, { cron: YEARLY });
+  await untilSchedule(db, YEARLY);
+  await missTick(db);
+  assert.equal(await within(handled.promise, 'the tick'), 0);
 });
 
 test('a day of missed ticks becomes one job, also if the pattern has changed', async t => {
