@@ -68,30 +68,31 @@ export async function notify(
   options: CallOptions,
 ): Promise<void> {
   checkChannel(channel);
-  const parameters = [channel, serializeMessage(message)];
+  const parameters = [channel, serializeJson('the message of notify()', message, MAX_MESSAGE_BYTES)];
   const creator = { exec: () => atomically(SCHEMA_STATEMENTS) };
   const insert = (): Promise<unknown> => db.exec(INSERT_SQL, parameters, options);
   await withHelperTable(creator, MESSAGE_TABLE, SCHEMA_STATEMENTS.join(';\n'), insert, isLeaderLoss);
 }
 
-function serializeMessage(message: unknown): string {
+/** Encodes a value for a helper table. `what` names it in errors. Throws DqliteError USAGE. */
+export function serializeJson(what: string, value: unknown, maxBytes: number): string {
   let json: string | undefined;
   let cause: unknown;
   try {
-    json = JSON.stringify(message ?? null);
+    json = JSON.stringify(value ?? null);
   } catch (error) {
     cause = error;
   }
   if (json === undefined) {
-    throw new DqliteError('USAGE', 'the message of notify() cannot be serialized as JSON', {
+    throw new DqliteError('USAGE', `${what} cannot be serialized as JSON`, {
       hint: 'pass plain values: convert a bigint to a string, for example',
       committed: false,
       cause,
     });
   }
   const bytes = Buffer.byteLength(json);
-  if (bytes <= MAX_MESSAGE_BYTES) return json;
-  throw new DqliteError('USAGE', `the message of notify() has ${bytes} bytes, but the limit is ${MAX_MESSAGE_BYTES}`, {
+  if (bytes <= maxBytes) return json;
+  throw new DqliteError('USAGE', `${what} has ${bytes} bytes, but the limit is ${maxBytes}`, {
     hint: 'store the data in a table, and send its key',
     committed: false,
   });

@@ -3,7 +3,7 @@
 import { randomUUIDv7 } from 'node:crypto';
 import { inspect } from 'node:util';
 import { isDate } from '../../base/host/realm.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
+import { serializeJson } from '../../client/coordination/index.ts';
 import { unknownOptionError } from '../../client/internal.ts';
 import { MAX_TIMER_MS } from '../../client/options.ts';
 import { usageError } from './target.ts';
@@ -184,28 +184,6 @@ export function newJob(call: string, payload: unknown, options: AddOptions): New
     runAt?.getTime() ?? null,
     Math.max(0, Math.ceil(delayMs ?? 0)),
     key,
-    serialize(call, payload),
+    serializeJson(`the payload of ${call}`, payload, MAX_PAYLOAD_BYTES),
   ];
-}
-
-function serialize(call: string, payload: unknown): string {
-  let json: string | undefined;
-  let cause: unknown;
-  try {
-    json = JSON.stringify(payload ?? null);
-  } catch (error) {
-    cause = error;
-  }
-  if (json === undefined) {
-    const hint = 'pass plain values: convert a bigint to a string, for example';
-    throw new DqliteError('USAGE', `the payload of ${call} cannot be serialized as JSON`, {
-      hint,
-      cause,
-      committed: false,
-    });
-  }
-  const bytes = Buffer.byteLength(json);
-  if (bytes <= MAX_PAYLOAD_BYTES) return json;
-  const message = `the payload of ${call} has ${bytes} bytes, but the limit is ${MAX_PAYLOAD_BYTES}`;
-  throw usageError(message, 'store the data in a table, and pass its key');
 }
