@@ -202,8 +202,8 @@ async function measure(directory: string, plan: Plan): Promise<Tables> {
 export const jobs: Benchmark = {
   summary: 'The job queue in three instances, compared with graphile-worker and pg-boss',
   defaults: {
-    rounds: 5,
-    seconds: 1,
+    rounds: 3,
+    seconds: 2,
     'warm-up-seconds': 6,
     size: 1_000_000,
     sides: ['postgres'],
