@@ -93,7 +93,7 @@ export class JobWorkload {
     }
   }
 
-  /** Ignores its signal, so that it overlaps with later attempts. */
+  /** Ignores its signal, and may use a client that outlives its worker, so that it overlaps with later attempts. */
   async #handle(db: Client, number: number, job: Job): Promise<void> {
     const random = this.#random;
     const mayFail = (): void => {
@@ -101,7 +101,7 @@ export class JobWorkload {
     };
     this.#counts['job attempts']++;
     await sleep(random.below(random.pick([5, 5, 200, 3000])));
-    await db.transaction(
+    await random.pick([db, this.#db]).transaction(
       async tx => {
         await tx.sql`INSERT INTO effect VALUES (${number})`;
         await job.complete(tx);
