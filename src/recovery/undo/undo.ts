@@ -78,7 +78,11 @@ async function jobNotes({ source, options: { tables } }: Operation): Promise<str
 /** Resolves with notes once the undo is committed. Rejects with DqliteError, whose `committed` is false or `'unknown'`. */
 export async function undo(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Promise<string[]> {
   const operation = undoOperation(source, target, options);
-  const warnings = [...(await checkTenants(operation)), ...(await jobNotes(operation))];
+  const forced = await checkTenants(operation);
+  const revived = await jobNotes(operation).catch((error: unknown) => {
+    throw withOutcome(error, false);
+  });
+  const warnings = [...forced, ...revived];
   if (options.tables !== undefined) return [...(await undoWithSql(operation)), ...warnings];
   const check = (): Promise<void> =>
     withPlanner(operation, async planner => checkConfirmed(await planner.plan(), options));
