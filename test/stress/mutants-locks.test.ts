@@ -35,8 +35,8 @@ const MUTANTS: readonly (Patch & { readonly what: string; readonly scenario: str
   {
     what: 'a deferred transaction counts commits from its BEGIN',
     file: CLIENT,
-    find: 'this.#proposedBeforeRequest = this',
-    replace: 'if (!this.inTransaction) this.#proposedBeforeRequest = this',
+    find: 'this.#proposedBeforeRequest = proposedVersion',
+    replace: 'if (!this.inTransaction) this.#proposedBeforeRequest = proposedVersion',
     scenario: 'deferred transaction',
   },
   {

@@ -2,6 +2,6 @@
 export { LockManager, type LockOptions } from './lock.ts';
 export { watchLease } from './lock-lease.ts';
 export { isTransient, missingPermissionError } from './helper-table.ts';
-export { checkChannel, notify, NOW_MS_SQL, serializeJson } from './message-table.ts';
+export { checkChannel, isStorableName, MAX_NAME_LENGTH, notify, NOW_MS_SQL, serializeJson } from './message-table.ts';
 export { once, type KeyFor, type OnceOptions, type OnceResult } from './once.ts';
 export { DEFAULT_KEY_RETENTION_SECONDS, ONCE_SQL } from './once-table.ts';

@@ -21,7 +21,7 @@ const LARGE_MESSAGE_BYTES = 1024;
 const MAX_PRUNED_MESSAGES = 1000;
 /** A message dated further in the future than this was written under a wrong clock, and must not hold up pruning. */
 const MAX_CLOCK_SKEW_MS = 24 * 60 * 60 * 1000;
-const MAX_CHANNEL_LENGTH = 255;
+export const MAX_NAME_LENGTH = 255;
 const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
 
 /** SQL for the current Unix time in milliseconds. It avoids `subsec`, which C dqlite's SQLite may not support. */
@@ -49,12 +49,14 @@ const SCHEMA_STATEMENTS = [
 const INSERT_SQL = `INSERT INTO ${MESSAGE_TABLE} (id, channel, message)
   VALUES ((SELECT coalesce(max(id), 0) + 1 FROM ${MESSAGE_TABLE}), ?, ?)`;
 
+/** Returns whether a value can name a channel or a queue. The database would replace a lone surrogate, and so store another name. */
+export const isStorableName = (name: unknown): boolean =>
+  typeof name === 'string' && name !== '' && name.length <= MAX_NAME_LENGTH && !/[\0\p{Surrogate}]/u.test(name);
+
 /** Throws DqliteError USAGE unless `channel` is a valid channel name. */
 export function checkChannel(channel: unknown): void {
-  // Reject lone surrogates: the database would replace them, and the name would then match no listener.
-  const isText = typeof channel === 'string' && !/[\0\p{Surrogate}]/u.test(channel);
-  if (isText && channel !== '' && channel.length <= MAX_CHANNEL_LENGTH) return;
-  throw new DqliteError('USAGE', `a channel must be a string of 1 to ${MAX_CHANNEL_LENGTH} characters, without NUL`, {
+  if (isStorableName(channel)) return;
+  throw new DqliteError('USAGE', `a channel must be a string of 1 to ${MAX_NAME_LENGTH} characters, without NUL`, {
     committed: false,
   });
 }

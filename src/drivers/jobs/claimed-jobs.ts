@@ -1,4 +1,4 @@
-/** The jobs that a worker holds, from their claim until their outcome is stored. Every write after a claim is safe to repeat. */
+/** The jobs that a worker has claimed, from their claim until their outcome is stored. Every write after a claim is safe to repeat. */
 
 import { randomUUID } from 'node:crypto';
 import { MIB } from '../../base/lib/bytes.ts';
@@ -17,7 +17,7 @@ const fencesOf = (attempts: readonly Attempt[]): string =>
 export class ClaimedJobs {
   readonly #client: WorkerClient;
   readonly #settings: WorkSettings;
-  readonly #held = new Set<Attempt>();
+  readonly #attempts = new Set<Attempt>();
   /** The outcomes that are not stored yet. Undefined stands for success. */
   readonly #outcomes = new Map<Attempt, Rescheduling | undefined>();
   /** The token of a claim that may have taken jobs which this worker does not know. */
@@ -29,7 +29,7 @@ export class ClaimedJobs {
   }
 
   get isEmpty(): boolean {
-    return this.#held.size === 0 && this.#openClaim === undefined;
+    return this.#attempts.size === 0 && this.#openClaim === undefined;
   }
 
   /** Claims up to `count` due jobs, if the queue still has this origin. After a failure, `releaseOpenClaim` must follow. */
@@ -44,7 +44,7 @@ export class ClaimedJobs {
     if (rows.some(({ payload }) => payload === null))
       rows = await this.#client.query(WORKER_SQL.payloads, { jobs: JSON.stringify(rows.map(({ id }) => [id, lease])) });
     this.#openClaim = undefined;
-    return rows.sort((a, b) => a.priority - b.priority).map(row => this.#hold(row, lease));
+    return rows.sort((a, b) => a.priority - b.priority).map(row => this.#track(row, lease));
   }
 
   /** Claims one job, if it still waits. */
@@ -55,12 +55,12 @@ export class ClaimedJobs {
       lease,
       leaseMs: this.#settings.leaseMs,
     });
-    return row && this.#hold(row, lease);
+    return row && this.#track(row, lease);
   }
 
-  #hold(row: ClaimedRow, lease: string): Attempt {
+  #track(row: ClaimedRow, lease: string): Attempt {
     const attempt = new Attempt(this.#settings, row, lease);
-    this.#held.add(attempt);
+    this.#attempts.add(attempt);
     return attempt;
   }
 
@@ -72,13 +72,13 @@ export class ClaimedJobs {
 
   /** Extends all leases, and aborts the attempts that have lost their job. */
   async renew(): Promise<void> {
-    const attempts = [...this.#held];
+    const attempts = [...this.#attempts];
     if (attempts.length === 0) return;
     const parameters = { jobs: fencesOf(attempts), leaseMs: this.#settings.leaseMs };
     const rows = await this.#client.query<{ id: string; lease: string }>(WORKER_SQL.renew, parameters);
     const kept = new Map(rows.map(({ id, lease }) => [id, lease]));
     for (const attempt of attempts) {
-      const isRunning = this.#held.has(attempt) && !this.#outcomes.has(attempt);
+      const isRunning = this.#attempts.has(attempt) && !this.#outcomes.has(attempt);
       if (isRunning && !attempt.hasCalledComplete && kept.get(attempt.row.id) !== attempt.lease)
         attempt.controller.abort(attempt.lostError());
     }
@@ -97,7 +97,7 @@ export class ClaimedJobs {
       rescheduling === undefined ? [] : [[WORKER_SQL.reschedule, { id: row.id, lease, ...rescheduling }] as const],
     );
     const { name, keepFailedMs: keepMs } = this.#settings;
-    // A full database accepts only deletions, so they are not in the batch.
+    // Delete separately, because that succeeds even in a database that is too full for the updates.
     if (succeeded.length > 0) await this.#client.query(WORKER_SQL.finish, { jobs: fencesOf(succeeded) });
     this.#forget(succeeded);
     if (updates.length > 0) {
@@ -113,7 +113,7 @@ export class ClaimedJobs {
 
   #forget(attempts: readonly Attempt[]): void {
     for (const attempt of attempts) {
-      this.#held.delete(attempt);
+      this.#attempts.delete(attempt);
       this.#outcomes.delete(attempt);
     }
   }

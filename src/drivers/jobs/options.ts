@@ -3,7 +3,7 @@
 import { randomUUIDv7 } from 'node:crypto';
 import { inspect } from 'node:util';
 import { isDate } from '../../base/host/realm.ts';
-import { serializeJson } from '../../client/coordination/index.ts';
+import { isStorableName, MAX_NAME_LENGTH, serializeJson } from '../../client/coordination/index.ts';
 import { unknownOptionError } from '../../client/internal.ts';
 import { MAX_TIMER_MS } from '../../client/options.ts';
 import { usageError } from './target.ts';
@@ -62,8 +62,7 @@ type Defaulted = 'concurrency' | 'attempts' | 'timeoutMs' | 'leaseMs' | 'keepFai
 export type WorkSettings = WorkOptions & Readonly<Record<Defaulted, number>> & { readonly name: string };
 
 /** Keeps every time within the range of a Date. */
-export const MAX_DELAY_MS = 1e15;
-const MAX_NAME_LENGTH = 255;
+const MAX_DELAY_MS = 1e15;
 const MAX_PAYLOAD_BYTES = 256 * 1024;
 
 export type Rule = readonly [expected: string, isValid: (value: unknown) => boolean];
@@ -76,12 +75,7 @@ export const oneOf = (...choices: string[]): Rule => [
   choices.map(choice => `'${choice}'`).join(' or '),
   value => choices.includes(value as string),
 ];
-/** The database would replace a lone surrogate, so that two names could become one. */
-export const NAME: Rule = [
-  `a string of 1 to ${MAX_NAME_LENGTH} characters, without NUL`,
-  value =>
-    typeof value === 'string' && value !== '' && value.length <= MAX_NAME_LENGTH && !/[\0\p{Surrogate}]/u.test(value),
-];
+export const NAME: Rule = [`a string of 1 to ${MAX_NAME_LENGTH} characters, without NUL`, isStorableName];
 /** It can be negative, because applications subtract the current time from a date. */
 export const DELAY: Rule = [
   'a number of milliseconds',

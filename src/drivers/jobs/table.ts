@@ -26,7 +26,7 @@ const BY_STATE = `${TABLE} INDEXED BY ${TABLE}_next`;
 /** Listing the priorities lets the index skip the jobs that are not due. */
 const ANY_PRIORITY = 'priority IN (1, 2, 3, 4, 5)';
 const IS_LEASED = `state IN (${LEASED_STATES.map(state => `'${state}'`).join(', ')})`;
-const IS_HELD_BY_WORKER = '(id, lease) IN (SELECT value ->> 0, value ->> 1 FROM json_each(:jobs))';
+const HAS_GIVEN_LEASE = '(id, lease) IN (SELECT value ->> 0, value ->> 1 FROM json_each(:jobs))';
 const ORIGIN = `(SELECT payload FROM ${BY_ID} WHERE id = 'origin:' || :name)`;
 const IS_SCHEDULE = "id = 'schedule:' || :name";
 const RUNNING_COUNT = `(SELECT count(*) FROM ${BY_STATE} WHERE name = :name AND ${IS_LEASED})`;
@@ -102,11 +102,11 @@ export const WORKER_SQL: Readonly<Record<WorkerStatement, string>> = {
   WHERE name = :name AND state = 'waiting' AND ${ANY_PRIORITY} AND run_at <= ${NOW} AND ${ORIGIN} = :origin ORDER BY priority, run_at
   LIMIT CASE WHEN :limit IS NULL THEN :count ELSE max(0, min(:count, :limit - ${RUNNING_COUNT})) END)
   RETURNING id, priority, attempts, iif(length(CAST(payload AS BLOB)) <= :payloadBytes, payload, NULL) AS payload`,
-  payloads: `SELECT id, priority, attempts, payload FROM ${BY_ID} WHERE ${IS_HELD_BY_WORKER}`,
+  payloads: `SELECT id, priority, attempts, payload FROM ${BY_ID} WHERE ${HAS_GIVEN_LEASE}`,
   unclaim: `UPDATE ${BY_STATE} SET state = 'waiting', lease = NULL, run_at = 0, attempts = attempts - 1
   WHERE name = :name AND ${IS_LEASED} AND lease = :lease`,
-  renew: `UPDATE ${BY_ID} SET state = 'running', run_at = ${NOW} + :leaseMs WHERE ${IS_HELD_BY_WORKER} RETURNING id, lease`,
-  finish: `DELETE FROM ${BY_ID} WHERE ${IS_HELD_BY_WORKER}`,
+  renew: `UPDATE ${BY_ID} SET state = 'running', run_at = ${NOW} + :leaseMs WHERE ${HAS_GIVEN_LEASE} RETURNING id, lease`,
+  finish: `DELETE FROM ${BY_ID} WHERE ${HAS_GIVEN_LEASE}`,
   // Without a delay, the job is released, and its attempt does not count.
   reschedule: `UPDATE ${BY_ID} SET state = :state, lease = NULL, error = coalesce(:error, error),
   run_at = coalesce(${NOW} + :delayMs, 0), attempts = attempts - (:delayMs IS NULL) WHERE id = :id AND lease = :lease`,

@@ -129,20 +129,22 @@ export class WorkerClient {
     return result;
   }
 
-  /** A write would bring back a database that was deleted or erased. */
   async #create(sql: string): Promise<unknown> {
-    const isEmpty = async (): Promise<boolean> =>
-      (
-        await this.db.transaction(tx => tx.query('SELECT 1 FROM sqlite_schema LIMIT 1'), {
-          ...this.#options,
-          mode: 'deferred',
-        })
-      ).length === 0;
-    if (!this.#hasSeenTable || !(await isEmpty())) return this.db.exec(sql, [], this.#options);
-    const hint = 'stop the worker. It continues if the database is created again';
-    throw new DqliteError('CONFIGURATION', `the database ${this.db.databaseName} was deleted`, {
-      hint,
-      committed: false,
-    });
+    // A write would recreate a database that was deleted or erased.
+    if (this.#hasSeenTable && (await this.#isDatabaseEmpty())) {
+      const hint = 'stop the worker. It continues if the database is created again';
+      throw new DqliteError('CONFIGURATION', `the database ${this.db.databaseName} was deleted`, {
+        hint,
+        committed: false,
+      });
+    }
+    return this.db.exec(sql, [], this.#options);
+  }
+
+  /** Uses a transaction, because the leader runs that even with `reads: 'local'`. */
+  async #isDatabaseEmpty(): Promise<boolean> {
+    const options = { ...this.#options, mode: 'deferred' } as const;
+    const objects = await this.db.transaction(tx => tx.query('SELECT 1 FROM sqlite_schema LIMIT 1'), options);
+    return objects.length === 0;
   }
 }

@@ -62,7 +62,7 @@ export class Upkeep {
     this.#schedule = settings.cron === undefined ? undefined : scheduleOf(settings.cron, settings.timeZone);
   }
 
-  /** An estimate of the leader's clock. It errs on the late side, which costs at most a claim that finds nothing. */
+  /** An estimate of the leader's clock. It runs slightly ahead, which costs at most a claim that finds nothing. */
   get leaderNowMs(): number {
     return realClock.monotonicMs() + this.#clockOffsetMs;
   }

@@ -14,7 +14,7 @@ import { WORKER_SQL, type QueueState } from './table.ts';
 import { WorkerClient } from './target.ts';
 import { Upkeep } from './upkeep.ts';
 
-/** Limits the error of a timer if the leader's clock is set. */
+/** Limits how late a timer can be after the leader's clock has jumped. */
 const MAX_SLEEP_MS = 60_000;
 /** A live query stays silent if the table returns to the state that it reported last. This is the pause between reads until it agrees. */
 const RECHECK_MS = 1000;

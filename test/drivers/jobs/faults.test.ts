@@ -237,7 +237,7 @@ test("a crashed worker's job returns even if every rescue waits long for the loc
   assert.equal(rescues, 3);
 });
 
-test('a worker does not bring back a deleted database', async t => {
+test('a worker does not recreate a deleted database', async t => {
   const cluster = await TestCluster.start(t, 1);
   const db = await cluster.client('tenant');
   const { errors, started } = observe(t, queue, db, () => {}, { cron: '0 0 1 1 *' });
