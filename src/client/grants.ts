@@ -18,6 +18,9 @@ export interface GrantedExecutor {
   end(): void;
 }
 
+/** A transaction with fewer statements gains nothing from a grant if the leader runs in the same process. */
+export const LONG_TRANSACTION_STATEMENTS = 4;
+
 /** See `node/grant-receiver.ts`. Each method takes the name of a database. */
 export interface GrantReceiver {
   /** Returns the fields of GRANT. Returns undefined, and counts the transaction, if it must begin on the leader instead. */
@@ -27,6 +30,8 @@ export interface GrantReceiver {
   /** Resolves with undefined, and counts the transaction, if the leader must run its statements. Never rejects. */
   begin(database: string, grant: GrantResponse): Promise<GrantedExecutor | undefined>;
   count(database: string, placement: TransactionPlacement): void;
+  /** Called when a transaction reaches `LONG_TRANSACTION_STATEMENTS`, wherever it runs. */
+  recordLongTransaction(database: string): void;
   /** Returns when the oldest unreported transaction was counted, on the monotonic clock. */
   unreportedSinceMs(database: string): number | undefined;
   /** Returns the JSON of GRANT_REPORT, and starts a new report. */

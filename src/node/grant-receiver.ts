@@ -29,6 +29,8 @@ const CLOSE_AFTER_MS = 60_000;
 const MAX_OPEN_DATABASES = 16;
 /** Faster reads cost less than the round trips to the leader. They also fill the cache, which on a follower nothing else does. */
 const SLOW_READ_MS = 3;
+/** After this many short transactions in a row, a node that leads runs the next one itself. */
+const MAX_SHORT_TRANSACTIONS = 64;
 
 interface Loaded {
   readonly modules: typeof Granted;
@@ -39,6 +41,8 @@ interface Loaded {
 interface DatabaseState {
   usedAtMs: number;
   isQueueLong: boolean;
+  /** The transactions that have asked for a grant since the last long one. */
+  shortTransactions: number;
   pause: { readonly reason: DeclineReason; readonly untilMs: number } | undefined;
   open: { readonly replica: InProcessReplica; readonly connection: Granted.GrantedConnection } | undefined;
   unreported:
@@ -73,6 +77,7 @@ export class NodeGrantReceiver implements GrantReceiver {
     return this.#databases.getOrInsertComputed(database, () => ({
       usedAtMs: this.#nowMs,
       isQueueLong: false,
+      shortTransactions: 0,
       pause: undefined,
       open: undefined,
       unreported: undefined,
@@ -86,12 +91,13 @@ export class NodeGrantReceiver implements GrantReceiver {
     this.#sweepTimer ??= this.#host.clock.setTimer(IDLE_MS, () => this.#sweep());
     const reason = this.#prepare(database, state);
     if (reason !== undefined) return void this.count(database, `declined ${reason}`);
+    state.shortTransactions++;
     return { member: this.#node.self.id, runtime: SQL_RUNTIME, wantsEvidence: !state.isQueueLong };
   }
 
   /** Opens whatever a grant needs, in the background. Returns why the next transaction cannot use one. */
   #prepare(database: string, state: DatabaseState): DeclineReason | undefined {
-    const { role } = this.#node.state;
+    const { role, isLeader } = this.#node.state;
     if (role !== 'voter' && role !== 'standby') return 'no-replica';
     if (state.pause !== undefined && this.#nowMs < state.pause.untilMs) return state.pause.reason;
     if (state.open?.connection.engine.sqlite.broken !== undefined) this.#unload();
@@ -107,7 +113,8 @@ export class NodeGrantReceiver implements GrantReceiver {
     }
     loaded.disk.endPeriodIfDue();
     if (loaded.disk.isSlow) return 'slow-disk';
-    return state.open === undefined ? this.#open(database, state, loaded) : undefined;
+    if (state.open === undefined) return this.#open(database, state, loaded);
+    return isLeader && state.shortTransactions >= MAX_SHORT_TRANSACTIONS ? 'short' : undefined;
   }
 
   /** After a failure, the leader runs all transactions, and the next attempt follows an idle period. */
@@ -176,6 +183,10 @@ export class NodeGrantReceiver implements GrantReceiver {
   count(database: string, placement: TransactionPlacement): void {
     const { placements } = (this.#stateOf(database).unreported ??= { sinceMs: this.#nowMs, placements: {} });
     placements[placement] = (placements[placement] ?? 0) + 1;
+  }
+
+  recordLongTransaction(database: string): void {
+    this.#stateOf(database).shortTransactions = 0;
   }
 
   unreportedSinceMs(database: string): number | undefined {

@@ -60,6 +60,7 @@ async function start(
     request: () => ({ member: 1n, runtime: '', wantsEvidence: false }),
     begin: async () => executor,
     count() {},
+    recordLongTransaction() {},
     unreportedSinceMs: () => undefined,
     takeReport: () => '',
   };

@@ -44,6 +44,7 @@ const DECLINE_REASONS = [
   'lagging',
   'schema',
   'slow-disk',
+  'short',
   'version',
   'limits',
   'permission',

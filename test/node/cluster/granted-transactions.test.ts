@@ -764,6 +764,29 @@ for (const [name, trigger] of [
   });
 }
 
+for (const mode of ['immediate', 'lazy'] as const)
+  test(`the leader runs a stream of short ${mode} transactions of its own process, until a long one follows`, async () => {
+    const { placements } = scene;
+    await using db = await scene.embedded();
+    const run = (statements: number): Promise<void> =>
+      db.transaction(
+        async tx => {
+          for (let i = 0; i < statements; i++) await tx.exec('INSERT INTO child VALUES (1)');
+        },
+        { mode },
+      );
+    await placements.expect('local', () => run(4));
+    const start = placements.all.length;
+    await until(async () => (await run(3), placements.all.at(-1) === 'declined short'), 'a declined transaction');
+    assert.ok(placements.all.length - start > 64);
+
+    // Statements outside a transaction do not make it long.
+    for (let i = 0; i < 4; i++) await db.exec('DELETE FROM child');
+    await placements.expect('declined short', () => run(4));
+    await placements.expect('local', () => run(1));
+    assert.deepEqual(await db.query('SELECT count(*) > 4 AS ok FROM child'), [{ ok: 1 }]);
+  });
+
 fullTest('only 16 databases are open in this thread, and an idle one makes room', async t => {
   const own = await startScene(t);
   const { server, placements } = own;
