@@ -6,11 +6,13 @@ import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { Worker } from 'node:worker_threads';
+import { Node } from '../../../src/node/index.ts';
 import { Child } from '../../support/child.ts';
 import { ROOT } from '../../support/paths.ts';
 import { freePort, freePorts } from '../../support/ports.ts';
 import type { SyncAnswer, SyncOrder } from '../../support/sync/sync-process.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
+import { until } from '../../support/wait.ts';
 
 const PROGRAM = path.join(ROOT, 'dist/test/support/sync/sync-process.js');
 const START = 'CREATE TABLE IF NOT EXISTS visit (name)';
@@ -177,4 +179,21 @@ test("three instances continue when the leader's process is killed, and keep eac
   // Local reads continue without a quorum, even when a statement suggests that the schema has changed.
   assert.deepEqual((await last.ask({ sql: 'SELECT nmae FROM visit' })).codes, ['SQLITE_ERROR']);
   assert.equal(((await last.ask({ sql: 'SELECT name FROM visit LIMIT 1' })).rows as unknown[]).length, 1);
+});
+
+test('a secondary process gets SQLITE_BUSY for a user function until its node has a replica', async t => {
+  const [leader, address] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
+  await using node = await Node.start({ id: 1n, address: leader, directory: temporaryDirectory(t), roles: false });
+  await using db = await node.connect('other.db');
+  const env = { DQLITE_ADDRESS: address, DQLITE_JOIN: `${leader},${address}`, DQLITE_DIRECTORY: temporaryDirectory(t) };
+  await new Instance(t, env).ask({ sql: START });
+  const { id } = (await db.cluster.servers()).find(member => member.address === address)!;
+  await db.cluster.assign(id, 'spare');
+
+  const second = new Instance(t, env);
+  const read = { sql: 'SELECT twice(?)', defines: 'twice', times: 1 };
+  await until(async () => (await second.ask(read)).codes.length > 0, 'the node knows that it is a spare');
+  assert.deepEqual((await second.ask(read)).codes, ['SQLITE_BUSY']);
+  await db.cluster.assign(id, 'standby');
+  await until(async () => (await second.ask(read)).codes.length === 0, 'the function is called');
 });

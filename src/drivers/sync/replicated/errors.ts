@@ -9,23 +9,26 @@ const NO_REPLICA_REASON =
 const LEADER_TRANSACTION_REASON =
   'this transaction is readonly or CONCURRENT, or it began in a user-defined function, or the temporary tables are on the leader';
 
-const fallbackReason = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION_REASON : NO_REPLICA_REASON);
+/** A mirror is missing while the node restarts or joins, so the statement may succeed later. */
+const noMirrorError = (text: string, committed?: SqlFailure['committed']): SqlFailure =>
+  new SqlFailure(`${text} ${NO_REPLICA_REASON}. Try again`, 'SQLITE_BUSY', SQLITE_BUSY, committed);
 
 /** Extends the error to explain why a statement that needs a user function ran on the leader. */
 export function withFallbackReason(
   { message, code, sqliteCode, committed }: SqlFailure,
   hasReplica: boolean,
 ): SqlFailure {
-  const reason = `this statement ran on the leader, because ${fallbackReason(hasReplica)}`;
-  return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, committed);
+  const text = `${message}: this statement ran on the leader, because`;
+  return hasReplica
+    ? new SqlFailure(`${text} ${LEADER_TRANSACTION_REASON}`, code, sqliteCode, committed)
+    : noMirrorError(text, committed);
 }
 
 /** The error for a statement that would return a wrong result on the leader. */
-export const localStateRequiredError = (hasReplica: boolean): SqlFailure =>
-  sqliteFailure(
-    SQLITE_ERROR,
-    `the statement needs temporary objects or functions that exist only in this thread, but ${fallbackReason(hasReplica)}`,
-  );
+export function localStateRequiredError(hasReplica: boolean): SqlFailure {
+  const text = 'the statement needs temporary objects or functions that exist only in this thread, but';
+  return hasReplica ? sqliteFailure(SQLITE_ERROR, `${text} ${LEADER_TRANSACTION_REASON}`) : noMirrorError(text);
+}
 
 export const busyError = (message: string): SqlFailure => sqliteFailure(SQLITE_BUSY, message);
 
