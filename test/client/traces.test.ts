@@ -3,8 +3,11 @@
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { tracingChannel } from 'node:diagnostics_channel';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { connect, type Client, type Trace } from '../../src/client/index.ts';
+import { defineQueue } from '../../src/drivers/jobs/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { FakeServer, notLeader } from '../support/client/fake-server.ts';
 import { freePort } from '../support/ports.ts';
@@ -135,5 +138,28 @@ test('a call retried on another server has one trace, which names that server', 
   assert.deepEqual(
     queries.map(({ attributes }) => attributes?.['server.port']),
     [Number(next.address.split(':')[1])],
+  );
+});
+
+test("the first use of the client's own tables produces no trace with an error", async t => {
+  const { db } = await startNode(t);
+  const migrations = temporaryDirectory(t);
+  writeFileSync(path.join(migrations, '1_note.sql'), 'CREATE TABLE note (text);');
+  const seen = record(t);
+  await db.migrate(migrations);
+  await db.once('key', tx => tx.exec('INSERT INTO note VALUES (1)'));
+  await db.lock('name', async () => {});
+  const messages = db.listen('channel');
+  await messages.ready;
+  await db.notify('channel', 'hello');
+  for await (const _ of messages) break;
+  const mail = defineQueue('mail');
+  await mail.counts(db);
+  await db.transaction(tx => mail.add(tx));
+  await assert.rejects(db.query('SELECT * FROM dqlite_jobs'), /no such table/);
+  const failed = seen.filter(({ attributes }) => attributes?.['error.type'] === 'SQLITE_ERROR');
+  assert.deepEqual(
+    failed.map(({ name }) => name),
+    ['SELECT dqlite_jobs'],
   );
 });

@@ -5,5 +5,7 @@ export const LOCK_TABLE = 'dqlite_lock';
 export const MESSAGE_TABLE = 'dqlite_message';
 export const ONCE_TABLE = 'dqlite_once';
 
+export const MIGRATION_TABLE = 'dqlite_migration';
+
 /** The tables that hold no application data. `dqlite_migration` is not one: its row may be a migration's only change. */
 export const HELPER_TABLES: ReadonlySet<string> = new Set([JOB_TABLE, LOCK_TABLE, MESSAGE_TABLE, ONCE_TABLE]);

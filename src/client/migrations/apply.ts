@@ -2,6 +2,7 @@
 
 import { sleep } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
 import { hasTrait, maySucceedWithLeader } from '../../base/lib/retryable.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../base/lib/sqlite-codes.ts';
 import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
@@ -15,7 +16,6 @@ import type { ClientHost } from '../host.ts';
 import { isHandoverAbort } from '../transport/failure.ts';
 import type { CallOptions } from '../types.ts';
 import { mayUseQuotedStrings } from './double-quotes.ts';
-import { RECORDS_TABLE } from './history.ts';
 import type { Migration } from './migration.ts';
 import { KeptCounters } from './kept-counters.ts';
 import { LostTriggerCheck, type TriggerAtRisk } from './lost-triggers.ts';
@@ -204,7 +204,7 @@ async function runOnline(
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
     // An instance that applies the migration under the lock ends the build.
-    const sql = `SELECT 1 FROM ${RECORDS_TABLE} WHERE name = ? AND checksum = ?`;
+    const sql = `SELECT 1 FROM ${MIGRATION_TABLE} WHERE name = ? AND checksum = ?`;
     if ((await db.query(sql, [name, migration.checksum], { ...call, rows: 'array' })).length > 0) return false;
     throw error;
   }
@@ -334,7 +334,7 @@ function withoutResultRows(text: string, recordCondition: string): string {
   }
   if (!isRead) return text;
   const count = `WITH dqlite_rows AS MATERIALIZED (${text.slice(0, -1)}) SELECT count(*) FROM dqlite_rows`;
-  return verb === 'EXPLAIN' ? '' : `UPDATE ${RECORDS_TABLE} SET at = at WHERE ${recordCondition} AND (${count}) < 0;`;
+  return verb === 'EXPLAIN' ? '' : `UPDATE ${MIGRATION_TABLE} SET at = at WHERE ${recordCondition} AND (${count}) < 0;`;
 }
 
 async function runWithQuoteFallback(
@@ -385,7 +385,7 @@ async function retryOnLeader(
       return true;
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      if (error.message.includes(`constraint failed: ${RECORDS_TABLE}.`)) return false;
+      if (error.message.includes(`constraint failed: ${MIGRATION_TABLE}.`)) return false;
       const isTransient = maySucceedWithLeader(error) || error.sqliteCode === SQLITE_BUSY || isHandoverAbort(error);
       const mayHaveCrashed = hasTrait(error, 'unanswered');
       if (mayHaveCrashed && !repeatsAfterCrash) throw error;

@@ -1,13 +1,12 @@
 /** Reads the applied migrations from dqlite-node's records and from the history tables of other tools. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
 import { foldCase, quoteText } from '../../base/sql/quote.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
 import { HISTORY_TABLE_NAME, UNSUPPORTED_HISTORY_TABLE_NAME, TOOLS } from './tools.ts';
 import type { ToolTable, MigrationTool } from './tools.ts';
-
-export const RECORDS_TABLE = 'dqlite_migration';
 
 export interface ToolHistoryRow {
   readonly key: string;
@@ -49,7 +48,7 @@ export async function readHistory(
     const tables = (await read("SELECT name FROM sqlite_master WHERE type = 'table'")).map(([name]) => String(name));
     const { tools, unknownSources: unknown } = await readToolHistories(
       read,
-      tables.filter(name => name !== RECORDS_TABLE && !isIgnored(name)),
+      tables.filter(name => name !== MIGRATION_TABLE && !isIgnored(name)),
     );
     const [[version] = []] = await read('SELECT user_version FROM pragma_user_version');
     if (Number(version) > 0 && !isIgnored('user_version')) unknown.push('user_version');
@@ -61,8 +60,8 @@ export async function readHistory(
 }
 
 async function readRecords(read: QueryFunction): Promise<Pick<AppliedHistory, 'records' | 'appliedAt'>> {
-  const rows = await read(`SELECT name, checksum, at FROM ${RECORDS_TABLE}`).then(undefined, (error: unknown) => {
-    if (error instanceof DqliteError && error.message.includes(`no such table: ${RECORDS_TABLE}`)) return [];
+  const rows = await read(`SELECT name, checksum, at FROM ${MIGRATION_TABLE}`).then(undefined, (error: unknown) => {
+    if (error instanceof DqliteError && error.message.includes(`no such table: ${MIGRATION_TABLE}`)) return [];
     throw error;
   });
   return {

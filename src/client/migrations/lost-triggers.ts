@@ -1,10 +1,10 @@
 /** Finds the triggers that a migration loses by rebuilding a table. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
 import { foldCase, quoteText } from '../../base/sql/quote.ts';
 import { statementWords } from '../../base/sql/words.ts';
 import { effectsOf, type SqlEffect } from './effects.ts';
-import { RECORDS_TABLE } from './history.ts';
 import type { Migration } from './migration.ts';
 import { TableRebuilds, type SchemaState, type TableTrigger } from './rebuilds.ts';
 import { parseScript, type MigrationStatement } from './script.ts';
@@ -93,7 +93,7 @@ export class LostTriggerCheck {
     });
     if (rows.length === 0) return '';
     const path = `'${LOST_MARKER} ' || (SELECT group_concat(column1) FROM (VALUES ${rows.join()}) WHERE column2)`;
-    return `UPDATE ${RECORDS_TABLE} SET at = coalesce(json_extract('{}', ${path}), at) WHERE ${recordCondition};`;
+    return `UPDATE ${MIGRATION_TABLE} SET at = coalesce(json_extract('{}', ${path}), at) WHERE ${recordCondition};`;
   }
 
   /** Returns the error to report, if `verifySql` caused `error`. */

@@ -1,6 +1,7 @@
 /** Applies each migration in a directory exactly once, even if many instances start at the same time. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
 import type { IndexBuildActivity } from '../../base/lib/statement-statistics.ts';
 import { escapeControls } from '../../base/lib/terminal-text.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
@@ -9,7 +10,7 @@ import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
 import { applyMigration, commitWithRetries, planOnline, type ApplyContext } from './apply.ts';
 import { readMigrationDirectory, type MigrationDirectory } from './directory.ts';
-import { readHistory, RECORDS_TABLE } from './history.ts';
+import { readHistory } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
 import { blockingFileAdvice } from './online.ts';
 import { isProblem, buildPlan, type MigrationStatus, type MigrationStep } from './plan.ts';
@@ -30,7 +31,10 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly applying?: ((name: string) => void) | undefined;
   /** Called for each file that is skipped, and each statement that does not run as written. Default: `process.emitWarning`. */
   readonly warning?: ((message: string) => void) | undefined;
-  /** Marks migrations as applied without running them: all, or those up to and including this name or version. */
+  /**
+   * Marks migrations as applied without running them: those up to and including this name or version. `true` marks all, but
+   * only while the database has no records in `dqlite_migration`.
+   */
   readonly baseline?: boolean | string | undefined;
   /** Returns the names of the migrations that would be applied, without running them. */
   readonly dryRun?: boolean | undefined;
@@ -142,8 +146,8 @@ async function migrateUntilCurrent(
     const names = steps.map(({ name }) => name);
     if (dryRun && online !== false && baseline === false) await warnOfBlockingFiles(context, steps);
     if (dryRun || steps.length === 0) return [...applied, ...names];
-    await withHelperTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, CREATE_RECORDS_SQL, async () =>
-      db.query(`SELECT 1 FROM ${RECORDS_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
+    await withHelperTable({ exec: sql => db.exec(sql, [], call) }, MIGRATION_TABLE, CREATE_RECORDS_SQL, async () =>
+      db.query(`SELECT 1 FROM ${MIGRATION_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
     );
     time ??= new RunTime(names);
     const recorder = new MigrationRecorder(plan, history.tables, time);
@@ -230,6 +234,14 @@ function baselineSteps(steps: readonly MigrationStep[], last: true | string): Mi
   const files = steps.filter(({ migration }) => migration !== undefined);
   const end = last === true ? files.length - 1 : findStepIndex(files, last);
   const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
+  // Left in startup code, such a baseline would skip every new migration.
+  if (last === true && marked.length > 0 && steps.some(({ isRecorded }) => isRecorded)) {
+    throwStepError({
+      ...marked[0]!,
+      reason: 'would be marked as applied without running, although this database already has a migration history',
+      hint: `to run it, migrate without a baseline. To skip it, name it: --baseline --to ${marked.at(-1)!.name}`,
+    });
+  }
   // Reject duplicate names, whose records would conflict on every retry. Sorting has made them adjacent.
   const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
   if (second === -1) return marked;

@@ -3,12 +3,12 @@
  * difference goes into the migration's record, whose CHECK constraint rejects an increase.
  */
 
+import { MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
 import { pragmaOf } from '../../base/sql/pragma.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import { isKeyword, parseWordTrees } from '../../base/sql/word-tree.ts';
 import { firstWords } from '../../base/sql/words.ts';
-import { RECORDS_TABLE } from './history.ts';
 import type { Migration } from './migration.ts';
 import type { MigrationStatement } from './script.ts';
 
@@ -44,7 +44,7 @@ const INTERNAL_TABLE = /^(?:dqlite_|sqlite_(?!sequence$))/;
 
 export function orphanCheckOf({ name, checksum }: Migration, statements: readonly MigrationStatement[]): OrphanCheck {
   const updateRecord = (assignments: string): string =>
-    `UPDATE ${RECORDS_TABLE} SET ${assignments} WHERE name = ${quoteText(name)};`;
+    `UPDATE ${MIGRATION_TABLE} SET ${assignments} WHERE name = ${quoteText(name)};`;
   const targets = targetsOfAll(statements);
   if (targets === undefined) {
     const count = '(SELECT count(*) FROM pragma_foreign_key_check)';
@@ -55,7 +55,7 @@ export function orphanCheckOf({ name, checksum }: Migration, statements: readonl
   }
   // The migration can drop the triggers and indexes that decide which tables to read. The record's checksum therefore holds
   // the list between the two counts. A table for that would turn every migration into a schema change.
-  const count = countSql(`${RECORDS_TABLE}.checksum`);
+  const count = countSql(`${MIGRATION_TABLE}.checksum`);
   return {
     beforeSql: [`checksum = ${affectedTablesSql(targets)}`, `orphans = orphans - ${count}`]
       .map(updateRecord)

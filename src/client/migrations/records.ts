@@ -1,14 +1,15 @@
 /** Builds the statements that record migrations: in `dqlite_migration`, and in the history tables of other tools. */
 
+import { MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
 import { quoteText } from '../../base/sql/quote.ts';
-import { RECORDS_TABLE, type ToolHistory } from './history.ts';
+import type { ToolHistory } from './history.ts';
 import { isRepeatable, type Migration } from './migration.ts';
 import type { MigrationPlan, MigrationStep } from './plan.ts';
 import type { RunTime } from './run-time.ts';
 import { TOOLS } from './tools.ts';
 
 export const ORPHANS_MESSAGE = 'rows have lost the rows that they refer to';
-export const CREATE_RECORDS_SQL: string = `CREATE TABLE IF NOT EXISTS ${RECORDS_TABLE} (name TEXT PRIMARY KEY, checksum TEXT NOT NULL,
+export const CREATE_RECORDS_SQL: string = `CREATE TABLE IF NOT EXISTS ${MIGRATION_TABLE} (name TEXT PRIMARY KEY, checksum TEXT NOT NULL,
   at TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP, orphans INTEGER NOT NULL DEFAULT 0 CONSTRAINT "${ORPHANS_MESSAGE}" CHECK (orphans <= 0)) WITHOUT ROWID`;
 
 type HistoryTarget = Pick<ToolHistory, 'tool' | 'table'>;
@@ -47,13 +48,13 @@ export class MigrationRecorder {
   /** Returns the transaction's first statements. They violate a constraint if another instance or tool has applied the migration. */
   prologueSql(migration: Migration): string {
     const { name, checksum } = migration;
-    const outdated = `DELETE FROM ${RECORDS_TABLE} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
+    const outdated = `DELETE FROM ${MIGRATION_TABLE} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
     const conditions = this.#targets.map(target => isRecordedSql(target, migration));
     return [
       isRepeatable(migration) ? outdated : '',
       this.#recordSql(migration, ''),
       ...this.#setupStatements,
-      `UPDATE ${RECORDS_TABLE} SET checksum = NULL WHERE name = ${quoteText(name)} AND (${['0', ...conditions].join(' OR ')});`,
+      `UPDATE ${MIGRATION_TABLE} SET checksum = NULL WHERE name = ${quoteText(name)} AND (${['0', ...conditions].join(' OR ')});`,
     ].join('\n');
   }
 
@@ -86,7 +87,7 @@ export class MigrationRecorder {
 
   #recordSql({ name, checksum }: Migration, onConflict: string): string {
     const values = `${quoteText(name)}, '${checksum}', ${this.#time.sql}`;
-    return `INSERT ${onConflict} INTO ${RECORDS_TABLE} (name, checksum, at) VALUES (${values});`;
+    return `INSERT ${onConflict} INTO ${MIGRATION_TABLE} (name, checksum, at) VALUES (${values});`;
   }
 }
 

@@ -3,10 +3,11 @@
  * applied a migration, however long it took and whatever the leader's clock did (design rules, "Migrations").
  */
 
+import { MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
 import { quoteText } from '../../base/sql/quote.ts';
-import { RECORDS_TABLE, type AppliedHistory } from './history.ts';
+import type { AppliedHistory } from './history.ts';
 
-const NEXT_TIME_SQL = `(SELECT max(CURRENT_TIMESTAMP, coalesce(datetime(max(at), '+1 second'), '')) FROM ${RECORDS_TABLE})`;
+const NEXT_TIME_SQL = `(SELECT max(CURRENT_TIMESTAMP, coalesce(datetime(max(at), '+1 second'), '')) FROM ${MIGRATION_TABLE})`;
 
 export class RunTime {
   readonly #names: readonly string[];
@@ -18,7 +19,7 @@ export class RunTime {
 
   /** An expression for the time of a new record: that of the call's first migration, whichever instance has applied it. */
   get sql(): string {
-    return `coalesce((SELECT at FROM ${RECORDS_TABLE} WHERE name = ${quoteText(this.#names[0]!)}), ${NEXT_TIME_SQL})`;
+    return `coalesce((SELECT at FROM ${MIGRATION_TABLE} WHERE name = ${quoteText(this.#names[0]!)}), ${NEXT_TIME_SQL})`;
   }
 
   /** Returns SQL that corrects the records of instances that started later and overtook this one, or undefined if none has. */
@@ -27,6 +28,6 @@ export class RunTime {
     if (first === undefined) return undefined;
     const later = this.#names.filter(name => (appliedAt.get(name) ?? first) > first);
     if (later.length === 0) return undefined;
-    return `UPDATE ${RECORDS_TABLE} SET at = min(at, ${this.sql}) WHERE name IN (${later.map(quoteText).join(', ')})`;
+    return `UPDATE ${MIGRATION_TABLE} SET at = min(at, ${this.sql}) WHERE name IN (${later.map(quoteText).join(', ')})`;
   }
 }

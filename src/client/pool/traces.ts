@@ -1,6 +1,8 @@
 /** Traces calls on Node's tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. */
 
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { HELPER_TABLES, MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
 import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from '../transport/row-stream.ts';
 import { CallTrace, type TraceSubject } from '../tracing/trace.ts';
@@ -35,7 +37,8 @@ export class CallTracer {
   async #tracedStream(bound: BoundSql, open: (bound: BoundSql) => Promise<OpenedStream>): Promise<OpenedStream> {
     const trace = this.#createTrace(bound.plan);
     let opening!: Promise<OpenedStream>;
-    const { promise: completion, resolve: succeed, reject: fail } = Promise.withResolvers<void>();
+    const { promise: completion, resolve: succeed, reject } = Promise.withResolvers<void>();
+    const fail = (error: unknown): void => (isFirstUse(error) ? succeed() : reject(error));
     const begin = (): Promise<void> => {
       opening = open({ ...bound, trace });
       return completion;
@@ -81,8 +84,23 @@ async function traced<T>(
   work: (trace: CallTrace) => Promise<T>,
 ): Promise<T> {
   let result!: T;
+  let expected: DqliteError | undefined;
   await channel.tracePromise(async () => {
-    result = await work(trace);
+    try {
+      result = await work(trace);
+    } catch (error) {
+      if (!isFirstUse(error)) throw error;
+      expected = error;
+    }
   }, trace);
+  if (expected !== undefined) throw expected;
   return result;
 }
+
+const MISSING_OWN_TABLE = new RegExp(
+  `no such table: (?:main\\.)?(?:${[...HELPER_TABLES, MIGRATION_TABLE].join('|')})$`,
+);
+
+/** The client learns from this error that it must create one of its own tables, so a trace does not report it. */
+const isFirstUse = (error: unknown): error is DqliteError =>
+  error instanceof DqliteError && MISSING_OWN_TABLE.test(error.message);

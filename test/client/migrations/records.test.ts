@@ -114,12 +114,25 @@ test('a baseline marks migrations as applied without running them, including tho
   const marked = await Promise.all([db, await another()].map(client => client.migrate(folder, { baseline: '003' })));
   assert.deepEqual(marked.flat(), ['2_b.sql', '3_code.go']);
   assert.deepEqual(await db.migrate(directory(NUMBERED)), ['10_c.sql']);
-  assert.deepEqual(await db.migrate(folder, { baseline: true }), ['11_d.sql']);
+  assert.deepEqual(await db.migrate(folder, { baseline: '11' }), ['11_d.sql']);
   assert.deepEqual(await logOf(db), [3]);
   await assert.rejects(
     db.migrate(directory({ ...NUMBERED, '1_a.sql': TWO }), { baseline: true }),
     /1_a.sql has changed/,
   );
+});
+
+test('a baseline that is left in startup code does not skip a later migration', async () => {
+  const db = await database();
+  const first = { '1_a.sql': log(1) };
+  assert.deepEqual(await db.migrate(directory(first), { baseline: true }), ['1_a.sql']);
+  assert.deepEqual(await db.migrate(directory(first), { baseline: true }), []);
+  const later = directory({ ...first, '2_b.sql': log(2) });
+  await assert.rejects(db.migrate(later, { baseline: true }), {
+    message: /2_b\.sql would be marked as applied without running/,
+    hint: /--baseline --to 2_b\.sql/,
+  });
+  assert.deepEqual([await db.migrate(later), await logOf(db)], [['2_b.sql'], [2]]);
 });
 
 test('a baseline rejects two migration files with the same name', async () => {
