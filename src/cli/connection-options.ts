@@ -13,6 +13,7 @@ import {
 } from '../base/host/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import { withoutQuotes } from '../base/lib/user-text.ts';
+import { DEVELOPMENT_DIRECTORY, runningAddressOf } from '../node/embed/development-record.ts';
 import { secretVariable, serversVariable } from './environment.ts';
 import { section, text, repeated, type OptionValues, type OptionTable } from './options.ts';
 import { UsageError } from './usage.ts';
@@ -85,8 +86,10 @@ export function clientProtectionOf(values: ClientValues): Protection {
 export function serversOf(values: ClientValues): string[] {
   if (values.servers !== undefined) return serversOption(values.servers);
   const variable = serversVariable();
-  if (variable === undefined) throw new UsageError('no server address: use -s host:port, or set DQLITE_SERVERS');
-  return serversOption(variable.servers, variable.name);
+  if (variable !== undefined) return serversOption(variable.servers, variable.name);
+  const address = runningAddressOf(DEVELOPMENT_DIRECTORY);
+  const hint = address === undefined ? '' : `\n  hint: for the development node in this directory, use -s ${address}`;
+  throw new UsageError(`no server address: use -s host:port, or set DQLITE_SERVERS${hint}`);
 }
 
 /** Returns the secret and private key files that are world-readable. */

@@ -1,7 +1,8 @@
 /** `dqlite-node sql`: an interactive SQL shell, which can also run a script. */
 
 import { openRestorePoint, restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
-import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterOrDevelopmentTargetOf, DEVELOPMENT_HELP } from './development.ts';
 import { atOption } from './restore-point.ts';
 import { choice, flag, customOption, text, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import type { OptionValues } from './options.ts';
@@ -39,10 +40,11 @@ const OPTIONS = {
   ...ARCHIVE_READER_OPTIONS,
 };
 
-export const USAGE: string = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
+export const USAGE: string = `dqlite-node sql [-s <host:port,...>] <database> [sql] [options]
 
 Runs the SQL argument. Without one, it opens an interactive shell on a terminal (enter .help for its commands), or runs
 standard input as a script and stops at the first error.
+${DEVELOPMENT_HELP}
 
 ${optionsHelp(OPTIONS)}
 
@@ -59,7 +61,6 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const at = atOption(values.at);
   checkDependentOptions(values, 'at', Object.keys(ARCHIVE_READER_OPTIONS));
-  const access = clusterTargetOf(values);
   const [database, text, ...more] = positionals;
   if (database === undefined || database === '') throw new UsageError('missing <database>');
   if (text === undefined && LOOKS_LIKE_SQL.test(database)) {
@@ -73,7 +74,7 @@ export async function run(args: string[]): Promise<number> {
   const isInteractive = text === undefined && process.stdin.isTTY && output.isTerminal;
   const past = at === undefined ? undefined : await openRestorePoint(restorePointOptionsOf(values, at));
   const shell = new Shell({
-    ...(past?.access(database) ?? access),
+    ...(past?.access(database) ?? (await clusterOrDevelopmentTargetOf(values))),
     database,
     output,
     notify: text => void process.stderr.write(text),

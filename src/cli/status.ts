@@ -2,7 +2,8 @@
 
 import { toJson } from '../base/lib/json.ts';
 import { deriveStatus, surveyCluster, type ClusterStatus } from '../client/cluster/index.ts';
-import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterOrDevelopmentTargetOf, DEVELOPMENT_HELP } from './development.ts';
 import { flag, optionsHelp, parseOptions } from './options.ts';
 import { ShellOutput } from './shell/io.ts';
 import { restartCheckText, statusText } from './status-text.ts';
@@ -15,10 +16,11 @@ const OPTIONS = {
   ...CONNECTION_OPTIONS,
 };
 
-export const USAGE: string = `dqlite-node status -s <host:port,...> [--json] [--restart-check]
+export const USAGE: string = `dqlite-node status [-s <host:port,...>] [--json] [--restart-check]
 
 Shows the leader, the state of each member, and how many more failures the cluster can tolerate. It queries the listed
 servers and all members in parallel, for up to 2s each, and works even if some are down or run C dqlite.
+${DEVELOPMENT_HELP}
 
 ${optionsHelp(OPTIONS)}
 
@@ -31,7 +33,7 @@ Exit codes:
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   let allowsPlaintext = false;
-  const { servers, host } = clusterTargetOf(values, () => allowsPlaintext);
+  const { servers, host } = await clusterOrDevelopmentTargetOf(values, () => allowsPlaintext);
   const isRestartCheck = values['restart-check'] === true;
   const fetchStatus = async (): Promise<ClusterStatus> =>
     deriveStatus(await surveyCluster(host, servers, undefined), { isRestartCheck });

@@ -5,7 +5,8 @@ import { MAX_EXPLAINED_STATEMENTS, MAX_STATEMENTS } from '../base/lib/statement-
 import type { StatementStatistics, StatementTotals, StatisticsReport } from '../base/lib/statement-statistics.ts';
 import { onOneLine } from '../base/lib/terminal-text.ts';
 import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
-import { addressOption, CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
+import { addressOption, CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterOrDevelopmentTargetOf, DEVELOPMENT_HELP } from './development.ts';
 import { matchOption } from './match.ts';
 import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { describeIndexBuild } from './progress.ts';
@@ -48,10 +49,11 @@ const OPTIONS = {
   ...CONNECTION_OPTIONS,
 };
 
-export const USAGE: string = `dqlite-node top -s <host:port,...> [database | --match PATTERN] [--sort KEY] [--limit N] [--plans] [--json]
+export const USAGE: string = `dqlite-node top [-s <host:port,...>] [database | --match PATTERN] [--sort KEY] [--limit N] [--plans] [--json]
 
 Lists the statements with the most execution time on the leader, in one database or in all that you may read. It
 proposes an index for a statement that scans a table, if SQLite's planner would use it. It never creates one.
+${DEVELOPMENT_HELP}
 
 ${optionsHelp(OPTIONS)}
 
@@ -76,7 +78,7 @@ export async function run(args: string[]): Promise<number> {
   if (values.databases && (sort === 'p99Ms' || sort === 'maxMs')) {
     throw new UsageError(`--sort ${values.sort} cannot be combined with --databases`);
   }
-  const { servers, host } = clusterTargetOf(values);
+  const { servers, host } = await clusterOrDevelopmentTargetOf(values);
   const { cluster } = new LeaderAccess(host, servers);
   const output = new ShellOutput(process.stdout);
   if (values.reset) {

@@ -3,7 +3,8 @@
 import { Client, type ChangeEvent, type ChangesOptions } from '../client/index.ts';
 import { checkDatabaseExists, AS_STORED } from '../client/internal.ts';
 import { feedOptionsError } from '../protocol/feed-position.ts';
-import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
+import { CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterOrDevelopmentTargetOf, DEVELOPMENT_HELP } from './development.ts';
 import { flag, repeated, text, optionsHelp, parseArguments } from './options.ts';
 import { printNotice } from './print.ts';
 import { writeLine } from './shell/io.ts';
@@ -16,10 +17,11 @@ const OPTIONS = {
   ...CONNECTION_OPTIONS,
 };
 
-export const USAGE: string = `dqlite-node watch -s <host:port,...> <database> [--table <name>] [--after <position>] [--initial]
+export const USAGE: string = `dqlite-node watch [-s <host:port,...>] <database> [--table <name>] [--after <position>] [--initial]
 
 Prints the rows that each commit inserts, updates and deletes, as one line of JSON per event, until it is interrupted.
 The first line has the starting position. If its node fails, the command continues on another one without losing changes.
+${DEVELOPMENT_HELP}
 
 ${optionsHelp(OPTIONS)}`;
 
@@ -30,7 +32,7 @@ export async function run(args: string[]): Promise<number> {
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   const problem = feedOptionsError({ tables, after });
   if (problem !== undefined) throw new UsageError(problem.replace('"after"', '--after'));
-  const { servers, host } = clusterTargetOf(values);
+  const { servers, host } = await clusterOrDevelopmentTargetOf(values);
   const db = await Client.connect({ servers, database }, host);
   try {
     await warnOfMissingTables(db, database, tables ?? []);

@@ -7,7 +7,7 @@ import { requestReport } from '../admin/requests.ts';
 import type { ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
 import { WireConnection, isDqliteNode, negotiateExtensions } from '../transport/connection.ts';
-import { requestMembers } from '../transport/leader.ts';
+import { fetchClusterId, requestMembers } from '../transport/leader.ts';
 import type { RoleMember } from './roles.ts';
 
 const CONNECT_TIMEOUT_MS = 5000;
@@ -38,6 +38,11 @@ export async function withConnection<Result>(
 /** Resolves with a server's member list, or undefined if it does not respond. */
 export function fetchMembers(host: ClientHost, address: string): Promise<readonly Server[] | undefined> {
   return tryWithConnection(host, address, requestMembers);
+}
+
+/** Resolves with the id of a server's cluster, or undefined if it has none or does not respond. */
+export function fetchClusterIdAt(host: ClientHost, address: string): Promise<string | undefined> {
+  return tryWithConnection(host, address, fetchClusterId);
 }
 
 /**

@@ -1,4 +1,11 @@
-export { sendWitnessSync, fetchCommitIndex, fetchMembers, probeShrinking, fetchReport } from './dial.ts';
+export {
+  fetchClusterIdAt,
+  sendWitnessSync,
+  fetchCommitIndex,
+  fetchMembers,
+  probeShrinking,
+  fetchReport,
+} from './dial.ts';
 export { isNodeRunningAt, reportOf, surveyCluster, type SurveyReply } from './survey.ts';
 export { clusterStatus, deriveStatus, openToMembersObstacle } from './status.ts';
 export { writesText } from './write-availability.ts';

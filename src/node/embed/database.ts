@@ -1,7 +1,7 @@
 /** One database of `embed`: its client, and the startup that this client's calls wait for (design rules, "Embedded databases"). */
 
 import { applicationEnv, createLazyClientHost, nodejsHost, stderrLogger } from '../../base/host/index.ts';
-import { withErrField, withNet, type Host, type Logger, type Net } from '../../base/host/index.ts';
+import { withErrField, withNet, type Host, type Logger, type LogLevel, type Net } from '../../base/host/index.ts';
 import { commandText } from '../../base/lib/command-text.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
@@ -11,7 +11,7 @@ import { instanceEpochOf, type ClientHost } from '../../client/internal.ts';
 import type { MigrationStatusOptions } from '../../client/migrations/migrate.ts';
 import { clientNetOf, evidenceSamplerOf, grantReceiverOf, runningNodeOf, type Node } from '../node.ts';
 import { MEMBER_WAIT_MS, waitForCluster, waitUntilJoined, type StartupWait } from '../startup/wait.ts';
-import { developmentNet, notRunningError } from './development.ts';
+import { developmentNet, notRunningError } from './development-record.ts';
 import type { ManagedNode } from './managed-node.ts';
 import type { EmbedOptions } from './options.ts';
 import { embedWarnings, resolveEmbedSettings, type EmbedSettings } from './settings.ts';
@@ -63,8 +63,8 @@ export class DatabaseStartup implements CallGate {
     this.client = Client.createUnresolved({ ...clientOptions, database }, clientHost, () => this.#target.servers);
   }
 
-  get #logger(): Logger {
-    const { logger, stderrLevel = 'warn' } = this.options.node ?? {};
+  #createLogger(defaultLevel: LogLevel = 'warn'): Logger {
+    const { logger, stderrLevel = defaultLevel } = this.options.node ?? {};
     return logger === undefined ? stderrLogger(stderrLevel, 'dqlite-node') : withErrField(logger);
   }
 
@@ -160,7 +160,7 @@ export class DatabaseStartup implements CallGate {
   async #prepare(signal: AbortSignal): Promise<void> {
     const target = this.#target;
     const { migrations, migrate } = this.options;
-    const logger = this.#logger;
+    const logger = this.#createLogger();
     if (!this.#isStarted)
       for (const warning of embedWarnings(target, this.options, applicationEnv())) logger.warn({}, warning);
     const wait: StartupWait = {
@@ -187,7 +187,10 @@ export class DatabaseStartup implements CallGate {
     const node = await this.#startNode(target, signal);
     this.#takeOver = node === undefined ? () => this.#startNode(target, signal) : undefined;
     if (node === undefined && !this.#isStarted)
-      logger.warn({ directory: target.node.directory }, 'using the development node of another process');
+      this.#createLogger('info').info(
+        { directory: target.node.directory },
+        'using the development node of another process',
+      );
     await waitForCluster({ ...clusterWait, mayBootstrap: () => target.mode === 'member' && node?.role === undefined });
     await waitUntilJoined(() => this.#managed.node && runningNodeOf(this.#managed.node).state.joining, wait);
     if (migrations === undefined) return;
@@ -200,7 +203,8 @@ export class DatabaseStartup implements CallGate {
       options: node,
       httpTokenFile,
       isDevelopment: mode === 'development',
-      logger: this.#logger,
+      logger: this.#createLogger(),
+      noticeLogger: this.#createLogger('info'),
       onFailure: error => (this.options.node?.onFailure ?? exitProcess)(error),
       signal,
     });

@@ -9,7 +9,8 @@ import type { NodeOptions } from '../options.ts';
 import { threadNodes } from '../startup/thread-nodes.ts';
 import { startWithTokenFile } from '../startup/token-file.ts';
 import type { RemoteNode } from '../thread/remote-node.ts';
-import { runningAddressOf, startForDevelopment, withdrawAddress } from './development.ts';
+import { runningAddressOf, withdrawAddress } from './development-record.ts';
+import { consoleTokenFileOf, startForDevelopment } from './development.ts';
 
 /** The previous process may still be finishing its requests. */
 const LOCK_WAIT_MS = 15_000;
@@ -21,6 +22,8 @@ export interface NodeStart {
   readonly httpTokenFile: string | undefined;
   readonly isDevelopment: boolean;
   readonly logger: Logger;
+  /** Like `logger`, but by default it also prints information, such as the addresses of a development node. */
+  readonly noticeLogger: Logger;
   readonly onFailure: (error: unknown) => void;
   readonly signal: AbortSignal;
 }
@@ -42,7 +45,7 @@ export class ManagedNode {
   }
 
   async #start(start: NodeStart): Promise<Node | undefined> {
-    const { options, httpTokenFile, isDevelopment, logger, onFailure, signal } = start;
+    const { options, httpTokenFile, isDevelopment, logger, noticeLogger, onFailure, signal } = start;
     const complete = {
       ...options,
       logger,
@@ -67,8 +70,14 @@ export class ManagedNode {
     this.#latest = runningNodeOf(node) as RemoteNode;
     if (isDevelopment) {
       this.#developmentDirectory = options.directory;
-      const fields = { address: node.boundAddress, directory: options.directory };
-      logger.warn(fields, 'running a single node for development, without an archive');
+      noticeLogger.info(
+        { address: node.boundAddress, directory },
+        'running a single node for development, without an archive',
+      );
+      if (options.http === undefined) {
+        const fields = { url: `http://${node.httpAddress}/`, tokenFile: consoleTokenFileOf(directory) };
+        noticeLogger.info(fields, 'serving the web console');
+      }
     }
     return node;
   }

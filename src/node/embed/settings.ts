@@ -20,10 +20,9 @@ import {
   replicatedFiles,
   type UnusedVariables,
 } from '../startup/ignored-variables.ts';
+import { DEVELOPMENT_ADDRESS, DEVELOPMENT_DIRECTORY } from './development-record.ts';
 import type { EmbedNodeOptions, EmbedOptions } from './options.ts';
 
-const DEVELOPMENT_ADDRESS = '127.0.0.1:9019';
-const DEVELOPMENT_DIRECTORY = '.dqlite';
 const MEMBER_VARIABLES = { address: 'DQLITE_ADDRESS', join: 'DQLITE_JOIN', directory: 'DQLITE_DIRECTORY' } as const;
 
 export type EmbedSettings = { readonly servers: readonly string[]; readonly protection: Protection } & (

@@ -280,7 +280,9 @@ function listenOn(server: http.Server, address: string): Promise<string> {
   const { host, port } = parsed;
   return new Promise((resolve, reject) => {
     server.once('error', error => {
-      reject(new DqliteError('CONFIGURATION', `HTTP cannot listen on ${address}: ${messageOf(error)}`));
+      reject(
+        new DqliteError('CONFIGURATION', `HTTP cannot listen on ${address}: ${messageOf(error)}`, { cause: error }),
+      );
     });
     server.listen(port, listenHost(host), () => {
       const bound = server.address();

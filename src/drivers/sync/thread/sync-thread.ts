@@ -24,7 +24,7 @@ import { fetchReport } from '../../../client/cluster/index.ts';
 import { Client } from '../../../client/index.ts';
 import { EvidenceSampler, fencingOptions, LeaderAccess, type ClientHost } from '../../../client/internal.ts';
 import { checkHasJoinList } from '../../../node/bootstrap/single-node.ts';
-import { developmentNet } from '../../../node/embed/development.ts';
+import { developmentNet } from '../../../node/embed/development-record.ts';
 import { Node } from '../../../node/index.ts';
 import { runningNodeOf } from '../../../node/node.ts';
 import { httpTokenFileOf, storesOf } from '../../../node/startup/environment.ts';

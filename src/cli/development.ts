@@ -1,0 +1,39 @@
+/** Lets the commands that look at a database use the working directory's development node, if nothing names a cluster. */
+
+import { existsSync } from 'node:fs';
+import { absolutePath, nodejsHost, withNet, type Host } from '../base/host/index.ts';
+import { fetchClusterIdAt } from '../client/cluster/index.ts';
+import { CLUSTER_KEY } from '../core/replica/cluster-identity.ts';
+import { IdFile } from '../core/replica/id-file.ts';
+import { DEVELOPMENT_ADDRESS, DEVELOPMENT_DIRECTORY, developmentNet } from '../node/embed/development-record.ts';
+import { notRunningError, runningAddressOf } from '../node/embed/development-record.ts';
+import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { printNotice } from './print.ts';
+
+export const DEVELOPMENT_HELP = `Without -s, credentials or a DQLITE_* variable, it uses the development node of embed() in the working directory.`;
+
+/** Any other variable suggests a production machine, even if it names no server. */
+const isClusterVariable = (name: string): boolean => name.startsWith('DQLITE_') && name !== 'DQLITE_NODE_HISTORY';
+
+/** Like `clusterTargetOf`, but falls back to the development node. Rejects with DqliteError CONNECTION if that is not running. */
+export async function clusterOrDevelopmentTargetOf(
+  ...[values, mayBePlain]: Parameters<typeof clusterTargetOf>
+): Promise<ReturnType<typeof clusterTargetOf>> {
+  const directory = absolutePath(DEVELOPMENT_DIRECTORY);
+  const hasOption = Object.keys(CONNECTION_OPTIONS).some(name => values[name as keyof typeof values] !== undefined);
+  if (hasOption || Object.keys(process.env).some(isClusterVariable) || !existsSync(directory))
+    return clusterTargetOf(values, mayBePlain);
+
+  const base = nodejsHost();
+  const address = runningAddressOf(directory);
+  const clusterId = (await IdFile.open(base.files, directory)).note(CLUSTER_KEY);
+  // A record can outlive its node, and another process may then have both its process id and its port.
+  if (address === undefined || clusterId === undefined || (await fetchClusterIdAt(base, address)) !== clusterId)
+    throw notRunningError(directory, 'start your application first, or name a cluster with -s host:port');
+  printNotice(`Using the development node in ${DEVELOPMENT_DIRECTORY}, at ${address}.`);
+  const host: Host & { readonly clusterId: string } = {
+    ...withNet(base, developmentNet(base.net, directory)),
+    clusterId,
+  };
+  return { servers: [DEVELOPMENT_ADDRESS], host };
+}
