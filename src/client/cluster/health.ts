@@ -224,7 +224,13 @@ function cLeaderIssues({ members, replies, leaderReply }: HealthInputs): HealthI
 /** Returns the problems of a cluster without a leader, including each member's response. */
 function noLeaderIssues({ replies, members, writes }: HealthInputs): HealthIssue[] {
   if (members.length === 0) return issuesOf('no-cluster', 'unsafe-restart', [noClusterProblem(replies)]);
-  const message = `there is no leader; writes are ${countVoters(members).surplus < 0 ? writes : 'stopped'}`;
+  const hasQuorum = countVoters(members).surplus >= 0;
+  const isNamed = ({ address }: SurveyReply): boolean => replies.some(({ leader }) => leader === address);
+  const silent = replies.find(reply => reply.error !== undefined && reply.isRefused !== true && isNamed(reply));
+  const message =
+    silent !== undefined && hasQuorum
+      ? `the leader that the members name, ${silent.address}, does not respond; writes may be stopped`
+      : `there is no leader; writes are ${hasQuorum ? 'stopped' : writes}`;
   return [
     { kind: 'no-leader', severity: 'unsafe-restart', message },
     ...members.map(member => answerIssue('member-response', `${member.address}:`, member, replies)),

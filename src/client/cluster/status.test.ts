@@ -42,6 +42,14 @@ function leading(count: number, states: Readonly<Record<number, State>>): Survey
 
 const down = (id: number): SurveyReply => ({ address: address(id), error: 'refused' });
 
+test('status does not claim that there is no leader if the members name one that has not responded in time', () => {
+  const followers = [2, 3].map(id => ours(id, { members: members(3) }));
+  const firstProblem = (isRefused: boolean): unknown =>
+    deriveStatus([{ ...down(1), isRefused }, ...followers]).problems[0];
+  assert.equal(firstProblem(false), 'the leader that the members name, n1:1, does not respond; writes may be stopped');
+  assert.equal(firstProblem(true), 'there is no leader; writes are stopped');
+});
+
 test('status does not call a member with a full disk down', () => {
   const full = ours(2, { findings: [{ kind: 'disk-full', severity: 'unsafe-restart', message: 'the disk is full' }] });
   const { findings } = deriveStatus([leading(2, { 2: 'gone' }), full]);

@@ -13,6 +13,7 @@ import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { setting } from '../../base/lib/setting-names.ts';
 import type { NodeReport, Recovery } from '../../protocol/report.ts';
+import { hasReason } from '../../protocol/wire/index.ts';
 import { resolveServers, sleep, type ClientHost } from '../../client/host.ts';
 import type { Server, ServerRole } from '../../client/index.ts';
 import type { WireConnection } from '../../client/transport/connection.ts';
@@ -144,7 +145,8 @@ export class Joiner {
         }
         this.#isLeaderless = error.code === 'NO_LEADER' && node.isNew;
         if (this.#isLeaderless) void this.#bootstrap.restoreIfDue();
-        this.#reportFailure(this.#bootstrapFailure ?? error);
+        // This error only means that the leader has just assigned the same role.
+        if (!hasReason(error, 'invalidRole')) this.#reportFailure(this.#bootstrapFailure ?? error);
         await sleep(
           host.clock,
           MIN_RETRY_DELAY_MS + (host.random.uint32() % (MAX_RETRY_DELAY_MS - MIN_RETRY_DELAY_MS)),
