@@ -1,9 +1,9 @@
-# Builds the image from the npm package: npm ci && npm pack && docker build -t dqlite-node:1.0.0-rc.5 -f deploy/Dockerfile .
+# Builds the image from the npm package: npm ci && npm pack && docker build -t dqlite-node:1.0.0-rc.6 -f deploy/Dockerfile .
 # The Debian image includes flock, which stops a second container from using the same volume.
 FROM node:26-slim
 
 # The checkout may also hold the tarballs of other versions.
-ARG VERSION=1.0.0-rc.5
+ARG VERSION=1.0.0-rc.6
 COPY dqlite-node-${VERSION}.tgz /tmp/
 # A new volume gets the owner of its mount point. The Compose files for `dqlite-node run` use /data.
 RUN npm install --global /tmp/dqlite-node-*.tgz \

@@ -2,7 +2,7 @@
 name: dqlite
 
 x-node: &node
-  image: dqlite-node:1.0.0-rc.5
+  image: dqlite-node:1.0.0-rc.6
   environment:
     DQLITE_SECRET: ${DQLITE_SECRET:?set it in the .env file, see docs/operations/deployment.md}
   read_only: true

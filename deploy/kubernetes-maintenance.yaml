@@ -13,7 +13,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: dqlite
-      image: dqlite-node:1.0.0-rc.5
+      image: dqlite-node:1.0.0-rc.6
       command: [sleep, infinity]
       envFrom:
         - secretRef: { name: dqlite-s3, optional: true }

@@ -61,7 +61,7 @@ spec:
                   matchLabels: { app: dqlite }
       containers:
         - name: dqlite
-          image: dqlite-node:1.0.0-rc.5
+          image: dqlite-node:1.0.0-rc.6
           args:
             - serve
             - --address=$(POD).dqlite.$(NAMESPACE).svc:9001

@@ -110,7 +110,7 @@ test("publishing benchmark results replaces only their section of the page and t
   assert.ok(written.includes('| INSERT | 64 | 25,600 | 100 | 130 (96-260) |'), written);
   assert.ok(
     readme().includes(
-      '--: |\n| INSERT | 6,400 |  | 100 | PostgreSQL |\n| INSERT, one caller | 400 |  | 100 | PostgreSQL |\n\nVersion 1. A slow disk.\n',
+      '--: |\n| INSERT | PostgreSQL | 6,400 | 100 | 64.00 |\n| INSERT, one caller | PostgreSQL | 400 | 100 | 4.00 |\n\nVersion 1. A slow disk.\n',
     ),
     readme(),
   );

@@ -12,7 +12,7 @@ type Cell = readonly [benchmark: string, column: string, ...row: string[]];
 interface Headline {
   readonly workload: string;
   readonly peer: string;
-  readonly cells: readonly [ours: Cell, theirs: Cell, withLeases?: Cell];
+  readonly cells: readonly [ours: Cell, theirs: Cell];
 }
 
 const mixRate = (mix: string, mode: string): Cell => ['transactions', 'calls/s', mix, mode];
@@ -22,45 +22,33 @@ const READ = 'point read';
 const LEASED_READ = 'point read with `--leases`';
 const READ_COMMITTED = 'PostgreSQL READ COMMITTED';
 const SERIALIZABLE = 'PostgreSQL SERIALIZABLE';
+const jobsRate = (side: string): Cell => ['jobs', side, 'run, default settings', '0'];
+
+const headline = (workload: string, peer: string, ...cells: Headline['cells']): Headline => ({ workload, peer, cells });
 
 export const HEADLINES: readonly Headline[] = [
-  { workload: 'INSERT', peer: 'PostgreSQL', cells: [peersRate('ours', 'INSERT'), peersRate('PostgreSQL', 'INSERT')] },
-  {
-    workload: 'INSERT, one caller',
-    peer: 'PostgreSQL',
-    cells: [peersRate('ours', 'INSERT', '1'), peersRate('PostgreSQL', 'INSERT', '1')],
-  },
-  {
-    workload: 'Point read',
-    peer: 'PostgreSQL',
-    cells: [peersRate('ours', READ), peersRate('PostgreSQL', READ), peersRate('ours', LEASED_READ)],
-  },
-  {
-    workload: 'Point read, one caller',
-    peer: 'PostgreSQL',
-    cells: [peersRate('ours', READ, '1'), peersRate('PostgreSQL', READ, '1'), peersRate('ours', LEASED_READ, '1')],
-  },
-  {
-    workload: 'TPC-C-like from three instances, by default',
-    peer: 'PostgreSQL',
-    cells: [mixRate('TPC-C-like', 'default'), mixRate('TPC-C-like', READ_COMMITTED)],
-  },
-  {
-    workload: 'TPC-C-like from three instances, `optimistic: true`',
-    peer: 'PostgreSQL',
-    cells: [mixRate('TPC-C-like', '`optimistic`'), mixRate('TPC-C-like', READ_COMMITTED)],
-  },
-  {
-    workload: '1 kB write',
-    peer: 'C dqlite',
-    cells: [clusterRate('ours', '1 kB write'), clusterRate('C', '1 kB write')],
-  },
-  {
-    workload: 'Point read',
-    peer: 'C dqlite',
-    cells: [clusterRate('ours', READ), clusterRate('C', READ), clusterRate('ours', LEASED_READ)],
-  },
+  headline('INSERT', 'PostgreSQL', peersRate('ours', 'INSERT'), peersRate('PostgreSQL', 'INSERT')),
+  headline(
+    'INSERT, one caller',
+    'PostgreSQL',
+    peersRate('ours', 'INSERT', '1'),
+    peersRate('PostgreSQL', 'INSERT', '1'),
+  ),
+  headline('Point read', 'PostgreSQL', peersRate('ours', READ), peersRate('PostgreSQL', READ)),
+  headline('Point read with `--leases`', 'PostgreSQL', peersRate('ours', LEASED_READ), peersRate('PostgreSQL', READ)),
+  headline('Point read, one caller', 'PostgreSQL', peersRate('ours', READ, '1'), peersRate('PostgreSQL', READ, '1')),
+  headline(
+    'TPC-C-like transactions',
+    'PostgreSQL',
+    mixRate('TPC-C-like', 'default'),
+    mixRate('TPC-C-like', READ_COMMITTED),
+  ),
+  headline('Background jobs', 'graphile-worker', jobsRate('ours'), jobsRate('graphile-worker')),
+  headline('1 kB write', 'C dqlite', clusterRate('ours', '1 kB write'), clusterRate('C', '1 kB write')),
+  headline('Point read', 'C dqlite', clusterRate('ours', READ), clusterRate('C', READ)),
 ];
+
+const valueOf = (text: string): number => Number(text.replaceAll(',', ''));
 
 function numberIn(sections: PageSections, [benchmark, column, ...first]: Cell): string | undefined {
   const lines = (sections.get(benchmark) ?? '').split('\n').filter(line => line.startsWith('| '));
@@ -77,12 +65,12 @@ function setupOf(sections: PageSections, benchmark: string): string {
 
 /** Returns the README's section. It leaves out the rows whose source is missing from the page. */
 export function headlinesOf(sections: PageSections): string {
-  const table = [['Calls per second', 'dqlite-node', 'With `--leases`', "Peer's result", 'Peer']];
+  const table = [['Calls per second', 'Peer', 'dqlite-node', "Peer's result", 'Ratio']];
   const setups = new Set<string>();
   for (const { workload, peer, cells } of HEADLINES) {
-    const [ours, theirs, withLeases = ''] = cells.map(cell => cell && numberIn(sections, cell));
+    const [ours, theirs] = cells.map(cell => numberIn(sections, cell));
     if (ours === undefined || theirs === undefined) continue;
-    table.push([workload, ours, withLeases, theirs, peer]);
+    table.push([workload, peer, ours, theirs, (valueOf(ours) / valueOf(theirs)).toFixed(2)]);
     setups.add(setupOf(sections, cells[0][0]));
   }
   return [markdownTable(table).join('\n'), ...setups].join('\n\n');
@@ -93,7 +81,7 @@ function barsOf(sections: PageSections, cells: Readonly<Record<string, Cell>>): 
   return Object.entries(cells).flatMap(([label, cell]) => {
     const text = numberIn(sections, cell);
     if (text === undefined) return [];
-    return { label, value: Number(text.replaceAll(',', '')), isOurs: label.includes('dqlite-node') };
+    return { label, value: valueOf(text), isOurs: label.includes('dqlite-node') };
   });
 }
 

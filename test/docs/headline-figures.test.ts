@@ -24,13 +24,13 @@ test('the README and the charts match the performance page', () => {
   }
 });
 
-test('every headline result has been measured', () => {
+test('every headline has both results and their ratio', () => {
   const rows = headlinesOf(sectionsOf(PAGE))
     .split('\n')
     .filter(line => /\| [\d,.]+ \|/.test(line));
   assert.deepEqual(
     rows.map(row => row.match(/\| [\d,.]+(?= \|)/g)!.length),
-    HEADLINES.map(({ cells }) => cells.length),
+    HEADLINES.map(({ cells }) => cells.length + 1),
   );
 });
 

@@ -23,6 +23,7 @@ const PLAYED = [
     'operations/running-a-cluster',
     'operations/security',
     'guides/client',
+    'reference/client-rules',
     'guides/transactions',
     'guides/migrations',
     'guides/multiple-instances',

@@ -30,12 +30,24 @@ test("the tutorial's commands work as documented", { skip: process.platform === 
       return code === 0 && stdout.match(/"role": "voter"/g)?.length === 3;
     }, 'three healthy voters');
 
+  // The tutorial exports its variables only in a later step.
+  const variables = { ...book.variables };
+  for (const name of Object.keys(variables)) delete book.variables[name];
+  const app = book.start('exec node app.mjs --dev');
+  app.process.stdin.write('hello\n');
+  await app.line(/^hello$/);
+  assert.match(await book.play('sql app.db'), /^hello\nUsing the development node/);
+  app.input('');
+  assert.equal((await app.end()).code, 0);
+  assert.doesNotMatch(app.stderr, /level=(warn|error)/);
+  Object.assign(book.variables, variables);
+
   assert.match(await book.play('node --test'), /pass 1\b/);
   await book.play('serve');
   await book.play('bootstrap');
   await healthy();
   const leader = /^leader +(\S+),/m.exec(await book.play('status'))![1]!;
-  for (const step of ['buy tea', 'verify', 'restore', 'check.db']) await book.play(step);
+  for (const step of ['migrate', 'buy tea', 'verify', 'restore', 'check.db']) await book.play(step);
 
   const number = 1 + book.variables['DQLITE_SERVERS']!.split(',').indexOf(leader);
   await book.stop('SIGKILL', [`data/node${number}`]);

@@ -7,6 +7,7 @@ import { test } from 'node:test';
 import { Node } from '../../src/node/index.ts';
 import { run } from '../support/child.ts';
 import { projectWith } from '../support/builds/packages.ts';
+import { blocksOf } from '../support/docs/readme.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -78,3 +79,23 @@ for (const [installed, config] of [
     assert.equal(code, 0, stdout);
   });
 }
+
+test("the guide's recipe for drizzle-seed replaces the rows of related tables", async t => {
+  await using node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
+  const cwd = projectWith(t, { 'drizzle-orm': 'drizzle-orm', 'drizzle-seed': 'drizzle-seed' }, []);
+  const recipe = blocksOf('docs/guides/drizzle.md').find(({ text }) => text.includes('drizzle-seed'))!.text;
+  const program = `
+    import { drizzle } from 'dqlite-node/drizzle';
+    import { connect } from 'dqlite-node/client';
+    import { integer, sqliteTable } from 'drizzle-orm/sqlite-core';
+    const parent = sqliteTable('parent', { id: integer().primaryKey() });
+    const schema = { parent, child: sqliteTable('child', { parent: integer().references(() => parent.id) }) };
+    await using client = await connect({ servers: ['${node.address}'], database: 'app.db' });
+    await client.exec(\`CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child (parent INTEGER REFERENCES parent);
+      INSERT INTO parent VALUES (-1); INSERT INTO child VALUES (-1)\`);
+    ${recipe}
+    console.log(JSON.stringify(await client.query('SELECT count(*) AS count, min(parent) > 0 AS isNew FROM child')));`;
+  writeFileSync(path.join(cwd, 'seed.mjs'), program);
+  const { code, stdout, stderr } = await run(t, process.execPath, ['seed.mjs'], { cwd, deadlineMs: DEADLINE_MS });
+  assert.deepEqual([code, stdout], [0, '[{"count":10,"isNew":1}]\n'], stderr);
+});

@@ -89,7 +89,7 @@ export class Runbook {
   }
 
   async serve(command: string): Promise<void> {
-    const child = this.#start(`exec ${command}`);
+    const child = this.start(`exec ${command}`);
     this.#nodes.set(/--dir (\S+)/.exec(command)![1]!, { child, command });
     await child.line(/^ready /);
   }
@@ -109,17 +109,17 @@ export class Runbook {
 
   get #options(): { cwd: string; env: NodeJS.ProcessEnv } {
     const PATH = `${path.join(this.cwd, 'bin')}:${process.env['PATH']}`;
-    // With this variable, `node --test` would not run its files.
-    const { NODE_TEST_CONTEXT: _, ...inherited } = process.env;
-    return { cwd: this.cwd, env: { ...inherited, ...this.variables, PATH } };
+    // With NODE_TEST_CONTEXT, `node --test` would not run its files.
+    const inherited = Object.entries(process.env).filter(([name]) => !/^(?:NODE_TEST_CONTEXT$|DQLITE_)/.test(name));
+    return { cwd: this.cwd, env: { ...Object.fromEntries(inherited), ...this.variables, PATH } };
   }
 
-  #start(command: string): Child {
+  start(command: string): Child {
     return new Child(this.#scope, 'sh', ['-c', this.local(command)], this.#options);
   }
 
   async #roll(command: string): Promise<Finished> {
-    const script = this.#start(`exec ${command}`);
+    const script = this.start(`exec ${command}`);
     for (const name of command.match(/\bnode\d\b/g)!) {
       await script.line(new RegExp(`^please restart ${name}$`));
       await this.stop('SIGTERM', [`data/${name}`]);
