@@ -66,14 +66,16 @@ function setupOf(sections: PageSections, benchmark: string): string {
 /** Returns the README's section. It leaves out the rows whose source is missing from the page. */
 export function headlinesOf(sections: PageSections): string {
   const table = [['Calls per second', 'Peer', 'dqlite-node', "Peer's result", 'Ratio']];
-  const setups = new Set<string>();
+  const setups = new Map<string, string[]>();
   for (const { workload, peer, cells } of HEADLINES) {
     const [ours, theirs] = cells.map(cell => numberIn(sections, cell));
     if (ours === undefined || theirs === undefined) continue;
     table.push([workload, peer, ours, theirs, (valueOf(ours) / valueOf(theirs)).toFixed(2)]);
-    setups.add(setupOf(sections, cells[0][0]));
+    setups.getOrInsert(setupOf(sections, cells[0][0]), []).push(workload);
   }
-  return [markdownTable(table).join('\n'), ...setups].join('\n\n');
+  // The first row's setup applies unless another one names the row.
+  const notes = setups.entries().map(([setup, rows], i) => (i === 0 ? setup : `${rows.join(', ')}: ${setup}`));
+  return [markdownTable(table).join('\n'), ...notes].join('\n\n');
 }
 
 /** Takes cells by their labels, and leaves out those that are missing from the page. */

@@ -6,7 +6,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { useEntryPoint } from '../base/lib/setting-names.ts';
 import { VERSION } from '../base/lib/version.ts';
 import { printText, printErrorText } from './print.ts';
-import { didYouMean, HelpRequest, UsageError } from './usage.ts';
+import { didYouMean, HelpRequest, MissingServerError, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node: dqlite (replicated SQLite) for Node.js
 
@@ -107,7 +107,8 @@ async function main(args: string[]): Promise<number> {
     if (!(error instanceof UsageError)) throw error;
     // Print only the synopsis, because the list of options would push the error message off the screen.
     const [synopsis] = command.USAGE.split('\n\n');
-    printErrorText(`${error.message}\n\n${synopsis}\n\nRun "dqlite-node ${name} --help" for details.`);
+    const hint = error instanceof MissingServerError ? await (await import('./development.ts')).developmentHint() : '';
+    printErrorText(`${error.message}${hint}\n\n${synopsis}\n\nRun "dqlite-node ${name} --help" for details.`);
     return 2;
   }
 }

@@ -13,10 +13,9 @@ import {
 } from '../base/host/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import { withoutQuotes } from '../base/lib/user-text.ts';
-import { DEVELOPMENT_DIRECTORY, runningAddressOf } from '../node/embed/development-record.ts';
 import { secretVariable, serversVariable } from './environment.ts';
 import { section, text, repeated, type OptionValues, type OptionTable } from './options.ts';
-import { UsageError } from './usage.ts';
+import { MissingServerError, UsageError } from './usage.ts';
 
 export const TLS_OPTIONS: OptionTable<Record<'tls-cert' | 'tls-key' | 'tls-ca', string>> = {
   'tls-cert': text('FILE')`PEM certificate, instead of a secret. Requires --tls-key and --tls-ca`,
@@ -86,10 +85,9 @@ export function clientProtectionOf(values: ClientValues): Protection {
 export function serversOf(values: ClientValues): string[] {
   if (values.servers !== undefined) return serversOption(values.servers);
   const variable = serversVariable();
-  if (variable !== undefined) return serversOption(variable.servers, variable.name);
-  const address = runningAddressOf(DEVELOPMENT_DIRECTORY);
-  const hint = address === undefined ? '' : `\n  hint: for the development node in this directory, use -s ${address}`;
-  throw new UsageError(`no server address: use -s host:port, or set DQLITE_SERVERS${hint}`);
+  if (variable === undefined)
+    throw new MissingServerError('no server address: use -s host:port, or set DQLITE_SERVERS');
+  return serversOption(variable.servers, variable.name);
 }
 
 /** Returns the secret and private key files that are world-readable. */

@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import { absolutePath, nodejsHost, withNet, type Host } from '../base/host/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import { fetchClusterIdAt } from '../client/cluster/index.ts';
 import { CLUSTER_KEY } from '../core/replica/cluster-identity.ts';
 import { IdFile } from '../core/replica/id-file.ts';
@@ -19,21 +20,43 @@ const isClusterVariable = (name: string): boolean => name.startsWith('DQLITE_') 
 export async function clusterOrDevelopmentTargetOf(
   ...[values, mayBePlain]: Parameters<typeof clusterTargetOf>
 ): Promise<ReturnType<typeof clusterTargetOf>> {
-  const directory = absolutePath(DEVELOPMENT_DIRECTORY);
   const hasOption = Object.keys(CONNECTION_OPTIONS).some(name => values[name as keyof typeof values] !== undefined);
-  if (hasOption || Object.keys(process.env).some(isClusterVariable) || !existsSync(directory))
+  if (hasOption || Object.keys(process.env).some(isClusterVariable) || !existsSync(DEVELOPMENT_DIRECTORY))
     return clusterTargetOf(values, mayBePlain);
 
-  const base = nodejsHost();
-  const address = runningAddressOf(directory);
-  const clusterId = (await IdFile.open(base.files, directory)).note(CLUSTER_KEY);
-  // A record can outlive its node, and another process may then have both its process id and its port.
-  if (address === undefined || clusterId === undefined || (await fetchClusterIdAt(base, address)) !== clusterId)
-    throw notRunningError(directory, 'start your application first, or name a cluster with -s host:port');
+  const { directory, address, clusterId } = await findDevelopmentNode();
   printNotice(`Using the development node in ${DEVELOPMENT_DIRECTORY}, at ${address}.`);
+  const base = nodejsHost();
   const host: Host & { readonly clusterId: string } = {
     ...withNet(base, developmentNet(base.net, directory)),
     clusterId,
   };
   return { servers: [DEVELOPMENT_ADDRESS], host };
+}
+
+/** Returns a line to append to an error, or an empty string if no development node runs here. */
+export function developmentHint(): Promise<string> {
+  return findDevelopmentNode().then(
+    ({ address }) => `\n  hint: for the development node in this directory, use -s ${address}`,
+    () => '',
+  );
+}
+
+/** Rejects with DqliteError. */
+async function findDevelopmentNode(): Promise<Record<'directory' | 'address' | 'clusterId', string>> {
+  const directory = absolutePath(DEVELOPMENT_DIRECTORY);
+  const address = runningAddressOf(directory);
+  const hint = 'start your application first, or name a cluster with -s host:port';
+  if (address === undefined) throw notRunningError(directory, hint);
+  const host = nodejsHost();
+  const clusterId = await fetchClusterIdAt(host, address);
+  if (clusterId === undefined) {
+    throw new DqliteError('CONNECTION', `the development node in ${directory} does not respond at ${address}`, {
+      hint: 'check that your application is running, and not suspended',
+    });
+  }
+  // A record can outlive its node, and another process may then have both its process id and its port.
+  if (clusterId !== (await IdFile.open(host.files, directory)).note(CLUSTER_KEY))
+    throw notRunningError(directory, hint);
+  return { directory, address, clusterId };
 }

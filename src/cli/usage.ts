@@ -8,6 +8,9 @@ export class UsageError extends Error {
   override readonly name = 'UsageError';
 }
 
+/** Thrown if nothing names a cluster, so that the message can point to a development node. */
+export class MissingServerError extends UsageError {}
+
 /** Thrown if the command line contains `--help`, so that the usage is printed instead of running the command. */
 export class HelpRequest extends Error {}
 

@@ -146,6 +146,7 @@ test("the first use of the client's own tables produces no trace with an error",
   const migrations = temporaryDirectory(t);
   writeFileSync(path.join(migrations, '1_note.sql'), 'CREATE TABLE note (text);');
   const seen = record(t);
+  await assert.rejects(db.transaction(tx => tx.query('SELECT * FROM dqlite_job')));
   await db.migrate(migrations);
   await db.once('key', tx => tx.exec('INSERT INTO note VALUES (1)'));
   await db.lock('name', async () => {});
@@ -156,10 +157,18 @@ test("the first use of the client's own tables produces no trace with an error",
   const mail = defineQueue('mail');
   await mail.counts(db);
   await db.transaction(tx => mail.add(tx));
+  // Another instance may have created the table, but not yet its indexes.
+  for (const { name } of await db.query<{ name: string }>(
+    "SELECT name FROM sqlite_schema WHERE type = 'index' AND name LIKE 'dqlite_job%'",
+  )) {
+    await db.exec(`DROP INDEX ${name}`);
+    await mail.add(db, undefined, { key: 'key' });
+    await mail.runDue(db, () => {});
+  }
   await assert.rejects(db.query('SELECT * FROM dqlite_jobs'), /no such table/);
   const failed = seen.filter(({ attributes }) => attributes?.['error.type'] === 'SQLITE_ERROR');
   assert.deepEqual(
     failed.map(({ name }) => name),
-    ['SELECT dqlite_jobs'],
+    ['TRANSACTION trace.db', 'SELECT dqlite_jobs'],
   );
 });

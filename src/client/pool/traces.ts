@@ -2,7 +2,13 @@
 
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { HELPER_TABLES, MIGRATION_TABLE } from '../../base/lib/helper-tables.ts';
+import {
+  HELPER_TABLES,
+  JOB_TABLE,
+  MIGRATION_TABLE,
+  MISSING_JOB_SCHEMA,
+  ONCE_TABLE,
+} from '../../base/lib/helper-tables.ts';
 import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from '../transport/row-stream.ts';
 import { CallTrace, type TraceSubject } from '../tracing/trace.ts';
@@ -38,7 +44,7 @@ export class CallTracer {
     const trace = this.#createTrace(bound.plan);
     let opening!: Promise<OpenedStream>;
     const { promise: completion, resolve: succeed, reject } = Promise.withResolvers<void>();
-    const fail = (error: unknown): void => (isFirstUse(error) ? succeed() : reject(error));
+    const fail = (error: unknown): void => (isFirstUse(error, trace) ? succeed() : reject(error));
     const begin = (): Promise<void> => {
       opening = open({ ...bound, trace });
       return completion;
@@ -89,7 +95,7 @@ async function traced<T>(
     try {
       result = await work(trace);
     } catch (error) {
-      if (!isFirstUse(error)) throw error;
+      if (!isFirstUse(error, trace)) throw error;
       expected = error;
     }
   }, trace);
@@ -97,10 +103,12 @@ async function traced<T>(
   return result;
 }
 
-const MISSING_OWN_TABLE = new RegExp(
-  `no such table: (?:main\\.)?(?:${[...HELPER_TABLES, MIGRATION_TABLE].join('|')})$`,
-);
-
 /** The client learns from this error that it must create one of its own tables, so a trace does not report it. */
-const isFirstUse = (error: unknown): error is DqliteError =>
-  error instanceof DqliteError && MISSING_OWN_TABLE.test(error.message);
+function isFirstUse(error: unknown, { query }: CallTrace): error is DqliteError {
+  if (!(error instanceof DqliteError)) return false;
+  if (query?.includes(JOB_TABLE) === true && MISSING_JOB_SCHEMA.test(error.message)) return true;
+  const table = /no such table: (?:main\.)?(\w+)$/.exec(error.message)?.[1];
+  // Only `once` lets this error end a transaction.
+  if (table === undefined || query === undefined) return table === ONCE_TABLE;
+  return table === MIGRATION_TABLE || HELPER_TABLES.has(table);
+}

@@ -1,7 +1,7 @@
 /** Runs a queue's statements on a client, on an ORM, or in a transaction of either. */
 
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { JOB_TABLE } from '../../base/lib/helper-tables.ts';
+import { JOB_TABLE, MISSING_JOB_SCHEMA } from '../../base/lib/helper-tables.ts';
 import { SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
 import { missingPermissionError } from '../../client/coordination/index.ts';
 import type { Client, NamedParameters, Transaction } from '../../client/index.ts';
@@ -66,17 +66,12 @@ export function checkClient(call: string, db: Client): void {
     );
 }
 
-/** The table and its indexes are created by separate statements, so any of them can be missing. */
-const MISSING_SCHEMA = new RegExp(
-  `no such (?:table|index): (?:main\\.)?${JOB_TABLE}|ON CONFLICT clause does not match`,
-);
-
 /** Runs `work`. If the table is missing, creates it with `execute`, because another connection would wait for the caller's own lock. */
 export async function withTable<T>(execute: (sql: string) => Promise<unknown>, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {
-    if (!MISSING_SCHEMA.test(messageOf(error))) throw error;
+    if (!MISSING_JOB_SCHEMA.test(messageOf(error))) throw error;
   }
   try {
     for (const sql of SCHEMA) await execute(sql);
@@ -94,7 +89,7 @@ export async function withTable<T>(execute: (sql: string) => Promise<unknown>, w
 /** Resolves with `empty` if no job has ever been added. */
 export function unlessMissing<T>(work: Promise<T>, empty: T): Promise<T> {
   return work.catch((error: unknown) => {
-    if (MISSING_SCHEMA.test(messageOf(error))) return empty;
+    if (MISSING_JOB_SCHEMA.test(messageOf(error))) return empty;
     throw error;
   });
 }

@@ -74,8 +74,10 @@ export function embedWarnings(settings: EmbedSettings, { development }: EmbedOpt
     ...replicatedFiles(),
   };
   const warnings = ignoredVariableWarnings(unused, env);
-  if (development === true && settings.mode === 'client')
-    warnings.push(`development: true is ignored, because client.servers names ${settings.servers.join(', ')}`);
+  if (development === true && settings.mode !== 'development') {
+    const cause = settings.mode === 'client' ? 'client.servers names' : 'this process is a member of the cluster at';
+    warnings.push(`development: true is ignored, because ${cause} ${settings.servers.join(', ')}`);
+  }
   return warnings;
 }
 

@@ -115,8 +115,11 @@ test("sql, status, top and watch use the working directory's node without flags,
     env: CLEAN_ENV,
   });
   await watch.line(/"text":"own"/);
+  const consoleAddress = (): Promise<unknown> => app.run(({ database }) => database.node!.httpAddress);
+  const before = await consoleAddress();
   await app.stop();
   await app.start();
+  assert.equal(await consoleAddress(), before);
   await app.query("INSERT INTO note VALUES ('after a restart')");
   await watch.line(/"text":"after a restart"/);
 });
@@ -148,6 +151,7 @@ test("a command rejects a stopped development node, and another project's node a
     const { code, stderr } = await command(t, own.project, ['sql', 'app.db', 'DELETE FROM note']);
     assert.equal(code, 1, stderr);
     assert.match(stderr, /development node is not running in .*\n  hint: start your application first/);
+    assert.doesNotMatch((await command(t, own.project, ['delete', 'app.db'])).stderr, /hint/);
   }
   assert.deepEqual(await other.app.query(NOTES), [{ text: 'other' }]);
 });
@@ -174,6 +178,11 @@ test('the console of a development node needs the token in .dqlite, which it kee
   await once(squatter, 'listening');
   await app.start();
   assert.deepEqual([await query(), await query(token)], [401, 200]);
+
+  await app.stop();
+  writeFileSync(file!, '');
+  await app.start();
+  assert.deepEqual([await query(token), await query(readFileSync(file!, 'utf8').trim())], [401, 200]);
 });
 
 test('a development node with an HTTP address opens no other console', async t => {

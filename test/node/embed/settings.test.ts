@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
 import { checkEmbedOptions, findDifference, type EmbedOptions } from '../../../src/node/embed/options.ts';
-import { resolveEmbedSettings } from '../../../src/node/embed/settings.ts';
+import { embedWarnings, resolveEmbedSettings } from '../../../src/node/embed/settings.ts';
 import type { Variables } from './application.ts';
 
 const DIRECTORY = path.resolve('/srv/app/data');
@@ -112,6 +112,12 @@ test('development: true with DQLITE_SERVERS is an error that says how to choose 
     hint: /pass development: false.*unset DQLITE_SERVERS/,
   });
   assert.equal(resolve({ ...SERVERS, ...MEMBER }, { development: true }).mode, 'member');
+});
+
+test('a member warns that it ignores development: true', () => {
+  const options = { database: 'app.db', development: true };
+  const [warning] = embedWarnings(resolve(MEMBER, options), options, MEMBER);
+  assert.match(warning!, /development: true is ignored, because this process is a member of the cluster at 127/);
 });
 
 test("a development node needs the flag, and uses neither production's archive nor its secret", () => {
