@@ -31,7 +31,7 @@ function helpOf(name: string): string {
     sides === undefined ? '' : `sides: ${sides.join(', ')}`,
     workloads === undefined ? '' : `workloads: ${workloads.join(', ')}`,
   ];
-  return `  ${name.padEnd(16)}${lines.filter(line => line !== '').join(`\n${' '.repeat(18)}`)}`;
+  return `  ${name.padEnd(15)} ${lines.filter(line => line !== '').join(`\n${' '.repeat(18)}`)}`;
 }
 
 const USAGE = `npm run bench -- [options]
