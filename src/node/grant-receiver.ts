@@ -29,7 +29,7 @@ const CLOSE_AFTER_MS = 60_000;
 const MAX_OPEN_DATABASES = 16;
 /** Faster reads cost less than the round trips to the leader. They also fill the cache, which on a follower nothing else does. */
 const SLOW_READ_MS = 3;
-/** After this many short transactions in a row, a node that leads runs the next one itself. */
+/** After this many short transactions without a queue, a node that leads asks for only one grant in this many, to notice a queue. */
 const MAX_SHORT_TRANSACTIONS = 64;
 
 interface Loaded {
@@ -41,7 +41,7 @@ interface Loaded {
 interface DatabaseState {
   usedAtMs: number;
   isQueueLong: boolean;
-  /** The transactions that have asked for a grant since the last long one. */
+  /** The transactions since the last one that was long, or had other writers waiting behind it. */
   shortTransactions: number;
   pause: { readonly reason: DeclineReason; readonly untilMs: number } | undefined;
   open: { readonly replica: InProcessReplica; readonly connection: Granted.GrantedConnection } | undefined;
@@ -91,7 +91,6 @@ export class NodeGrantReceiver implements GrantReceiver {
     this.#sweepTimer ??= this.#host.clock.setTimer(IDLE_MS, () => this.#sweep());
     const reason = this.#prepare(database, state);
     if (reason !== undefined) return void this.count(database, `declined ${reason}`);
-    state.shortTransactions++;
     return { member: this.#node.self.id, runtime: SQL_RUNTIME, wantsEvidence: !state.isQueueLong };
   }
 
@@ -114,7 +113,8 @@ export class NodeGrantReceiver implements GrantReceiver {
     loaded.disk.endPeriodIfDue();
     if (loaded.disk.isSlow) return 'slow-disk';
     if (state.open === undefined) return this.#open(database, state, loaded);
-    return isLeader && state.shortTransactions >= MAX_SHORT_TRANSACTIONS ? 'short' : undefined;
+    const earlier = state.shortTransactions++;
+    return isLeader && earlier > MAX_SHORT_TRANSACTIONS && earlier % MAX_SHORT_TRANSACTIONS !== 0 ? 'short' : undefined;
   }
 
   /** After a failure, the leader runs all transactions, and the next attempt follows an idle period. */
@@ -150,6 +150,7 @@ export class NodeGrantReceiver implements GrantReceiver {
   async begin(database: string, grant: GrantResponse): Promise<GrantedExecutor | undefined> {
     const state = this.#stateOf(database);
     state.isQueueLong = grant.waiting > LONG_LOCK_QUEUE;
+    if (grant.waiting > 0) state.shortTransactions = 0;
     let begun = grant.declined === '' ? this.#tryBegin(state, grant) : (grant.declined as DeclineReason);
     if (begun === 'lagging') {
       const reaching = this.#reach(grant.index);

@@ -787,6 +787,18 @@ for (const mode of ['immediate', 'lazy'] as const)
     assert.deepEqual(await db.query('SELECT count(*) > 4 AS ok FROM child'), [{ ok: 1 }]);
   });
 
+test('short transactions return to the application once writers queue for the lock', async () => {
+  const { placements } = scene;
+  await using db = await scene.embedded();
+  const run = (): Promise<unknown> => db.transaction(tx => tx.exec('INSERT INTO child VALUES (1)'));
+  await until(async () => (await run(), placements.all.at(-1) === 'declined short'), 'a declined transaction');
+  await until(async () => {
+    const start = placements.all.length;
+    await Promise.all(Array.from({ length: 8 }, run));
+    return placements.all.slice(start).every(placement => placement === 'local');
+  }, 'a burst that runs in this thread');
+});
+
 fullTest('only 16 databases are open in this thread, and an idle one makes room', async t => {
   const own = await startScene(t);
   const { server, placements } = own;
