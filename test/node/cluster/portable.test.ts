@@ -63,7 +63,7 @@ test('the embedded example of the README runs twice on one directory', async t =
   const directory = temporaryDirectory(t);
   const example = blocksOf('README.md').find(({ text }) => text.includes('embed('))!.text;
   const program = example.replace("'dqlite-node'", `'${entry('node')}'`);
-  const log = /^.*running a single node for development.*\n$/;
+  const log = /^.*level=info .*running a single node for development.*\n.*level=info .*serving the web console.*\n$/;
   for (const _ of ['first', 'second'])
     assert.equal(await runProgram(t, directory, program, log), "{ text: 'hello' }\n");
 });
