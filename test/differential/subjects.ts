@@ -1,7 +1,7 @@
 /** The product's APIs behind one interface, so that one workload runs through each. */
 
 import assert from 'node:assert/strict';
-import { DqliteError, type Client, type Reserved, type Transaction } from '../../src/client/index.ts';
+import { DqliteError, real, type Client, type Reserved, type Transaction } from '../../src/client/index.ts';
 import { ParsedSql } from '../../src/client/parsing/parsed-sql.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import { SqliteError, type Database } from '../../src/drivers/sync/index.ts';
@@ -40,7 +40,7 @@ function failure(error: unknown): Answer {
 /** The client's `collect` runs any statement, whether or not it returns rows. */
 async function collect(on: Client | Transaction, plan: ParsedSql, values: readonly Value[]): Promise<Answer> {
   // The server must treat a missing parameter as NULL, whatever an earlier call has bound.
-  const parameters = values.at(-1) === null ? values.slice(0, -1) : values;
+  const parameters = forClient(values.at(-1) === null ? values.slice(0, -1) : values);
   try {
     const { rows, columns, result } = await on.collect({ plan, parameters }, { rows: 'array', integers: 'bigint' });
     if (columns.length === 0) return counted(plan.sql, result.rowsAffected, () => result.lastInsertId);
@@ -154,7 +154,7 @@ export function callbackSubject(db: Client, prepare: () => Promise<void>): Subje
 
 export function liveSubject(db: Client): Subject {
   const live = async ({ sql, parameters }: Step): Promise<Answer | undefined> => {
-    const results = db.query(sql, parameters, { rows: 'array', integers: 'bigint' }).live();
+    const results = db.query(sql, forClient(parameters), { rows: 'array', integers: 'bigint' }).live();
     try {
       const { value } = await results.next();
       return { columns: [], rows: value!.map(row => row.map(storedValue)) };
@@ -204,6 +204,10 @@ export function withObjects(answer: Answer): Answer {
   const number = (value: Value): Value => (typeof value === 'bigint' ? Number(value) : value);
   return objectsAnswer(rows.map(row => Object.fromEntries(row.map((value, i) => [columns[i]!, number(value)]))));
 }
+
+/** A workload's number is a REAL, whereas the client binds a whole number as an INTEGER. A TEXT column tells '1.0' from '1'. */
+const forClient = (values: readonly Value[]): (Value | ReturnType<typeof real>)[] =>
+  values.map(value => (Number.isInteger(value) ? real(value as number) : value));
 
 const objectsAnswer = (rows: readonly object[]): Answer => ({
   columns: Object.keys(rows[0] ?? {}),
