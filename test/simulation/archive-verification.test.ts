@@ -111,3 +111,33 @@ test('a gap before the newest base snapshot is a warning until it leaves the ret
     assert.deepEqual(gaps(), []);
   });
 });
+
+test('a verification is retried if its entry lies between an abandoned upload and the first base snapshot', async t => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, allowsViolations: true });
+  const node = world.nodes[0]!;
+  /** A node cannot pin its databases in the middle of a transaction with several entries. */
+  const commit = (): void => {
+    do world.commit();
+    while (world.workload.model.parts.size > 0);
+  };
+  await world.run(async () => {
+    commit();
+    node.takeSnapshot(world.lastIndex + 1);
+    await world.sleep(MINUTE_MS);
+    const lastPart = world.paths('state').find(path => /\.(?:index|last)$/.test(path))!;
+    commit();
+    await world.sleep(MINUTE_MS);
+    const pinned = node.pinDatabases();
+    node.kill();
+    for (let i = 0; i < 20; i++) commit();
+    node.start();
+    node.takeSnapshot(world.lastIndex + 1);
+    world.elect(node);
+    await world.sleep(MINUTE_MS);
+    world.objects.stored.delete(lastPart);
+
+    t.mock.method(node, 'pinDatabases', () => pinned, { times: 1 });
+    await assert.rejects(node.archiver!.verify(), /first base snapshot was taken after entry \d+: try again/);
+    assert.equal((await node.archiver!.verify()).defect, undefined);
+  });
+});

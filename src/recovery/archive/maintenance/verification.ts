@@ -145,8 +145,8 @@ async function openLog(reader: ArchiveReader, timeline: Timeline, index: LogInde
     return await ArchivedLog.open(reader, timeline, index);
   } catch (error) {
     if (!isConfigurationError(error)) throw error;
-    const [oldest] = (await timeline.snapshots.listPage(0, 1)).items;
-    if (oldest !== undefined && oldest.index > index) {
+    // Only complete snapshots count, because a leader can die while it uploads the first one.
+    if ((await timeline.newestSnapshot(index)) === undefined && (await timeline.newestSnapshot()) !== undefined) {
       throw new DqliteError('IO', `the first base snapshot was taken after entry ${index}: try again`);
     }
     throw new DqliteError('DAMAGED', `no base snapshot precedes entry ${index}`, { cause: error });
