@@ -20,7 +20,8 @@ async function withSchema(sql: string): Promise<Client> {
 
 function migrate(db: Client, ...files: string[]): Promise<unknown> {
   const entries = files.map((sql, i) => [`${i + 1}_change.sql`, `PRAGMA foreign_keys=OFF; ${sql}`]);
-  return db.migrate(directory(Object.fromEntries(entries)), { warning() {} });
+  // A random rebuild can lose a trigger, which a strict migration rejects.
+  return db.migrate(directory(Object.fromEntries(entries)), { strict: false, warning() {} });
 }
 
 /** Checking `unrelated` fails with a mismatch, which shows that the check has read it. */
