@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
-import type { Client } from '../../../src/client/index.ts';
+import type { Client, MigrateOptions } from '../../../src/client/index.ts';
 import { workspace } from '../../support/client/migrations.ts';
 import { FIRST_SEED, seedCount } from '../../support/seeds.ts';
 
@@ -18,11 +18,12 @@ async function withSchema(sql: string): Promise<Client> {
   return db;
 }
 
-function migrate(db: Client, ...files: string[]): Promise<unknown> {
+function migrateFiles(db: Client, files: readonly string[], options: MigrateOptions): Promise<unknown> {
   const entries = files.map((sql, i) => [`${i + 1}_change.sql`, `PRAGMA foreign_keys=OFF; ${sql}`]);
-  // A random rebuild can lose a trigger, which a strict migration rejects.
-  return db.migrate(directory(Object.fromEntries(entries)), { strict: false, warning() {} });
+  return db.migrate(directory(Object.fromEntries(entries)), { ...options, warning() {} });
 }
+
+const migrate = (db: Client, sql: string): Promise<unknown> => migrateFiles(db, [sql], {});
 
 /** Checking `unrelated` fails with a mismatch, which shows that the check has read it. */
 const SCHEMA = `
@@ -149,11 +150,13 @@ test('the orphan check agrees with a check of all tables, for random schemas wit
       if (orphans === undefined) continue;
       signs.add(Math.sign(orphans));
       const context = `SEED=${seed}: ${sql}`;
+      // A random rebuild can lose a trigger, which a strict migration rejects.
+      const migration = migrateFiles(db, [...applied, sql], { strict: false });
       if (orphans > 0) {
-        await assert.rejects(migrate(db, ...applied, sql), ORPHANS, context);
+        await assert.rejects(migration, ORPHANS, context);
         continue;
       }
-      await assert.doesNotReject(migrate(db, ...applied, sql), context);
+      await assert.doesNotReject(migration, context);
       const name = `${applied.push(sql)}_change.sql`;
       assert.deepEqual(await db.sql`SELECT orphans FROM dqlite_migration WHERE name = ${name}`, [{ orphans }], context);
     }
