@@ -29,7 +29,7 @@ const CLOSE_AFTER_MS = 60_000;
 const MAX_OPEN_DATABASES = 16;
 /** Faster reads cost less than the round trips to the leader. They also fill the cache, which on a follower nothing else does. */
 const SLOW_READ_MS = 3;
-/** After this many short transactions without a queue, a node that leads asks for only one grant in this many, to notice a queue. */
+/** After this many short transactions without contention, the leader's own process stops asking for grants. */
 const MAX_SHORT_TRANSACTIONS = 64;
 
 interface Loaded {
@@ -113,8 +113,10 @@ export class NodeGrantReceiver implements GrantReceiver {
     loaded.disk.endPeriodIfDue();
     if (loaded.disk.isSlow) return 'slow-disk';
     if (state.open === undefined) return this.#open(database, state, loaded);
-    const earlier = state.shortTransactions++;
-    return isLeader && earlier > MAX_SHORT_TRANSACTIONS && earlier % MAX_SHORT_TRANSACTIONS !== 0 ? 'short' : undefined;
+    const count = state.shortTransactions++;
+    // Only a grant reports waiting writers, so an occasional transaction still asks for one.
+    const isProbe = count % MAX_SHORT_TRANSACTIONS === 0;
+    return isLeader && count > MAX_SHORT_TRANSACTIONS && !isProbe ? 'short' : undefined;
   }
 
   /** After a failure, the leader runs all transactions, and the next attempt follows an idle period. */

@@ -37,10 +37,14 @@ function failure(error: unknown): Answer {
   return answer;
 }
 
+/** Keeps each number a REAL, as in the reference. The client would bind 1 as an INTEGER, which matches the text '1' instead of '1.0'. */
+const withReals = (values: readonly Value[]): (Value | ReturnType<typeof real>)[] =>
+  values.map(value => (Number.isInteger(value) ? real(value as number) : value));
+
 /** The client's `collect` runs any statement, whether or not it returns rows. */
 async function collect(on: Client | Transaction, plan: ParsedSql, values: readonly Value[]): Promise<Answer> {
   // The server must treat a missing parameter as NULL, whatever an earlier call has bound.
-  const parameters = forClient(values.at(-1) === null ? values.slice(0, -1) : values);
+  const parameters = withReals(values.at(-1) === null ? values.slice(0, -1) : values);
   try {
     const { rows, columns, result } = await on.collect({ plan, parameters }, { rows: 'array', integers: 'bigint' });
     if (columns.length === 0) return counted(plan.sql, result.rowsAffected, () => result.lastInsertId);
@@ -154,7 +158,7 @@ export function callbackSubject(db: Client, prepare: () => Promise<void>): Subje
 
 export function liveSubject(db: Client): Subject {
   const live = async ({ sql, parameters }: Step): Promise<Answer | undefined> => {
-    const results = db.query(sql, forClient(parameters), { rows: 'array', integers: 'bigint' }).live();
+    const results = db.query(sql, withReals(parameters), { rows: 'array', integers: 'bigint' }).live();
     try {
       const { value } = await results.next();
       return { columns: [], rows: value!.map(row => row.map(storedValue)) };
@@ -204,10 +208,6 @@ export function withObjects(answer: Answer): Answer {
   const number = (value: Value): Value => (typeof value === 'bigint' ? Number(value) : value);
   return objectsAnswer(rows.map(row => Object.fromEntries(row.map((value, i) => [columns[i]!, number(value)]))));
 }
-
-/** A workload's number is a REAL, whereas the client binds a whole number as an INTEGER. A TEXT column tells '1.0' from '1'. */
-const forClient = (values: readonly Value[]): (Value | ReturnType<typeof real>)[] =>
-  values.map(value => (Number.isInteger(value) ? real(value as number) : value));
 
 const objectsAnswer = (rows: readonly object[]): Answer => ({
   columns: Object.keys(rows[0] ?? {}),
