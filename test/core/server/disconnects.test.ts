@@ -270,7 +270,7 @@ test('a connection half-closed before its CONNECT is handled is not kept as a pe
   const connect = requests.connect({ id: 77n, address: '127.0.0.1:1' });
   client.send(requests.execSql('INSERT INTO t VALUES (1)'), connect);
   client.half();
-  await until(() => server.host.files.waiting === 1, 'the write is under way');
+  await server.host.files.stuck();
   await turns(10);
   server.host.files.release();
   assert.equal((await client.result()).changes, 1);

@@ -100,7 +100,7 @@ const SEGMENT = /[\\/]open-\d+$/;
 /** Files whose writes wait while they are held. */
 export class HeldFiles implements Files {
   readonly #files: Files;
-  #held: (() => void)[] | undefined = undefined;
+  #held: { readonly hasEntries: boolean; readonly proceed: () => void }[] | undefined = undefined;
   /** The number of requested writes of log entries. */
   writes = 0;
   /** Subsequent writes fail with the error that this function returns. */
@@ -119,24 +119,12 @@ export class HeldFiles implements Files {
   release(): void {
     const held = this.#held ?? [];
     this.#held = undefined;
-    for (const proceed of held) proceed();
+    for (const { proceed } of held) proceed();
   }
 
-  /** Releases the pending writes. Later ones are held. */
-  releaseOnce(): void {
-    const held = this.#held ?? [];
-    this.#held = [];
-    for (const proceed of held) proceed();
-  }
-
-  /** The number of held writes. */
-  get waiting(): number {
-    return this.#held?.length ?? 0;
-  }
-
-  /** Resolves when a write is being held. */
+  /** Resolves when a write of log entries is being held. */
   stuck(): Promise<void> {
-    return until(() => this.waiting > 0, 'a write that is held back');
+    return until(() => this.#held?.some(write => write.hasEntries) === true, 'a held write of log entries');
   }
 
   async open(path: string, options: OpenOptions): Promise<File> {
@@ -144,8 +132,9 @@ export class HeldFiles implements Files {
     const write = file.write.bind(file);
     file.write = async (pieces, offset) => {
       // The log also preallocates with zeros, and the node writes its id file a few seconds after startup.
-      if (SEGMENT.test(path) && pieces.some(piece => piece.some(byte => byte !== 0))) this.writes++;
-      if (this.#held !== undefined) await new Promise<void>(resolve => this.#held!.push(resolve));
+      const hasEntries = SEGMENT.test(path) && pieces.some(piece => piece.some(byte => byte !== 0));
+      if (hasEntries) this.writes++;
+      if (this.#held !== undefined) await new Promise<void>(proceed => this.#held!.push({ hasEntries, proceed }));
       const failure = this.fault?.();
       if (failure !== undefined) throw failure;
       await write(pieces, offset);
