@@ -13,6 +13,8 @@ import { printNotice } from './print.ts';
 
 export const DEVELOPMENT_HELP = `Without -s, credentials or a DQLITE_* variable, it uses the development node of embed() in the working directory.`;
 
+const NOT_RUNNING_HINT = 'start your application first, or name a cluster with -s host:port';
+
 /** Any other variable suggests a production machine, even if it names no server. */
 const isClusterVariable = (name: string): boolean => name.startsWith('DQLITE_') && name !== 'DQLITE_NODE_HISTORY';
 
@@ -26,9 +28,11 @@ export async function clusterOrDevelopmentTargetOf(
 
   const { directory, address, clusterId } = await findDevelopmentNode();
   printNotice(`Using the development node in ${DEVELOPMENT_DIRECTORY}, at ${address}.`);
+  if (address !== DEVELOPMENT_ADDRESS)
+    printNotice(`Its member address is ${DEVELOPMENT_ADDRESS}, but that port was taken: do not pass it to -s.`);
   const base = nodejsHost();
   const host: Host & { readonly clusterId: string } = {
-    ...withNet(base, developmentNet(base.net, directory)),
+    ...withNet(base, developmentNet(base.net, directory, NOT_RUNNING_HINT)),
     clusterId,
   };
   return { servers: [DEVELOPMENT_ADDRESS], host };
@@ -46,8 +50,7 @@ export function developmentHint(): Promise<string> {
 async function findDevelopmentNode(): Promise<Record<'directory' | 'address' | 'clusterId', string>> {
   const directory = absolutePath(DEVELOPMENT_DIRECTORY);
   const address = runningAddressOf(directory);
-  const hint = 'start your application first, or name a cluster with -s host:port';
-  if (address === undefined) throw notRunningError(directory, hint);
+  if (address === undefined) throw notRunningError(directory, NOT_RUNNING_HINT);
   const host = nodejsHost();
   const clusterId = await fetchClusterIdAt(host, address);
   if (clusterId === undefined) {
@@ -57,6 +60,6 @@ async function findDevelopmentNode(): Promise<Record<'directory' | 'address' | '
   }
   // A record can outlive its node, and another process may then have both its process id and its port.
   if (clusterId !== (await IdFile.open(host.files, directory)).note(CLUSTER_KEY))
-    throw notRunningError(directory, hint);
+    throw notRunningError(directory, NOT_RUNNING_HINT);
   return { directory, address, clusterId };
 }

@@ -33,7 +33,7 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly warning?: ((message: string) => void) | undefined;
   /**
    * Marks migrations as applied without running them: those up to and including this name or version. `true` marks all, but
-   * only while the database has no records in `dqlite_migration`.
+   * only while the database has no migration history.
    */
   readonly baseline?: boolean | string | undefined;
   /** Returns the names of the migrations that would be applied, without running them. */
@@ -139,7 +139,10 @@ async function migrateUntilCurrent(
     for (const { name, reason } of skipped) warn(`skipped ${name}, which ${reason}`);
     for (const { name, state, reason } of isFirst ? plan.steps : [])
       if (state === 'newer' && reason !== undefined) warn(`the applied migration ${name} ${reason}`);
-    const steps = baseline === false ? pendingSteps(plan.steps, done) : baselineSteps(plan.steps, baseline);
+    const steps =
+      baseline === false
+        ? pendingSteps(plan.steps, done)
+        : baselineSteps(plan.steps, baseline, history.records.size > 0);
     for (const { name, migration, reason } of isFirst && baseline === false ? steps : [])
       for (const warning of [reason, migration!.warning])
         if (warning !== undefined) warn(`the migration ${name} ${warning}`);
@@ -228,16 +231,17 @@ function pendingSteps(steps: readonly MigrationStep[], done: ReadonlySet<Migrati
 }
 
 /** Returns the migrations that a baseline marks as applied. Throws only for problems with `dqlite_migration` records. */
-function baselineSteps(steps: readonly MigrationStep[], last: true | string): MigrationStep[] {
+function baselineSteps(steps: readonly MigrationStep[], last: true | string, hasRecords: boolean): MigrationStep[] {
   const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
   if (problem !== undefined) throwStepError(problem);
   const files = steps.filter(({ migration }) => migration !== undefined);
   const end = last === true ? files.length - 1 : findStepIndex(files, last);
   const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
   // Left in startup code, such a baseline would skip every new migration.
-  if (last === true && marked.length > 0 && steps.some(({ isRecorded }) => isRecorded)) {
+  const skipped = marked.find(({ state }) => state !== 'applied');
+  if (last === true && skipped !== undefined && (hasRecords || steps.some(({ state }) => state === 'applied'))) {
     throwStepError({
-      ...marked[0]!,
+      ...skipped,
       reason: 'would be marked as applied without running, although this database already has a migration history',
       hint: `to run it, migrate without a baseline. To skip it, name it: --baseline --to ${marked.at(-1)!.name}`,
     });

@@ -56,12 +56,12 @@ export const notRunningError = (
 ): DqliteError => new DqliteError('CONNECTION', `the development node is not running in ${directory}`, { hint });
 
 /** Returns a network that leads to the directory's node, because the address that a client asks for may belong to another project's. */
-export const developmentNet = (net: Net, directory: string): Net => ({
+export const developmentNet = (net: Net, directory: string, hint?: string): Net => ({
   listen: (address, accept) => net.listen(address, accept),
   flush: () => net.flush(),
   async connect(_address, timeoutMs) {
     const address = runningAddressOf(directory);
-    if (address === undefined) throw notRunningError(directory);
+    if (address === undefined) throw notRunningError(directory, hint);
     return net.connect(address, timeoutMs);
   },
 });

@@ -1,15 +1,16 @@
 /** Starts the development node of a project. */
 
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { nodejsHost } from '../../base/host/index.ts';
+import { nodejsHost, readCredentialFile } from '../../base/host/index.ts';
 import { errorCodeOf } from '../../base/host/system-text.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
 import { CLUSTER_KEY, newClusterId } from '../../core/replica/cluster-identity.ts';
 import { Node } from '../node.ts';
-import { isHttpToken, type NodeOptions } from '../options.ts';
+import type { NodeOptions } from '../options.ts';
+import { readTokens } from '../startup/token-file.ts';
 import { readRecord, writeRecord } from './development-record.ts';
 
 const FREE_PORT = '127.0.0.1:0';
@@ -25,9 +26,9 @@ export async function startForDevelopment(options: NodeOptions): Promise<Node> {
   const record = readRecord(directory);
   if (record === undefined) await separateFromOriginal(directory);
   const tokenFile = consoleTokenFileOf(directory);
-  const savedToken = existsSync(tokenFile) ? readFileSync(tokenFile, 'utf8').trim() : '';
-  const token = isHttpToken(savedToken) ? savedToken : newToken();
-  const httpAt = (address: string): NodeOptions['http'] => options.http ?? { address, tokens: [token] };
+  const hasTokens = existsSync(tokenFile) && readCredentialFile(tokenFile).trim() !== '';
+  const tokens = hasTokens ? readTokens(tokenFile, readCredentialFile) : [newToken()];
+  const httpAt = (address: string): NodeOptions['http'] => options.http ?? { address, tokens };
   const lastConsole = record?.console ?? FREE_PORT;
   // The directory records the node's address, so only the port that it listens on can change.
   const ifPortIsTaken = (consoleAddress: string) => (error: unknown) => {
@@ -38,7 +39,7 @@ export async function startForDevelopment(options: NodeOptions): Promise<Node> {
     .catch(ifPortIsTaken(lastConsole))
     .catch(ifPortIsTaken(FREE_PORT));
   // Only now, under the directory's lock, because another process may be starting with another token.
-  if (options.http === undefined && token !== savedToken) writeFileSync(tokenFile, `${token}\n`, { mode: 0o600 });
+  if (options.http === undefined && !hasTokens) writeFileSync(tokenFile, `${tokens[0]}\n`, { mode: 0o600 });
   const running = { address: node.boundAddress, pid: process.pid };
   writeRecord(directory, { running, console: options.http === undefined ? node.httpAddress : undefined });
   return node;

@@ -135,6 +135,24 @@ test('a baseline that is left in startup code does not skip a later migration', 
   assert.deepEqual([await db.migrate(later), await logOf(db)], [['2_b.sql'], [2]]);
 });
 
+test('a baseline of all files is rejected for every kind of history', async () => {
+  const refusal = { message: /would be marked as applied without running/ };
+  for (const [first, later] of [
+    [{ 'R__v.sql': log(1) }, { 'R__v.sql': log(2), 'V1__b.sql': log(3) }],
+    [{ '20260101_a.sql': log(1) }, { '001_b.sql': log(2) }],
+  ]) {
+    const db = await database();
+    await db.migrate(directory(first!), { baseline: true });
+    await assert.rejects(db.migrate(directory(later!), { baseline: true, warning() {} }), refusal);
+  }
+  const db = await database();
+  await db.exec(`CREATE TABLE goose_db_version (id INTEGER PRIMARY KEY, version_id, is_applied, tstamp);
+    INSERT INTO goose_db_version (version_id, is_applied) VALUES (0, 1), (1, 1)`);
+  const folder = directory({ '1_a.sql': `-- +goose Up\n${log(1)}`, '2_b.sql': `-- +goose Up\n${log(2)}` });
+  await assert.rejects(db.migrate(folder, { baseline: true }), refusal);
+  assert.deepEqual([await db.migrate(folder), await logOf(db)], [['2_b.sql'], [2]]);
+});
+
 test('a baseline rejects two migration files with the same name', async () => {
   const db = await database();
   const folder = directory({ 'a/V1__a.sql': log(1), 'b/V1__a.sql': log(2), 'V2__b.sql': log(3) });

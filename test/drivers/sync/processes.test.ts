@@ -194,6 +194,8 @@ test('a secondary process gets SQLITE_BUSY for a user function until its node ha
   const read = { sql: 'SELECT twice(?)', defines: 'twice', times: 1 };
   await until(async () => (await second.ask(read)).codes.length > 0, 'the node knows that it is a spare');
   assert.deepEqual((await second.ask(read)).codes, ['SQLITE_BUSY']);
+  const script = { sql: 'INSERT INTO visit VALUES (1); INSERT INTO visit VALUES (twice(1))', isScript: true };
+  assert.deepEqual((await second.ask(script)).codes, ['SQLITE_BUSY', 'unknown']);
   await db.cluster.assign(id, 'standby');
   await until(async () => (await second.ask(read)).codes.length === 0, 'the function is called');
 });

@@ -100,7 +100,9 @@ test("sql, status, top and watch use the working directory's node without flags,
   // The second node cannot listen on the default port.
   await startProject(t, 'other');
   const { project, app } = await startProject(t, 'own');
-  const notice = `Using the development node in .dqlite, at ${await addressOf(app)}.\n`;
+  const notice =
+    `Using the development node in .dqlite, at ${await addressOf(app)}.\n` +
+    'Its member address is 127.0.0.1:9019, but that port was taken: do not pass it to -s.\n';
   for (const [args, output] of [
     [['sql', 'app.db', NOTES], /^own\n$/],
     [['status'], /healthy/],
@@ -183,6 +185,11 @@ test('the console of a development node needs the token in .dqlite, which it kee
   writeFileSync(file!, '');
   await app.start();
   assert.deepEqual([await query(token), await query(readFileSync(file!, 'utf8').trim())], [401, 200]);
+
+  await app.stop();
+  writeFileSync(file!, `# for the editor\n${token}\n"x${token}"\n`);
+  await app.start();
+  assert.deepEqual([await query(token), await query(`x${token}`)], [200, 200]);
 });
 
 test('a development node with an HTTP address opens no other console', async t => {

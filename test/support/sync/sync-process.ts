@@ -11,6 +11,8 @@ export interface SyncOrder {
   readonly sql?: string;
   /** The name of a function that doubles its argument. */
   readonly defines?: string;
+  /** Runs `sql` with `exec`. The answer has the error's code and its `committed`. */
+  readonly isScript?: boolean;
   /** Runs the statement when the process exits. */
   readonly isLast?: boolean;
   /** The process id of the leader, which is killed during a transaction. */
@@ -73,9 +75,27 @@ function loseTransaction(leader: number, byHand: SyncOrder['byHand']): SyncAnswe
   return { codes };
 }
 
-function run({ sql = '', values = [], times, counts, defines, isLast, kills, byHand }: SyncOrder): SyncAnswer {
+function run({
+  sql = '',
+  values = [],
+  times,
+  counts,
+  defines,
+  isScript,
+  isLast,
+  kills,
+  byHand,
+}: SyncOrder): SyncAnswer {
   if (defines !== undefined) db.function(defines, (value: number) => 2 * value);
   if (kills !== undefined) return loseTransaction(kills, byHand);
+  if (isScript === true) {
+    try {
+      db.exec(sql);
+      return { codes: [] };
+    } catch (error) {
+      return { codes: [codeOf(error as SqliteError), String((error as SqliteError).committed)] };
+    }
+  }
   if (isLast === true) {
     process.on('exit', () => db.exec(sql));
     return { codes: [] };

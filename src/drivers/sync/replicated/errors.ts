@@ -42,9 +42,9 @@ export const replicaBehindError = (leaderRunsC: boolean): SqlFailure =>
     ? sqliteFailure(SQLITE_ERROR, C_LEADER_MESSAGE)
     : busyError('the local replica is behind, possibly because the process that runs the node is stalled: try again');
 
-/** Changes `committed: false` to `'unknown'`, for an error in a script whose earlier statements have committed. */
+/** Sets `committed: 'unknown'` on an error that invites a retry, for a script whose earlier statements have committed. */
 export function withUnknownOutcome(error: unknown): unknown {
-  if (!(error instanceof SqlFailure) || error.committed !== false) return error;
+  if (!(error instanceof SqlFailure) || (error.committed !== false && error.sqliteCode !== SQLITE_BUSY)) return error;
   return withClusterChange(new SqlFailure(error.message, error.code, error.sqliteCode, 'unknown'), error);
 }
 
