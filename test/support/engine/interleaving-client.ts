@@ -55,8 +55,18 @@ export class Client {
   /** Its connection has state that a new one would not have. */
   sticky = false;
   counters: ClientCounters;
-  /** The statements of its latest transaction, with its counters and the committed version when that began. */
-  transaction: { readonly statements: string[]; readonly counters: ClientCounters; readonly from: number } | undefined;
+  /**
+   * The statements of its latest transaction, with its counters and the committed version when that began. `earlyRowid` is the
+   * id of its latest INSERT that got an early response.
+   */
+  transaction:
+    | {
+        readonly statements: string[];
+        readonly counters: ClientCounters;
+        readonly from: number;
+        earlyRowid?: ClientCounters['lastInsertId'];
+      }
+    | undefined;
   /** Keyed by SQL. */
   prepared: Map<string, Prepared> = new Map();
 

@@ -514,12 +514,15 @@ export class Interleaving {
     this.counts.early++;
     // A new connection would lack its temporary objects and settings.
     if (client.sticky) return;
-    for (let version = committed; version >= client.transaction!.from; version--) {
+    const transaction = client.transaction!;
+    const { lastInsertId } = client.counters;
+    if (!/SELECT|UPDATE|DELETE/.test(sql)) transaction.earlyRowid = lastInsertId;
+    for (let version = committed; version >= transaction.from; version--) {
       if (!this.#reference.has(version)) continue;
       const found = this.#reference.repeat(client, isQuery, version);
       if (describe(found) === describe(answer)) return;
-      if (found.kind !== 'result' || answer.kind !== 'result' || /SELECT|UPDATE|DELETE/.test(sql)) continue;
-      // SQLite may skip rowids.
+      if (found.kind !== 'result' || answer.kind !== 'result' || lastInsertId !== transaction.earlyRowid) continue;
+      // An INSERT may skip rowids, and the statements after it repeat its id.
       if (found.changes === answer.changes && found.lastInsertId < answer.lastInsertId) return;
     }
     assert.fail(`${sql}: answered before it is committed, and no committed version has ${describe(answer)}`);
