@@ -57,19 +57,18 @@ export async function play(
   const history: string[] = [];
   const { hasFunctions, transactions, placements = [] } = stage;
   const start = placements.length;
+  const isStateless = transactions === 'granted';
   try {
     if (workload === 'plans') {
       const file = path.join(directory, 'reference.db');
       rmSync(file, { force: true });
       using mine = new NativeReference(file);
       using other = new NativeReference(file);
-      await new Player(stage, counts, history, mine, other).playPlans(new PlanWorkload(seed));
+      await new Player(stage, counts, history, mine, other).playPlans(new PlanWorkload(seed, isStateless));
     } else {
       const mine = new Reference();
       const other = new Reference(mine.file);
-      await new Player(stage, counts, history, mine, other).playGeneral(
-        new Workload(seed, hasFunctions, transactions === 'granted'),
-      );
+      await new Player(stage, counts, history, mine, other).playGeneral(new Workload(seed, hasFunctions, isStateless));
       const [ours, theirs] = [new Reference(await stage.download()), new Reference(mine.file)];
       assert.deepEqual(ours.dump(), theirs.dump());
       ours.close(true);

@@ -47,7 +47,8 @@ export class PlanWorkload {
   /** A setting moves the client's statements from the shared caches to those of its dedicated connection. */
   readonly #hasSetting: boolean;
 
-  constructor(seed: number) {
+  /** `isStateless` omits the setting, which would keep every transaction on the leader. */
+  constructor(seed: number, isStateless = false) {
     const dice = (this.#dice = new Dice(seed));
     this.#tables = [
       new Table(dice, 0, dice.pick([40, 100, 200])),
@@ -55,7 +56,7 @@ export class PlanWorkload {
       new Table(dice, 2, 8),
     ];
     this.#statements = new Statements(dice, this.#tables);
-    this.#hasSetting = seed % 3 === 0;
+    this.#hasSetting = !isStateless && seed % 3 === 0;
   }
 
   setup(): Unit[] {
