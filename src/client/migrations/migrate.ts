@@ -237,9 +237,10 @@ function baselineSteps(steps: readonly MigrationStep[], last: true | string, has
   const files = steps.filter(({ migration }) => migration !== undefined);
   const end = last === true ? files.length - 1 : findStepIndex(files, last);
   const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
-  // Left in startup code, such a baseline would skip every new migration.
   const skipped = marked.find(({ state }) => state !== 'applied');
-  if (last === true && skipped !== undefined && (hasRecords || steps.some(({ state }) => state === 'applied'))) {
+  const hasHistory = hasRecords || steps.some(({ state }) => state === 'applied');
+  // Left in startup code, `baseline: true` would skip every new migration.
+  if (last === true && hasHistory && skipped !== undefined) {
     throwStepError({
       ...skipped,
       reason: 'would be marked as applied without running, although this database already has a migration history',

@@ -26,8 +26,9 @@ export async function startForDevelopment(options: NodeOptions): Promise<Node> {
   const record = readRecord(directory);
   if (record === undefined) await separateFromOriginal(directory);
   const tokenFile = consoleTokenFileOf(directory);
-  const hasTokens = existsSync(tokenFile) && readCredentialFile(tokenFile).trim() !== '';
-  const tokens = hasTokens ? readTokens(tokenFile, readCredentialFile) : [newToken()];
+  const tokenText = options.http === undefined && existsSync(tokenFile) ? readCredentialFile(tokenFile) : '';
+  const hasTokens = tokenText.trim() !== '';
+  const tokens = hasTokens ? readTokens(tokenFile, () => tokenText) : [newToken()];
   const httpAt = (address: string): NodeOptions['http'] => options.http ?? { address, tokens };
   const lastConsole = record?.console ?? FREE_PORT;
   // The directory records the node's address, so only the port that it listens on can change.

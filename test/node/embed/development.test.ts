@@ -198,5 +198,11 @@ test('a development node with an HTTP address opens no other console', async t =
   const app = new Application(t, project, { DQLITE_HTTP: address }, DEVELOPMENT);
   await app.start();
   assert.equal(await app.run(({ database }) => database.node!.httpAddress), address);
-  assert.equal(existsSync(path.join(project, '.dqlite/http.token')), false);
+  const file = path.join(project, '.dqlite/http.token');
+  assert.equal(existsSync(file), false);
+
+  await app.stop();
+  writeFileSync(file, 'not a token\n');
+  await app.start();
+  assert.equal(await app.run(({ database }) => database.node!.httpAddress), address);
 });
