@@ -225,13 +225,21 @@ export function scanSql(sql: string): ScannedSql {
 
 const NON_ADDING_VERBS: ReadonlySet<string> = new Set(['BEGIN', 'DELETE', 'DROP', 'VACUUM']);
 
-/** Returns whether a statement that takes the write lock can add data, other than through its triggers. */
-export function addsData(sql: string): boolean {
+/** What a statement that takes the write lock can do. */
+export interface WriteEffects {
+  /** Whether it can add data, other than through its triggers. */
+  readonly addsData: boolean;
+  /** Whether it can change the ANALYZE statistics that its connection has loaded. Schema changes and pragmas can too. */
+  readonly changesStatistics: boolean;
+}
+
+export function writeEffectsOf(sql: string): WriteEffects {
   const scanner = new StatementScanner(sql);
   for (const token of tokensOf(sql)) {
     if (token.kind === 'semicolon') continue;
     scanner.addToken(token);
     if (scanner.verb !== 'WITH') break;
   }
-  return !NON_ADDING_VERBS.has(scanner.verb);
+  const kind = kindOfVerb(scanner.verb);
+  return { addsData: !NON_ADDING_VERBS.has(scanner.verb), changesStatistics: kind === 'other' || kind === 'pragma' };
 }

@@ -2,7 +2,7 @@
 
 import { isKeyword, parseWordTrees } from '../../base/sql/word-tree.ts';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
-import { addsData } from '../../base/sql/statements.ts';
+import { writeEffectsOf, type WriteEffects } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
 import { STMT_MAY_WRITE, STMT_ONLY_TEMPORARY } from './authorizer.ts';
 import {
@@ -32,6 +32,7 @@ export interface StatementOwner {
   readonly sqlite: Sqlite;
   readonly search: ConnectionSearch;
   readonly file: { recordWrite(addsData: boolean): void };
+  readonly statistics: { invalidate(): void };
   /** The statements that were compiled and not finalized. */
   readonly statements: { delete(statement: object): boolean };
   /** Makes callbacks refer to this connection. */
@@ -92,7 +93,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   #hasSelect: boolean | undefined;
   #mayJoinImplicitly: boolean | undefined;
   #hasWhere: boolean | undefined = undefined;
-  #addsData: boolean | undefined = undefined;
+  #writeEffects: WriteEffects | undefined = undefined;
   #isRunning = false;
   /** Whether SQLite's statement counters may hold counts that have not been collected yet. */
   #hasCounts = false;
@@ -150,11 +151,17 @@ export class CompiledStatement<Owner extends StatementOwner> {
       this.#keptIntegers?.beginExecution();
       this.#clearCounts();
       this.#isRunning = this.#hasCounts = true;
-      if (this.needsLock) this.connection.file.recordWrite((this.#addsData ??= addsData(this.sql)));
+      if (this.needsLock) this.#recordWrite();
     }
     this.connection.activate();
     this.connection.sqlite.instance.timeZone = this.timeZone;
     return this.stepAgain();
+  }
+
+  #recordWrite(): void {
+    const { addsData, changesStatistics } = (this.#writeEffects ??= writeEffectsOf(this.sql));
+    this.connection.file.recordWrite(addsData);
+    if (changesStatistics) this.connection.statistics.invalidate();
   }
 
   /** A faster `step` for the next row, if no other statement has run since the previous row. */

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findDifference, formatDifference } from './compare.ts';
-import { BULK_LOAD, FIRST_WRITE, LARGE_RESULT, WORK } from './features.ts';
+import { BULK_LOAD, DEMOTE_NEXT_JOBS, FIRST_WRITE, LARGE_RESULT, REANALYZE, WORK } from './features.ts';
 import { control, read, write, type Delay, type Request, type Statement } from './program.ts';
 import { Run } from './run.ts';
 
@@ -45,6 +45,17 @@ const CASES: Record<string, (Statement | Request)[]> = {
       mode: 'script',
       statements: [control('BEGIN CONCURRENT'), slow(write(`UPDATE OR ROLLBACK item SET id = 1 WHERE ${WORK}`))],
     },
+  ],
+  'a write after an optimistic transaction has replayed an ANALYZE and its rollback': [
+    write('ANALYZE job'),
+    control('BEGIN CONCURRENT'),
+    control('SAVEPOINT trial'),
+    ...REANALYZE,
+    control('ROLLBACK TO trial'),
+    control('COMMIT'),
+    control('BEGIN IMMEDIATE'),
+    DEMOTE_NEXT_JOBS,
+    slow(WRITE, 'moderate'),
   ],
   'a read after a write that query_only has rejected': [
     control('PRAGMA query_only = ON'),

@@ -13,6 +13,7 @@ export const WORK = '(SELECT n FROM work)';
 const OVERFLOW = 'abs(-9223372036854775807 - sign(i))';
 /** The statistics decide which index this query uses, and thus which rows it returns. */
 const NEXT_JOBS = 'SELECT id FROM job WHERE queue = 0 AND state = 0 LIMIT 2';
+export const DEMOTE_NEXT_JOBS: Statement = write(`UPDATE job SET priority = priority - 1 WHERE id IN (${NEXT_JOBS})`);
 const SWAP_SELECTIVITY = write('UPDATE job SET state = queue, queue = state');
 const LARGE_VALUE = new Uint8Array(6 * MIB);
 
@@ -76,7 +77,7 @@ export const basics: Feature = ({ id }) => [
 export const statistics: Feature = () => [
   read(NEXT_JOBS),
   write(`DELETE FROM job WHERE id IN (${NEXT_JOBS})`),
-  [read(NEXT_JOBS), write(`UPDATE job SET priority = priority - 1 WHERE id IN (${NEXT_JOBS})`)],
+  [read(NEXT_JOBS), DEMOTE_NEXT_JOBS],
 ];
 
 const analyze: Feature = context => [
