@@ -285,7 +285,7 @@ export class Leader {
   renewConfiguration(request: RequestId): void {
     const core = this.#core;
     if (!this.canPropose) core.finishRequest(request, 'notLeader');
-    else if (this.#isChangingMembership || !core.witness.mayArm || core.witness.isClaimed)
+    else if (this.#isChangingMembership || !core.witness.mayArm || core.witness.hasWonClaim)
       core.finishRequest(request, 'cannotChange');
     else this.#appendConfiguration(request, core.configurations.current, core.witness.isClosed);
   }

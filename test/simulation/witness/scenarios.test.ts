@@ -226,6 +226,28 @@ scenario('the leader creates a new witness key when the store is emptied', async
   await world.protected();
 });
 
+scenario('a leader creates a new witness key if the store has lost a claim that its peer never used', async pair => {
+  const { world, leader, follower } = pair;
+  await world.startClients();
+  world.store.faults.set(follower.name, 'late');
+  follower.replica!.step({ kind: 'peerLost' });
+  await world.until(() => world.store.pendingCreates > 0, 'the claim');
+  const { id } = follower.replica!.raft;
+  world.store.faults.set(leader.name, 'down');
+  // With the longer log, the leader wins the next election.
+  world.network.block(leader.name, follower.name);
+  await world.until(() => leader.replica!.raft.storedIndex > follower.replica!.raft.log.lastIndex, 'a longer log');
+  follower.end('kill');
+  world.network.heal();
+  await world.until(() => world.store.pendingCreates === 0, 'the claim takes effect');
+  world.store.faults.clear();
+  await world.until(() => leader.replica!.raft.witness.decision === id, 'the leader reads the claim');
+  world.store.expire(LOCATION, 1);
+  await follower.start();
+  await world.until(() => world.leader === leader, 'the election');
+  await world.protected();
+});
+
 scenario("a restored cluster closes its origin's witness key, and a running origin creates a new one", async pair => {
   const { world, leader, count } = pair;
   const { clock } = world.clientHost;

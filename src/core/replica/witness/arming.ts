@@ -102,7 +102,8 @@ export class WitnessArming {
     const answer = this.#exchange.latestResponse(witness.peer!.id);
     if (setting?.location === undefined || answer === 'unsupported') return key !== undefined;
     if (key === undefined) return answer !== undefined;
-    return key.binding.version !== setting.version || key.lastStatus === 'missing' || witness.decision === 'closed';
+    // A claimed key needs renewal too: the peer has elected this node, so it did not know of its claim, and may never learn of it.
+    return key.binding.version !== setting.version || key.lastStatus === 'missing' || witness.decision !== undefined;
   }
 
   /** Whether only one of the two voters is bound to the latest configuration. The leader corrects that at once, even if the store is down. */
