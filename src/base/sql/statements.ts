@@ -229,7 +229,7 @@ const NON_ADDING_VERBS: ReadonlySet<string> = new Set(['BEGIN', 'DELETE', 'DROP'
 export interface WriteEffects {
   /** Whether it can add data, other than through its triggers. */
   readonly addsData: boolean;
-  /** Whether it can change the ANALYZE statistics that its connection has loaded. Schema changes and pragmas can too. */
+  /** Whether it is ANALYZE or a schema change, both of which can change the statistics that its connection has loaded. */
   readonly changesStatistics: boolean;
 }
 
@@ -240,6 +240,5 @@ export function writeEffectsOf(sql: string): WriteEffects {
     scanner.addToken(token);
     if (scanner.verb !== 'WITH') break;
   }
-  const kind = kindOfVerb(scanner.verb);
-  return { addsData: !NON_ADDING_VERBS.has(scanner.verb), changesStatistics: kind === 'other' || kind === 'pragma' };
+  return { addsData: !NON_ADDING_VERBS.has(scanner.verb), changesStatistics: kindOfVerb(scanner.verb) === 'other' };
 }

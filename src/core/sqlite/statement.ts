@@ -161,7 +161,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   #recordWrite(): void {
     const { addsData, changesStatistics } = (this.#writeEffects ??= writeEffectsOf(this.sql));
     this.connection.file.recordWrite(addsData);
-    if (changesStatistics) this.connection.statistics.invalidate();
+    // The flag covers `PRAGMA optimize`, also as a table-valued function.
+    if (changesStatistics || (this.sqlFlags & STMT_MAY_WRITE) !== 0) this.connection.statistics.invalidate();
   }
 
   /** A faster `step` for the next row, if no other statement has run since the previous row. */

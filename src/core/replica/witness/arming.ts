@@ -102,7 +102,7 @@ export class WitnessArming {
     const answer = this.#exchange.latestResponse(witness.peer!.id);
     if (setting?.location === undefined || answer === 'unsupported') return key !== undefined;
     if (key === undefined) return answer !== undefined;
-    // A claimed key needs renewal too: the peer has elected this node, so it did not know of its claim, and may never learn of it.
+    // Renew a claimed key too. The peer voted for this node without knowing that it had won, and the store may lose that claim.
     return key.binding.version !== setting.version || key.lastStatus === 'missing' || witness.decision !== undefined;
   }
 

@@ -3,7 +3,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findDifference, formatDifference } from './compare.ts';
-import { BULK_LOAD, DEMOTE_NEXT_JOBS, FIRST_WRITE, LARGE_RESULT, REANALYZE, WORK } from './features.ts';
+import {
+  BULK_LOAD,
+  DEMOTE_NEXT_JOBS,
+  FIRST_WRITE,
+  LARGE_RESULT,
+  REANALYZE,
+  SWAP_SELECTIVITY,
+  WORK,
+} from './features.ts';
 import { control, read, write, type Delay, type Request, type Statement } from './program.ts';
 import { Run } from './run.ts';
 
@@ -53,6 +61,17 @@ const CASES: Record<string, (Statement | Request)[]> = {
     ...REANALYZE,
     control('ROLLBACK TO trial'),
     control('COMMIT'),
+    control('BEGIN IMMEDIATE'),
+    DEMOTE_NEXT_JOBS,
+    slow(WRITE, 'moderate'),
+  ],
+  'a write after the rollback of an INSERT that reads pragma_optimize': [
+    write('ANALYZE job'),
+    SWAP_SELECTIVITY,
+    write("UPDATE sqlite_stat1 SET stat = '1' || substr(stat, 4)"),
+    control('BEGIN IMMEDIATE'),
+    write('INSERT INTO log (entry) SELECT * FROM pragma_optimize(0x10002)'),
+    control('ROLLBACK'),
     control('BEGIN IMMEDIATE'),
     DEMOTE_NEXT_JOBS,
     slow(WRITE, 'moderate'),

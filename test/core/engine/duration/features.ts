@@ -14,7 +14,7 @@ const OVERFLOW = 'abs(-9223372036854775807 - sign(i))';
 /** The statistics decide which index this query uses, and thus which rows it returns. */
 const NEXT_JOBS = 'SELECT id FROM job WHERE queue = 0 AND state = 0 LIMIT 2';
 export const DEMOTE_NEXT_JOBS: Statement = write(`UPDATE job SET priority = priority - 1 WHERE id IN (${NEXT_JOBS})`);
-const SWAP_SELECTIVITY = write('UPDATE job SET state = queue, queue = state');
+export const SWAP_SELECTIVITY: Statement = write('UPDATE job SET state = queue, queue = state');
 const LARGE_VALUE = new Uint8Array(6 * MIB);
 
 export const TABLES: readonly string[] = ['item', 'child', 'log', 'pair', 'job', 'document', 'copy'];
