@@ -71,7 +71,8 @@ export function headlinesOf(sections: PageSections): string {
     const [ours, theirs] = cells.map(cell => numberIn(sections, cell));
     if (ours === undefined || theirs === undefined) continue;
     table.push([workload, peer, ours, theirs, (valueOf(ours) / valueOf(theirs)).toFixed(2)]);
-    setups.getOrInsert(setupOf(sections, cells[0][0]), []).push(workload);
+    const isAmbiguous = HEADLINES.some(other => other.workload === workload && other.peer !== peer);
+    setups.getOrInsert(setupOf(sections, cells[0][0]), []).push(isAmbiguous ? `${workload} (${peer})` : workload);
   }
   // The first row's setup applies unless another one names the row.
   const notes = setups.entries().map(([setup, rows], i) => (i === 0 ? setup : `${rows.join(', ')}: ${setup}`));
