@@ -137,6 +137,7 @@ class Player {
     for (const unit of workload.largeRows()) await this.#unit(withFlushes(unit));
     for (const step of workload.largeResults()) await this.#autocommit(step);
     for (const unit of workload.boundLimits()) await this.#unit(unit);
+    for (const unit of workload.changedSettings()) await this.#unit(unit);
   }
 
   async playPlans(workload: PlanWorkload): Promise<void> {

@@ -177,6 +177,35 @@ export class Workload {
     return [...setup, ...inserts.flatMap(sql => [sql, `${sql} RETURNING id`])].map(sql => special(sql));
   }
 
+  /**
+   * Returns units that repeat the same writes around a change of a setting that SQLite compiles into them. The end of a
+   * transaction resets `defer_foreign_keys`, and a slow write makes some routes change the setting on another connection.
+   */
+  changedSettings(): Unit[] {
+    if (this.#state === 'none') return [];
+    const setup = [
+      'PRAGMA foreign_keys = 1',
+      'CREATE TABLE parent (id INTEGER PRIMARY KEY)',
+      'CREATE TABLE child (parent REFERENCES parent ON DELETE RESTRICT CHECK (parent <> 2))',
+      'INSERT INTO parent VALUES (1), (2)',
+    ];
+    const insert = (parent: bigint): Step => plain('INSERT INTO child VALUES (?)', parent);
+    const writes = [
+      ...[1n, 2n, 3n].map(insert),
+      plain('DELETE FROM parent WHERE id = 1'),
+      plain('INSERT INTO log (n) VALUES (3)'),
+      plain('SELECT (SELECT count(*) FROM child), (SELECT count(*) FROM log)'),
+    ];
+    const transaction = (...steps: Step[]): Unit => ({ ...this.#transaction(), steps: [...steps, ...writes] });
+    const rounds = ['defer_foreign_keys', 'ignore_check_constraints', 'recursive_triggers'].flatMap(name =>
+      [1, 0].flatMap(value => {
+        const pragma = special(`PRAGMA ${name} = ${value}`);
+        return [transaction(...(this.#random.chance(0.5) ? [this.#slowWrite()] : []), pragma), transaction()];
+      }),
+    );
+    return [...setup.map((sql): Unit => ({ kind: 'statement', step: special(sql) })), ...rounds];
+  }
+
   /** Returns units with a write whose only row exceeds `maxSpoolBytes`. A slow write follows, so that some routes replay it. */
   largeRows(): Unit[] {
     const step = special("REPLACE INTO pair VALUES ('large', ?) RETURNING v, printf('%.9000000c', 'x')", this.#n());
