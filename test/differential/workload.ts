@@ -179,7 +179,7 @@ export class Workload {
 
   /**
    * Returns units that repeat the same writes around a change of a setting that SQLite compiles into them. The end of a
-   * transaction resets `defer_foreign_keys`, and a slow write makes some routes change the setting on another connection.
+   * transaction resets `defer_foreign_keys`, and after a slow write some routes change the setting on a runner.
    */
   changedSettings(): Unit[] {
     if (this.#state === 'none') return [];

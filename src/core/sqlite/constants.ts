@@ -41,8 +41,6 @@ export const DBCONFIG_DQS_DDL = 1014;
 export const FLAG_WRITABLE_SCHEMA = 0x1;
 /** `PRAGMA defer_foreign_keys`. SQLite switches it off when a transaction ends. */
 export const FLAG_DEFER_FOREIGN_KEYS = 0x8_0000;
-/** The settings that SQLite compiles into a write: the above, `ignore_check_constraints`, `recursive_triggers` and `foreign_keys`. */
-export const FLAGS_COMPILED_INTO_WRITES: number = FLAG_DEFER_FOREIGN_KEYS | 0x200 | 0x2000 | 0x4000;
 export const FLAG_QUERY_ONLY = 0x10_0000;
 export const FLAG_DEFENSIVE = 0x1000_0000;
 

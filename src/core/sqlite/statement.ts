@@ -6,7 +6,6 @@ import { writeEffectsOf, type WriteEffects } from '../../base/sql/statements.ts'
 import { wordsOf } from '../../base/sql/words.ts';
 import { STMT_MAY_WRITE, STMT_ONLY_TEMPORARY } from './authorizer.ts';
 import {
-  FLAGS_COMPILED_INTO_WRITES,
   STMTSTATUS_AUTOINDEX,
   STMTSTATUS_FULLSCAN_STEP,
   STMTSTATUS_MEMUSED,
@@ -36,7 +35,7 @@ export interface StatementOwner {
   readonly statistics: { invalidate(): void };
   /** The statements that were compiled and not finalized. */
   readonly statements: { delete(statement: object): boolean };
-  readonly flags: number;
+  readonly defersForeignKeys: boolean;
   expireStatements(): void;
   /** Makes callbacks refer to this connection. */
   activate(): void;
@@ -97,8 +96,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
   #mayJoinImplicitly: boolean | undefined;
   #hasWhere: boolean | undefined = undefined;
   #writeEffects: WriteEffects | undefined = undefined;
-  /** The bits of `FLAGS_COMPILED_INTO_WRITES` with which SQLite has compiled the statement. */
-  #compiledSettings: number;
+  /** Whether `PRAGMA defer_foreign_keys` was on when SQLite last compiled the statement. */
+  #defersForeignKeys: boolean;
   #isRunning = false;
   /** Whether SQLite's statement counters may hold counts that have not been collected yet. */
   #hasCounts = false;
@@ -142,7 +141,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.usedColumns = usedColumns;
     this.filledTable = filledTable;
     this.autoVacuumMode = autoVacuumMode;
-    this.#compiledSettings = connection.flags & FLAGS_COMPILED_INTO_WRITES;
+    this.#defersForeignKeys = connection.defersForeignKeys;
     this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
     const isOnlyTemporary = (sqlFlags & STMT_ONLY_TEMPORARY) !== 0;
     this.needsLock = (!this.isReadOnly && !isOnlyTemporary) || (sqlFlags & STMT_MAY_WRITE) !== 0;
@@ -157,7 +156,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
       this.#keptIntegers?.beginExecution();
       this.#clearCounts();
       this.#isRunning = this.#hasCounts = true;
-      if (!this.isReadOnly) this.#expireIfSettingsChanged();
+      if (!this.isReadOnly) this.#expireIfDeferralChanged();
       if (this.needsLock) this.#recordWrite();
     }
     this.connection.activate();
@@ -165,11 +164,10 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return this.stepAgain();
   }
 
-  /** SQLite notices only the changes that a PRAGMA makes (design rules, "Settings in cached statements"). */
-  #expireIfSettingsChanged(): void {
-    const settings = this.connection.flags & FLAGS_COMPILED_INTO_WRITES;
-    if (settings === this.#compiledSettings) return;
-    this.#compiledSettings = settings;
+  /** SQLite keeps its statements when the end of a transaction resets the setting (design rules, "Cached statements"). */
+  #expireIfDeferralChanged(): void {
+    if (this.#defersForeignKeys === this.connection.defersForeignKeys) return;
+    this.#defersForeignKeys = this.connection.defersForeignKeys;
     this.connection.expireStatements();
   }
 

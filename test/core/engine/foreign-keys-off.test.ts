@@ -52,6 +52,16 @@ test('PRAGMA foreign_keys=OFF before BEGIN takes effect and preserves all child 
   world.close();
 });
 
+test('a statement that last ran with foreign keys off is rejected like a new one', async () => {
+  const { world, client } = await family(['ON DELETE CASCADE']);
+  const deletion = 'DELETE FROM parent WHERE id = 1';
+  for (const sql of [OFF, 'BEGIN', deletion, 'ROLLBACK', ON, 'BEGIN', OFF]) {
+    assert.equal(failure(world, client, sql), 'result', sql);
+  }
+  assert.match(failure(world, client, deletion), REFUSED);
+  world.close();
+});
+
 for (const action of ['ON DELETE CASCADE', 'ON DELETE SET NULL', 'ON DELETE SET DEFAULT']) {
   test(`after PRAGMA foreign_keys=OFF inside a transaction, a statement that would change child rows is rejected: ${action}`, async () => {
     const { world, client } = await family([action]);

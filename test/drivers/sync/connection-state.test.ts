@@ -78,6 +78,10 @@ const SCRIPTS: Readonly<Record<string, readonly string[]>> = {
     ...['PRAGMA defer_foreign_keys = ON', 'BEGIN', 'INSERT INTO child VALUES (3)', 'ROLLBACK'],
     ...['PRAGMA defer_foreign_keys = ON', 'INSERT INTO log VALUES (1)', 'BEGIN', 'INSERT INTO child VALUES (3)'],
   ],
+  'an INSERT that has run with deferred keys keeps no row that it rejects later': [
+    ...['BEGIN', 'PRAGMA defer_foreign_keys = ON', 'INSERT INTO child VALUES (3)', 'ROLLBACK'],
+    ...['BEGIN', 'INSERT INTO child VALUES (3)', 'COMMIT', 'SELECT * FROM child'],
+  ],
   'query_only rejects writes and allows transactions': [
     ...['PRAGMA query_only = ON', 'BEGIN', LOG, 'INSERT INTO log VALUES (1)', 'COMMIT', 'PRAGMA user_version = 1'],
     ...['CREATE TABLE IF NOT EXISTS log (what); PRAGMA foreign_keys = ON', 'DROP TABLE log', 'PRAGMA query_only = OFF'],
@@ -150,6 +154,52 @@ test('the guard against cascades under PRAGMA foreign_keys=OFF ignores writes to
   assert.throws(() => db.exec('DELETE FROM parent'), /has no effect inside a transaction/);
   db.exec('COMMIT');
   assert.deepEqual(db.prepare('SELECT parent, text FROM child, note').raw().all(), [[1, 'tea']]);
+});
+
+const DROP = 'ALTER TABLE t DROP expired';
+/** Each function removes the column `expired`, after `use` has cached the statements that name it. */
+const COLUMN_REMOVALS: Readonly<Record<string, (db: Database, other: Database, use: () => void) => unknown>> = {
+  'this connection': (db, _, use) => [use(), db.exec(DROP)],
+  'another connection': (_, other, use) => [use(), other.exec(DROP)],
+  'the open transaction': (db, _, use) => [db.exec('BEGIN'), use(), db.exec(DROP)],
+  ROLLBACK: (db, _, use) => [db.exec(`${DROP}; BEGIN; ALTER TABLE t ADD expired`), use(), db.exec('ROLLBACK')],
+  'ROLLBACK TO': (db, _, use) => [
+    db.exec(`${DROP}; BEGIN; SAVEPOINT s; ALTER TABLE t ADD expired`),
+    use(),
+    db.exec('ROLLBACK TO s'),
+  ],
+};
+
+for (const [i, [remover, remove]] of Object.entries(COLUMN_REMOVALS).entries()) {
+  test(`a quoted column of a prepared statement does not become a string when ${remover} removes it`, t => {
+    const [db, other] = [new Database(`quoted-${i}.db`, options), new Database(`quoted-${i}.db`, options)];
+    t.after(() => [db.close(), other.close()]);
+    db.exec('CREATE TABLE t (id, expired); INSERT INTO t VALUES (1, 0), (2, 0)');
+    const [select, deletion] = [
+      db.prepare('SELECT "expired" FROM t'),
+      db.prepare('DELETE FROM t WHERE "expired" <> 0'),
+    ];
+    const purge = (): unknown => (db.inTransaction ? deletion.run() : db.transaction(() => deletion.run())());
+    remove(db, other, () => [select.all(), purge()]);
+    assert.throws(() => select.all(), /no such column/);
+    assert.throws(purge, /no such column/);
+    assert.equal(db.prepare('SELECT count(*) FROM t').pluck().get(), 2);
+  });
+}
+
+test('the guard against cascades under PRAGMA foreign_keys=OFF covers statements that could not cascade when they last ran', () => {
+  const db = new Database('repeated.db', options).exec('CREATE TABLE parent (id INTEGER PRIMARY KEY)');
+  const assertGuarded = (sql: string): void => {
+    db.exec('BEGIN; PRAGMA foreign_keys = OFF');
+    assert.throws(() => db.exec(sql), /has no effect inside a transaction/, sql);
+    db.exec('ROLLBACK');
+  };
+  for (const sql of ['BEGIN', 'DELETE FROM parent', 'DROP TABLE parent', 'COMMIT', SCHEMA]) db.exec(sql);
+  assertGuarded('DELETE FROM parent');
+  assertGuarded('DROP TABLE parent');
+  for (const sql of ['PRAGMA foreign_keys = OFF', 'BEGIN', 'DELETE FROM parent WHERE id', 'ROLLBACK']) db.exec(sql);
+  db.exec('PRAGMA foreign_keys = ON');
+  assertGuarded('DELETE FROM parent WHERE id');
 });
 
 test('node:sqlite user functions can run statements, and each write takes effect once', () => {

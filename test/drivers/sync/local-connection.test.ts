@@ -35,10 +35,10 @@ test('a local read that concurrent commits invalidate leaks no prepared statemen
   const reads = new LocalConnection(share);
   t.after(() => reads.close());
   const counts: number[] = [];
-  const compile = t.mock.method(LocalStatementCache.prototype, 'compile');
+  const set = t.mock.method(LocalStatementCache.prototype, 'set');
   const touch = (value: unknown): unknown => {
     world.exec(client, 'UPDATE t SET a = a + 1');
-    const { connection } = compile.mock.calls.at(-1)!.result as LocalStatement;
+    const { connection } = set.mock.calls.at(-1)!.arguments[1] as LocalStatement;
     counts.push(statementsOf(connection.sqlite.instance, connection.pointer));
     return value;
   };

@@ -28,8 +28,7 @@ export class LocalStatementCache<T extends CachedStatement> extends StatementCac
     this.#replica = replica;
   }
 
-  /** If `cookie` (the schema cookie) is omitted, entries survive schema changes, and SQLite recompiles their statements. */
-  override get(key: string, cookie = 0): T | undefined {
+  override get(key: string, cookie: number): T | undefined {
     const entry = super.get(key, cookie);
     return entry?.connection.sqlite.broken === undefined ? entry : undefined;
   }

@@ -5,14 +5,14 @@
  */
 
 import { nodejsHost } from '../../../base/host/index.ts';
-import { compile, LocalStatementCache } from '../../../core/engine/local.ts';
+import { compile, LocalStatementCache, mayChangeSchema } from '../../../core/engine/local.ts';
 import { LocalSqlite } from '../../../core/in-process/index.ts';
 import type { HeldVersion, InProcessReplica, PackedPages } from '../../../core/in-process/index.ts';
 import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
 import { withLimitHint } from '../../../base/lib/errors.ts';
-import { scanSql } from '../../../base/sql/statements.ts';
+import { scanSql, type StatementKind } from '../../../base/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
-import { SqlError } from '../../../core/sqlite/index.ts';
+import { SqlError, STMT_SETTING } from '../../../core/sqlite/index.ts';
 import type { ClientCounters, SqlConnection, SqlStatement } from '../../../core/sqlite/index.ts';
 import { definitionKeyOf, sqliteFailure } from '../connection.ts';
 import type {
@@ -61,6 +61,10 @@ export class LocalConnection {
   /** The exception that a user function threw during the current call. */
   #userException: UserException | undefined = undefined;
   readonly #statementCache: LocalStatementCache<LocalStatement>;
+  /** Whether the cache must be emptied before its next use (design rules, "Cached statements"). A statement may be running now. */
+  #isCacheOutdated = false;
+  /** Whether the open transaction may have changed the schema, which the schema cookie does not show until it commits. */
+  #mayHaveChangedSchema = false;
   readonly #cursors = new Set<LocalCursor>();
   /** Whether `#counters` must be copied to the connection before its next statement. */
   #hasNewCounters = false;
@@ -137,19 +141,13 @@ export class LocalConnection {
   }
 
   #read(sql: string, read: (compiled: LocalStatement) => LocalRows): LocalRows | undefined {
-    const compiled =
-      this.#statementCache.get(sql) ??
-      this.#statementCache.compile(sql, connection => {
-        this.#ensureConfigured(connection);
-        return newStatement(connection, sql);
-      });
-    if (compiled === undefined) return undefined;
+    let compiled: LocalStatement | undefined;
     const result = this.#replica.read(connection => {
       // The replica may run this callback twice, so discard any exception from the first run.
       this.#userException = undefined;
-      // A restart of SQLite replaces the connection and discards its statements.
-      if (connection !== compiled.connection) return undefined;
       this.#ensureConfigured(connection);
+      compiled = this.#cachedStatement(connection, sql);
+      if (compiled === undefined) this.#statementCache.set(sql, (compiled = newStatement(connection, sql)));
       this.#readConnection = connection;
       try {
         return read(compiled);
@@ -159,8 +157,17 @@ export class LocalConnection {
     });
     // Cache the column names only after a valid read. A read that a concurrent commit invalidated may have seen an
     // inconsistent schema.
-    if (result !== undefined) Object.assign(compiled, { names: result.names, generation: result.generation });
+    if (result !== undefined) Object.assign(compiled!, { names: result.names, generation: result.generation });
     return result;
+  }
+
+  #cachedStatement(connection: SqlConnection, sql: string): LocalStatement | undefined {
+    if (this.#isCacheOutdated) this.#statementCache.clear();
+    this.#isCacheOutdated = false;
+    // The replica resets the schema after an invalidated read, which may have seen a torn one, and if a cookie may have been reused.
+    const cached = this.#statementCache.get(sql, connection.schemaResets * 2 ** 32 + connection.file.schemaCookie);
+    // A restart of SQLite replaces the connection and discards its statements.
+    return cached?.connection === connection ? cached : undefined;
   }
 
   /** Whether a read is running, which means that the caller is a user function. A nested read sees the outer read's version. */
@@ -209,6 +216,7 @@ export class LocalConnection {
   applySetting(pragma: string): void {
     this.#settings = withSetting(this.#settings, pragma);
     this.#unappliedSettings = withSetting(this.#unappliedSettings, pragma);
+    this.#isCacheOutdated = true;
     this.#configuredConnection = undefined;
   }
 
@@ -275,6 +283,7 @@ export class LocalConnection {
   /** Runs a statement that ends a transaction or a savepoint. Buffers the remaining rows of open cursors first. */
   runTransactionControl(sql: string): RunCounters {
     for (const cursor of this.#cursors) cursor.readAhead();
+    if (this.#mayHaveChangedSchema && kindOf(sql) === 'rollbackTo') this.#isCacheOutdated = true;
     return this.run(sql, []);
   }
 
@@ -289,7 +298,7 @@ export class LocalConnection {
   }
 
   cursorInTransaction(sql: string, values: readonly RawValue[], bigints: boolean): Cursor {
-    const compiled = this.#runInTransaction(connection => newStatement(connection, sql));
+    const compiled = this.#runInTransaction(connection => this.#compileInTransaction(connection, sql).compiled);
     const closed = (closed: LocalCursor): void => void this.#cursors.delete(closed);
     const cursor = new LocalCursor(compiled, values, bigints, work => this.#runInTransaction(work), closed);
     this.#cursors.add(cursor);
@@ -304,6 +313,8 @@ export class LocalConnection {
   } {
     const before = this.#counters.totalChanges;
     this.wantsForeignKeysOff = false;
+    this.#isCacheOutdated ||= this.#mayHaveChangedSchema;
+    this.#mayHaveChangedSchema = false;
     // If an error ended the transaction, its cursors are still open and would keep the old database version pinned.
     for (const cursor of this.#cursors) cursor.detach();
     const { counters, ...changes } = this.#replica.end();
@@ -337,21 +348,31 @@ export class LocalConnection {
 
   #withStatement<T>(connection: SqlConnection, sql: string, work: (compiled: LocalStatement) => T): T {
     // A nested call must not use the cache, because the cached statement may still be running.
-    if (this.#nestingDepth > 1) return runUncached(newStatement(connection, sql), work);
-    const cached = this.#statementCache.get(sql);
+    const isNested = this.#nestingDepth > 1;
+    const cached = isNested ? undefined : this.#cachedStatement(connection, sql);
     if (cached !== undefined) return work(cached);
-    const compiled = newStatement(connection, sql);
-    // Do not cache a PRAGMA. A PRAGMA takes effect when it is compiled, so recompiling a cached one could change a
-    // setting unexpectedly.
-    if (scanSql(sql).statements[0]?.kind === 'pragma') return runUncached(compiled, work);
+    const { compiled, isReusable } = this.#compileInTransaction(connection, sql);
+    if (isNested || !isReusable) return runUncached(compiled, work);
     this.#statementCache.set(sql, compiled);
     return work(compiled);
+  }
+
+  #compileInTransaction(connection: SqlConnection, sql: string): { compiled: LocalStatement; isReusable: boolean } {
+    const compiled = newStatement(connection, sql);
+    const kind = kindOf(sql);
+    const changesSchema = mayChangeSchema(compiled.statement, kind);
+    this.#mayHaveChangedSchema ||= changesSchema;
+    this.#isCacheOutdated ||= changesSchema || (compiled.statement.sqlFlags & STMT_SETTING) !== 0;
+    // A PRAGMA takes effect when it is compiled, so recompiling a cached one could change a setting unexpectedly.
+    return { compiled, isReusable: !changesSchema && kind !== 'pragma' };
   }
 
   close(): void {
     this.#replica.close();
   }
 }
+
+const kindOf = (sql: string): StatementKind => scanSql(sql).statements[0]?.kind ?? 'other';
 
 function newStatement(connection: SqlConnection, sql: string): LocalStatement {
   const text = { sql: Buffer.from(sql), key: '', strictNames: true };

@@ -31,6 +31,18 @@ const LOCKING_READ = read(`SELECT name FROM pragma_table_info('log') WHERE ${WOR
 const CREATE_TEMPORARY = { ...write('CREATE TEMP TABLE scratch (x)'), creates: 'scratch' };
 const ENDING = [control('COMMIT'), read('SELECT * FROM log'), control('PRAGMA auto_vacuum')];
 
+const afterRolledBackOptimize = (query: string): Statement[] => [
+  write('ANALYZE job'),
+  SWAP_SELECTIVITY,
+  write("UPDATE sqlite_stat1 SET stat = '1' || substr(stat, 4)"),
+  control('BEGIN IMMEDIATE'),
+  write(`INSERT INTO log (entry) SELECT ${query}`),
+  control('ROLLBACK'),
+  control('BEGIN IMMEDIATE'),
+  DEMOTE_NEXT_JOBS,
+  slow(WRITE, 'moderate'),
+];
+
 const CASES: Record<string, (Statement | Request)[]> = {
   'VACUUM after PRAGMA auto_vacuum': [write('PRAGMA auto_vacuum = FULL'), slow(write('VACUUM'))],
   'a read after PRAGMA foreign_keys': [control('PRAGMA foreign_keys = ON'), slow(READ)],
@@ -65,17 +77,11 @@ const CASES: Record<string, (Statement | Request)[]> = {
     DEMOTE_NEXT_JOBS,
     slow(WRITE, 'moderate'),
   ],
-  'a write after the rollback of an INSERT that reads pragma_optimize': [
-    write('ANALYZE job'),
-    SWAP_SELECTIVITY,
-    write("UPDATE sqlite_stat1 SET stat = '1' || substr(stat, 4)"),
-    control('BEGIN IMMEDIATE'),
-    write('INSERT INTO log (entry) SELECT * FROM pragma_optimize(0x10002)'),
-    control('ROLLBACK'),
-    control('BEGIN IMMEDIATE'),
-    DEMOTE_NEXT_JOBS,
-    slow(WRITE, 'moderate'),
-  ],
+  'a write after the rollback of an INSERT that reads pragma_optimize': afterRolledBackOptimize(
+    '* FROM pragma_optimize(0x10002)',
+  ),
+  'a write after the rollback of an INSERT that joins pragma_optimize without naming its column':
+    afterRolledBackOptimize('1 FROM pragma_optimize(0x10002) NATURAL LEFT JOIN (SELECT 1 AS optimize)'),
   'a read after a write that query_only has rejected': [
     control('PRAGMA query_only = ON'),
     control('BEGIN CONCURRENT'),
