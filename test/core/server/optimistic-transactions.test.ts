@@ -239,6 +239,15 @@ test('an optimistic transaction is replayed with the settings and temporary trig
   }
 });
 
+test('a statement that was compiled after a DROP is discarded when its optimistic transaction rolls back', async () => {
+  const [one] = await fresh();
+  const write = 'UPDATE t SET n = 1';
+  await one.exec('CREATE TRIGGER dropped AFTER UPDATE ON t BEGIN SELECT 1; END');
+  for (const sql of ['BEGIN CONCURRENT', 'DROP TRIGGER dropped', write, 'ROLLBACK', 'BEGIN']) await one.exec(sql);
+  assert.deepEqual(await one.query(`SELECT count(*) FROM sqlite_stmt WHERE sql = '${write}'`), [[0]]);
+  await one.exec('ROLLBACK');
+});
+
 test('in an optimistic transaction, failed statements and a nested BEGIN do not take the write lock', async () => {
   const [one, two] = await fresh();
   await one.exec('BEGIN CONCURRENT');

@@ -202,6 +202,48 @@ test('the guard against cascades under PRAGMA foreign_keys=OFF covers statements
   assertGuarded('DELETE FROM parent WHERE id');
 });
 
+test('the guard against cascades under PRAGMA foreign_keys=OFF covers writes whose rows are read', () => {
+  const db = new Database('returning.db', options).exec(SCHEMA).exec('BEGIN; PRAGMA foreign_keys = OFF');
+  const deletion = db.prepare('DELETE FROM parent WHERE id = ? RETURNING id');
+  for (const read of [() => deletion.all(1), () => deletion.get(1), () => [...deletion.iterate(1)]]) {
+    assert.throws(read, /has no effect inside a transaction/);
+  }
+  assert.deepEqual(deletion.get(2), { id: 2 });
+  db.exec('COMMIT');
+  assert.deepEqual(db.prepare('SELECT id, parent FROM parent, child').raw().all(), [[1, 1]]);
+});
+
+test('a transaction that reads a temporary table keeps its compiled statements', () => {
+  const db = new Database('kept.db', options).exec(SCHEMA).exec('CREATE TEMP TABLE scratch (a); BEGIN');
+  const [read, write] = [db.prepare('SELECT a FROM scratch'), db.prepare('INSERT INTO log VALUES (1)')];
+  for (let i = 0; i < 3; i++) {
+    read.all();
+    write.run();
+  }
+  const runs = db.prepare('SELECT run FROM sqlite_stmt WHERE sql = ?').pluck();
+  assert.deepEqual([runs.get(read.source), runs.get(write.source)], [3, 3]);
+  db.exec('COMMIT');
+});
+
+test('expand() follows a schema change that keeps the number of columns', () => {
+  for (const db of [new Database(':memory:'), new Database('expanded.db', options)]) {
+    db.exec('CREATE TABLE a (id, note); CREATE TABLE b (id); INSERT INTO a VALUES (1, 0); INSERT INTO b VALUES (2)');
+    const select = db.prepare('SELECT * FROM a, b').expand();
+    assert.deepEqual(select.get(), { a: { id: 1, note: 0 }, b: { id: 2 } });
+    db.exec('ALTER TABLE a DROP note; ALTER TABLE b ADD note');
+    assert.deepEqual(select.get(), { a: { id: 1 }, b: { id: 2, note: null } });
+  }
+});
+
+test('a node:sqlite user function can define another function', () => {
+  const db = new DatabaseSync('defining.db', options);
+  db.exec(SCHEMA);
+  db.function('defining', (id: number) => (db.function(`defined${id}`, () => id), id));
+  const values = (sql: string): unknown[] => db.prepare(sql).all().flatMap(Object.values);
+  assert.deepEqual(values('SELECT defining(id) FROM parent'), [1, 2]);
+  assert.deepEqual(values('SELECT defined1(), defined2()'), [1, 2]);
+});
+
 test('node:sqlite user functions can run statements, and each write takes effect once', () => {
   const db = new DatabaseSync('nested.db', options);
   db.exec(SCHEMA);

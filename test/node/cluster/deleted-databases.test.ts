@@ -31,6 +31,8 @@ for (const deleter of ['this node', 'another node']) {
       live: async () => (await within(live.next(), 'a result')).value,
     };
     for (const read of Object.values(readers)) assert.deepEqual(await read(), [{ body: 'old' }]);
+    const quoted = (): Promise<unknown> => local.query('SELECT "body" FROM note');
+    assert.deepEqual(await quoted(), [{ body: 'old' }]);
     if (deleter === 'another node') await cluster.admin.transfer(b.id);
     await run(DELETE);
     if (deleter === 'this node') await cluster.admin.transfer(b.id);
@@ -38,6 +40,7 @@ for (const deleter of ['this node', 'another node']) {
     await run(NEW);
     await cluster.admin.transfer(a.id);
     await run('DELETE FROM account');
+    await assert.rejects(quoted, /no such column/);
     for (const [name, read] of Object.entries(readers)) assert.deepEqual(await read(), [{ text: 'new', tag: 1 }], name);
     await local.close();
   });

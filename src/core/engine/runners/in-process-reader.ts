@@ -70,7 +70,7 @@ export class InProcessReader {
 
   /** Encodes the rows of a cached statement. Returns `new` if not cached, `elsewhere` if the node must run it. Throws SqlError. */
   #run(connection: SqlConnection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
-    const cached = this.#statements.get(key, connection.file.schemaCookie);
+    const cached = this.#statements.getFor(connection, key);
     if (cached === undefined) return 'new';
     const { statement, read } = cached;
     if (statement === undefined || read === undefined) return 'elsewhere';

@@ -28,9 +28,12 @@ export class LocalStatementCache<T extends CachedStatement> extends StatementCac
     this.#replica = replica;
   }
 
-  override get(key: string, cookie: number): T | undefined {
-    const entry = super.get(key, cookie);
-    return entry?.connection.sqlite.broken === undefined ? entry : undefined;
+  /** Returns a statement that was compiled for the schema that the connection sees. No cached statement may be running. */
+  getFor(connection: SqlConnection, key: string): T | undefined {
+    // A replica resets the schema if a cookie may have been reused, and after an invalidated read, which may have seen a torn schema.
+    const entry = this.get(key, connection.schemaResets * 2 ** 32 + connection.file.schemaCookie);
+    // A restart of SQLite replaces the connection and discards its statements.
+    return entry?.connection === connection ? entry : undefined;
   }
 
   /**

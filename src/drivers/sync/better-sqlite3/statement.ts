@@ -230,8 +230,9 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
 
   /** Builds rows of the form `{ table: { column: value } }`. */
   #expandedRowBuilder(names: readonly string[], convert: (value: RawValue) => unknown): (row: RawValue[]) => unknown {
-    // Reload the column origins if the column count differs, because the schema has then changed since the last call.
-    if (this.#columns?.length !== names.length) this.#columns = this.#compiled.columns();
+    // Reload the column origins if the names differ, because the schema has then changed since the last call.
+    if (this.#columns?.length !== names.length || this.#columns.some(({ name }, i) => name !== names[i]))
+      this.#columns = this.#compiled.columns();
     const sources = this.#columns;
     return row => {
       const result: Record<string, Record<string, unknown>> = {};

@@ -5,7 +5,7 @@
  */
 
 import { nodejsHost } from '../../../base/host/index.ts';
-import { compile, LocalStatementCache, mayChangeSchema } from '../../../core/engine/local.ts';
+import { compile, isRead, LocalStatementCache, mayChangeSchema } from '../../../core/engine/local.ts';
 import { LocalSqlite } from '../../../core/in-process/index.ts';
 import type { HeldVersion, InProcessReplica, PackedPages } from '../../../core/in-process/index.ts';
 import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
@@ -26,7 +26,14 @@ import type {
 } from '../connection.ts';
 import { registerDefinition } from '../memory/connection.ts';
 import { withSetting } from './settings.ts';
-import { LocalCursor, readRows, runToEnd, type LocalRows, type LocalStatement } from './local-statements.ts';
+import {
+  LocalCursor,
+  readRows,
+  runToEnd,
+  runWithRules,
+  type LocalRows,
+  type LocalStatement,
+} from './local-statements.ts';
 
 /** Returned by a read that concurrent commits invalidated. A retry may succeed. */
 export const INVALIDATED: unique symbol = Symbol('invalidated');
@@ -164,10 +171,7 @@ export class LocalConnection {
   #cachedStatement(connection: SqlConnection, sql: string): LocalStatement | undefined {
     if (this.#isCacheOutdated) this.#statementCache.clear();
     this.#isCacheOutdated = false;
-    // The replica resets the schema after an invalidated read, which may have seen a torn one, and if a cookie may have been reused.
-    const cached = this.#statementCache.get(sql, connection.schemaResets * 2 ** 32 + connection.file.schemaCookie);
-    // A restart of SQLite replaces the connection and discards its statements.
-    return cached?.connection === connection ? cached : undefined;
+    return this.#statementCache.getFor(connection, sql);
   }
 
   /** Whether a read is running, which means that the caller is a user function. A nested read sees the outer read's version. */
@@ -208,8 +212,8 @@ export class LocalConnection {
   define(definition: UserDefinition): void {
     this.#definitions.set(definitionKeyOf(definition), definition);
     this.#configuredConnection = undefined;
-    // Clear the cache, because its statements may have been compiled with an earlier function of the same name.
-    this.#statementCache.clear();
+    // Cached statements may have been compiled with an earlier function of the same name.
+    this.#isCacheOutdated = true;
   }
 
   /** Applies a setting that the leader connection has accepted. */
@@ -290,7 +294,8 @@ export class LocalConnection {
   rowsInTransaction(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
     return this.#runInTransaction(connection =>
       this.#withStatement(connection, sql, compiled => {
-        const result = readRows(compiled, values, bigints, limit, () => false);
+        const read = (): LocalRows => readRows(compiled, values, bigints, limit, () => false);
+        const result = this.wantsForeignKeysOff ? runWithRules(compiled, true, read) : read();
         Object.assign(compiled, { names: result.names, generation: result.generation });
         return result;
       }),
@@ -360,7 +365,7 @@ export class LocalConnection {
   #compileInTransaction(connection: SqlConnection, sql: string): { compiled: LocalStatement; isReusable: boolean } {
     const compiled = newStatement(connection, sql);
     const kind = kindOf(sql);
-    const changesSchema = mayChangeSchema(compiled.statement, kind);
+    const changesSchema = !isRead(compiled.statement, kind) && mayChangeSchema(compiled.statement, kind);
     this.#mayHaveChangedSchema ||= changesSchema;
     this.#isCacheOutdated ||= changesSchema || (compiled.statement.sqlFlags & STMT_SETTING) !== 0;
     // A PRAGMA takes effect when it is compiled, so recompiling a cached one could change a setting unexpectedly.

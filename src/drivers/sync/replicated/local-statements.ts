@@ -64,34 +64,39 @@ export function readRows(
   }
 }
 
-/** Runs a statement to completion and discards its rows. For `guardsForeignKeys`, see `StatementRules`. Throws SqlError. */
+/** Calls `step`, which runs the statement, and resets the statement. For `guardsForeignKeys`, see `StatementRules`. Throws SqlError. */
+export function runWithRules<T>(
+  { statement, connection }: LocalStatement,
+  guardsForeignKeys: boolean,
+  step: () => T,
+): T {
+  const rules = { maxStepMs: 0, foreignKeyGuard: guardsForeignKeys ? 'ignoredPragma' : 'none' } as const;
+  try {
+    const outcome = runStatement(statement, countersOf(connection), rules, () => {}, step);
+    if (outcome.error !== undefined) throw outcome.error;
+    return outcome.result;
+  } finally {
+    statement.reset();
+  }
+}
+
+/** Runs a statement to completion and discards its rows. Throws SqlError. */
 export function runToEnd(
   compiled: LocalStatement,
   values: readonly RawValue[],
   guardsForeignKeys: boolean,
 ): RunCounters {
   const { statement, connection } = compiled;
-  const before = countersOf(connection);
-  const step = (): void => {
+  const { totalChanges } = connection;
+  runWithRules(compiled, guardsForeignKeys, () => {
+    bind(compiled, values);
     let code: number;
     do code = statement.step();
     while (code === SQLITE_ROW);
     if (code !== SQLITE_DONE) throw connection.error(code);
-  };
-  try {
-    const { error } = runStatement(
-      statement,
-      before,
-      { maxStepMs: 0, foreignKeyGuard: guardsForeignKeys ? 'ignoredPragma' : 'none' },
-      () => bind(compiled, values),
-      step,
-    );
-    if (error !== undefined) throw error;
-  } finally {
-    statement.reset();
-  }
+  });
   const latestChanges = connection.changes;
-  const changes = connection.totalChanges === before.totalChanges ? 0 : latestChanges;
+  const changes = connection.totalChanges === totalChanges ? 0 : latestChanges;
   return { changes, latestChanges, lastInsertRowid: connection.lastInsertId };
 }
 
