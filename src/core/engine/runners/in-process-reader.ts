@@ -13,7 +13,7 @@ import { maxValueBytesOf, tryReadOnMainThread } from './fast-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
 import { compile } from '../text/compile.ts';
 import { hasStatement, toSqlSource, type SqlSource } from '../text/sql-text.ts';
-import { LocalStatementCache, type ReadableReplica } from './local-statement-cache.ts';
+import { LocalStatementCache } from './local-statement-cache.ts';
 
 /** The time limit for a read in the client's thread. Slower reads run on the node. */
 const MAX_READ_MS = 10;
@@ -24,7 +24,10 @@ const MAX_KEPT_BUFFER_BYTES = 1024 * 1024;
 /** Statements with larger rows run on the node instead. */
 const MAX_ROW_BYTES = 1024 * 1024;
 
-interface ClosableReplica extends ReadableReplica {
+/** A database that this thread reads in shared memory (`InProcessReplica`). */
+interface ReadableReplica {
+  /** Runs `work`, and retries it if a concurrent commit invalidates the read. Returns undefined if all attempts were invalidated. */
+  read<T>(work: (connection: SqlConnection) => T): T | undefined;
   close(): void;
 }
 
@@ -36,13 +39,12 @@ interface CachedRead {
 }
 
 export class InProcessReader {
-  readonly #replica: ClosableReplica;
+  readonly #replica: ReadableReplica;
   readonly #writer = new ByteWriter();
-  readonly #statements: LocalStatementCache<CachedRead>;
+  readonly #statements = new LocalStatementCache<CachedRead>();
 
-  constructor(replica: ClosableReplica) {
+  constructor(replica: ReadableReplica) {
     this.#replica = replica;
-    this.#statements = new LocalStatementCache(replica);
   }
 
   /**
@@ -51,16 +53,9 @@ export class InProcessReader {
   query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined {
     const text = toSqlSource(sql, strictNames);
     if (!this.#statements.isCacheable(text.key)) return undefined;
-    const run = (): 'done' | 'new' | 'elsewhere' | undefined =>
-      this.#replica.read(connection => this.#run(connection, text.key, parameters));
     try {
-      let outcome = run();
-      if (outcome === 'new') {
-        if (this.#statements.compile(text.key, connection => compileRead(connection, text)) === undefined)
-          return undefined;
-        outcome = run();
-      }
-      return outcome === 'done' ? this.#writer.written() : undefined;
+      const isDone = this.#replica.read(connection => this.#run(connection, text, parameters));
+      return isDone === true ? this.#writer.written() : undefined;
     } catch (error) {
       // The node will hit the same error and report it in the usual way.
       if (error instanceof SqlError) return undefined;
@@ -68,12 +63,19 @@ export class InProcessReader {
     }
   }
 
-  /** Encodes the rows of a cached statement. Returns `new` if not cached, `elsewhere` if the node must run it. Throws SqlError. */
-  #run(connection: SqlConnection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
-    const cached = this.#statements.getFor(connection, key);
-    if (cached === undefined) return 'new';
-    const { statement, read } = cached;
-    if (statement === undefined || read === undefined) return 'elsewhere';
+  #statementFor(connection: SqlConnection, text: SqlSource): CachedRead {
+    const cached = this.#statements.getFor(connection, text.key);
+    if (cached !== undefined) return cached;
+    const compiled = compileRead(connection, text);
+    // A compilation that ran out of time may succeed later.
+    if (compiled.statement !== undefined || !connection.sqlite.timedOut) this.#statements.set(text.key, compiled);
+    return compiled;
+  }
+
+  /** Encodes the rows of a statement. Returns false if the node must run it. Throws SqlError. */
+  #run(connection: SqlConnection, text: SqlSource, parameters: ParameterTuple): boolean {
+    const { statement, read } = this.#statementFor(connection, text);
+    if (statement === undefined || read === undefined) return false;
     const { encoder, maxValueBytes } = read;
     const writer = this.#writer;
     if (writer.bytes.length > MAX_KEPT_BUFFER_BYTES) writer.replaceBuffer();
@@ -81,7 +83,7 @@ export class InProcessReader {
     try {
       bindParameters(statement, { parameters, form: undefined, mode: 'query', timeZone: undefined });
       const cursor = new RowCursor(statement, encoder, MAX_STEP_MS, true);
-      return tryReadOnMainThread(cursor, writer, { maxMs: MAX_READ_MS, maxValueBytes }) ? 'done' : 'elsewhere';
+      return tryReadOnMainThread(cursor, writer, { maxMs: MAX_READ_MS, maxValueBytes });
     } finally {
       if (connection.sqlite.broken === undefined) statement.finish(true);
     }

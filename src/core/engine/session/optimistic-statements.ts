@@ -4,7 +4,6 @@ import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { nestedBegin } from '../failure.ts';
 import { expectsRows } from '../rows/request.ts';
-import { mayChangeSchema } from '../rows/run-statement.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { commitRejection } from './rejections.ts';
 import { permissionError } from '../text/permission-levels.ts';
@@ -106,7 +105,7 @@ export class OptimisticStatements {
       client.transaction.mayHaveWritten = true;
       if (outcome.error === undefined) client.transaction.writes++;
     }
-    client.statementEnded(kind, outcome.error, !statement.isReadOnly && mayChangeSchema(statement, kind));
+    client.statementEnded(kind, outcome.error);
     if (outcome.error !== undefined) throw outcome.error;
     if (position.advance(tail, statement.parameterCount)) return 'next';
     if (outcome.result === undefined || request.mode !== 'query') {

@@ -31,7 +31,7 @@ import {
 import type { SessionEngine } from './interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { RecentWrites } from '../database/recent-writes.ts';
-import { countersOf, isRead } from '../rows/run-statement.ts';
+import { countersOf, isRead, mayChangeSchema } from '../rows/run-statement.ts';
 import { MAX_OPTIMISTIC_BYTES, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../rows/request.ts';
 import { checkOf, hasEffect, isRepeatableError, replay, runInTransaction } from '../runners/replay.ts';
@@ -142,7 +142,8 @@ export class OptimisticTransaction {
     const { connection, sqlFlags, isReadOnly } = statement;
     if ((sqlFlags & STMT_DEDICATED) !== 0) this.#usesConnectionState = true;
     if (this.#replayFromVersion !== undefined || !RECORDABLE_KINDS.has(part.kind)) return undefined;
-    if ((sqlFlags & ~RECORDABLE_FLAGS) !== 0) return undefined;
+    // A replay must not cross a schema change, because its statements come from a cache. DROP has no flag.
+    if ((sqlFlags & ~RECORDABLE_FLAGS) !== 0 || mayChangeSchema(statement, part.kind)) return undefined;
     const { engine } = this.#client;
     const { maxFastMs, maxFastWriteMs, maxStepMs, maxSpoolBytes, maxRowBytes } = engine.options;
     if (engine.optimisticBytes >= MAX_OPTIMISTIC_BYTES) return undefined;

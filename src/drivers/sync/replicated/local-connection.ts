@@ -67,7 +67,7 @@ export class LocalConnection {
   #configuredConnection: SqlConnection | undefined = undefined;
   /** The exception that a user function threw during the current call. */
   #userException: UserException | undefined = undefined;
-  readonly #statementCache: LocalStatementCache<LocalStatement>;
+  readonly #statementCache = new LocalStatementCache<LocalStatement>();
   /** Whether the cache must be emptied before its next use (design rules, "Cached statements"). A statement may be running now. */
   #isCacheOutdated = false;
   /** Whether the open transaction may have changed the schema, which the schema cookie does not show until it commits. */
@@ -93,7 +93,6 @@ export class LocalConnection {
     };
     // No time limit: a synchronous application expects to block until its read finishes.
     this.#replica = sqlite.open(share, { maxMs: Infinity, ownsConnection: true, openFile, releaseStatements });
-    this.#statementCache = new LocalStatementCache(this.#replica);
   }
 
   get hasReplica(): boolean {

@@ -66,7 +66,7 @@ const CASES: Record<string, (Statement | Request)[]> = {
       statements: [control('BEGIN CONCURRENT'), slow(write(`UPDATE OR ROLLBACK item SET id = 1 WHERE ${WORK}`))],
     },
   ],
-  'a write after an optimistic transaction has replayed an ANALYZE and its rollback': [
+  'a write after an ANALYZE and its rollback in an optimistic transaction': [
     write('ANALYZE job'),
     control('BEGIN CONCURRENT'),
     control('SAVEPOINT trial'),
