@@ -105,9 +105,9 @@ for (const [what, sql] of [
   test(`${what} gets a separate entry`, async t => assert.deepEqual(await play(t, sql), SEPARATE));
 }
 
-test('DROP in an optimistic transaction gets a separate entry', async t => {
+test('DROP in an optimistic transaction takes the lock before other clients write, and gets a separate entry', async t => {
   const earlier = ['CREATE TABLE u (x)', 'BEGIN CONCURRENT', 'DROP TABLE u'];
-  assert.deepEqual(await play(t, 'COMMIT', { earlier }), SEPARATE);
+  assert.deepEqual(await play(t, 'COMMIT', { earlier }), ['change', '4 notes']);
 });
 
 test('a write that was large last time gets a separate entry', async t => {

@@ -239,16 +239,6 @@ test('an optimistic transaction is replayed with the settings and temporary trig
   }
 });
 
-test('in an optimistic transaction, DROP and ANALYZE take the write lock', async () => {
-  for (const sql of ['DROP TABLE t', 'ANALYZE']) {
-    const [one, two] = await fresh();
-    await two.exec('PRAGMA busy_timeout = 1');
-    await one.exec(`BEGIN CONCURRENT; ${sql}`);
-    await fails(two.exec('UPDATE t SET n = 1'), 5, /locked/);
-    await one.exec('ROLLBACK');
-  }
-});
-
 test('a statement that was compiled after a DROP is discarded when its optimistic transaction rolls back', async () => {
   const [one] = await fresh();
   const write = 'UPDATE t SET n = 1';

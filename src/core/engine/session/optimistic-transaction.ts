@@ -115,8 +115,6 @@ export class OptimisticTransaction {
   #executionMs = 0;
   /** Whether a statement uses connection state, such as `changes()` or a savepoint. */
   #usesConnectionState = false;
-  /** Whether the record has a write other than a row change, such as DROP. */
-  #mayChangeSchema = false;
   /**
    * Set if an interrupted statement has damaged or rolled back the private pages: the version that the transaction read. The
    * transaction can then continue only through a replay.
@@ -175,7 +173,6 @@ export class OptimisticTransaction {
       return undefined;
     }
     this.hasWritten ||= !isReadOnly;
-    this.#mayChangeSchema ||= !isReadOnly && part.kind === 'other';
     const reservation = this.#reservations[reservedBefore];
     if (this.#client.prefersOptimistic) {
       const unreserved = statement.insertedTables.slice(reservation === undefined ? 0 : 1);
@@ -287,7 +284,6 @@ export class OptimisticTransaction {
   get mayJoinGroup(): boolean {
     const { engine, hasConnectionState } = this.#client;
     if (hasConnectionState || this.#usesConnectionState || this.#unrecordedRead !== undefined) return false;
-    if (this.#mayChangeSchema) return false;
     return this.#replayPosition === undefined && this.#executionMs < engine.options.maxFastWriteMs;
   }
 
