@@ -31,6 +31,28 @@ test('a transaction that has read nothing can write after earlier writers, even 
   world.close();
 });
 
+test("a deferred transaction's first write can wait for the lock, although the schema has changed since BEGIN", async t => {
+  const world = await EngineWorld.create();
+  t.after(() => world.close());
+  const [client, owner] = world.connectMany('x', 2) as [EngineClient, EngineClient];
+  world.exec(owner, 'CREATE TABLE t (id INTEGER PRIMARY KEY, parent)');
+  world.exec(client, 'BEGIN');
+  world.exec(owner, 'CREATE TABLE u (a)');
+  world.exec(owner, 'BEGIN IMMEDIATE; INSERT INTO t VALUES (1, NULL)');
+  client.exec('INSERT INTO t (parent) VALUES (1)');
+  world.exec(owner, 'COMMIT');
+  world.settle();
+  assert.deepEqual(client.take(), { kind: 'result', lastInsertId: 2n, changes: 1 });
+  world.exec(client, 'ROLLBACK');
+  assert.deepEqual(world.query(client, 'SELECT id FROM t'), [[1]]);
+
+  world.exec(client, 'BEGIN; SAVEPOINT kept');
+  world.exec(owner, 'DROP TABLE u');
+  for (const sql of ['DELETE FROM t', 'ROLLBACK TO kept', 'COMMIT'])
+    assert.equal(world.exec(client, sql).kind, 'result');
+  assert.deepEqual(world.query(client, 'SELECT id FROM t'), [[1]]);
+});
+
 test('a lock timeout error names the lock holder, but C dqlite clients get the short message', async () => {
   const world = await EngineWorld.create();
   const owner = world.connect('x');
