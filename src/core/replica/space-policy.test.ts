@@ -144,6 +144,7 @@ for (const [name, measurement, facts, expected] of [
     false,
   ],
   ['does not wait for them otherwise', space(4), { ...written(2), hasUnappliedEntries: true }, true],
+  ['waits until the log is replayed', space(12), { ...written(10), isReplayed: false }, false],
 ] as const) {
   test(`a snapshot ${name}`, () => assert.equal(shouldStartSnapshot(measurement, factsOf(facts)), expected));
 }

@@ -212,6 +212,8 @@ function compactableBytes(facts: SpaceFacts): number {
 }
 
 export function shouldStartSnapshot(space: SpaceMeasurement, facts: SpaceFacts): boolean {
+  // A snapshot of a partly replayed log frees no segment, and can take the room of the one that would.
+  if (!facts.isReplayed) return false;
   // A segment with unapplied entries outlives the snapshot, which would then use up the reserve and free nothing.
   if (space.afterSnapshotBytes < RESERVE_BYTES && facts.hasUnappliedEntries) return false;
   return isCompactionDue(space, facts) && !facts.isWriting;
