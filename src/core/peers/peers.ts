@@ -119,6 +119,11 @@ export class Peers {
     for (const link of this.#links.values()) link.reconnect();
   }
 
+  /** Discards the messages that wait in send buffers, by closing those connections. */
+  discardBacklogs(): void {
+    for (const link of this.#links.values()) if (!link.isIdle) link.reconnect();
+  }
+
   #checkPeerIdentity(inbound: PeerInbound): void {
     const { from, cluster } = inbound;
     if (this.#events.isRefused(from, cluster)) inbound.abort();

@@ -372,6 +372,10 @@ export class Replica implements Replicator, RaftLoop {
     this.#requests.renewConfiguration(finished);
   }
 
+  discardBacklogs(): void {
+    this.#peers.discardBacklogs();
+  }
+
   /** Transfers leadership to `target`. If `target` is 0, the core chooses a voter. */
   transferLeadership(target: ServerId, finished: FinishCallback, reason: StepDownReason = 'requested'): void {
     this.#requests.transferLeadership(target, finished, reason);

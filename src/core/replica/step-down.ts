@@ -21,6 +21,7 @@ interface LeadingNode extends RaftLoop {
   readonly admission: Pick<SpaceAdmission, 'lastRejection'>;
   /** A description of the damage to the page file, if any. */
   readonly pageDamage: string | undefined;
+  discardBacklogs(): void;
   transferLeadership(target: ServerId, finished: FinishCallback, reason: StepDownReason): void;
 }
 
@@ -112,6 +113,8 @@ export class StepDownMonitor {
       }
       case 'resign':
         if (action.reason === 'hung-disk') node.disk.startProbation();
+        // Over a slow link, earlier messages would keep arriving, and keep that follower from voting.
+        if (action.reason === 'blocked-majority') node.discardBacklogs();
         node.logger.warn({ reason: action.detail }, 'this node gives up leadership');
         return node.step({ kind: 'resign', reason: action.reason });
       case 'transfer':

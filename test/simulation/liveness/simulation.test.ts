@@ -13,6 +13,11 @@ test('a working majority resumes writes in time while all other faults last', as
   }
 });
 
+test('the unsent entries of a congested leader do not keep a follower that is behind from voting', async () => {
+  const { failure } = await simulateLiveness({ seed: 727_397_331 });
+  assert.equal(failure, undefined);
+});
+
 test('the liveness simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateLiveness({ seed: 1 });
   assert.equal((await simulateLiveness({ seed: 1 })).hash, hash);
